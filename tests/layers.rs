@@ -193,6 +193,15 @@ fn modules_are_where_their_paths_say() {
 }
 
 #[test]
+fn one_module_looks_up_names() {
+    check("use src/base/sys/lookup.rs, without which the static binary misses names", |source| {
+        let calls = ["to_socket_addrs(", "libc::getaddrinfo", "libc::getpw", "libc::getgr", "libc::dlopen"];
+        let is_offence = |call: &&str| source.file != "base/sys/lookup.rs" && source.code.contains(call);
+        calls.into_iter().filter(is_offence).map(str::to_owned).collect()
+    });
+}
+
+#[test]
 fn log_calls_have_a_stable_target() {
     check("use the macros of src/logging.rs", |source| {
         let calls = ["error", "warn", "info", "debug", "trace", "log"].map(|name| format!("log::{name}!("));

@@ -10,6 +10,7 @@
 //! Invariants: a panic in a thread started by [`thread::spawn`] ends the process; no [`queue`] blocks its sender; every
 //! queue is bounded and has a gauge.
 
+pub(crate) mod child;
 pub(crate) mod credentials;
 pub mod entropy;
 pub(crate) mod error;
@@ -17,6 +18,7 @@ pub mod faults;
 pub mod files;
 pub mod heavy;
 pub mod limits;
+pub(crate) mod lookup;
 pub mod memory;
 pub mod metrics;
 pub(crate) mod metrics_text;

@@ -71,6 +71,7 @@ use workload::service::CommandError;
 
 /// The binary: reads the process's arguments, does what they say, and gives the exit code.
 pub fn main() -> ExitCode {
+    crate::base::sys::lookup::load_no_modules();
     let arguments: Vec<OsString> = std::env::args_os().collect();
     // Before the grammar is built, which would add milliseconds to the start of each container.
     if arguments.get(1).is_some_and(|word| word == oci::bundle::HELPER_ARGUMENT) {

@@ -4,13 +4,14 @@
 //! without the marker keeps the defaults of version 0.1.0.
 
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::{Config, Options};
+use crate::base::sys::lookup;
 use crate::base::types::NodeId;
 use crate::manager::constraint::host_of;
 use crate::worker::executor::{Exposure, without_covered};
@@ -147,7 +148,7 @@ fn choose(options: &Options, listen_ip: IpAddr, task_ip: IpAddr, has_current_def
 }
 
 fn resolve(address: &str) -> impl Iterator<Item = SocketAddr> + use<> {
-    address.to_socket_addrs().into_iter().flatten()
+    lookup::socket_addresses(address).into_iter().flatten()
 }
 
 /// Whether this machine has `ip`. A test bind is only the fallback, because it always succeeds with `ip_nonlocal_bind`.

@@ -1,7 +1,7 @@
 //! Binds a node's listeners: the peer port, the control socket and the HTTP port.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{SocketAddr, TcpListener};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Mode, OFlags};
 
 use super::{Config, StartError, StartFailure};
+use crate::base::sys::lookup;
 
 /// The capacity of `sun_path`, without the terminating NUL.
 const MAX_SOCKET_PATH: usize = 107;
@@ -74,12 +75,10 @@ fn internal(what: String, error: impl std::fmt::Display) -> StartError {
 
 fn bind_tcp(addr: &str, flag: &str) -> Result<TcpListener, StartError> {
     let what = format!("cannot listen on {addr}");
-    let addresses: Vec<SocketAddr> = addr
-        .to_socket_addrs()
+    let addresses: Vec<SocketAddr> = lookup::socket_addresses(addr)
         // Report `Internal` rather than `Refused`, because a retry may help: the name may resolve later, once the
         // network is up.
-        .map_err(|error| StartError::new(StartFailure::Internal, &what, error, format!("give {flag} an IP address")))?
-        .collect();
+        .map_err(|error| StartError::new(StartFailure::Internal, &what, error, format!("give {flag} an IP address")))?;
     TcpListener::bind(&addresses[..]).and_then(with_system_backlog).map_err(|error| {
         let hint = match error.kind() {
             io::ErrorKind::AddrInUse => {
@@ -172,8 +171,10 @@ pub(crate) fn bind_private_socket(
         StartError::new(StartFailure::Internal, &what, error, format!("{hint} with {flag}"))
     })?;
     if let Some(group) = group {
-        let id = group_id(group)
-            .ok_or_else(|| StartError::refused(&what, format!("there is no group {group}"), "see `getent group`"))?;
+        let id =
+            group.parse().ok().or_else(|| lookup::group_id(group)).ok_or_else(|| {
+                StartError::refused(&what, format!("there is no group {group}"), "see `getent group`")
+            })?;
         std::os::unix::fs::chown(path, None, Some(id)).map_err(|error| {
             let hint =
                 format!("run as a member of the group; under systemd, add SupplementaryGroups={group} to the unit");
@@ -207,14 +208,4 @@ fn reachable(path: &Path, socket: SocketName) -> Result<(PathBuf, Option<std::fs
         return Err(StartError::refused(what, "its name is too long", hint));
     }
     Ok((short, Some(dir)))
-}
-
-/// Resolves a numeric group id, or a name in `/etc/group`.
-fn group_id(group: &str) -> Option<u32> {
-    if let Ok(id) = group.parse() {
-        return Some(id);
-    }
-    let groups = std::fs::read_to_string("/etc/group").ok()?;
-    let mut fields = groups.lines().map(|line| line.split(':'));
-    fields.find_map(|mut fields| if fields.next()? == group { fields.nth(1)?.parse().ok() } else { None })
 }

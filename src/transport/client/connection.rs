@@ -1,7 +1,7 @@
 //! Frames over a socket, with deadlines.
 
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -14,6 +14,7 @@ use super::{ClientError, SshTarget, TlsTarget};
 use crate::base::codec::frame::{self, FrameKind, HEADER, Header};
 use crate::base::codec::request::Ping;
 use crate::base::pki;
+use crate::base::sys::lookup;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::limits::MAX_FRAME_BYTES;
 use crate::base::types::{Code, Status};
@@ -349,19 +350,16 @@ const fn keepalive() -> TcpKeepalive {
 }
 
 fn dial(addr: &str, deadline: Instant) -> Result<TcpStream, ClientError> {
-    let resolved: Vec<_> = addr
-        .to_socket_addrs()
-        .map_err(|error| {
-            let code = match error.kind() {
-                io::ErrorKind::InvalidInput => Code::InvalidArgument,
-                _ => Code::Unavailable,
-            };
-            ClientError::Unreachable(
-                Status::new(code, format!("{addr} is not an address: {error}"))
-                    .with_hint("an address is HOST:PORT, such as 10.0.0.7:4242"),
-            )
-        })?
-        .collect();
+    let resolved = lookup::socket_addresses(addr).map_err(|error| {
+        let code = match error.kind() {
+            io::ErrorKind::InvalidInput => Code::InvalidArgument,
+            _ => Code::Unavailable,
+        };
+        ClientError::Unreachable(
+            Status::new(code, format!("{addr} is not an address: {error}"))
+                .with_hint("an address is HOST:PORT, such as 10.0.0.7:4242"),
+        )
+    })?;
     let mut last = io::Error::other("the name has no address");
     for (tried, address) in resolved.iter().enumerate() {
         let remaining = deadline.since(monotonic());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use super::meters::Class;
 use super::peers::{Effect, Failure};
 use super::run::{Net, Wakeup};
 use crate::base::pki;
+use crate::base::sys::lookup;
 use crate::base::sys::metrics::Gauge;
 use crate::base::sys::{queue, thread};
 use crate::base::types::NodeId;
@@ -64,7 +65,7 @@ impl Resolver {
         }
         let (wakeup, sender, asked) = (self.wakeup.clone(), self.sender.clone(), name.clone());
         let started = thread::spawn("resolve", move || {
-            let found = asked.to_socket_addrs().map(Iterator::collect);
+            let found = lookup::socket_addresses(&asked);
             // The queue cannot be full: it has one slot for each thread.
             let _ = sender.try_send((asked, found));
             wakeup.wake();

@@ -34,7 +34,7 @@ pub fn start(task: ObjectId, record: &Record, spec: &ExecSpec) -> Result<Program
 
 fn with_changes(mut environment: Environment, spec: &ExecSpec) -> Result<Environment, String> {
     if !spec.user.is_empty() {
-        let accounts = Accounts::load();
+        let accounts = Accounts::load().with_user(&spec.user);
         environment.credentials = accounts.credentials(&spec.user, &[])?;
         let home = accounts.home(environment.credentials.uid).filter(|home| home.is_dir());
         environment.variables.extend(home.map(|home| ("HOME".to_owned(), home.to_string_lossy().into_owned())));

@@ -1,8 +1,8 @@
 //! Logins: from a spec's `registry_auth`, a Docker `config.json`, or a credential helper that such a file names.
 
-use std::io::{self, Read as _, Write as _};
+use std::io::Write as _;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::error::PullError;
 use super::reference::{DOCKER_HUB, Reference};
 use super::settings::{SettingsDirs, read_json, without_scheme};
+use crate::base::sys::child;
 use crate::base::sys::error::describe;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::base64;
@@ -116,9 +117,10 @@ impl Login {
         }
         let mut command = Command::new(&program);
         command.arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut child = command.spawn().map_err(|error| failed(&format!("cannot start: {}", describe(&error))))?;
-        let output = converse(&mut child, address, deadline);
-        let _ = child.kill().and_then(|()| child.wait());
+        let mut running = command.spawn().map_err(|error| failed(&format!("cannot start: {}", describe(&error))))?;
+        // A helper need not read its input.
+        let _ = running.stdin.take().map(|mut stdin| stdin.write_all(address.as_bytes()));
+        let output = child::output(running, deadline);
         let output = output.map_err(|error| failed(&format!("has failed: {}", describe(&error))))?;
         let answer: Value = serde_json::from_slice(&output).unwrap_or_default();
         match (answer["Username"].as_str().unwrap_or_default(), answer["Secret"].as_str().map(str::to_owned)) {
@@ -134,24 +136,6 @@ impl Login {
     }
 }
 
-/// Sends `address`, and returns the output once the helper has exited. An agent that it started may keep the pipe open.
-fn converse(child: &mut Child, address: &str, deadline: Instant) -> io::Result<Vec<u8>> {
-    // A helper need not read its input.
-    let _ = child.stdin.take().map(|mut stdin| stdin.write_all(address.as_bytes()));
-    let stdout = child.stdout.take().expect("the output is piped");
-    rustix::io::ioctl_fionbio(&stdout, true)?;
-    let (mut stdout, mut output) = (stdout.take(MAX_HELPER_OUTPUT_BYTES), Vec::new());
-    while monotonic() < deadline {
-        let has_exited = child.try_wait()?.is_some();
-        match stdout.read_to_end(&mut output) {
-            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
-            _ if has_exited => return Ok(output),
-            _ => std::thread::sleep(Duration::from_millis(5)),
-        }
-    }
-    Err(io::Error::other("it did not answer in time"))
-}
-
 /// The keys of a config file are hosts or URLs, and Docker Hub has several.
 fn normal_host(address: &str) -> &str {
     match without_scheme(address).split('/').next().unwrap_or_default() {
@@ -165,4 +149,3 @@ fn server_address(host: &str) -> &str {
 }
 
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
-const MAX_HELPER_OUTPUT_BYTES: u64 = 1 << 20;

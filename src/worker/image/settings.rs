@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, ToSocketAddrs as _};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use ipnet::IpNet;
@@ -16,6 +16,7 @@ use super::config::nullable;
 use super::error::{PullError, cannot};
 use super::layout::entries;
 use super::reference::{DOCKER_HUB, is_host, split_port};
+use crate::base::sys::lookup;
 
 /// Where a node's settings and logins are.
 #[derive(Clone, Debug, Default)]
@@ -115,8 +116,8 @@ impl Settings {
     pub fn is_insecure(&self, host: &str) -> bool {
         let networks = Vec::from_iter(self.insecure.iter().filter_map(|it| it.parse::<IpNet>().ok()));
         let is_in_networks = || {
-            let mut addresses = (bare_host(host), 0).to_socket_addrs().into_iter().flatten();
-            addresses.any(|address| networks.iter().any(|network| network.contains(&address.ip())))
+            let mut addresses = lookup::host(bare_host(host)).into_iter().flatten();
+            addresses.any(|address| networks.iter().any(|network| network.contains(&address)))
         };
         self.insecure.iter().any(|it| without_scheme(it).trim_end_matches('/').eq_ignore_ascii_case(host))
             || (is_loopback(host) && self.certificate_files(host, "crt").is_empty())

@@ -1,4 +1,5 @@
-//! The user and the groups of a task, from `/etc/passwd` and `/etc/group`.
+//! The user and the groups of a task, from `/etc/passwd` and `/etc/group`. A name that the node's files lack is looked up in
+//! its other sources, such as LDAP.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -7,6 +8,8 @@ use std::{fs, io};
 use rustix::process::{Gid, Uid, getegid, geteuid};
 use rustix::thread::CapabilitySet;
 use serde::{Deserialize, Serialize};
+
+use crate::base::sys::lookup;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
@@ -41,6 +44,17 @@ impl Accounts {
         }
     }
 
+    /// Adds the user of `USER[:GROUP]` with its groups, if only the node's other sources know that name.
+    pub fn with_user(mut self, spec: &str) -> Self {
+        let user = spec.split(':').next().unwrap_or_default();
+        if let Some(line) = find(&self.passwd, user).is_none().then(|| lookup::other_user(user)).flatten() {
+            // A directory may spell the name in another case.
+            self.passwd += &format!("\n{user}:{}", line.split_once(':').unwrap_or_default().1);
+            self.group.extend(lookup::other_memberships(user).iter().map(|gid| format!("\n{gid}:x:{gid}:{user}")));
+        }
+        self
+    }
+
     pub const fn of_image(passwd: String, group: String) -> Self {
         Self { passwd, group, own_uid: 0, own_gid: 0, own_groups: Vec::new(), is_image: true }
     }
@@ -50,7 +64,7 @@ impl Accounts {
         let (user, group) = spec.split_once(':').unwrap_or((spec, ""));
         let uid = match user {
             "" if self.own_uid != 0 || self.is_image => self.own_uid,
-            "" => self.uid("nobody").unwrap_or(NOBODY),
+            "" => find(&self.passwd, "nobody").unwrap_or(NOBODY),
             user => self.uid(user)?,
         };
         let gid = (!group.is_empty()).then(|| self.gid(group)).transpose()?;
@@ -85,11 +99,17 @@ impl Accounts {
     }
 
     pub fn uid(&self, user: &str) -> Result<u32, String> {
-        lookup(&self.passwd, user).ok_or_else(|| format!("user {user:?} is not in {} /etc/passwd", self.whose()))
+        let other = || number(self.other(user, lookup::other_user)?.split(':').nth(2)?);
+        find(&self.passwd, user)
+            .or_else(other)
+            .ok_or_else(|| format!("user {user:?} is not in {} /etc/passwd", self.whose()))
     }
 
     pub fn gid(&self, group: &str) -> Result<u32, String> {
-        lookup(&self.group, group).ok_or_else(|| format!("group {group:?} is not in {} /etc/group", self.whose()))
+        let other = || self.other(group, lookup::group_id).filter(|id| *id != u32::MAX);
+        find(&self.group, group)
+            .or_else(other)
+            .ok_or_else(|| format!("group {group:?} is not in {} /etc/group", self.whose()))
     }
 
     pub fn name(&self, uid: u32) -> Option<&str> {
@@ -98,6 +118,11 @@ impl Accounts {
 
     pub fn home(&self, uid: u32) -> Option<PathBuf> {
         self.passwd_entry(uid).map(|entry| entry[5].into())
+    }
+
+    /// The node's sources say nothing about the accounts of an image.
+    fn other<T>(&self, name: &str, look_up: fn(&str) -> Option<T>) -> Option<T> {
+        if self.is_image { None } else { look_up(name) }
     }
 
     const fn whose(&self) -> &'static str {
@@ -151,10 +176,11 @@ pub fn become_owner_of(dir: &Path) -> io::Result<()> {
 }
 
 fn rows(table: &str, min_columns: usize) -> impl Iterator<Item = Vec<&str>> {
-    table.lines().map(|line| line.split(':').collect::<Vec<_>>()).filter(move |row| row.len() >= min_columns)
+    let lines = table.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+    lines.map(|line| line.split(':').collect::<Vec<_>>()).filter(move |row| row.len() >= min_columns)
 }
 
-fn lookup(table: &str, name: &str) -> Option<u32> {
+fn find(table: &str, name: &str) -> Option<u32> {
     number(name).or_else(|| number(rows(table, 3).find(|row| row[0] == name)?[2]))
 }
 
@@ -172,7 +198,9 @@ mod tests {
     fn check(own_uid: u32, user: &str, groups: &[&str]) -> Result<(u32, u32, Option<Vec<u32>>), String> {
         let accounts = Accounts {
             is_image: false,
-            passwd: "root:x:0:0::/root:/bin/sh\nbroken\nweb:x:33:34::/srv:/bin/sh\nnobody:x:99:98::/:\n".to_owned(),
+            passwd:
+                "root:x:0:0::/root:/bin/sh\nbroken\n#old:x:33:0::/:\n  web:x:33:34::/srv:/bin/sh\nnobody:x:99:98::/:\n"
+                    .to_owned(),
             group: "web:x:34:\nlogs:x:4:other,web\ndisk:x:6:\n".to_owned(),
             own_uid,
             own_gid: 34,

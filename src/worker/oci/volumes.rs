@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
-use std::net::ToSocketAddrs as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -22,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::bundle::VOLUMES_DIR;
 use super::paths::cannot;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::lookup;
 use crate::base::sys::time::wall_ms;
 use crate::base::sys::tree;
 use crate::base::types::object::VolumeOptions;
@@ -170,9 +170,8 @@ pub fn options_of(volume: &VolumeOptions) -> Result<BTreeMap<String, String>, St
 pub fn mount(options: &BTreeMap<String, String>, target: &Path) -> Result<(), String> {
     let [kind, device, words] = ["type", "device", "o"].map(|key| options.get(key).map_or("", String::as_str));
     let (flags, data) = mount_arguments(kind, device, words, |host| {
-        let mut addresses =
-            (host.trim_matches(['[', ']']), 0).to_socket_addrs().map_err(cannot(&format!("resolve {host:.80}")))?;
-        addresses.next().map(|address| address.ip().to_string()).ok_or_else(|| format!("{host:.80} has no address"))
+        let addresses = lookup::host(host.trim_matches(['[', ']'])).map_err(cannot(&format!("resolve {host:.80}")))?;
+        addresses.first().map(ToString::to_string).ok_or_else(|| format!("{host:.80} has no address"))
     })?;
     let mount = || {
         rustix::mount::mount(device, target, kind, flags, CString::new(data)?.as_c_str())?;

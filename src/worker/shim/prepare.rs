@@ -29,7 +29,7 @@ pub fn start(
     settings: &Settings,
     ports: &mut TaskPorts,
 ) -> Result<(i32, Option<Output>), String> {
-    let accounts = Accounts::load();
+    let accounts = Accounts::load().with_user(&spec.user);
     let credentials = accounts.credentials(&spec.user, &spec.groups)?;
     record.directories =
         Directories::choose(spec.has_files(), spec.volumes.iter().map(|it| it.source.clone()).collect())?;

@@ -1,10 +1,11 @@
 //! Where others reach this manager, when nobody said.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use super::exit::Failure;
 use super::output::tell;
+use crate::base::sys::lookup;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::Code;
 use crate::node::{LinkAddress, link_addresses};
@@ -87,7 +88,7 @@ pub fn first_candidates(listen: &str, join: Option<&str>) -> Vec<IpAddr> {
     let mut all = interfaces();
     let usable = without_local_links(all.clone(), None);
     all.retain(|ip| ip.is_ipv4() || listen.starts_with('['));
-    let managers = join.and_then(|join| join.to_socket_addrs().ok()).into_iter().flatten();
+    let managers = join.and_then(|join| lookup::socket_addresses(join).ok()).into_iter().flatten();
     let to_manager = managers.filter_map(source_towards).find(|ip| all.contains(ip));
     let by_default =
         || ELSEWHERE.into_iter().filter_map(source_towards).find(|ip| all.contains(ip) && usable.contains(ip));

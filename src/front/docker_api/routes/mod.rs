@@ -19,13 +19,14 @@ mod system;
 mod tasks;
 mod volumes_from;
 
-use std::net::{IpAddr, ToSocketAddrs as _};
+use std::net::IpAddr;
 
 use serde_json::json;
 
 use super::error::Result;
 use super::exchange::{Call, Reply, TIMEOUT};
 use super::model::Labels;
+use crate::base::sys::lookup;
 use crate::base::types::Kind;
 use crate::transport::client::Written;
 use crate::worker::image::Platform;
@@ -137,6 +138,6 @@ fn dropped_labels(current: &Labels, wanted: &Labels) -> Vec<String> {
 
 /// A node's IP address or host name as a CIDR address, which clients parse strictly. IPv4 is preferred.
 fn host_cidr(host: &str) -> Option<String> {
-    let address = (host, 0).to_socket_addrs().ok()?.map(|address| address.ip()).min_by_key(IpAddr::is_ipv6)?;
+    let address = lookup::host(host).ok()?.into_iter().min_by_key(IpAddr::is_ipv6)?;
     Some(ipnet::IpNet::from(address).to_string())
 }

@@ -1,8 +1,9 @@
 //! Resolves the hosts that overlays and the tunnel name.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, ToSocketAddrs as _};
+use std::net::IpAddr;
 
+use crate::base::sys::lookup;
 use crate::base::sys::queue::Latest;
 use crate::base::sys::thread::{self, Thread};
 use crate::base::types::workload::network::Overlay;
@@ -47,6 +48,6 @@ impl HostCache {
 
 /// Takes the lowest address of a name, so that IPv4 is preferred and all nodes agree.
 fn look_up<'a>(names: impl Iterator<Item = &'a String>) -> Hosts {
-    let address = |name: &str| (name, 0).to_socket_addrs().ok()?.map(|address| address.ip()).min();
+    let address = |name: &str| lookup::host(name).ok()?.into_iter().min();
     names.filter_map(|name| Some((name.clone(), address(name)?))).collect()
 }

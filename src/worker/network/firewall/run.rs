@@ -1,7 +1,7 @@
 //! The `firewall` thread.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, ToSocketAddrs as _};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,6 +10,7 @@ use std::{fs, io};
 use ipnet::IpNet;
 
 use super::{State, rules};
+use crate::base::sys::lookup;
 use crate::base::sys::queue::Latest;
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
@@ -150,9 +151,9 @@ impl Runner {
         let mut before = std::mem::take(&mut self.names);
         for name in peers.iter().filter(|host| host.parse::<IpAddr>().is_err()) {
             let known = before.remove(name);
-            let found = (is_due || known.is_none()).then(|| (name.as_str(), 0).to_socket_addrs().ok()).flatten();
+            let found = (is_due || known.is_none()).then(|| lookup::host(name).ok()).flatten();
             // A name server that is down must not shut a node out.
-            let addresses = found.map(|found| found.map(|address| address.ip()).collect()).or(known);
+            let addresses = found.or(known);
             self.names.insert(name.clone(), addresses.unwrap_or_default());
         }
         if is_due {

@@ -1,10 +1,11 @@
 //! Resolves the host names of nodes on a thread of its own, because a name server may take seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, ToSocketAddrs as _};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::sys::lookup;
 use crate::base::sys::queue::Latest;
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
@@ -71,8 +72,8 @@ impl std::fmt::Debug for Resolver {
 
 /// Prefers IPv4, which most programs listen on.
 fn resolve(name: &str) -> Option<IpAddr> {
-    let addresses = (name, 0).to_socket_addrs().inspect_err(|error| warn!("cannot resolve {name}: {error}")).ok()?;
-    addresses.map(|address| address.ip()).min_by_key(IpAddr::is_ipv6)
+    let addresses = lookup::host(name).inspect_err(|error| warn!("cannot resolve {name}: {error}")).ok()?;
+    addresses.into_iter().min_by_key(IpAddr::is_ipv6)
 }
 
 const LIFETIME: Duration = Duration::from_secs(30);

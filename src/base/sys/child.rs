@@ -1,0 +1,32 @@
+//! Waits for the answer of a program, with a deadline.
+
+use std::io::{self, Read as _};
+use std::process::Child;
+use std::time::Duration;
+
+use super::time::{Instant, monotonic};
+
+/// The piped output of `child`, once it has exited. At the deadline it is killed, and the error is `TimedOut`.
+pub fn output(mut child: Child, deadline: Instant) -> io::Result<Vec<u8>> {
+    let output = read(&mut child, deadline);
+    let _ = child.kill().and_then(|()| child.wait());
+    output
+}
+
+/// Does not wait for the end of the pipe, which an agent that the program has started may keep open.
+fn read(child: &mut Child, deadline: Instant) -> io::Result<Vec<u8>> {
+    let stdout = child.stdout.take().expect("the output is piped");
+    rustix::io::ioctl_fionbio(&stdout, true)?;
+    let (mut stdout, mut output) = (stdout.take(MAX_OUTPUT_BYTES), Vec::new());
+    while monotonic() < deadline {
+        let has_exited = child.try_wait()?.is_some();
+        match stdout.read_to_end(&mut output) {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+            _ if has_exited => return Ok(output),
+            _ => std::thread::sleep(Duration::from_millis(2)),
+        }
+    }
+    Err(io::Error::new(io::ErrorKind::TimedOut, "it did not answer in time"))
+}
+
+const MAX_OUTPUT_BYTES: u64 = 1 << 20;
