@@ -5,16 +5,18 @@
 
 use std::io::{self, Read as _};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{RecvFlags, recv};
 
+use super::ssh_user::{SSH_FAILED, SshStage, SshUser};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::error::describe;
 use crate::base::sys::thread;
@@ -22,13 +24,15 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::{Code, Status};
 
 /// `ssh://[USER@]HOST[:PORT][/SOCKET]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct SshTarget {
     /// `[USER@]HOST`.
     pub destination: String,
     port: Option<u16>,
     /// The control socket on that machine; empty for its default.
     socket: String,
+    /// Whose `ssh` has made the first connection.
+    user: Arc<OnceLock<SshUser>>,
 }
 
 impl SshTarget {
@@ -53,7 +57,7 @@ impl SshTarget {
         Some(match port.filter(|_| is_word(user, "@") && is_host) {
             Some(port) => {
                 let socket = if path == "/" { String::new() } else { path.to_owned() };
-                Ok(Self { destination: destination.replace(['[', ']'], ""), port, socket })
+                Ok(Self { destination: destination.replace(['[', ']'], ""), port, socket, user: Arc::default() })
             }
             // The text is not repeated, because it may hold a password.
             None => Err(Status::new(Code::InvalidArgument, "the socket is not ssh://[USER@]HOST[:PORT][/SOCKET]")
@@ -63,21 +67,33 @@ impl SshTarget {
 
     /// Returns once the node has sent its first byte. Without a deadline, `ssh` may ask a person.
     pub fn connect(&self, deadline: Option<Instant>) -> Result<UnixStream, Status> {
+        if let Some(user) = self.user.get() {
+            return self.connect_as(user, false, deadline).map_err(|(_, status)| status);
+        }
+        let (user, socket) =
+            SshUser::find(deadline.is_none(), |user, is_quiet| self.connect_as(user, is_quiet, deadline))?;
+        self.user.get_or_init(|| user);
+        Ok(socket)
+    }
+
+    fn connect_as(&self, user: &SshUser, is_quiet: bool, deadline: Option<Instant>) -> Attempt {
         let last_attempt = deadline.unwrap_or(monotonic() + RETRY_SPAN);
         loop {
-            match self.attempt(deadline) {
-                Err(status) if status.code == Code::ResourceExhausted && monotonic() + RETRY_PAUSE < last_attempt => {
+            match self.attempt(user, is_quiet, deadline) {
+                Err((_, status))
+                    if status.code == Code::ResourceExhausted && monotonic() + RETRY_PAUSE < last_attempt =>
+                {
                     std::thread::sleep(RETRY_PAUSE.mul_f64(OsEntropy.next_u64() as f64 / u64::MAX as f64));
                 }
-                result => return result.map_err(|status| Status { code: Code::Unavailable, ..status }),
+                result => return result.map_err(|(stage, it)| (stage, Status { code: Code::Unavailable, ..it })),
             }
         }
     }
 
-    fn attempt(&self, deadline: Option<Instant>) -> Result<UnixStream, Status> {
-        let (socket, mut ssh) = self.spawn(deadline.is_none()).map_err(|error| {
-            Status::new(Code::Unavailable, format!("cannot run ssh: {}", describe(&error)))
-                .with_hint("install OpenSSH's client")
+    fn attempt(&self, user: &SshUser, is_quiet: bool, deadline: Option<Instant>) -> Attempt {
+        let (socket, mut ssh) = self.spawn(user, is_quiet, deadline.is_none()).map_err(|error| {
+            let status = Status::new(Code::Unavailable, format!("cannot run ssh: {}", describe(&error)));
+            (SshStage::Connection, status.with_hint("install OpenSSH's client"))
         })?;
         let timeout = deadline.and_then(|deadline| Timespec::try_from(deadline.since(monotonic())).ok());
         let is_ready = rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&socket, PollFlags::IN)], timeout.as_ref()));
@@ -89,8 +105,8 @@ impl SshTarget {
             if !first[..count].contains(&0) {
                 let _ = (ssh.kill(), ssh.wait());
                 let message = format!("the shell on {} prints text before skep answers", self.destination);
-                return Err(Status::new(Code::Unavailable, message)
-                    .with_hint("make its startup files, such as ~/.bashrc, print only on a terminal"));
+                let hint = "make its startup files, such as ~/.bashrc, print only on a terminal";
+                return Err((SshStage::Command, Status::new(Code::Unavailable, message).with_hint(hint)));
             }
             // `ssh` ends with the connection. Without the thread it stays a zombie until this process ends.
             let _ = thread::spawn("ssh", move || {
@@ -105,10 +121,11 @@ impl SshTarget {
         Err(self.failure(ssh))
     }
 
-    fn spawn(&self, may_ask: bool) -> io::Result<(UnixStream, Child)> {
-        let mut command = Command::new("ssh");
+    fn spawn(&self, user: &SshUser, is_quiet: bool, may_ask: bool) -> io::Result<(UnixStream, Child)> {
+        let mut command = user.command();
+        command.args(SshUser::QUIET.iter().filter(|_| is_quiet));
         command.args(["-T", "-o", "ServerAliveInterval=15", "-o", "ClearAllForwardings=yes"]);
-        if let Some(dir) = control_dir() {
+        if let Some(dir) = control_dir(user) {
             command.args(["-o", "ControlMaster=auto", "-o", "ControlPersist=10", "-S"]).arg(dir.join("skep-%C"));
         }
         if !may_ask {
@@ -125,7 +142,7 @@ impl SshTarget {
     }
 
     /// What `ssh` or the other machine's skep has said.
-    fn failure(&self, mut ssh: Child) -> Status {
+    fn failure(&self, mut ssh: Child) -> (SshStage, Status) {
         let (code, mut bytes) = (ssh.wait().ok().and_then(|status| status.code()), Vec::new());
         if let Some(stderr) = ssh.stderr.take().filter(|stderr| rustix::io::ioctl_fionbio(stderr, true).is_ok()) {
             // A control master may keep the pipe open, which ends the read with an error.
@@ -142,17 +159,24 @@ impl SshTarget {
             (_, None) => format!("check that `ssh {destination} skep status` works"),
         };
         // sshd drops some connections while many log in at once.
-        let is_dropped = code == Some(255) && text.contains("kex_exchange_identification");
+        let is_dropped = code == Some(SSH_FAILED) && text.contains("kex_exchange_identification");
+        let stage = SshStage::of(code, why);
         let code = if is_dropped { Code::ResourceExhausted } else { Code::Unavailable };
-        Status::new(code, format!("cannot reach {destination}: {:.300}", why.trim())).with_hint(hint)
+        (stage, Status::new(code, format!("cannot reach {destination}: {:.300}", why.trim())).with_hint(hint))
     }
 }
 
+type Attempt = Result<UnixStream, (SshStage, Status)>;
+
 /// A directory that only the user can enter, and whose path leaves room for the name of a socket.
-fn control_dir() -> Option<PathBuf> {
-    let variable = |name| std::env::var_os(name).map(PathBuf::from);
+fn control_dir(user: &SshUser) -> Option<PathBuf> {
+    let variable = |name| user.variable(name).map(PathBuf::from);
     let is_usable = |dir: &PathBuf| {
         let is_plain = dir.to_str().is_some_and(|text| text.len() <= MAX_DIR_BYTES && !text.contains(['%', '$']));
+        // Root creates nothing in the home of another user.
+        if let Some(uid) = user.uid() {
+            return is_plain && dir.is_absolute() && dir.metadata().is_ok_and(|it| it.uid() == uid);
+        }
         let _ = is_plain.then(|| std::fs::DirBuilder::new().mode(0o700).create(dir));
         is_plain && dir.is_absolute() && rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).is_ok()
     };
