@@ -18,7 +18,7 @@ fn systemd_finds_nothing_wrong_with_the_units() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let paths = ["skep.service", "skep-shim.service", "skep-shutdown.service"].map(|name| {
+    let paths = ["skep.service", "skep-shim.service", "skep-shutdown.service", "skep-retry.service"].map(|name| {
         let path = dir.path().join(name);
         // systemd looks whether the program is there.
         std::fs::write(&path, unit(name).replace("/usr/local/bin/skep", env!("CARGO_BIN_EXE_skep"))).unwrap();

@@ -9,10 +9,16 @@ use std::{fs, io};
 use serde_json::json;
 
 use super::changes::Changes;
+use super::firewall::{self, Source};
 use super::options::{self, Flags};
+use super::record::Record;
+use super::registries::RegistrySettings;
 use super::systemd::{self, Cursor, UnitState, systemctl};
 use super::units::{self, DAEMON, SHIM, SHUTDOWN};
-use super::{InstallArgs, OPTIONS_FILE, OWN_BINARY, TOKEN_FILE, plan, progress, refusal, requirements};
+use super::{
+    CONFIG_DIR, InstallArgs, OPTIONS_FILE, OWN_BINARY, TOKEN_FILE, exceptions, packages, plan, progress, refusal,
+    requirements, sudo,
+};
 use crate::base::sys::time::monotonic;
 use crate::base::types::Code;
 use crate::base::types::api::{Answer, QueryKind, RaftState, StatusReport};
@@ -31,15 +37,34 @@ pub fn install(common: &Common, args: &InstallArgs, out: &mut Output) -> Ended {
     let attempted = |failure: Failure| failure.while_attempting(|| "cannot install".to_owned());
     let _lock = systemd::lock(common).map_err(attempted)?;
     let mut installation = Installation::prepare(common, args).map_err(attempted)?;
-    requirements::warnings(&installation.flags, Path::exists).iter().for_each(|it| warn(common.json, it));
+    let missing = requirements::missing(&installation.flags, Path::new("/"));
+    missing.warnings.iter().for_each(|warning| warn(common.json, warning));
+    installation.has_new_packages =
+        packages::offer(&missing.packages, args.install_packages, common.json).map_err(attempted)?;
     let patience = if common.is_limited { common.timeout } else { READY_PATIENCE };
-    let started = installation.write_files().and_then(|()| installation.start(patience));
+    let started = installation
+        .write_files()
+        .and_then(|()| installation.open_firewall())
+        .and_then(|()| installation.start(patience));
     let status = started.map_err(|failure| attempted(installation.roll_back(failure)))?;
     installation.record_membership()?;
     match status {
         Some(status) if status.state == "ready" => installation.report(&status, out),
         status => Err(not_ready(status.as_deref())),
     }
+}
+
+/// Lets these nodes through the firewall, if skep has opened it. Returns whether that has changed a rule.
+pub fn admit_nodes(nodes: &[Source], json: bool) -> Result<bool, Failure> {
+    let mut record = Record::load()?;
+    let Some(opened) = &record.firewall else { return Ok(false) };
+    let flags = options::read(&fs::read_to_string(OPTIONS_FILE).unwrap_or_default()).map_err(bad_options)?;
+    let Some(plan) = firewall::Plan::follow(opened, &flags, nodes)? else { return Ok(false) };
+    let (_lock, mut changes) = (systemd::lock_units()?, Changes::default());
+    record.firewall = Some(plan.opened.clone());
+    record.save(&mut changes)?;
+    plan.apply().inspect_err(|_| drop((plan.undo(), changes.undo())))?.iter().for_each(|line| progress(json, line));
+    Ok(true)
 }
 
 struct Installation {
@@ -49,6 +74,11 @@ struct Installation {
     token: Option<Sensitive>,
     before: Before,
     changes: Changes,
+    record: Record,
+    registries: RegistrySettings,
+    firewall: Option<firewall::Plan>,
+    /// The daemon looks for a runtime only when it starts.
+    has_new_packages: bool,
     /// The manager's log between the stop of the old daemon and the start of the new one. `None` if there was no restart.
     log_at_restart: Option<LogFiles>,
 }
@@ -84,7 +114,29 @@ impl Installation {
         };
         let flags = plan::flags(stored, given, before.phase, token.is_some())?;
         flags.render().map_err(Failure::usage)?;
-        Ok(Self { json: common.json, binary, flags, token, before, changes: Changes::default(), log_at_restart: None })
+        let registries = args.registry_settings.as_deref().map(RegistrySettings::read).transpose()?.unwrap_or_default();
+        let mut record = Record::load()?;
+        // A later upgrade would open it again.
+        record.firewall.take_if(|opened| args.no_firewall && opened.is_closed());
+        let firewall = before.plan_firewall(args, &record, &flags).map_err(bad_firewall)?;
+        match &firewall {
+            Some(plan) => record.firewall = Some(plan.opened.clone()),
+            None if args.open_firewall.is_some() => progress(common.json, "neither ufw nor firewalld closes any port"),
+            None => {}
+        }
+        Ok(Self {
+            json: common.json,
+            binary,
+            flags,
+            token,
+            before,
+            changes: Changes::default(),
+            record,
+            registries,
+            firewall,
+            has_new_packages: false,
+            log_at_restart: None,
+        })
     }
 
     fn write_files(&mut self) -> Result<(), Failure> {
@@ -98,6 +150,7 @@ impl Installation {
             self.changes.remove(Path::new(TOKEN_FILE))?;
         }
         write_options(&mut self.changes, &self.before.options, &self.flags)?;
+        self.fit_to_machine()?;
         for path in self.changes.files() {
             progress(self.json, &format!("{} {}", if path.exists() { "wrote" } else { "removed" }, path.display()));
         }
@@ -110,6 +163,37 @@ impl Installation {
             true => Ok(()),
             false => Err(DAEMON.cannot_take_over(&command)),
         }
+    }
+
+    /// Only a failure to write the record or the settings for registries fails the installation.
+    fn fit_to_machine(&mut self) -> Result<(), Failure> {
+        let (earlier, mut warnings) = (self.changes.directories().count(), Vec::new());
+        for exception in exceptions::ALL {
+            let path = Path::new(exception.path);
+            let written = self.changes.write(path, exception.text().as_bytes(), 0o644);
+            let is_changed = self.changes.files().any(|changed| changed == path);
+            let read = written.and_then(|()| if is_changed { (exception.reload)() } else { Ok(()) });
+            warnings.extend(read.err().map(|failure| failure.message));
+        }
+        self.record.directories.extend(self.changes.directories().skip(earlier).map(Path::to_owned));
+        if sudo::needs_link(&self.binary) {
+            let linked = self.changes.link(Path::new(sudo::LINK), &self.binary);
+            warnings.extend(
+                linked.err().map(|it| format!("sudo finds skep only as {}: {}", self.binary.display(), it.message)),
+            );
+        }
+        let created = self.registries.write(Path::new(CONFIG_DIR), &mut self.changes, &mut warnings)?;
+        self.record.registry_files.extend(created);
+        warnings.iter().for_each(|warning| warn(self.json, warning));
+        self.record.save(&mut self.changes)
+    }
+
+    /// After the record is written, so that `uninstall` finds the rules of an interrupted run.
+    fn open_firewall(&self) -> Result<(), Failure> {
+        let Some(plan) = self.firewall.as_ref().filter(|plan| !plan.is_empty()) else { return Ok(()) };
+        let lines = plan.apply().map_err(bad_firewall)?;
+        lines.iter().chain(&plan.advice()).for_each(|line| progress(self.json, line));
+        Ok(())
     }
 
     fn write_units(&mut self) -> Result<(), Failure> {
@@ -175,6 +259,7 @@ impl Installation {
         identity(Path::new(&format!("/proc/{pid}/exe"))) == identity(&self.binary)
             && running.is_ok_and(|running| plan::of_member(running) == self.flags)
             && !self.changes.files().any(|path| path == DAEMON.path() || path.starts_with(DAEMON.drop_in_dir()))
+            && !self.has_new_packages
             && !self.is_shut_down()
     }
 
@@ -226,6 +311,9 @@ impl Installation {
         if !self.before.daemon.is_enabled && DAEMON.path().exists() {
             systemctl(&["disable", "--no-reload", DAEMON.name])?;
         }
+        if let Some(Err(failure)) = self.firewall.as_ref().map(firewall::Plan::undo) {
+            warn(self.json, &failure.message);
+        }
         self.changes.undo()?;
         systemctl(&["daemon-reload"])?;
         if self.before.daemon.pid.is_none() || self.log_at_restart.is_none() {
@@ -248,8 +336,10 @@ impl Installation {
         let members = if let Some(Answer::Members(all)) = self.ask(QueryKind::Members) { all } else { Vec::new() };
         let address = members.iter().find(|member| member.node_id == status.node_id).map(|it| clean(&it.addr));
         let role = if status.role == RaftState::Worker { "worker" } else { "manager" };
-        let is_changed =
-            self.log_at_restart.is_some() || self.changes.files().next().is_some() || !self.before.daemon.is_enabled;
+        let is_changed = self.log_at_restart.is_some()
+            || self.changes.files().next().is_some()
+            || !self.before.daemon.is_enabled
+            || self.firewall.as_ref().is_some_and(|plan| !plan.is_empty());
         if self.json {
             out.document(&json!({
                 "node_id": status.node_id, "name": status.name, "role": role, "addr": address,
@@ -298,6 +388,27 @@ impl Before {
         let phase = node::phase(dir).or(dir.join("node.json").exists().then_some(Phase::Member));
         Ok(Self { options, phase, version, daemon, shim })
     }
+
+    /// An upgrade opens nothing. A node that moves to another address takes its rules along.
+    fn plan_firewall(
+        &self,
+        args: &InstallArgs,
+        record: &Record,
+        flags: &Flags,
+    ) -> Result<Option<firewall::Plan>, Failure> {
+        let (opened, stored) = (record.firewall.as_ref(), options::read(&self.options).unwrap_or_default());
+        let has_moved =
+            opened.is_some() && ["listen", "advertise"].iter().any(|name| flags.get(name) != stored.get(name));
+        match opened {
+            _ if args.no_firewall => Ok(None),
+            _ if args.open_firewall.is_some() || has_moved || !plan::is_member(self.phase) => {
+                let further = args.open_firewall.as_deref().unwrap_or_default();
+                firewall::Plan::open(opened, flags, further, self.shim.pid.is_some())
+            }
+            Some(opened) => firewall::Plan::follow(opened, flags, &[]),
+            None => Ok(None),
+        }
+    }
 }
 
 fn write_options(changes: &mut Changes, former: &str, flags: &Flags) -> Result<(), Failure> {
@@ -330,6 +441,10 @@ To use the docker command with this swarm:
 
 fn bad_options(why: String) -> Failure {
     refusal(format!("{OPTIONS_FILE}: {why}"), "correct the file; it is UTF-8, with a line SKEP_OPTIONS=FLAGS")
+}
+
+fn bad_firewall(failure: Failure) -> Failure {
+    failure.with_hint("repair the firewall, or give --no-firewall and open the swarm's ports yourself")
 }
 
 /// It names the machine, because `skep node add` shows it on another.

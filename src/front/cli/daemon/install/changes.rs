@@ -40,6 +40,20 @@ impl Changes {
         Ok(())
     }
 
+    /// Creates a symbolic link, unless the path exists.
+    pub fn link(&mut self, path: &Path, target: &Path) -> Result<(), Failure> {
+        if path.symlink_metadata().is_err() {
+            std::os::unix::fs::symlink(target, path).map_err(|error| failed(path, &error))?;
+            self.0.push((path.to_owned(), Before::NoFile));
+        }
+        Ok(())
+    }
+
+    /// The directories that were created.
+    pub fn directories(&self) -> impl Iterator<Item = &Path> {
+        self.0.iter().filter(|(_, before)| *before == Before::NoDirectory).map(|(path, _)| path.as_path())
+    }
+
     /// The files that were written or removed.
     pub fn files(&self) -> impl Iterator<Item = &Path> {
         self.0.iter().filter(|(_, before)| *before != Before::NoDirectory).map(|(path, _)| path.as_path())
@@ -61,8 +75,8 @@ impl Changes {
 
     fn replace(&mut self, path: &Path, new: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
         let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
-        if !dir.exists() {
-            fs::create_dir_all(dir)?;
+        for dir in Vec::from_iter(dir.ancestors().take_while(|dir| !dir.exists())).into_iter().rev() {
+            fs::create_dir(dir)?;
             self.0.push((dir.to_owned(), Before::NoDirectory));
             fs::set_permissions(dir, Permissions::from_mode(0o755))?;
         }
@@ -118,11 +132,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (path, mut changes) = (|name: &str| dir.path().join(name), Changes::default());
         ["same", "other", "gone"].into_iter().for_each(|name| fs::write(path(name), "1").unwrap());
-        for (name, contents) in [("same", b"1"), ("other", b"2"), ("sub/new", b"2")] {
+        for (name, contents) in [("same", b"1"), ("other", b"2"), ("sub/sub/new", b"2")] {
             changes.write(&path(name), contents, 0o600).unwrap();
         }
         changes.remove(&path("gone")).unwrap();
-        assert_eq!(Vec::from_iter(changes.files()), ["other", "sub/new", "gone"].map(path));
+        assert_eq!(Vec::from_iter(changes.files()), ["other", "sub/sub/new", "gone"].map(path));
         finish(&mut changes);
         drop(changes);
         let show = |it: fs::DirEntry| {

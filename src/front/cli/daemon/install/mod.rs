@@ -8,12 +8,19 @@
 //! | `plan` | the daemon's flags, from the stored and the given ones |
 //! | `apply` | the steps of an installation, and their rollback |
 //! | `options`, `units` | the contents of the options file and of the units |
+//! | `exceptions` | the files that make needrestart and the network managers leave skep alone |
+//! | `firewall` | the swarm's ports in ufw or firewalld |
+//! | `registries` | the settings for registries that `node add` brings |
+//! | `packages`, `sudo` | missing packages, and the link that `sudo skep` needs |
+//! | `record` | what `uninstall` must know of all that |
 //! | `changes` | writes that can be undone |
 //! | `systemd`, `requirements` | questions to the machine |
 //! | `uninstall` | `skep uninstall` |
 //!
 //! Invariants: a running shim is never restarted, so no task is. The binary keeps its path, because the shim executes that path
 //! in an upgrade. The options of a member have `--existing`. A join token is in no argument of a program that is started here.
+
+use std::path::PathBuf;
 
 use clap::Args;
 
@@ -24,14 +31,20 @@ use crate::front::cli::common::output::tell;
 
 mod apply;
 mod changes;
+mod exceptions;
+pub mod firewall;
 pub mod options;
+mod packages;
 mod plan;
+mod record;
+pub mod registries;
 mod requirements;
+mod sudo;
 mod systemd;
 mod uninstall;
 mod units;
 
-pub use apply::install;
+pub use apply::{admit_nodes, install};
 pub use uninstall::uninstall;
 
 #[derive(Clone, Debug, Args)]
@@ -42,6 +55,19 @@ pub struct InstallArgs {
     /// anything as root
     #[arg(long, value_name = "GROUP", conflicts_with = "socket_group")]
     group: Option<String>,
+    /// Install the packages that containers need, without asking
+    #[arg(long)]
+    install_packages: bool,
+    /// Open the swarm's ports in ufw or firewalld, as the first installation does; also for nodes at these addresses or in
+    /// these subnets
+    #[arg(long, value_name = "CIDR,...", num_args = 0..=1, value_delimiter = ',')]
+    open_firewall: Option<Vec<firewall::Source>>,
+    /// Leave the firewall as it is
+    #[arg(long, conflicts_with = "open_firewall")]
+    no_firewall: bool,
+    /// The file that `skep node add` has brought
+    #[arg(long, value_name = "FILE", hide = true)]
+    registry_settings: Option<PathBuf>,
     #[command(flatten)]
     run: RunArgs,
 }

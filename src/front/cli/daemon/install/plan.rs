@@ -82,9 +82,11 @@ fn for_daemon(mut given: Flags) -> Result<Flags, Failure> {
     if given.has("group") && !given.has("docker-socket") {
         given.set("docker-socket", Some(SHARED_DOCKER_SOCKET));
     }
-    Ok(given.without(&["group", "token", "token-file", "json", "stale", "timeout"]))
+    Ok(given.without(&["token", "token-file", "json", "stale", "timeout"]).without(&OF_INSTALL))
 }
 
+/// `skep run` lacks these.
+const OF_INSTALL: [&str; 5] = ["group", "install-packages", "open-firewall", "no-firewall", "registry-settings"];
 /// By the `ProtectHome=` and `PrivateTmp=` of the unit.
 const HIDDEN: [&str; 4] = ["/home", "/root", "/tmp", "/var/tmp"];
 /// The unit gives these itself.
@@ -106,7 +108,10 @@ mod tests {
     #[test]
     fn given_flags_replace_their_stored_values_and_the_others_stay() {
         let stored = "--peer a --peer b --name n --join m --token-file /t";
-        assert_eq!(check(stored, "--peer c --timeout 1m", Some(Phase::Worker)), "--existing --name n --peer c");
+        assert_eq!(
+            check(stored, "--peer c --timeout 1m --open-firewall --install-packages", Some(Phase::Worker)),
+            "--existing --name n --peer c"
+        );
     }
 
     #[test]

@@ -26,6 +26,11 @@ pub fn lock(common: &Common) -> Result<File, Failure> {
     if !Path::new("/run/systemd/system").is_dir() {
         return Err(refusal("this machine does not run systemd", "have its service manager start `skep run`"));
     }
+    lock_units()
+}
+
+/// The lock of [`lock`], for root.
+pub fn lock_units() -> Result<File, Failure> {
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::refused(Code::PermissionDenied, "it needs root").with_hint("run the command with sudo"));
     }
@@ -41,8 +46,14 @@ pub fn lock(common: &Common) -> Result<File, Failure> {
 
 /// Runs a program to its end, out of reach of the terminal's signals, and returns its output.
 pub fn run(program: impl AsRef<OsStr>, arguments: &[&str]) -> Result<String, Failure> {
-    let line = format!("{} {}", program.as_ref().display(), arguments.join(" "));
-    let output = Command::new(program).args(arguments).stdin(Stdio::null()).process_group(0).output();
+    output(Command::new(program).args(arguments))
+}
+
+/// As [`run`]. The output is not translated, because some of it is parsed.
+pub fn output(command: &mut Command) -> Result<String, Failure> {
+    let words = [command.get_program()].into_iter().chain(command.get_args());
+    let line = words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ");
+    let output = command.env("LC_ALL", "C").stdin(Stdio::null()).process_group(0).output();
     let output = output.map_err(|error| Failure::internal(format!("cannot run `{line}`: {error}")))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     match output.status.success() {

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use super::changes::Changes;
 use super::options::{self, Flags};
+use super::record::Record;
 use super::systemd::{self, UnitState, systemctl};
 use super::units::{self, DAEMON};
-use super::{CONFIG_DIR, OPTIONS_FILE, OWN_BINARY, TOKEN_FILE, UninstallArgs, progress, refusal};
+use super::{CONFIG_DIR, OPTIONS_FILE, OWN_BINARY, TOKEN_FILE, UninstallArgs, exceptions, progress, refusal, sudo};
 use crate::base::sys::time::monotonic;
 use crate::base::sys::tree;
 use crate::base::types::api::{Admin, Answer, Filter, QueryKind, RaftState};
@@ -59,6 +61,7 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
         }
         false => Err(Failure { hint: format!("{}; --force goes on all the same", failure.hint), ..failure }),
     };
+    let record = Record::load().or_else(|it| unless_forced(it).map(|()| Record::default()))?;
     let mut daemon = connect(common, &flags);
     if daemon.is_some() && UnitState::of(DAEMON)?.pid.is_none() {
         return Err(refusal(format!("a daemon that is not skep.service uses {SYSTEM_DATA_DIR}"), "stop it first"));
@@ -85,6 +88,7 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
     let stopped = systemd::run(OWN_BINARY, &["shim", "--stop", "--data-dir", SYSTEM_DATA_DIR]);
     stopped.map(drop).or_else(|it| unless_forced(it.with_hint("start the engine and skep, and repeat the command")))?;
     leftovers.remove(args.purge).iter().for_each(|warning| warn(json, warning));
+    restore_machine(record, &binary, args.purge, json)?;
     remove_units(args.purge)?;
     if args.purge {
         node::purge(dir).iter().for_each(|warning| warn(json, warning));
@@ -183,6 +187,28 @@ fn consequences(args: &UninstallArgs, standing: Standing, volumes: &[String]) ->
 
 fn stop(unit: units::Unit) -> Result<(), Failure> {
     if unit.path().exists() { systemctl(&["stop", unit.name]) } else { Ok(()) }
+}
+
+/// The settings for registries are options, and so are the sources that the firewall has admitted. Both stay unless `purges`.
+///
+/// No program is told to read its files again: an exception for links that are gone has no effect.
+fn restore_machine(mut record: Record, binary: &Path, purges: bool, json: bool) -> Result<(), Failure> {
+    if let Some(Err(failure)) = record.firewall.as_mut().map(|opened| opened.close()) {
+        warn(json, &format!("skep's rules may stay in the firewall: {}", failure.message));
+    }
+    exceptions::ALL.iter().try_for_each(|exception| remove(Path::new(exception.path)))?;
+    record.remove_directories();
+    if fs::read_link(sudo::LINK).is_ok_and(|target| target == binary) {
+        remove(Path::new(sudo::LINK))?;
+    }
+    if purges {
+        for name in std::mem::take(&mut record).registry_files {
+            remove(&Path::new(CONFIG_DIR).join(&name))?;
+            // They stay if they have other files.
+            name.ancestors().skip(1).for_each(|dir| drop(fs::remove_dir(Path::new(CONFIG_DIR).join(dir))));
+        }
+    }
+    record.save(&mut Changes::default())
 }
 
 /// An operator's drop-ins are options, and stay unless `purges`.

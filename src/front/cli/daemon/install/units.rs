@@ -18,7 +18,9 @@ pub const SHIM: Unit =
     Unit { name: "skep-shim.service", template: include_str!("../../../../../scripts/skep-shim.service") };
 pub const SHUTDOWN: Unit =
     Unit { name: "skep-shutdown.service", template: include_str!("../../../../../scripts/skep-shutdown.service") };
-pub const ALL: [Unit; 3] = [SHUTDOWN, DAEMON, SHIM];
+const RETRY: Unit =
+    Unit { name: "skep-retry.service", template: include_str!("../../../../../scripts/skep-retry.service") };
+pub const ALL: [Unit; 4] = [RETRY, SHUTDOWN, DAEMON, SHIM];
 
 impl Unit {
     pub fn path(self) -> PathBuf {

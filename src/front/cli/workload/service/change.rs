@@ -15,6 +15,7 @@ use crate::front::cli::common::context::CommandContext;
 use crate::front::cli::common::escape::clean;
 use crate::front::cli::common::exit::Failure;
 use crate::front::cli::common::output::{tell, warn};
+use crate::front::cli::daemon::install::firewall::warn_of_closed_ports;
 use crate::transport::client::Written;
 
 pub fn create(
@@ -33,6 +34,7 @@ pub fn create(
     if pinned::is_loose(&spec) {
         warn(context.out.json, &pinned::advice(&[&name], "add `--label skep.volumes=pin`"));
     }
+    warn_of_closed_ports(context, &spec.endpoint);
     let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
     write_and_wait(context, "create service", writes, &Goal::Tasks, &args.change)
 }
@@ -63,6 +65,7 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         }
         let (removed, added) = (&args.flags.removals.network_rm, &args.flags.additions.network);
         warnings.extend(networks::apply(&mut service.spec, removed, added, |name| network_id(context, name))?);
+        let published = service.spec.endpoint.clone().filter(|_| !args.flags.additions.publish.is_empty());
         let write = WorkloadWrite::UpdateService {
             service: service.id.to_string(),
             spec: Box::new(service.spec),
@@ -74,6 +77,7 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
             Err(failure) => return Err(failure),
             Ok(written) => {
                 warnings.iter().for_each(|warning| warn(context.out.json, warning));
+                warn_of_closed_ports(context, &published);
                 return Ok(written);
             }
         }

@@ -14,6 +14,7 @@ use crate::front::cli::common::context::CommandContext;
 use crate::front::cli::common::escape::clean;
 use crate::front::cli::common::exit::{Exit, Failure};
 use crate::front::cli::common::output::warn;
+use crate::front::cli::daemon::install::firewall::warn_of_closed_ports;
 use crate::front::cli::workload::service::spec::{pin, registry};
 use crate::front::cli::workload::service::wait::{Goal, Target, Waiter, is_transient};
 use crate::front::cli::workload::service::{CommandError, WaitArgs, pinned};
@@ -51,6 +52,7 @@ pub fn deploy(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs
     if let names @ [_, ..] = &Vec::from_iter(loose.map(|step| step.name.as_str()))[..] {
         warn(json, &pinned::advice(names, "add `skep.volumes: pin` to deploy.labels, or deploy with --compose"));
     }
+    warn_of_closed_ports(context, plan.steps.iter().filter_map(|step| step.created()?.endpoint.as_ref()));
     let mut report = Report::default();
     if args.dry_run {
         plan.steps.iter().try_for_each(|step| report.add(context, step))?;
