@@ -126,6 +126,7 @@ fn node_add_checks_the_processor_first_and_passes_a_token_on_standard_input() {
     fs::write(dir.join("binary"), [b"\x7fELF\x02\x01".as_slice(), &[0; 12], &[183, 0]].concat()).unwrap();
     let ended = skep(|command| {
         command.env("PATH", format!("{}:/usr/bin:/bin", dir.display())).arg("--socket").arg(manager.socket());
+        command.env_remove("SUDO_UID").env("SKEP_REGISTRY_CONFIG", dir);
         command.current_dir(dir).args("node add --binary binary x86_64 aarch64 -- --join m1".split(' '));
     });
     assert_eq!(ended.code, Some(3));

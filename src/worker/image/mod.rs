@@ -75,5 +75,6 @@ pub use platform::Platform;
 pub use pushed::{Export, Pushed};
 pub use reference::Reference;
 pub use saved::{Saved, SavedImage};
+pub use settings::SettingsDirs;
 pub use source::{resolve, resolve_digest};
 pub use store::{Image, Lease, Store};

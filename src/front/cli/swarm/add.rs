@@ -1,24 +1,31 @@
 //! `skep node add`: runs `skep install` on other machines through the system's `ssh`, whose configuration applies.
 
-use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Write as _};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde_json::json;
 
+use self::host::{Host, quote};
+use self::machine::{Access, Machine, PROBE, Processor, processor_of};
 use super::tokens;
-use crate::base::types::api::Write;
-use crate::base::types::object::Sensitive;
-use crate::base::types::{Code, Role};
+use crate::base::types::Kind;
+use crate::base::types::api::{Filter, Write};
+use crate::base::types::object::{Object, Sensitive};
 use crate::front::cli::common::args::{RoleArg, WriteArgs};
-use crate::front::cli::common::context::{CommandContext, read_data, unexpected};
-use crate::front::cli::common::escape::clean;
+use crate::front::cli::common::context::{CommandContext, SHARED_SOCKET, SYSTEM_DATA_DIR, read_data, unexpected};
 use crate::front::cli::common::exit::{DONE, Ended, Failure};
 use crate::front::cli::common::nodes;
+use crate::front::cli::common::output::warn;
+use crate::front::cli::daemon::install::firewall::{Source, admit_command};
 use crate::front::cli::daemon::install::options::Flags;
-use crate::front::cli::daemon::install::{OWN_BINARY, progress, refusal};
+use crate::front::cli::daemon::install::registries::RegistrySettings;
+use crate::front::cli::daemon::install::{OWN_BINARY, admit_nodes, progress, refusal};
+use crate::transport::client::SshTarget;
+use crate::worker::image::SettingsDirs;
+
+mod host;
+mod machine;
 
 #[derive(Clone, Debug, Args)]
 pub struct AddArgs {
@@ -28,6 +35,16 @@ pub struct AddArgs {
     /// The binary to install, for machines with another processor [default: this one]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// Install the packages that containers need on each machine
+    #[arg(long)]
+    install_packages: bool,
+    /// What to do with this machine's mirrors, insecure registries and certificates of registries [default: add; none for a
+    /// machine that is a node already]
+    #[arg(long, value_name = "MODE", ignore_case = true)]
+    registry_settings: Option<SettingsMode>,
+    /// Also copy this machine's logins and client certificates for registries
+    #[arg(long)]
+    with_registry_auth: bool,
     /// Destinations for ssh; the user is root, or may use sudo
     #[arg(value_name = "USER@HOST", required = true, value_parser = destination)]
     hosts: Vec<String>,
@@ -36,17 +53,32 @@ pub struct AddArgs {
     flags: Vec<String>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum SettingsMode {
+    /// Copy the files that a machine lacks
+    Add,
+    /// Also replace those that differ
+    Replace,
+    /// Copy nothing
+    None,
+}
+
 /// `skep node add`. One host at a time, because ssh may ask questions, and managers join one by one.
 pub fn add_nodes(context: &mut CommandContext, args: &AddArgs) -> Ended {
     let binary = read_data(args.binary.as_deref().unwrap_or(Path::new(OWN_BINARY)), MAX_BINARY_BYTES)?;
     let processor = processor_of(&binary).ok_or_else(|| {
         Failure::usage("--binary is not a program for a known processor").with_hint("`scripts/dist` builds one")
     })?;
-    let job = Job { binary, processor, flags: install_flags(context, &args.flags)?, role: args.role.into() };
+    let job = Job {
+        args,
+        binary,
+        processor,
+        flags: install_flags(context, args)?,
+        registries: registry_settings(context, args)?,
+    };
     let (json, mut rows, mut failures) = (context.out.json, Vec::new(), Vec::new());
     for destination in &args.hosts {
-        let host = Host { destination, json };
-        let failure = job.add(context, &host).err();
+        let failure = job.add(context, destination).err();
         let failure = failure.map(|it| it.while_attempting(|| format!("cannot add {destination}")));
         if let Some(failure) = failure.as_ref().filter(|_| args.hosts.len() > 1) {
             progress(json, failure.text().trim_end());
@@ -77,7 +109,8 @@ pub fn destination(text: &str) -> Result<String, String> {
 }
 
 /// The flags for `skep install`, without the token, quoted for a shell.
-fn install_flags(context: &mut CommandContext, given: &[String]) -> Result<String, Failure> {
+fn install_flags(context: &mut CommandContext, args: &AddArgs) -> Result<String, Failure> {
+    let given = &args.flags;
     let line = ["skep", "install"].map(str::to_owned).into_iter().chain(given.iter().cloned());
     let flags =
         Flags::of_command_line(line).map_err(|why| Failure::usage(why).with_hint("see `skep install --help`"))?;
@@ -86,6 +119,7 @@ fn install_flags(context: &mut CommandContext, given: &[String]) -> Result<Strin
     }
     let (own_id, mut words) = (context.client.hello().node_id, given.to_vec());
     let own = nodes::member_reports(context)?.into_iter().find(|it| it.node_id == own_id).ok_or_else(unexpected)?;
+    words.extend((args.install_packages && !flags.has("install-packages")).then(|| "--install-packages".to_owned()));
     if !flags.has("join") {
         if own.addr.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback()) {
             let why = format!("other machines cannot reach this manager at {}", own.addr);
@@ -96,182 +130,164 @@ fn install_flags(context: &mut CommandContext, given: &[String]) -> Result<Strin
     Ok(words.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" "))
 }
 
-/// What every host gets.
-struct Job {
-    binary: Vec<u8>,
-    /// The starts of the names that `uname -m` prints where the binary runs.
-    processor: &'static [&'static str],
-    flags: String,
-    role: Role,
+/// With `--socket ssh://`, this machine's settings are not the swarm's, and travel only on request.
+fn registry_settings(context: &CommandContext, args: &AddArgs) -> Result<RegistrySettings, Failure> {
+    if args.registry_settings == Some(SettingsMode::None) && args.with_registry_auth {
+        return Err(
+            Failure::usage("--with-registry-auth contradicts `--registry-settings none`").with_hint("leave out one")
+        );
+    }
+    let is_remote = SshTarget::parse(&context.socket).is_some();
+    if args.registry_settings == Some(SettingsMode::None) || is_remote && !args.names_registries() {
+        return Ok(RegistrySettings::default());
+    }
+    let mut warnings = Vec::new();
+    let mut settings = RegistrySettings::collect(&SettingsDirs::from_environment().dirs, &mut warnings);
+    warnings.iter().for_each(|warning| warn(context.out.json, warning));
+    settings.replaces = args.registry_settings == Some(SettingsMode::Replace);
+    if !args.with_registry_auth && settings.remove_logins() {
+        progress(context.out.json, "this machine's logins for registries stay here; --with-registry-auth copies them");
+    }
+    Ok(settings)
 }
 
-impl Job {
-    fn add(&self, context: &mut CommandContext, host: &Host<'_>) -> Result<(), Failure> {
-        host.say("checking the machine");
-        let access = self.check(&host.ask(PROBE, b"")?)?;
+impl AddArgs {
+    const fn names_registries(&self) -> bool {
+        self.registry_settings.is_some() || self.with_registry_auth
+    }
+
+    fn names_firewall(&self) -> bool {
+        self.flags.iter().any(|flag| flag.starts_with("--open-firewall") || flag == "--no-firewall")
+    }
+}
+
+/// What every host gets.
+struct Job<'a> {
+    args: &'a AddArgs,
+    binary: Vec<u8>,
+    processor: Processor,
+    flags: String,
+    registries: RegistrySettings,
+}
+
+impl Job<'_> {
+    fn add(&self, context: &mut CommandContext, destination: &str) -> Result<(), Failure> {
+        let json = context.out.json;
+        let (host, machine) = Host::log_in(destination, json, PROBE, |answer| Machine::of(answer, self.processor))?;
         host.say(&format!("copying skep ({} MB)", self.binary.len().div_ceil(1_000_000)));
-        let dir = host.ask(COPY, &self.binary).map_err(|failure| {
+        let answer = host.ask(COPY, &self.binary).map_err(|failure| {
             failure.with_hint("the user's home needs room for skep; `scripts/dist` builds one that needs no library")
         })?;
+        let (dir, version) = answer.rsplit_once(" skep ").unwrap_or((&answer, VERSION));
+        let known = node_addresses(context);
         let once = WriteArgs { change_id: None };
-        let created = tokens::make(context).and_then(|token| {
+        let prepared = self.further_flags(&host, machine, dir, version, &known).and_then(|flags| {
+            let (token, role) = (tokens::make(context)?, self.args.role.into());
             let (labels, ttl_ms, uses) = (Default::default(), Some(TOKEN_TTL_MS), Some(1));
-            let write = Write::CreateToken { role: self.role, labels, ttl_ms, uses, token: token.clone() };
-            Ok((context.write(&once, write)?.id, token))
+            let write = Write::CreateToken { role, labels, ttl_ms, uses, token: token.clone() };
+            Ok((flags, context.write(&once, write)?.id, token))
         });
-        let (id, token) = created.inspect_err(|_| drop(host.run(&in_directory(&dir, ":"), b"", |_| {})))?;
-        let installed = self.install(host, access, &dir, &token);
+        let (flags, id, token) = prepared.inspect_err(|_| drop(host.run(&in_directory(dir, ":"), b"", |_| {})))?;
+        let installed = install(&host, machine.access, dir, &format!("{}{flags}", self.flags), &token);
         // It expires by itself if this fails.
         let _ = context.write(&once, Write::RemoveToken { token: id.to_string() });
+        admit_new_nodes(context, &known);
         installed
     }
 
-    /// Judges the answer to [`PROBE`].
-    fn check(&self, answer: &str) -> Result<Access, Failure> {
-        match *answer.split(' ').collect::<Vec<_>>() {
-            ["Linux", machine, ..] if !self.processor.iter().any(|start| machine.starts_with(start)) => Err(refusal(
-                format!("its processor is {machine}, and the binary is for {}", self.processor[0]),
-                "build skep for it with `scripts/dist`, and give that file with --binary",
-            )),
-            ["Linux", _, "systemd", "root"] => Ok(Access::Root),
-            ["Linux", _, "systemd", "sudo"] => Ok(Access::Sudo),
-            ["Linux", _, "systemd", "password"] if io::stdin().is_terminal() => Ok(Access::Password),
-            ["Linux", _, "systemd", _] => Err(refusal(
-                "the user is not root, and cannot use sudo without a password",
-                "connect as root; or, if sudo needs a password, run the command on a terminal",
-            )),
-            _ => Err(refusal("it does not run Linux with systemd", "on Linux, start `skep run --join` there")),
-        }
-    }
-
-    fn install(&self, host: &Host<'_>, access: Access, dir: &str, token: &Sensitive) -> Result<(), Failure> {
-        let script = |sudo: &str, input: &str| {
-            in_directory(dir, &format!(r#"{sudo} "$dir/skep" install {} --token-file - {input}"#, self.flags))
-        };
-        match access {
-            Access::Root => host.run(&script("", ""), &token.0, |line| host.say(line)),
-            Access::Sudo => host.run(&script("sudo -n", ""), &token.0, |line| host.say(line)),
-            // The terminal is needed for the password, so the token waits in the private directory.
-            Access::Password => {
-                host.run(&format!("cat >{}/token", quote(dir)), &token.0, |_| {})?;
-                let mut ssh = host.command("-t", &script("sudo", r#"<"$dir/token""#));
-                let status = ssh.stdout(io::stderr()).status().map_err(no_ssh)?;
-                let why = "the node is not ready; the lines above say why";
-                host.outcome(status.code(), why.to_owned(), String::new())
+    /// The flags that depend on the machine. An upgrade gets only what was asked for.
+    fn further_flags(
+        &self,
+        host: &Host<'_>,
+        machine: Machine,
+        dir: &str,
+        version: &str,
+        nodes: &[Source],
+    ) -> Result<String, Failure> {
+        let mut flags = String::new();
+        let has_settings = !self.registries.is_empty() && (!machine.is_node || self.args.names_registries());
+        // Another version may lack the flags.
+        if version != VERSION {
+            if has_settings {
+                warn(
+                    host.json,
+                    &format!("the settings for registries stay here, because --binary is not skep {VERSION}"),
+                );
             }
+            return Ok(flags);
+        }
+        if has_settings {
+            host.run(&format!("cat >{}/registries", quote(dir)), &self.registries.encode(), |_| {})?;
+            flags.push_str(r#" --registry-settings "$dir/registries""#);
+        }
+        if machine.has_firewall && !machine.is_node && !nodes.is_empty() && !self.args.names_firewall() {
+            flags.push_str(&format!(" --open-firewall {}", list(nodes)));
+        }
+        Ok(flags)
+    }
+}
+
+fn install(host: &Host<'_>, access: Access, dir: &str, flags: &str, token: &Sensitive) -> Result<(), Failure> {
+    let script = |sudo: &str, input: &str| {
+        in_directory(dir, &format!(r#"{sudo} "$dir/skep" install {flags} --token-file - {input}"#))
+    };
+    match access {
+        Access::Root => host.run(&script("", ""), &token.0, |line| host.say(line)),
+        Access::Sudo => host.run(&script("sudo -n", ""), &token.0, |line| host.say(line)),
+        // The terminal is needed for the password, so the token waits in the private directory.
+        Access::Password => {
+            host.run(&format!("cat >{}/token", quote(dir)), &token.0, |_| {})?;
+            host.run_on_terminal(&script("sudo", r#"<"$dir/token""#), "the node is not ready; the lines above say why")
         }
     }
 }
 
-/// How the user becomes root.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Access {
-    Root,
-    Sudo,
-    Password,
+/// Those from which the nodes reach the managers. Without an answer there are none, and each node admits only its neighbours.
+fn node_addresses(context: &mut CommandContext) -> Vec<Source> {
+    let nodes = context.client.list(Kind::Node, &Filter::default(), false, context.timeout).unwrap_or_default();
+    let address = |object| if let Object::Node(node) = object { node.status.addr.parse::<IpAddr>().ok() } else { None };
+    nodes
+        .into_iter()
+        .filter_map(address)
+        .filter(|ip| !ip.is_loopback() && !ip.is_unspecified())
+        .map(Source::from)
+        .collect()
 }
 
-struct Host<'a> {
-    destination: &'a str,
-    json: bool,
-}
-
-impl Host<'_> {
-    fn say(&self, line: &str) {
-        progress(self.json, &format!("{}: {}", self.destination, clean(line)));
+/// In this machine's firewall, if it is the installed node that the command talks to.
+fn admit_new_nodes(context: &mut CommandContext, known: &[Source]) {
+    if !context.socket.starts_with(SYSTEM_DATA_DIR) && context.socket != Path::new(SHARED_SOCKET) {
+        return;
     }
-
-    /// The script runs in `sh`, whatever the user's shell is.
-    fn command(&self, terminal_flag: &str, script: &str) -> Command {
-        let mut ssh = Command::new("ssh");
-        ssh.args([terminal_flag, "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=15", "--", self.destination]);
-        ssh.arg(format!("sh -c {}", quote(script)));
-        ssh
-    }
-
-    /// What a script prints after [`ANSWER`]. Banners and login scripts print other lines.
-    fn ask(&self, script: &str, input: &[u8]) -> Result<String, Failure> {
-        let mut answer = None;
-        self.run(script, input, |line| answer = line.split_once(ANSWER).map(|it| it.1.to_owned()).or(answer.take()))?;
-        answer.ok_or_else(|| refusal("it did not run the command", "check that the user has a shell there"))
-    }
-
-    /// Passes on each line of output, except skep's error and its hint, which become the failure.
-    fn run(&self, script: &str, input: &[u8], mut on_line: impl FnMut(&str)) -> Result<(), Failure> {
-        let (output, writer) = io::pipe().map_err(no_ssh)?;
-        let errors = writer.try_clone().map_err(no_ssh)?;
-        let spawned = self.command("-T", script).stdin(Stdio::piped()).stdout(writer).stderr(errors).spawn();
-        let mut ssh = spawned.map_err(no_ssh)?;
-        let (stdin, mut last, mut error, mut hint) = (ssh.stdin.take(), String::new(), None, String::new());
-        std::thread::scope(|scope| {
-            // If the other end stops reading, its exit code and its output say why.
-            scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(input)));
-            for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
-                String::from_utf8_lossy(&line).trim().clone_into(&mut last);
-                match last.split_once(": ") {
-                    Some(("skep", why)) if !why.starts_with("warning: ") => error = Some(why.to_owned()),
-                    Some(("hint", text)) => text.clone_into(&mut hint),
-                    _ => on_line(&last),
-                }
-            }
-        });
-        self.outcome(ssh.wait().map_err(no_ssh)?.code(), error.unwrap_or(last), hint)
-    }
-
-    /// By the exit code of ssh, which is that of the script if it has run.
-    fn outcome(&self, code: Option<i32>, why: String, hint: String) -> Result<(), Failure> {
-        match code {
-            Some(0) => Ok(()),
-            Some(SSH_FAILED) => Err(Failure::refused(Code::Unavailable, why).with_hint(format!(
-                "`ssh {}` must work for this user; under sudo, `sudo --preserve-env=SSH_AUTH_SOCK` keeps your agent",
-                self.destination
-            ))),
-            Some(2 | 3) => Err(refusal(why, hint)),
-            Some(4) => Err(Failure::refused(Code::Unavailable, why).with_hint(hint)),
-            _ => Err(Failure::internal(why).with_hint(hint)),
+    let (json, mut new) = (context.out.json, node_addresses(context));
+    new.retain(|address| !known.contains(address));
+    let command = admit_command(&list(&new));
+    match admit_nodes(&new, json) {
+        Ok(true) if known.len() > 1 => warn(json, &format!("on each earlier node with a firewall, run `{command}`")),
+        Ok(_) => {}
+        Err(failure) => {
+            warn(json, &format!("cannot open this machine's firewall: {}; run `{command}`", failure.message))
         }
     }
+}
+
+fn list(addresses: &[Source]) -> String {
+    addresses.iter().map(Source::to_string).collect::<Vec<_>>().join(",")
 }
 
 /// A script that has the directory of [`COPY`] in `$dir`, and deletes it afterwards.
 fn in_directory(dir: &str, command: &str) -> String {
-    let clean_up = r#"trap 'rm -f "$dir/skep" "$dir/token"; rmdir "$dir"' EXIT; trap 'exit 1' HUP INT"#;
+    let clean_up =
+        r#"trap 'rm -f "$dir/skep" "$dir/token" "$dir/registries"; rmdir "$dir"' EXIT; trap 'exit 1' HUP INT"#;
     format!("dir={}; {clean_up}; {command}", quote(dir))
 }
 
-fn quote(word: &str) -> String {
-    shlex::Quoter::new().allow_nul(true).quote(word).expect("only NUL is ever refused").into_owned()
-}
-
-fn no_ssh(error: io::Error) -> Failure {
-    Failure::internal(format!("cannot run ssh: {error}")).with_hint("install the package openssh-client")
-}
-
-/// By `e_machine` in the ELF header (elf(5)).
-fn processor_of(binary: &[u8]) -> Option<&'static [&'static str]> {
-    let &[0x7f, b'E', b'L', b'F', _, order, .., first, second] = binary.first_chunk::<20>()? else { return None };
-    Some(match u16::from_le_bytes(if order == libc::ELFDATA2LSB { [first, second] } else { [second, first] }) {
-        libc::EM_X86_64 => &["x86_64"],
-        libc::EM_386 => &["i686", "x86_64"],
-        libc::EM_AARCH64 => &["aarch64"],
-        // Raspberry Pi OS runs 32-bit programs on a 64-bit kernel.
-        libc::EM_ARM => &["arm", "aarch64"],
-        libc::EM_RISCV => &["riscv"],
-        libc::EM_PPC64 => &["ppc64"],
-        libc::EM_S390 => &["s390"],
-        _ => return None,
-    })
-}
-
-const ANSWER: &str = "skep-answer ";
-const PROBE: &str = "init=other; [ -d /run/systemd/system ] && init=systemd; access=none; \
-    if [ $(id -u) = 0 ]; then access=root; elif sudo -n true 2>/dev/null; then access=sudo; \
-    elif command -v sudo >/dev/null; then access=password; fi; echo skep-answer $(uname -sm) $init $access";
 /// Into the home directory, because `/tmp` often forbids programs. It also shows that the binary runs there.
 const COPY: &str = "dir=$(mktemp -d \"$HOME/.skep-add.XXXXXX\") || exit; \
-    cat >\"$dir/skep\" && chmod 700 \"$dir/skep\" && \"$dir/skep\" --version && echo \"skep-answer $dir\" || \
+    cat >\"$dir/skep\" && chmod 700 \"$dir/skep\" && version=$(\"$dir/skep\" --version) && \
+    echo \"skep-answer $dir $version\" || \
     { rm -f \"$dir/skep\"; rmdir \"$dir\"; exit 1; }";
-const SSH_FAILED: i32 = 255;
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 const TOKEN_TTL_MS: u64 = 15 * 60_000;
 /// Above a binary with debug information.
 const MAX_BINARY_BYTES: usize = 1 << 30;
@@ -279,19 +295,6 @@ const MAX_BINARY_BYTES: usize = 1 << 30;
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_machine_needs_the_binarys_processor_systemd_and_root() {
-        let header = [b"\x7fELF\x02\x01".as_slice(), &[0; 12], &[183, 0]].concat();
-        let processor = processor_of(&header).unwrap_or_default();
-        let job = Job { binary: header, processor, flags: String::new(), role: Role::Worker };
-        let check = |answer| job.check(answer).map_err(|failure| failure.message);
-        assert_eq!(check("Linux aarch64 systemd sudo"), Ok(Access::Sudo));
-        let other = check("Linux armv7l systemd root");
-        assert_eq!(other, Err("its processor is armv7l, and the binary is for aarch64".to_owned()));
-        assert!(check("Linux aarch64 other root").is_err() && check("Linux aarch64 systemd none").is_err());
-        assert_eq!(processor_of(b"#!/bin/sh\nexec skep \"$@\"\n"), None);
-    }
 
     #[test]
     fn a_destination_may_have_a_port_and_is_never_an_option() {

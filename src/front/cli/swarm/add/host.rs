@@ -1,0 +1,126 @@
+//! Runs scripts on another machine through `ssh`.
+
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::process::{Command, Stdio};
+
+use crate::base::types::Code;
+use crate::front::cli::common::escape::clean;
+use crate::front::cli::common::exit::Failure;
+use crate::front::cli::daemon::install::{progress, refusal};
+use crate::transport::client::{SSH_FAILED, SshStage, SshUser};
+
+pub struct Host<'a> {
+    destination: &'a str,
+    pub json: bool,
+    user: SshUser,
+    /// Whether `ssh` must ask nothing.
+    is_quiet: bool,
+}
+
+impl<'a> Host<'a> {
+    /// Finds the local user for whom `judge` accepts the answer to `script`.
+    pub fn log_in<T>(
+        destination: &'a str,
+        json: bool,
+        script: &str,
+        judge: impl Fn(&str) -> Result<T, Failure>,
+    ) -> Result<(Self, T), Failure> {
+        let host = |user: SshUser, is_quiet| Self { destination, json, user, is_quiet };
+        host(SshUser::default(), false).say("checking the machine");
+        let (user, judged) = SshUser::find(true, |user, is_quiet| {
+            let answer = host(user.clone(), is_quiet).ask_staged(script, b"")?;
+            judge(&answer).map_err(|failure| (SshStage::Command, failure))
+        })?;
+        Ok((host(user, false), judged))
+    }
+
+    pub fn say(&self, line: &str) {
+        progress(self.json, &format!("{}: {}", self.destination, clean(line)));
+    }
+
+    /// What a script prints after [`ANSWER`]. Banners and login scripts print other lines.
+    pub fn ask(&self, script: &str, input: &[u8]) -> Result<String, Failure> {
+        self.ask_staged(script, input).map_err(|(_, failure)| failure)
+    }
+
+    /// Passes on each line of output, except skep's error and its hint, which become the failure.
+    pub fn run(&self, script: &str, input: &[u8], on_line: impl FnMut(&str)) -> Result<(), Failure> {
+        self.run_staged(script, input, on_line).map_err(|(_, failure)| failure)
+    }
+
+    /// The script gets the terminal. `why` is the message if it fails.
+    pub fn run_on_terminal(&self, script: &str, why: &str) -> Result<(), Failure> {
+        let status = self.command("-t", script).stdout(io::stderr()).status().map_err(|it| no_ssh(it).1)?;
+        self.outcome(status.code(), why.to_owned(), String::new())
+    }
+
+    /// The script runs in `sh`, whatever the user's shell is.
+    fn command(&self, terminal_flag: &str, script: &str) -> Command {
+        let mut ssh = self.user.command();
+        ssh.args(SshUser::QUIET.iter().filter(|_| self.is_quiet));
+        ssh.args([terminal_flag, "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=15", "--", self.destination]);
+        ssh.arg(format!("sh -c {}", quote(script)));
+        ssh
+    }
+
+    fn ask_staged(&self, script: &str, input: &[u8]) -> Result<String, (SshStage, Failure)> {
+        let mut answer = None;
+        self.run_staged(script, input, |line| {
+            answer = line.split_once(ANSWER).map(|it| it.1.to_owned()).or(answer.take())
+        })?;
+        answer.ok_or_else(|| {
+            (SshStage::Command, refusal("it did not run the command", "check that the user has a shell there"))
+        })
+    }
+
+    fn run_staged(&self, script: &str, input: &[u8], mut on_line: impl FnMut(&str)) -> Result<(), (SshStage, Failure)> {
+        let (output, writer) = io::pipe().map_err(no_ssh)?;
+        let errors = writer.try_clone().map_err(no_ssh)?;
+        let spawned = self.command("-T", script).stdin(Stdio::piped()).stdout(writer).stderr(errors).spawn();
+        let mut ssh = spawned.map_err(no_ssh)?;
+        let (stdin, mut last, mut error, mut hint) = (ssh.stdin.take(), String::new(), None, String::new());
+        std::thread::scope(|scope| {
+            // If the other end stops reading, its exit code and its output say why.
+            scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(input)));
+            for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
+                String::from_utf8_lossy(&line).trim().clone_into(&mut last);
+                match last.split_once(": ") {
+                    Some(("skep", why)) if !why.starts_with("warning: ") => error = Some(why.to_owned()),
+                    Some(("hint", text)) => text.clone_into(&mut hint),
+                    _ => on_line(&last),
+                }
+            }
+        });
+        let code = ssh.wait().map_err(no_ssh)?.code();
+        let stage = SshStage::of(code, &last);
+        self.outcome(code, error.unwrap_or(last), hint).map_err(|failure| (stage, failure))
+    }
+
+    /// By the exit code of ssh, which is that of the script if it has run.
+    fn outcome(&self, code: Option<i32>, why: String, hint: String) -> Result<(), Failure> {
+        match code {
+            Some(0) => Ok(()),
+            Some(SSH_FAILED) => Err(Failure::refused(Code::Unavailable, why).with_hint(format!(
+                "`ssh {}` must work for {}",
+                self.destination,
+                SshUser::name_under_sudo().map_or("this user".to_owned(), |name| format!("{name}, or for root"))
+            ))),
+            Some(2 | 3) => Err(refusal(why, hint)),
+            Some(4) => Err(Failure::refused(Code::Unavailable, why).with_hint(hint)),
+            _ => Err(Failure::internal(why).with_hint(hint)),
+        }
+    }
+}
+
+pub fn quote(word: &str) -> String {
+    shlex::Quoter::new().allow_nul(true).quote(word).expect("only NUL is ever refused").into_owned()
+}
+
+fn no_ssh(error: io::Error) -> (SshStage, Failure) {
+    (
+        SshStage::Connection,
+        Failure::internal(format!("cannot run ssh: {error}")).with_hint("install the package openssh-client"),
+    )
+}
+
+const ANSWER: &str = "skep-answer ";
