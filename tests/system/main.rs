@@ -13,4 +13,5 @@ mod frame;
 mod needs;
 
 mod guests;
+mod install;
 mod runtimes;
