@@ -20,6 +20,7 @@ use super::error::printable;
 use super::layout::{SPACE_CHECK_BYTES, check_space};
 use crate::base::sys::error::describe;
 use crate::base::sys::tree;
+use crate::worker::linux::user::is_in_user_namespace;
 
 /// Fills the empty directory `dir`. `lowers` are the layers below, lowest first. Returns the size of the files.
 pub fn unpack(input: impl BufRead, dir: &Path, lowers: &[PathBuf]) -> io::Result<u64> {
@@ -121,9 +122,14 @@ impl Layer<'_> {
                 self.fill(&file, from)?;
                 return set_metadata(&file, entry);
             }
-            Kind::HardLink(target) => return self.link(dir, name, &clean(target)?),
+            Kind::HardLink(target) => {
+                self.link(dir, name, &clean(target)?)?;
+                return set_link_metadata(dir, name, entry);
+            }
             Kind::Symlink(target) => replacing(dir, name, || fs::symlinkat(&target[..], dir, name))?,
             Kind::Fifo => node(FileType::Fifo, 0, 0)?,
+            // The kernel refuses them there. Docker leaves them out too.
+            Kind::CharacterDevice(..) | Kind::BlockDevice(..) if is_in_user_namespace() => return Ok(()),
             Kind::CharacterDevice(major, minor) => node(FileType::CharacterDevice, *major, *minor)?,
             Kind::BlockDevice(major, minor) => node(FileType::BlockDevice, *major, *minor)?,
         }
@@ -235,7 +241,7 @@ fn find_dir<'a>(layers: impl IntoIterator<Item = &'a OwnedFd>, path: &Path) -> O
     for layer in layers {
         let mut hides_lower = false;
         let found = path.iter().try_fold(layer.try_clone().ok()?, |dir, name| {
-            hides_lower |= fs::fgetxattr(&dir, OPAQUE, &mut [0; 1]).is_ok();
+            hides_lower |= fs::fgetxattr(&dir, opaque_xattr(), &mut [0; 1]).is_ok();
             fs::openat(&dir, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty())
         });
         if hides_lower || !matches!(found, Err(Errno::NOENT)) {
@@ -288,14 +294,32 @@ fn is_whiteout(stat: &fs::Stat) -> bool {
 }
 
 fn make_opaque(dir: &File) -> io::Result<()> {
-    Ok(fs::fsetxattr(dir, OPAQUE, b"y", XattrFlags::empty())?)
+    Ok(fs::fsetxattr(dir, opaque_xattr(), b"y", XattrFlags::empty())?)
+}
+
+/// A user namespace cannot set `trusted.` attributes. There the overlay is mounted with `userxattr`.
+fn opaque_xattr() -> &'static str {
+    if is_in_user_namespace() { "user.overlay.opaque" } else { "trusted.overlay.opaque" }
+}
+
+/// Like Docker, gives a file the owner and mode of its last hard link. The same ones would clear its capabilities.
+fn set_link_metadata(dir: &File, name: &OsStr, entry: &Entry) -> io::Result<()> {
+    let it = fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    let is_same = (it.st_mode & 0o7777, it.st_uid, it.st_gid) == (entry.mode & 0o7777, entry.uid, entry.gid);
+    if is_same || FileType::from_raw_mode(it.st_mode) != FileType::RegularFile {
+        return Ok(());
+    }
+    let file = fs::openat(dir, name, OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
+    set_metadata(&file.into(), entry)
 }
 
 /// The owner comes first, because changing it clears the setuid bit and file capabilities.
 fn set_metadata(file: &File, entry: &Entry) -> io::Result<()> {
     std::os::unix::fs::fchown(file, Some(entry.uid), Some(entry.gid))?;
     fs::fchmod(file, Mode::from_raw_mode(entry.mode))?;
-    for (name, value) in entry.xattrs.iter().filter(|(name, _)| is_allowed(name)) {
+    // The kernel would store an empty capability, and then refuse to execute the file.
+    let is_void = |name: &[u8], value: &[u8]| value.is_empty() && !name.starts_with(b"user.");
+    for (name, value) in entry.xattrs.iter().filter(|(name, value)| is_allowed(name) && !is_void(name, value)) {
         match fs::fsetxattr(file, &name[..], value, XattrFlags::empty()) {
             // Like Docker, do without what the file system cannot store.
             Err(Errno::OPNOTSUPP) => {}
@@ -332,7 +356,6 @@ fn times((seconds, nanoseconds): (i64, u32)) -> Timestamps {
 }
 
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
-const OPAQUE: &str = "trusted.overlay.opaque";
 const MAX_ENTRIES: u64 = 4_000_000;
 /// About what an entry takes on disk beside its content.
 const ENTRY_BYTES: u64 = 4096;

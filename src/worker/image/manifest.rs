@@ -1,10 +1,12 @@
 //! Indexes, manifests and configuration blobs, in the formats of OCI and of Docker. No I/O.
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use super::config::{ImageConfig, nullable};
 use super::digest::Digest;
 use super::error::{PullError, printable};
+use super::json;
 use super::platform::Platform;
 
 /// Without all four, a registry answers 404 or chooses a platform itself.
@@ -115,7 +117,7 @@ impl ConfigBlob {
     }
 }
 
-fn from_json<'a, T: Deserialize<'a>>(bytes: &'a [u8], what: &str) -> Result<T, PullError> {
-    serde_json::from_slice(bytes)
+fn from_json<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T, PullError> {
+    json::from_slice(bytes)
         .map_err(|error| PullError::Invalid(format!("the {what} is malformed: {}", printable(&error.to_string()))))
 }

@@ -16,6 +16,7 @@
 //! |---|---|
 //! | `error` | why a pull or a look-up failed |
 //! | `digest` | SHA-256 digests and chain ids |
+//! | `json` | reads JSON as Go does |
 //! | `reference` | the names of images |
 //! | `platform` | which images this machine runs |
 //! | `config` | an image's defaults for its containers |
@@ -48,6 +49,7 @@ mod download;
 mod error;
 pub mod fuzz;
 mod job;
+mod json;
 mod layer;
 mod layout;
 mod manifest;

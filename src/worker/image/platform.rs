@@ -29,6 +29,7 @@ impl Platform {
             [b'a', b'r', b'm', b'v', digit, ..] => format!("v{}", char::from(*digit)),
             _ => "v8".to_owned(),
         });
+        let variant = variant.or_else(|| amd64_level().map(|level| format!("v{level}")));
         Self { architecture: architecture.to_owned(), os: "linux".to_owned(), variant }
     }
 
@@ -44,7 +45,9 @@ impl Platform {
         let own = self.normal();
         let older_arm = |newest| (5..=newest).rev().map(|version| ("arm", version));
         let fallbacks: Vec<_> = match own {
-            ("amd64", _) => vec![("386", 0)],
+            ("amd64", level) => {
+                (2..level.min(5)).rev().map(|it| ("amd64", it)).chain([("amd64", 0), ("386", 0)]).collect()
+            }
             ("arm64", _) => older_arm(8).collect(),
             ("arm", version) => older_arm(version).collect(),
             _ => Vec::new(),
@@ -69,6 +72,25 @@ impl fmt::Display for Platform {
         let variant = self.variant.iter().filter(|it| !it.is_empty()).map(|it| format!("/{it}")).collect::<String>();
         f.write_str(&printable(&format!("{}/{}{variant}", self.os, self.architecture)))
     }
+}
+
+/// The level of this processor in the x86-64 ABI, if it is above the first.
+#[cfg(target_arch = "x86_64")]
+fn amd64_level() -> Option<usize> {
+    macro_rules! has {
+        ($($feature:tt)*) => { $(std::arch::is_x86_feature_detected!($feature))&&* };
+    }
+    let levels = [
+        has!("cmpxchg16b" "popcnt" "sse3" "ssse3" "sse4.1" "sse4.2"),
+        has!("avx" "avx2" "bmi1" "bmi2" "f16c" "fma" "lzcnt" "movbe" "xsave"),
+        has!("avx512f" "avx512bw" "avx512cd" "avx512dq" "avx512vl"),
+    ];
+    Some(1 + levels.into_iter().take_while(|has| *has).count()).filter(|level| *level > 1)
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+const fn amd64_level() -> Option<usize> {
+    None
 }
 
 fn normal_architecture(name: &str) -> &str {

@@ -30,6 +30,8 @@ use crate::base::types::workload::pushed::{Blob, Version};
 pub struct Saved {
     /// Set for a layout, whose files are opened when they are named.
     dir: Option<PathBuf>,
+    /// The platforms that [`Self::images`] has left out, because they were saved only in part.
+    pub warnings: Vec<String>,
     files: BTreeMap<String, (Digest, Content)>,
     links: BTreeMap<String, String>,
     blobs: BTreeMap<Digest, Content>,
@@ -60,8 +62,9 @@ impl Saved {
         let is_at_start =
             input.metadata().is_ok_and(|it| it.is_file()) && input.stream_position().is_ok_and(|at| at == 0);
         // No first file of an image's archive begins with a byte that a compressed archive does.
-        let is_plain =
-            is_at_start && input.read_at(&mut magic, 0).is_ok() && !matches!(magic, [0x1f | 0x28 | 0x50..=0x5f]);
+        let is_plain = is_at_start
+            && input.read_at(&mut magic, 0).is_ok()
+            && !matches!(magic, [0x1f | 0x28 | b'B' | 0x50..=0x5f | 0xfd]);
         let unreadable = |error: io::Error| describe(&error);
         let file = Arc::new(if is_plain { input.try_clone().map_err(unreadable)? } else { spool()? });
         let (position, mut saved) = (Cell::new(0), Self::default());
@@ -154,10 +157,26 @@ impl Saved {
         if entries.len() > MAX_PLATFORMS {
             return Err(format!("an index has more than {MAX_PLATFORMS} entries"));
         }
-        let results = Vec::from_iter(entries.iter().filter(is_image).map(|entry| self.version(entry, depth)));
-        let mut whole = Vec::from_iter(results.iter().flatten().filter(|it| it.platforms.len() == 1).cloned());
-        if whole.len() <= 1 {
-            return whole.pop().map(Ok).or(results.into_iter().next()).unwrap_or(Err("an index is empty".to_owned()));
+        let (mut whole, mut others, mut partial) = (Vec::new(), Vec::new(), Vec::new());
+        for entry in entries.iter().filter(is_image) {
+            let digest = Digest::parse(entry["digest"].as_str().unwrap_or_default());
+            let has_manifest = digest.is_ok_and(|digest| self.blob(&digest).is_ok());
+            let platform: Option<Platform> = super::json::from_value(entry["platform"].clone()).unwrap_or_default();
+            match (self.version(entry, depth), platform) {
+                (Ok(version), _) if version.platforms.len() == 1 => whole.push(version),
+                (Err(why), Some(platform)) if has_manifest => {
+                    partial.push(format!("for {platform}, {why}; {INCOMPLETE}"))
+                }
+                (other, _) => others.push(other),
+            }
+        }
+        if whole.is_empty() {
+            let mut results = partial.into_iter().map(Err).chain(others);
+            return results.next().unwrap_or(Err("an index is empty".to_owned()));
+        }
+        self.warnings.extend(partial.iter().map(|why| format!("a platform is left out: {why}")));
+        if whole.len() == 1 {
+            return Ok(whole.remove(0));
         }
         let entry = |it: &Version| {
             let platform = Platform::parse(&it.platforms[0]);
@@ -180,7 +199,7 @@ impl Saved {
             #[serde(default, deserialize_with = "nullable")]
             layers: Vec<String>,
         }
-        let entries: Vec<Entry> = serde_json::from_value(manifests)
+        let entries: Vec<Entry> = super::json::from_value(manifests)
             .map_err(|error| format!("its manifest.json is malformed: {}", printable(&error.to_string())))?;
         let mut image = |Entry { config, repo_tags, layers }| {
             let config = self.file(&config)?;
@@ -205,8 +224,10 @@ impl Saved {
         for (layer, diff_id) in layers.iter().zip(diff_ids).filter(|(layer, id)| layer.digest != id.to_string()) {
             let mut magic = [0; 2];
             let is_read = self.open(&layer.digest).is_some_and(|mut content| content.read_exact(&mut magic).is_ok());
-            if !is_read || !matches!(magic, [0x1f, 0x8b] | [0x28, 0xb5] | [0x50..=0x5f, 0x2a]) {
-                return Err(format!("its layer {diff_id} is damaged, or compressed with neither gzip nor zstd"));
+            if !is_read
+                || !matches!(magic, [0x1f, 0x8b] | [0x28, 0xb5] | [0x50..=0x5f, 0x2a] | [0xfd, b'7'] | [b'B', b'Z'])
+            {
+                return Err(format!("its layer {diff_id} is damaged, or compressed in an unknown format"));
             }
         }
         let platform = printable(&parsed.platform().to_string());
@@ -369,6 +390,8 @@ impl Read for Reader<'_> {
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const NOT_SAVED: &str = "make it with `docker save`, not with `docker export`";
+/// With containerd's store, `docker save` may leave out layers and still succeed.
+const INCOMPLETE: &str = "pull or build the image for that platform again, and save it with `docker save --platform`";
 const BUFFER_BYTES: usize = 256 << 10;
 const MAX_ENTRIES: usize = 20_000;
 const MAX_NESTED_INDEXES: usize = 2;

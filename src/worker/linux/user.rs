@@ -3,6 +3,7 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::{fs, io};
 
 use rustix::process::{Gid, Uid, getegid, geteuid};
@@ -162,6 +163,15 @@ pub fn check_privileges() -> Result<(), String> {
     }
 }
 
+/// Whether root's powers end at a user namespace, as in an unprivileged LXC guest.
+pub fn is_in_user_namespace() -> bool {
+    static ANSWER: LazyLock<bool> = LazyLock::new(|| {
+        let map = fs::read_to_string("/proc/self/uid_map");
+        map.is_ok_and(|map| !map.split_ascii_whitespace().eq(["0", "0", "4294967295"]))
+    });
+    *ANSWER
+}
+
 /// Makes root act as the owner of `dir`. Records name files to delete and processes to kill, so root must not follow
 /// those that another user wrote. The process must have only one thread.
 pub fn become_owner_of(dir: &Path) -> io::Result<()> {
@@ -189,7 +199,7 @@ fn number(text: &str) -> Option<u32> {
     text.parse().ok().filter(|id| *id != u32::MAX)
 }
 
-const NOBODY: u32 = 65_534;
+pub const NOBODY: u32 = 65_534;
 
 #[cfg(test)]
 mod tests {

@@ -38,6 +38,8 @@ fn the_best_platform_that_runs_is_chosen() {
     };
     for (own, offered, expected) in [
         ("linux/amd64", "unknown/unknown windows/amd64 linux/386 linux/amd64/v3 linux/amd64", Some("linux/amd64")),
+        ("linux/amd64/v3", "linux/386 linux/amd64 linux/amd64/v2 linux/amd64/v4", Some("linux/amd64/v2")),
+        ("linux/amd64/v2", "linux/386 linux/amd64/v1 linux/amd64/v3", Some("linux/amd64/v1")),
         ("linux/arm64", "linux/arm/v7 linux/arm64/v8", Some("linux/arm64/v8")),
         ("linux/arm/v7", "linux/arm64 linux/arm/v5 linux/arm/v6", Some("linux/arm/v6")),
         ("linux/arm/v6", "linux/arm linux/arm/v7", None),
@@ -61,6 +63,20 @@ fn a_config_may_have_nulls_and_its_health_check_fills_that_of_the_spec() {
     let merged = HealthConfig { test, interval_ms: 2000, ..own.clone() };
     let spec = ContainerSpec { healthcheck: Some(own), ..ContainerSpec::default() };
     assert_eq!(format!("{:?}", config.health_check(&spec)), format!("{:?}", HealthCheck::new(&merged)));
+}
+
+#[test]
+fn the_fields_of_a_config_have_any_case_and_its_labels_keep_theirs() {
+    let read = |blob: serde_json::Value| ConfigBlob::parse(blob.to_string().as_bytes()).unwrap().config;
+    let usual = read(json!({ "config": {
+        "User": "7", "WorkingDir": "/a", "Entrypoint": ["b"], "Labels": { "User": "", "user": "c" }, "Healthcheck": { "Retries": 2 },
+    }}));
+    let other = read(json!({ "Config": {
+        "USER": "7", "user": "", "workingDir": "/a", "EntryPoint": ["b"], "labels": { "User": null, "user": "c" },
+        "healthCheck": { "retries": 2 },
+    }}));
+    assert_eq!((&*usual.user, usual.labels.len(), usual.healthcheck.is_some()), ("7", 2, true));
+    assert_eq!(other, usual);
 }
 
 #[test]

@@ -119,6 +119,32 @@ fn an_index_keeps_the_platforms_that_were_saved() {
 }
 
 #[test]
+fn the_keys_of_manifest_json_have_any_case() {
+    let mut files = docker_files();
+    let manifest = &mut files.iter_mut().find(|(path, _)| path == "manifest.json").unwrap().1;
+    manifest.make_ascii_lowercase();
+    assert_eq!(read(&tar(&files)).unwrap(), read(&tar(&docker_files())).unwrap());
+}
+
+#[test]
+fn a_platform_that_was_saved_in_part_is_named() {
+    let open = |saved: &[&str]| {
+        let (mut files, mut file) = (layout_files(saved), tempfile::tempfile().unwrap());
+        files.retain(|(_, content)| *content != config("arm64"));
+        file.write_all(&tar(&files)).and_then(|()| file.rewind()).unwrap();
+        Saved::archive(file, |_| {}).unwrap()
+    };
+    assert_fails(open(&["arm64"]).images(), &["for linux/arm64, it lacks the file", "--platform"]);
+    let mut saved = open(&["amd64", "arm64"]);
+    assert_eq!(outline(&saved.images().unwrap()), json!([[["a:1"], ["linux/amd64"], 3]]));
+    assert!(
+        matches!(&saved.warnings[..], [only] if only.contains("left out: for linux/arm64")),
+        "{:?}",
+        saved.warnings
+    );
+}
+
+#[test]
 fn what_is_no_whole_image_is_refused_with_the_cause() {
     let without = |name: &str| tar(&docker_files().into_iter().filter(|(path, _)| path != name).collect());
     assert_fails(read(b""), &["it is empty"]);

@@ -64,13 +64,18 @@ fn files_keep_their_metadata_and_implied_parents_inherit_theirs() {
         entry(b'5', "tmp", 0o1777, 7, b""),
         pax(&records),
         entry(b'0', "tmp/a", 0o4755, 8, b"a"),
-        entry(b'1', "b", 0, 0, b"tmp/a"),
+        entry(b'1', "b", 0o4755, 8, b"tmp/a"),
+        pax(&[("SCHILY.xattr.security.capability", b"")]),
+        file("plain", ""),
+        entry(b'1', "link", 0o700, 3, b"plain"),
         entry(b'6', "fifo", 0o640, 9, b""),
     ];
     let root = stack.add(&entries).unwrap();
     let found = ["", "tmp", "b", "fifo"].map(|path| metadata(&root.join(path)));
     assert_eq!(found, [(0o755, 0, false), (0o1777, 7, true), (0o4755, 8, true), (0o640, 9, true)]);
     assert_eq!(xattr(&root.join("b"), "security.capability"), Some(capability));
+    assert_eq!(metadata(&root.join("plain")), (0o700, 3, true));
+    assert_eq!(xattr(&root.join("plain"), "security.capability"), None);
     assert_eq!(xattr(&root.join("b"), "trusted.overlay.redirect"), None);
     let root = stack.add(&[file("tmp/new/c", "")]).unwrap();
     assert_eq!(["tmp", "tmp/new"].map(|path| metadata(&root.join(path))), [(0o1777, 7, true), (0o755, 0, false)]);
@@ -149,6 +154,21 @@ fn every_frame_of_gzip_and_zstd_is_read_and_the_result_is_checked() {
         assert_fails(stack.add_blob(&blob, Digest::of(b"")), &["the image expects"]);
         assert!(stack.add_blob(&blob[..blob.len() - 5], Digest::of(&archive)).is_err());
     }
+}
+
+#[test]
+fn a_layer_may_be_in_xz_or_have_a_large_zstd_window() {
+    let Some(mut stack) = Stack::new() else { return };
+    let (archive, path) = (file("a", "b"), stack.dir.path().join("archive"));
+    let mut zstd = zstd::Encoder::new(Vec::new(), 1).unwrap();
+    zstd.window_log(28).and_then(|()| zstd.write_all(&archive)).unwrap();
+    stack.add_blob(&zstd.finish().unwrap(), Digest::of(&archive)).unwrap();
+    fs::write(&path, &archive).unwrap();
+    let Ok(xz) = std::process::Command::new("xz").arg("-c").arg(path).output() else {
+        return assert_fails(stack.add_blob(b"\xfd7zXZ\0", Digest::of(b"")), &["xz", "not installed"]);
+    };
+    assert_eq!(fs::read(stack.add_blob(&xz.stdout, Digest::of(&archive)).unwrap().join("a")).unwrap(), b"b");
+    assert_fails(stack.add_blob(&xz.stdout[..40], Digest::of(&archive)), &["xz cannot decompress it"]);
 }
 
 #[test]
