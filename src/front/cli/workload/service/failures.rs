@@ -91,6 +91,10 @@ impl FailureWatch {
         let (now, earlier) = (monotonic(), std::mem::take(&mut self.reasons));
         for reason in &explanation.reasons {
             let kind = kind(&reason.text);
+            // It quotes the error of a task, which was reported.
+            if self.reported.iter().any(|error| !error.is_empty() && kind.ends_with(error)) {
+                continue;
+            }
             let since = *self.reasons.entry(kind.clone()).or_insert(earlier.get(&kind).copied().unwrap_or(now));
             if now.since(since) >= patience && self.warned.len() < MAX_WARNINGS && self.warned.insert(kind) {
                 progress.clear();
