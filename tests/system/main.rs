@@ -14,4 +14,5 @@ mod needs;
 
 mod guests;
 mod install;
+mod names;
 mod runtimes;
