@@ -15,4 +15,5 @@ mod needs;
 mod guests;
 mod install;
 mod names;
+mod registries;
 mod runtimes;

@@ -12,7 +12,7 @@ use crate::base::types::workload::pushed;
 use crate::worker::executor::NodeInfo;
 use crate::worker::executor::access::ManagerSlot;
 use crate::worker::executor::pool::{Limits, Pool, lock};
-use crate::worker::image::{LayerJob, Layers, Lease, Pushed, Store};
+use crate::worker::image::{LayerJob, Layers, Lease, PullError, Pushed, Store};
 use crate::worker::oci::bundle::IMAGES_DIR;
 use crate::worker::oci::job::Job;
 use crate::worker::shim::ShimHandle;
@@ -113,7 +113,11 @@ impl Images {
         };
         self.lacks_space.fetch_or(pulled.as_ref().is_err_and(|error| error.is_out_of_space()), Ordering::Relaxed);
         // The node's copy of a tag serves while the registry does not.
-        let pulled = pulled.or_else(|error| self.store.find(&name).filter(|_| pushed.is_none()).ok_or(error));
+        let pulled = pulled.or_else(|error| match error {
+            _ if pushed.is_some() => Err(error),
+            PullError::Unreachable(_) => self.store.find_substitute(&name).ok_or(error),
+            _ => self.store.find(&name).ok_or(error),
+        });
         publish(Progress::Done(
             pulled.map(Arc::new).map_err(|error| format!("cannot pull {}: {error}", without_digest(&name))),
         ));

@@ -63,7 +63,11 @@ impl Store {
             _ => state.images.remove(&image.id),
         };
         // The file of names is not written, which a full disk would prevent. Loading drops the names without a record.
-        let name = state.names.iter().find(|(_, id)| **id == image.id).map(|(name, _)| name.clone());
+        let name = state
+            .names
+            .iter()
+            .find(|(name, id)| **id == image.id && !name.ends_with('@'))
+            .map(|(name, _)| name.clone());
         state.names.retain(|_, id| *id != image.id);
         drop(state);
         info!("deleting the unused image {}", name.unwrap_or_else(|| image.id.to_string()));

@@ -1,5 +1,6 @@
 //! Logins: from a spec's `registry_auth`, a Docker `config.json`, or a credential helper that such a file names.
 
+use std::cmp::Reverse;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -29,8 +30,8 @@ pub struct Login {
 
 /// What `docker login` has stored in `config_dir` for an image's registry, in the form of a spec's `registry_auth`.
 pub fn stored_registry_auth(config_dir: &Path, image: &str) -> Result<Option<Sensitive>, PullError> {
-    let registry = Reference::parse(image).map_err(PullError::Invalid)?.registry;
-    Ok(Login::from_dir(config_dir, &registry, monotonic() + HELPER_TIMEOUT)?.map(|login| {
+    let Reference { registry, repository, .. } = Reference::parse(image).map_err(PullError::Invalid)?;
+    Ok(Login::from_dir(config_dir, &registry, &repository, monotonic() + HELPER_TIMEOUT)?.map(|login| {
         let mut auth = json!({ "username": login.username, "password": login.password });
         auth["serveraddress"] = server_address(&registry).into();
         for (key, token) in [("identitytoken", login.identity_token), ("registrytoken", login.registry_token)] {
@@ -42,24 +43,50 @@ pub fn stored_registry_auth(config_dir: &Path, image: &str) -> Result<Option<Sen
     }))
 }
 
+/// The entries of `auths` or `credHelpers` for a repository, with their keys, best first.
+///
+/// As in containers-auth.json(5), the longest path wins. A key with another path comes last, because Docker ignores paths.
+pub fn entries_for<'a>(table: &'a Value, host: &str, repository: &str) -> Vec<(&'a String, &'a Value)> {
+    let is_of_host = |(key, _): &(&String, _)| normal_host(key).eq_ignore_ascii_case(normal_host(host));
+    let mut entries = Vec::from_iter(table.as_object().into_iter().flatten().filter(is_of_host));
+    entries.sort_by_key(|(key, _)| {
+        Reverse(match without_scheme(key).split_once('/').unwrap_or_default().1.trim_matches('/') {
+            "" | "v1" | "v2" => Some(0),
+            path => format!("{repository}/").starts_with(&format!("{path}/")).then_some(path.len()),
+        })
+    });
+    entries
+}
+
 impl Login {
-    /// Reads the Engine API's `X-Registry-Auth`: JSON in base64 of either alphabet. `None` if it holds no login.
-    pub fn from_spec(credentials: &Sensitive) -> Result<Option<Self>, PullError> {
+    /// Reads the Engine API's `X-Registry-Auth`: JSON in base64 of either alphabet. `None` if it holds no login, or one for
+    /// another host than `registry`, as it does after a service has got an image from elsewhere.
+    pub fn from_spec(credentials: &Sensitive, registry: &str) -> Result<Option<Self>, PullError> {
         let text = String::from_utf8_lossy(credentials.0.trim_ascii()).replace('-', "+").replace('_', "/");
         if text.is_empty() {
             return Ok(None);
         }
-        let fields = base64::decode(&text).and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let fields: Option<Value> = base64::decode(&text).and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let address = fields.as_ref().map(|fields| field(fields, "serveraddress")).unwrap_or_default();
+        let [own, asked] = [address, registry].map(|it| normal_host(it).trim_end_matches(":443"));
+        if !own.is_empty() && !own.eq_ignore_ascii_case(asked) {
+            return Ok(None);
+        }
         let login = fields.and_then(|fields| Self::from_fields(&fields));
         let why = "the registry credentials are malformed; send them again with `--with-registry-auth`";
         login.map(Self::if_set).ok_or_else(|| PullError::Invalid(why.to_owned()))
     }
 
-    /// The node's own login for `host`.
-    pub fn from_node(dirs: &SettingsDirs, host: &str, deadline: Option<Instant>) -> Result<Option<Self>, PullError> {
+    /// The node's own login for a repository on `host`.
+    pub fn from_node(
+        dirs: &SettingsDirs,
+        host: &str,
+        repository: &str,
+        deadline: Option<Instant>,
+    ) -> Result<Option<Self>, PullError> {
         let deadline = deadline.unwrap_or_else(|| monotonic() + HELPER_TIMEOUT);
         let mut dirs = dirs.dirs.iter().chain(&dirs.docker_cli);
-        dirs.find_map(|dir| Self::from_dir(dir, host, deadline).transpose()).transpose()
+        dirs.find_map(|dir| Self::from_dir(dir, host, repository, deadline).transpose()).transpose()
     }
 
     /// The base64 of `USER:PASSWORD`, if there is a password.
@@ -73,13 +100,10 @@ impl Login {
         secrets.iter().filter(|it| !it.is_empty()).fold(text.to_owned(), |text, secret| text.replace(*secret, "***"))
     }
 
-    fn from_dir(dir: &Path, host: &str, deadline: Instant) -> Result<Option<Self>, PullError> {
+    fn from_dir(dir: &Path, host: &str, repository: &str, deadline: Instant) -> Result<Option<Self>, PullError> {
         let (path, host) = (dir.join("config.json"), normal_host(host));
         let Some(config) = read_json::<Value>(&path)? else { return Ok(None) };
-        let entries = |key: &str| {
-            let all = config[key].as_object().into_iter().flatten();
-            all.filter(|(address, _)| normal_host(address).eq_ignore_ascii_case(host)).map(|(_, entry)| entry)
-        };
+        let entries = |key: &str| entries_for(&config[key], host, repository).into_iter().map(|(_, entry)| entry);
         let helper =
             entries("credHelpers").next().unwrap_or(&config["credsStore"]).as_str().filter(|it| !it.is_empty());
         let asked = helper.map_or(Ok(None), |helper| Self::from_helper(helper, server_address(host), deadline));
@@ -95,12 +119,9 @@ impl Login {
         asked
     }
 
-    /// `None` if `auth` is malformed. Like Go, it ignores the case of keys.
+    /// `None` if `auth` is malformed.
     fn from_fields(fields: &Value) -> Option<Self> {
-        let text = |key: &str| {
-            let found = fields.as_object().into_iter().flatten().find(|(name, _)| name.eq_ignore_ascii_case(key));
-            found.and_then(|(_, value)| value.as_str()).unwrap_or_default().to_owned()
-        };
+        let text = |key: &str| field(fields, key).to_owned();
         let (mut username, mut password) = (text("username"), text("password"));
         if password.is_empty() && !text("auth").is_empty() {
             let pair = String::from_utf8(base64::decode(text("auth").trim())?).ok()?;
@@ -127,6 +148,7 @@ impl Login {
             ("<token>", Some(identity_token)) => Ok(Self { identity_token, ..Self::default() }.if_set()),
             (name, Some(password)) => Ok(Self { username: name.to_owned(), password, ..Self::default() }.if_set()),
             _ if String::from_utf8_lossy(&output).contains("credentials not found") => Ok(None),
+            _ if is_home_hidden() => Err(failed(SANDBOX_HINT)),
             _ => Err(failed(&format!("gave no login; try `echo {address} | {program} get`"))),
         }
     }
@@ -134,6 +156,18 @@ impl Login {
     fn if_set(self) -> Option<Self> {
         [&self.password, &self.identity_token, &self.registry_token].iter().any(|it| !it.is_empty()).then_some(self)
     }
+}
+
+/// Empty if it is missing. Like Go, it ignores the case of the key.
+fn field<'a>(fields: &'a Value, key: &str) -> &'a str {
+    let found = fields.as_object().into_iter().flatten().find(|(name, _)| name.eq_ignore_ascii_case(key));
+    found.and_then(|(_, value)| value.as_str()).unwrap_or_default()
+}
+
+/// Whether this is the daemon under its unit, where a helper fails that works in root's shell.
+fn is_home_hidden() -> bool {
+    let is_denied = |error: std::io::Error| error.kind() == std::io::ErrorKind::PermissionDenied;
+    rustix::process::geteuid().is_root() && std::fs::read_dir("/root").is_err_and(is_denied)
 }
 
 /// The keys of a config file are hosts or URLs, and Docker Hub has several.
@@ -148,4 +182,6 @@ fn server_address(host: &str) -> &str {
     if host == DOCKER_HUB { "https://index.docker.io/v1/" } else { host }
 }
 
+const SANDBOX_HINT: &str = "gave no login, and the daemon's unit hides /root from it; deploy with `--with-registry-auth`, \
+    or run `systemctl edit skep` and add Environment=HOME=/root, ProtectHome=tmpfs, and BindPaths= with the helper's directory";
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);

@@ -111,7 +111,7 @@ impl Download<'_> {
                     let (size, expected, blob) = (self.size(), self.blob.size, self.blob.digest.short());
                     return Err(PullError::Unreachable(format!("{host} sent {size} of {expected} bytes of {blob}")));
                 }
-                read => read.map_err(|error| unreachable(host, &error.into()))?,
+                read => read.map_err(|error| unreachable(host, &error.into()).settled())?,
             };
             self.file.write_all(&buffer[..length]).map_err(cannot(SAVE))?;
             self.count(&buffer[..length]);

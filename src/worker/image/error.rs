@@ -1,6 +1,7 @@
 //! Why a pull or a look-up failed.
 
 use std::io;
+use std::time::Duration;
 
 use crate::base::sys::error::describe;
 
@@ -16,6 +17,13 @@ pub enum PullError {
     /// The registry gave no answer, failed, or limits the rate. A later attempt may succeed.
     #[error("{0}")]
     Unreachable(String),
+    /// The connection was cut or the server is busy, so the request is made again. Callers of a pull get `Unreachable`.
+    #[error("{why}")]
+    Transient {
+        why: String,
+        /// What the server has asked for.
+        pause: Option<Duration>,
+    },
     /// The name, the image or an answer is malformed, or exceeds a limit.
     #[error("{0}")]
     Invalid(String),
@@ -33,6 +41,29 @@ pub enum PullError {
 impl PullError {
     pub fn is_out_of_space(&self) -> bool {
         matches!(self, Self::OutOfSpace(_))
+    }
+
+    /// For an error that ends the attempts.
+    pub fn settled(self) -> Self {
+        match self {
+            Self::Transient { why, .. } => Self::Unreachable(why),
+            other => other,
+        }
+    }
+
+    /// Puts `text` before the message.
+    pub fn after(mut self, text: &str) -> Self {
+        match &mut self {
+            Self::NotFound(why)
+            | Self::Unauthorized(why)
+            | Self::Unreachable(why)
+            | Self::Transient { why, .. }
+            | Self::Invalid(why)
+            | Self::OutOfSpace(why)
+            | Self::Local(why) => why.insert_str(0, text),
+            Self::Cancelled => {}
+        }
+        self
     }
 }
 

@@ -25,10 +25,13 @@
 //! | `archive` | reads tar |
 //! | `layer` | writes the entries of an archive into a layer |
 //! | `job` | the privileged work: unpacking and deleting |
-//! | `settings` | mirrors, insecure registries and certificates |
+//! | `proxy` | which proxy a request goes through |
+//! | `settings` | mirrors, insecure registries, proxies and certificates |
 //! | `credentials` | logins from a spec, a Docker config file or a credential helper |
 //! | `challenge` | reads `WWW-Authenticate` |
-//! | `transport` | HTTP with TLS, proxies and redirects |
+//! | `dial` | connects to a host by any of its addresses, or through SOCKS |
+//! | `tls` | which certificates are accepted and presented |
+//! | `transport` | HTTP with redirects and timeouts, and its errors in words |
 //! | `registry` | authenticated requests to one repository |
 //! | `source` | a repository and its mirrors: manifests, and resolving tags |
 //! | `download` | downloads a blob, and resumes |
@@ -44,6 +47,7 @@ mod challenge;
 mod collect;
 mod config;
 mod credentials;
+mod dial;
 mod digest;
 mod download;
 mod error;
@@ -54,6 +58,7 @@ mod layer;
 mod layout;
 mod manifest;
 mod platform;
+mod proxy;
 mod pull;
 mod pushed;
 mod reference;
@@ -65,10 +70,11 @@ mod store;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
+mod tls;
 mod transport;
 
 pub use config::ImageConfig;
-pub use credentials::stored_registry_auth;
+pub use credentials::{entries_for, stored_registry_auth};
 pub use digest::{Digest, Hasher};
 pub use error::PullError;
 pub use job::{LayerJob, Layers, run_job};

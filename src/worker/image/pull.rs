@@ -24,7 +24,7 @@ use super::platform::Platform;
 use super::pushed::Pushed;
 use super::reference::Reference;
 use super::registry::Patience;
-use super::source::{Chosen, Source};
+use super::source::{Chosen, KeptManifests, Source};
 use super::store::{Image, Lease, State, Store, Usage};
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Sensitive;
@@ -98,9 +98,9 @@ impl Origin {
         }
     }
 
-    fn choose(&self) -> Result<Chosen, PullError> {
+    fn choose(&self, kept: &KeptManifests) -> Result<Chosen, PullError> {
         match self {
-            Self::Registry(source) => source.choose(&Platform::own()),
+            Self::Registry(source) => source.choose(&Platform::own(), kept),
             Self::Pushed(source) => source.choose(&Platform::own()),
         }
     }
@@ -147,12 +147,19 @@ impl Drop for Layer {
 impl Pull<'_> {
     fn run(&self) -> Result<Lease, PullError> {
         if let Some((lease, digest)) = self.stored()? {
-            return self.store.name(lease, &self.reference, &digest).map_err(cannot(SAVE));
+            return self.finish(lease, &digest);
         }
-        let chosen = self.origin.choose()?;
+        let chosen = self.origin.choose(&self.store.manifests)?;
         let known = self.store.state().lease(&chosen.config.digest);
         let lease = known.map_or_else(|| self.fetch_image(&chosen), Ok)?;
-        self.store.name(lease, &self.reference, &chosen.digest).map_err(cannot(SAVE))
+        self.finish(lease, &chosen.digest)
+    }
+
+    fn finish(&self, lease: Lease, digest: &Digest) -> Result<Lease, PullError> {
+        let is_from_registry = matches!(self.origin, Origin::Registry(_));
+        let lease = self.store.name(lease, &self.reference, digest, is_from_registry).map_err(cannot(SAVE))?;
+        self.store.manifests.forget(&self.reference);
+        Ok(lease)
     }
 
     /// Checks a name that the store has by HEAD, which Docker Hub does not count as a pull.
@@ -269,8 +276,10 @@ impl Pull<'_> {
 
     fn summary(&self) -> String {
         let Some(layers) = self.layers.get() else {
-            let is_pushed = matches!(self.origin, Origin::Pushed(_));
-            return format!("asking {}", if is_pushed { "the managers" } else { &self.reference.registry });
+            return match &self.origin {
+                Origin::Registry(source) => format!("asking {}", source.current_host()),
+                Origin::Pushed(_) => "asking the managers".to_owned(),
+            };
         };
         let state = self.store.state();
         let whole = layers.iter().filter(|layer| state.layers.contains_key(&layer.id)).count();

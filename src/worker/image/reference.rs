@@ -1,7 +1,7 @@
 //! The names of images: `[REGISTRY/]REPOSITORY[:TAG][@DIGEST]`, by Docker's rules.
 
 use std::fmt;
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use super::digest::Digest;
 
@@ -85,6 +85,16 @@ pub fn split_port(authority: &str) -> (&str, Option<&str>) {
         Some((host, port)) if !port.contains(']') => (host, Some(port)),
         _ => (authority, None),
     }
+}
+
+/// Without the port, and without the brackets of an IPv6 address.
+pub fn bare_host(authority: &str) -> &str {
+    split_port(authority).0.trim_matches(['[', ']'])
+}
+
+pub fn is_loopback(authority: &str) -> bool {
+    let host = bare_host(authority);
+    host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 pub fn is_host(authority: &str) -> bool {

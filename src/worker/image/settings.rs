@@ -1,10 +1,9 @@
-//! Mirrors, insecure registries and certificates, from the files that Docker reads and the same under `/etc/skep`.
+//! Mirrors, insecure registries, proxies and certificates, from the files that Docker reads and the same under `/etc/skep`.
 //!
 //! The files are read for each pull, so a change needs no restart.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use ipnet::IpNet;
@@ -15,7 +14,8 @@ use serde_json::Value;
 use super::config::nullable;
 use super::error::{PullError, cannot};
 use super::layout::entries;
-use super::reference::{DOCKER_HUB, is_host, split_port};
+use super::proxy::Proxies;
+use super::reference::{DOCKER_HUB, bare_host, is_host, is_loopback};
 use crate::base::sys::lookup;
 
 /// Where a node's settings and logins are.
@@ -25,6 +25,8 @@ pub struct SettingsDirs {
     pub dirs: Vec<PathBuf>,
     /// The directory of the docker CLI, with a further `config.json`.
     pub docker_cli: Option<PathBuf>,
+    /// Those of the environment, which come before those of the files.
+    pub proxies: Proxies,
 }
 
 impl SettingsDirs {
@@ -33,13 +35,14 @@ impl SettingsDirs {
         let dirs = variable("SKEP_REGISTRY_CONFIG").unwrap_or_else(|| "/etc/skep:/etc/docker".into());
         let home = || Some(PathBuf::from(variable("HOME")?).join(".docker"));
         let docker_cli = variable("DOCKER_CONFIG").map(PathBuf::from).or_else(home);
-        Self { dirs: std::env::split_paths(&dirs).collect(), docker_cli }
+        Self { dirs: std::env::split_paths(&dirs).collect(), docker_cli, proxies: Proxies::from_environment() }
     }
 }
 
 #[derive(Debug, Default)]
 pub struct Settings {
     pub dirs: SettingsDirs,
+    pub proxies: Proxies,
     mirrors: BTreeMap<String, Vec<String>>,
     insecure: Vec<String>,
 }
@@ -66,6 +69,8 @@ struct SettingsFile {
     mirrors: BTreeMap<String, Vec<String>>,
     #[serde(default, rename = "insecure-registries", deserialize_with = "nullable")]
     insecure: Vec<String>,
+    #[serde(default, deserialize_with = "nullable")]
+    proxies: Proxies,
 }
 
 impl SettingsFile {
@@ -79,20 +84,21 @@ impl SettingsFile {
                 "unknown key {key:.40?}; use registry-mirrors, insecure-registries or mirrors"
             )));
         }
-        let shape = "registry-mirrors and insecure-registries are lists of strings, and mirrors has such a list for each registry";
+        let shape = "registry-mirrors and insecure-registries are lists of strings, mirrors has such a list for each registry, and proxies is an object of strings";
         serde_json::from_value(keys.into()).map_err(|_| invalid(shape.to_owned()))
     }
 }
 
 impl Settings {
     pub fn read(dirs: &SettingsDirs) -> Result<Self, PullError> {
-        let mut settings = Self { dirs: dirs.clone(), ..Self::default() };
+        let mut settings = Self { dirs: dirs.clone(), proxies: dirs.proxies.clone(), ..Self::default() };
         for path in dirs.dirs.iter().flat_map(|dir| [dir.join("registries.json"), dir.join("daemon.json")]) {
             let Some(file) = read_json(&path)?.map(|keys| SettingsFile::of(&path, keys)).transpose()? else { continue };
             for (registry, urls) in file.mirrors.into_iter().chain([(DOCKER_HUB.to_owned(), file.hub_mirrors)]) {
                 settings.mirrors.entry(registry).or_default().extend(urls);
             }
             settings.insecure.extend(file.insecure);
+            settings.proxies = settings.proxies.or(file.proxies);
         }
         Ok(settings)
     }
@@ -136,17 +142,8 @@ impl Settings {
     }
 }
 
-pub fn is_loopback(host: &str) -> bool {
-    let host = bare_host(host);
-    host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
-
 pub fn without_scheme(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, rest)| rest)
-}
-
-fn bare_host(host: &str) -> &str {
-    split_port(host).0.trim_matches(['[', ']'])
 }
 
 /// `None` for a file that is missing, empty, or closed to this user. An error quotes nothing of the file.

@@ -1,7 +1,7 @@
 //! A repository and its mirrors: fetches manifests, and resolves tags.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use ureq::http::Method;
@@ -14,9 +14,10 @@ use super::platform::Platform;
 use super::reference::Reference;
 use super::registry::{Patience, Registry};
 use super::settings::{Endpoint, Settings, SettingsDirs};
-use super::transport::{header, read_body};
+use super::transport::header;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Sensitive;
+use crate::worker::executor::pool::lock;
 
 /// What a name stands for in its registry: an index, or the manifest of one image.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,9 +45,42 @@ pub struct Source {
     settings: Arc<Settings>,
     login: Option<Login>,
     /// The registry itself is last.
-    servers: Vec<(Endpoint, OnceLock<Result<Registry, PullError>>)>,
-    /// The servers before this one have failed, and are not asked again.
-    first: AtomicUsize,
+    servers: Vec<Server>,
+}
+
+struct Server {
+    endpoint: Endpoint,
+    registry: OnceLock<Result<Registry, PullError>>,
+    /// Why this mirror is not asked again.
+    failure: OnceLock<PullError>,
+}
+
+/// The manifests of pulls that have not succeeded. Docker Hub counts each GET of one against its limit, and a task that
+/// is rejected is tried again every few seconds.
+#[derive(Default)]
+pub struct KeptManifests(Mutex<VecDeque<(Reference, Digest, Vec<u8>)>>);
+
+impl KeptManifests {
+    pub fn forget(&self, name: &Reference) {
+        lock(&self.0).retain(|(own, ..)| own != name);
+    }
+
+    fn has(&self, name: &Reference) -> bool {
+        lock(&self.0).iter().any(|(own, ..)| own == name)
+    }
+
+    fn get(&self, name: &Reference, version: &str) -> Option<Vec<u8>> {
+        let kept = lock(&self.0);
+        kept.iter().find(|(own, digest, _)| own == name && digest.to_string() == version).map(|it| it.2.clone())
+    }
+
+    fn put(&self, name: &Reference, bytes: &[u8]) {
+        let mut kept = lock(&self.0);
+        kept.push_back((name.clone(), Digest::of(bytes), bytes.to_vec()));
+        while kept.len() > MAX_KEPT || kept.iter().map(|it| it.2.len() as u64).sum::<u64>() > MAX_MANIFEST_BYTES {
+            kept.pop_front();
+        }
+    }
 }
 
 /// The one image of a name that suits a platform.
@@ -65,9 +99,10 @@ impl Source {
         patience: Patience,
     ) -> Result<Self, PullError> {
         let reference = Reference::parse(name).map_err(PullError::Invalid)?;
-        let (settings, login) = (Arc::new(Settings::read(dirs)?), Login::from_spec(credentials)?);
-        let servers = settings.endpoints(&reference.registry).into_iter().map(|it| (it, OnceLock::new())).collect();
-        Ok(Self { reference, patience, settings, login, servers, first: AtomicUsize::new(0) })
+        let (settings, login) = (Arc::new(Settings::read(dirs)?), Login::from_spec(credentials, &reference.registry)?);
+        let server = |endpoint| Server { endpoint, registry: OnceLock::new(), failure: OnceLock::new() };
+        let servers = settings.endpoints(&reference.registry).into_iter().map(server).collect();
+        Ok(Self { reference, patience, settings, login, servers })
     }
 
     pub fn within(
@@ -80,7 +115,8 @@ impl Source {
     }
 
     pub fn resolve(&self) -> Result<Resolved, PullError> {
-        let (mut resolved, manifest) = self.manifest(&self.reference.version())?;
+        let version = self.reference.version();
+        let (mut resolved, manifest) = self.ask(|registry| fetch_manifest(registry, &version, &|_| {}))?;
         resolved.platforms = match manifest {
             Manifest::Index(entries) => manifest::platforms(&entries),
             Manifest::Image { config, .. } => vec![self.config(&config)?.platform()],
@@ -100,16 +136,22 @@ impl Source {
                 Err(error) => return Err(error),
             };
             // A registry need not support HEAD, nor tell the digest.
-            told.map_or_else(|| Ok(fetch_manifest(registry, &tag)?.0.digest), Ok)
+            told.map_or_else(|| Ok(fetch_manifest(registry, &tag, &|_| {})?.0.digest), Ok)
         })
     }
 
-    pub fn choose(&self, platform: &Platform) -> Result<Chosen, PullError> {
-        let (Resolved { digest, .. }, mut manifest) = self.manifest(&self.reference.version())?;
+    pub fn choose(&self, platform: &Platform, kept: &KeptManifests) -> Result<Chosen, PullError> {
+        let version = match kept.has(&self.reference) {
+            true => self.resolve_digest()?.to_string(),
+            false => self.reference.version(),
+        };
+        let (digest, mut manifest) = self.manifest(&version, kept)?;
         for _ in 0..=MAX_NESTED_INDEXES {
             manifest = match manifest {
                 Manifest::Image { config, layers } => return Ok(Chosen { digest, config, layers }),
-                Manifest::Index(entries) => self.manifest(&manifest::choose(&entries, platform)?.digest.to_string())?.1,
+                Manifest::Index(entries) => {
+                    self.manifest(&manifest::choose(&entries, platform)?.digest.to_string(), kept)?.1
+                }
             };
         }
         Err(PullError::Invalid(format!("the image has more than {MAX_NESTED_INDEXES} nested indexes")))
@@ -117,17 +159,21 @@ impl Source {
 
     pub fn config(&self, config: &Descriptor) -> Result<ConfigBlob, PullError> {
         self.ask(|registry| {
-            let mut response = registry.request(&Method::GET, &format!("blobs/{}", config.digest), &[])?;
-            let bytes = read_body(&mut response, &registry.endpoint.host, config.size)?;
+            let (_, bytes) = registry.read(&format!("blobs/{}", config.digest), &[], config.size)?;
             check_digest(registry, &Digest::of(&bytes), &config.digest)?;
             ConfigBlob::parse(&bytes)
         })
     }
 
-    /// Asks each mirror until one succeeds, and then the registry, whose error counts.
+    /// The mirror or the registry that is being asked.
+    pub fn current_host(&self) -> &str {
+        let mirror = self.servers.iter().find(|it| it.endpoint.is_mirror && it.failure.get().is_none());
+        mirror.map_or(&self.reference.registry, |it| &it.endpoint.host)
+    }
+
+    /// Asks each mirror until one succeeds, and then the registry. Its error follows those of the mirrors.
     pub fn ask<T>(&self, question: impl Fn(&Registry) -> Result<T, PullError>) -> Result<T, PullError> {
-        let first = self.first.load(Ordering::Relaxed);
-        for (index, (endpoint, registry)) in self.servers.iter().enumerate().skip(first) {
+        for Server { endpoint, registry, failure } in self.servers.iter().filter(|it| it.failure.get().is_none()) {
             // A mirror never gets the login for the registry.
             let login = self.login.clone().filter(|_| !endpoint.is_mirror);
             let connect = || Registry::new(&self.settings, endpoint, &self.reference.repository, login, &self.patience);
@@ -135,27 +181,38 @@ impl Source {
                 Err(error @ (PullError::Cancelled | PullError::OutOfSpace(_))) => return Err(error),
                 Err(error) if endpoint.is_mirror => {
                     info!("a mirror does not give {}: {error}", self.reference.familiar());
-                    self.first.fetch_max(index + 1, Ordering::Relaxed);
+                    failure.get_or_init(|| error);
                 }
-                answer => return answer,
+                answer => return answer.map_err(|error| error.after(&self.mirror_failures())),
             }
         }
         unreachable!("the last server is no mirror")
     }
 
-    fn manifest(&self, version: &str) -> Result<(Resolved, Manifest), PullError> {
-        self.ask(|registry| fetch_manifest(registry, version))
+    fn mirror_failures(&self) -> String {
+        let text =
+            |it: &Server| Some(format!("the mirror {} has failed ({}), and ", it.endpoint.host, it.failure.get()?));
+        self.servers.iter().filter_map(text).collect()
+    }
+
+    fn manifest(&self, version: &str, kept: &KeptManifests) -> Result<(Digest, Manifest), PullError> {
+        if let Some(bytes) = kept.get(&self.reference, version) {
+            return Ok((Digest::of(&bytes), Manifest::parse(&bytes)?));
+        }
+        let keep = |bytes: &[u8]| kept.put(&self.reference, bytes);
+        self.ask(|registry| fetch_manifest(registry, version, &keep)).map(|(it, manifest)| (it.digest, manifest))
     }
 }
 
-/// `version` is a tag or a digest. The platforms are left empty.
-fn fetch_manifest(registry: &Registry, version: &str) -> Result<(Resolved, Manifest), PullError> {
-    let mut response = registry.request(&Method::GET, &format!("manifests/{version}"), &[("Accept", ACCEPT)])?;
-    let bytes = read_body(&mut response, &registry.endpoint.host, MAX_MANIFEST_BYTES)?;
-    let (manifest, digest) = (Manifest::parse(&bytes)?, Digest::of(&bytes));
+/// `version` is a tag or a digest. `keep` also gets a manifest that is then refused. The platforms are left empty.
+fn fetch_manifest(registry: &Registry, version: &str, keep: &dyn Fn(&[u8])) -> Result<(Resolved, Manifest), PullError> {
+    let (response, bytes) =
+        registry.read(&format!("manifests/{version}"), &[("Accept", ACCEPT)], MAX_MANIFEST_BYTES)?;
+    let digest = Digest::of(&bytes);
     Digest::parse(version).iter().try_for_each(|expected| check_digest(registry, &digest, expected))?;
+    keep(&bytes);
     let media_type = printable(response.body().mime_type().unwrap_or_default());
-    Ok((Resolved { media_type, digest, size: bytes.len() as u64, platforms: Vec::new() }, manifest))
+    Ok((Resolved { media_type, digest, size: bytes.len() as u64, platforms: Vec::new() }, Manifest::parse(&bytes)?))
 }
 
 pub fn check_digest(registry: &Registry, found: &Digest, expected: &Digest) -> Result<(), PullError> {
@@ -166,4 +223,5 @@ pub fn check_digest(registry: &Registry, found: &Digest, expected: &Digest) -> R
     Err(PullError::Invalid(format!("{host} sent content with the digest {found} for {expected}; push the image again")))
 }
 
+const MAX_KEPT: usize = 256;
 const MAX_NESTED_INDEXES: usize = 4;

@@ -18,6 +18,7 @@ use super::layout;
 use super::platform::Platform;
 use super::reference::Reference;
 use super::settings::SettingsDirs;
+use super::source::KeptManifests;
 use crate::base::sys::error::describe;
 use crate::base::sys::files::{RealDisk, replace};
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
@@ -71,6 +72,7 @@ pub struct Store {
     pub(super) dir: PathBuf,
     pub(super) layers: Box<dyn Layers>,
     pub(super) settings: SettingsDirs,
+    pub(super) manifests: KeptManifests,
     state: Mutex<State>,
     loaded: Once,
     /// Notified when a claim on a layer ends.
@@ -82,6 +84,7 @@ pub struct Store {
 #[derive(Default)]
 pub struct State {
     pub images: BTreeMap<Digest, Stored>,
+    /// Also has the keys of [`pinned_tag`].
     pub names: BTreeMap<String, Digest>,
     /// The size of each layer that is known to be whole.
     pub layers: BTreeMap<Digest, u64>,
@@ -107,7 +110,16 @@ impl Store {
     /// Touches no file.
     pub fn new(dir: PathBuf, layers: Box<dyn Layers>) -> Self {
         let (state, loaded, changed, writing) = (Mutex::default(), Once::new(), Condvar::new(), Mutex::default());
-        Self { dir, layers, settings: SettingsDirs::from_environment(), state, loaded, changed, writing }
+        Self {
+            dir,
+            layers,
+            settings: SettingsDirs::from_environment(),
+            manifests: KeptManifests::default(),
+            state,
+            loaded,
+            changed,
+            writing,
+        }
     }
 
     /// By the name's digest if it has one, else by its tag; or by an image's id. Asks no registry.
@@ -115,6 +127,15 @@ impl Store {
         let state = self.state();
         let by_name = || state.names.get(&key(&Reference::parse(name).ok()?)).cloned();
         state.lease(&Digest::parse(name).ok().or_else(by_name)?)
+    }
+
+    /// For a tag whose registry does not answer: the image that was last pulled under it, with a digest or without.
+    pub fn find_substitute(&self, name: &str) -> Option<Lease> {
+        let tag = Reference::parse(name).ok().filter(|it| it.digest.is_none()).and_then(|it| pinned_tag(&it));
+        let state = self.state();
+        let pinned = tag.and_then(|tag| state.lease(state.names.get(&tag)?));
+        drop(state);
+        pinned.or_else(|| self.find(name))
     }
 
     pub fn list(&self) -> Vec<Image> {
@@ -139,11 +160,22 @@ impl Store {
     }
 
     /// Gives an image the name that it was pulled by, and the digest which that name stood for.
-    pub(super) fn name(&self, mut lease: Lease, reference: &Reference, digest: &Digest) -> io::Result<Lease> {
+    pub(super) fn name(
+        &self,
+        mut lease: Lease,
+        reference: &Reference,
+        digest: &Digest,
+        is_from_registry: bool,
+    ) -> io::Result<Lease> {
         let _writing = lock(&self.writing);
         let pinned = Reference { digest: Some(digest.clone()), ..reference.clone() };
         let mut names = self.state().names.clone();
         names.extend([reference, &pinned].map(|it| (key(it), lease.id.clone())));
+        match pinned_tag(reference).filter(|_| is_from_registry) {
+            Some(tag) if reference.digest.is_some() => drop(names.insert(tag, lease.id.clone())),
+            Some(tag) => drop(names.remove(&tag)),
+            None => {}
+        }
         // An unchanged image is usable even on a full disk.
         if names != self.state().names {
             replace(&RealDisk, &self.dir.join(layout::NAMES), &serde_json::to_vec(&names)?)?;
@@ -170,7 +202,11 @@ impl State {
     }
 
     fn named(&self, image: &Image) -> Image {
-        let names = self.names.iter().filter(|(_, id)| **id == image.id).map(|(name, _)| name.clone());
+        let names = self
+            .names
+            .iter()
+            .filter(|(name, id)| **id == image.id && !name.ends_with('@'))
+            .map(|(name, _)| name.clone());
         Image { names: names.collect(), ..image.clone() }
     }
 
@@ -219,6 +255,11 @@ fn patiently<T>(read: impl Fn() -> io::Result<T>) -> io::Result<T> {
             result => return result,
         }
     }
+}
+
+/// The key, such as `nginx:1@`, of a tag that came with a digest. It is no name: the registry has not confirmed the pair.
+fn pinned_tag(reference: &Reference) -> Option<String> {
+    Some(format!("{}:{}@", reference.familiar_name(), reference.tag.as_ref()?))
 }
 
 /// The name under which an image is stored. A digest wins over a tag.

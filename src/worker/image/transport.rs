@@ -1,18 +1,18 @@
-//! HTTP to one registry and the servers that it points to: TLS, proxies, redirects and timeouts.
+//! HTTP to one registry and the servers that it points to: redirects, timeouts, and errors in words.
 
-use std::path::Path;
-use std::sync::Arc;
+use std::io;
 use std::time::Duration;
 
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{AlertDescription, CertificateError};
 use ureq::http::{Method, Request, Uri};
-use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
-use ureq::{Agent, AsSendBody, Body};
-use zeroize::Zeroizing;
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector as _};
+use ureq::{Agent, AsSendBody, Body, Proxy};
 
-use super::error::{PullError, cannot, printable};
-use super::settings::{Endpoint, Settings, is_loopback};
+use super::dial::{Dial, Names, port};
+use super::error::{PullError, printable};
+use super::proxy::Proxies;
+use super::settings::{Endpoint, Settings};
+use super::tls::{KEY_TYPES, Tls};
 use crate::base::sys::error::describe;
 use crate::base::sys::time::{Instant, monotonic};
 
@@ -20,6 +20,7 @@ pub type Response = ureq::http::Response<Body>;
 
 pub struct Transport {
     agent: Agent,
+    proxies: Proxies,
     /// Whether plain HTTP is allowed.
     pub is_insecure: bool,
     pub deadline: Option<Instant>,
@@ -29,7 +30,6 @@ impl Transport {
     pub fn new(settings: &Settings, endpoint: &Endpoint, deadline: Option<Instant>) -> Result<Self, PullError> {
         let is_insecure = settings.is_insecure(&endpoint.host);
         let config = Agent::config_builder()
-            .tls_config(tls_config(settings, &endpoint.host, is_insecure)?)
             .user_agent(concat!("skep/", env!("CARGO_PKG_VERSION")))
             .http_status_as_error(false)
             // ureq would drop `Authorization` even on a redirect to the same server.
@@ -39,20 +39,24 @@ impl Transport {
             .timeout_recv_response(Some(STALL_TIMEOUT))
             .timeout_per_read(Some(STALL_TIMEOUT))
             .timeout_per_write(Some(STALL_TIMEOUT));
-        Ok(Self { agent: config.build().new_agent(), is_insecure: is_insecure || endpoint.is_plain, deadline })
+        let tls = Tls::new(settings, &endpoint.host, is_insecure)?;
+        let agent =
+            Agent::with_parts(config.build(), ().chain(ConnectProxyConnector::default()).chain(Dial).chain(tls), Names);
+        Ok(Self { agent, proxies: settings.proxies.clone(), is_insecure: is_insecure || endpoint.is_plain, deadline })
     }
 
-    /// GET or HEAD, following redirects. Only the origin of `url` gets `authorization`. Also returns the last URL.
+    /// GET or HEAD, following redirects. `authorization` is asked for each URL. Also returns the last URL.
     pub fn fetch(
         &self,
         method: &Method,
         url: &Uri,
         headers: &[(&str, &str)],
-        authorization: Option<&str>,
+        authorization: &dyn Fn(&Uri) -> Option<String>,
     ) -> Result<(Response, Uri), PullError> {
         let mut current = url.clone();
         for _ in 0..=MAX_REDIRECTS {
-            let authorization = authorization.filter(|_| is_same_origin(url, &current));
+            let authorization = authorization(&current);
+            let authorization = authorization.as_deref();
             let headers = Vec::from_iter(headers.iter().copied().chain(authorization.map(|it| ("Authorization", it))));
             let response = self.send(method, &current, &headers, ())?;
             match header(&response, "Location").filter(|_| response.status().is_redirection()) {
@@ -73,18 +77,17 @@ impl Transport {
     ) -> Result<Response, PullError> {
         let host = host(url);
         if is_plain(url) && !self.is_insecure {
-            return Err(PullError::Invalid(format!("the registry points to {host} by plain HTTP; {INSECURE_HINT}")));
+            let hint = "list the registry under `insecure-registries` in /etc/skep/registries.json to allow that";
+            return Err(PullError::Invalid(format!("the registry points to {host} by plain HTTP; {hint}")));
         }
         let request = Request::builder().method(method).uri(url);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let request =
             request.body(body).map_err(|_| PullError::Invalid(format!("the token for {host} is malformed")))?;
         let left = self.deadline.map(|deadline| deadline.since(monotonic()).max(Duration::from_millis(1)));
-        let mut request = self.agent.configure_request(request).timeout_global(left);
-        if is_loopback(host) {
-            request = request.proxy(None);
-        }
-        self.agent.run(request.build()).map_err(|error| unreachable(host, &error))
+        let proxy = self.proxies.choose(host, is_plain(url))?;
+        let request = self.agent.configure_request(request).timeout_global(left).proxy(proxy.clone());
+        self.agent.run(request.build()).map_err(|error| failure(host, proxy.as_ref(), &error))
     }
 }
 
@@ -128,87 +131,67 @@ pub fn is_plain(url: &Uri) -> bool {
     url.scheme_str() != Some("https")
 }
 
-pub fn is_same_origin(one: &Uri, other: &Uri) -> bool {
-    let port = |url: &Uri| url.port_u16().unwrap_or(if is_plain(url) { 80 } else { 443 });
-    one.scheme() == other.scheme() && one.host() == other.host() && port(one) == port(other)
+/// What may see a token or a password: the scheme, the host and the port.
+pub fn origin(url: &Uri) -> String {
+    format!("{}://{}:{}", url.scheme_str().unwrap_or_default(), url.host().unwrap_or_default(), port(url))
 }
 
 pub fn unreachable(host: &str, error: &ureq::Error) -> PullError {
+    failure(host, None, error)
+}
+
+fn failure(host: &str, proxy: Option<&Proxy>, error: &ureq::Error) -> PullError {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     let tls = match error {
         ureq::Error::Rustls(error) => Some(error),
         ureq::Error::Io(error) => error.get_ref().and_then(|inner| inner.downcast_ref()),
         _ => None,
     };
-    let certs_dir = format!("/etc/skep/certs.d/{host}");
+    let is_cut =
+        |error: &io::Error| matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe);
+    let is_cut = matches!(error, ureq::Error::Io(error) if is_cut(error));
     let why = match (tls, error) {
-        (Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)), _) => {
-            format!(
-                "its certificate is from an unknown CA; put the CA in {certs_dir}/ca.crt, or install ca-certificates"
-            )
-        }
-        (Some(rustls::Error::InvalidCertificate(rustls::CertificateError::Other(why))), _) => {
-            format!("its certificate is refused ({why}); give it one that a separate CA has signed, or {INSECURE_HINT}")
-        }
-        (Some(rustls::Error::InvalidMessage(_)), _) => format!("it does not speak TLS; {INSECURE_HINT}"),
-        (Some(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired)), _) => {
-            format!("it wants a client certificate; put client.cert and client.key in {certs_dir}")
-        }
-        (Some(error), _) => printable(&error.to_string()),
+        _ if is_cut => "the connection was cut".to_owned(),
+        (Some(error), _) => tls_failure(host, error),
+        (_, ureq::Error::HostNotFound) if proxy.is_some() => "the proxy's name has no address".to_owned(),
+        (_, ureq::Error::HostNotFound) => "its name has no address, or no name server answers".to_owned(),
+        (_, ureq::Error::Timeout(ureq::Timeout::Resolve)) => "the name was not found in time".to_owned(),
         (_, ureq::Error::Timeout(_)) => "it did not answer in time".to_owned(),
         (_, ureq::Error::Io(error)) => describe(error),
         (_, error) => printable(&error.to_string()),
     };
-    PullError::Unreachable(format!("cannot reach {host}: {why}"))
+    let way = proxy.map(|it| format!(" through the proxy {}:{}", it.host(), it.port())).unwrap_or_default();
+    let why = format!("cannot reach {host}{way}: {why}");
+    if is_cut { PullError::Transient { why, pause: None } } else { PullError::Unreachable(why) }
 }
 
-fn tls_config(settings: &Settings, host: &str, is_insecure: bool) -> Result<TlsConfig, PullError> {
-    let mut roots = Vec::new();
-    if !is_insecure {
-        roots.extend(rustls_native_certs::load_native_certs().certs);
-        for path in settings.certificate_files(host, "crt") {
-            roots.extend(certificates(&path)?);
+fn tls_failure(host: &str, error: &rustls::Error) -> String {
+    use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage};
+    let certs_dir = format!("/etc/skep/certs.d/{host}");
+    match error {
+        InvalidCertificate(CertificateError::UnknownIssuer) => format!(
+            "its certificate is from an unknown CA; put the CA in {certs_dir}/ca.crt on each node, or install ca-certificates"
+        ),
+        InvalidCertificate(CertificateError::Other(why)) => format!(
+            "its certificate is refused ({why}); if it is self-signed, copy it to {certs_dir}/ca.crt on each node"
+        ),
+        InvalidCertificate(
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => format!("its certificate or its CA has an unsupported key or signature; {KEY_TYPES}"),
+        AlertReceived(AlertDescription::HandshakeFailure) => {
+            format!("it ends the TLS handshake, as for a missing client certificate or a type of key; {KEY_TYPES}")
         }
+        AlertReceived(AlertDescription::CertificateRequired) => {
+            format!("it wants a client certificate; put client.cert and client.key in {certs_dir} on each node")
+        }
+        InvalidMessage(_) => format!(
+            r#"it does not speak TLS; to allow that, put {{"insecure-registries": ["{host}"]}} in /etc/skep/registries.json on each node"#
+        ),
+        error => printable(&error.to_string()),
     }
-    let client = settings.certificate_files(host, "cert").first().map(|path| client_certificate(path)).transpose()?;
-    let config = TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(Arc::new(provider()))
-        .root_certs(RootCerts::Specific(Arc::new(for_ureq(&roots))))
-        .client_cert(client)
-        .disable_verification(is_insecure);
-    Ok(config.build())
 }
 
-#[allow(deprecated, reason = "ring lacks post-quantum key exchange, but is the provider that skep has")]
-pub fn provider() -> rustls::crypto::CryptoProvider {
-    rustls::crypto::ring::default_provider()
-}
-
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, PullError> {
-    let found = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>();
-    let found = found.ok().filter(|found| !found.is_empty());
-    found.ok_or_else(|| PullError::Local(format!("{} holds no certificate in PEM", path.display())))
-}
-
-fn client_certificate(path: &Path) -> Result<ClientCert, PullError> {
-    let (chain, key_path) = (certificates(path)?, path.with_extension("key"));
-    let pem = Zeroizing::new(read(&key_path)?);
-    // ureq panics at a key that rustls refuses.
-    let is_usable = PrivateKeyDer::from_pem_slice(&pem)
-        .is_ok_and(|key| rustls::sign::CertifiedKey::from_der(chain.clone(), key, &provider()).is_ok());
-    let key = PrivateKey::from_pem(&pem).ok().filter(|_| is_usable);
-    let why = || PullError::Local(format!("{} holds no usable key for {}", key_path.display(), path.display()));
-    Ok(ClientCert::new_with_certs(&for_ureq(&chain), key.ok_or_else(why)?))
-}
-
-fn for_ureq(certificates: &[CertificateDer<'_>]) -> Vec<Certificate<'static>> {
-    certificates.iter().map(|der| Certificate::from_der(der).to_owned()).collect()
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, PullError> {
-    std::fs::read(path).map_err(cannot(&format!("read {}", path.display())))
-}
-
-const INSECURE_HINT: &str = "list the registry under `insecure-registries` in /etc/skep/registries.json to allow that";
 const MAX_REDIRECTS: usize = 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// A caching mirror may be silent while it fetches a blob itself.

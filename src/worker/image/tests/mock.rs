@@ -47,6 +47,8 @@ pub struct Reply {
     pub body: Vec<u8>,
     /// Send only this many bytes of the body.
     pub cut: Option<usize>,
+    /// Close the connection without an answer.
+    pub is_dropped: bool,
     /// Keep the connection open until the client closes it.
     pub stalls: bool,
 }
@@ -141,7 +143,10 @@ impl Shared {
         let mut request = Request { method: words[0].clone(), path: words[1].clone(), headers, body: String::new() };
         (&mut stream).take(request.header("content-length").parse().unwrap_or(0)).read_to_string(&mut request.body)?;
         self.requests.lock().unwrap().push(request.clone());
-        let Reply { status, headers, body, cut, stalls } = (self.hook)(&request, self.answer(&request));
+        let Reply { status, headers, body, cut, is_dropped, stalls } = (self.hook)(&request, self.answer(&request));
+        if is_dropped {
+            return Ok(());
+        }
         let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
         let head =
             format!("HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: {}\r\n{headers}\r\n", body.len());

@@ -1,5 +1,6 @@
 //! Tests against registries that run in this process, on the loopback.
 
+mod connections;
 mod formats;
 mod mock;
 mod pulls;
@@ -52,7 +53,7 @@ impl Node {
     fn in_dir(dir: TempDir) -> Self {
         let (images, jobs) = (dir.path().join("images"), Arc::<Mutex<_>>::default());
         let mut store = Store::new(images.clone(), Box::new(EmptyLayers(images, jobs.clone())));
-        store.settings = SettingsDirs { dirs: vec![dir.path().join("etc")], docker_cli: None };
+        store.settings = SettingsDirs { dirs: vec![dir.path().join("etc")], ..SettingsDirs::default() };
         Self { dir, store, jobs }
     }
 

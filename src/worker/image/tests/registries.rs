@@ -16,7 +16,7 @@ use crate::base::types::object::Sensitive;
 use crate::worker::image::credentials::Login;
 use crate::worker::image::settings::Settings;
 use crate::worker::image::source::Source;
-use crate::worker::image::transport::provider;
+use crate::worker::image::tls::provider;
 use crate::worker::image::{Digest, Platform, stored_registry_auth};
 
 fn basic() -> String {
@@ -74,7 +74,7 @@ fn without_a_login_in_the_spec_that_of_the_node_is_used() {
     node.configure("config.json", json!({ "auths": auths }));
     node.pull_as(&name, json!({})).unwrap();
     let stored = |name| stored_registry_auth(&node.store.settings.dirs[0], name).unwrap();
-    assert_eq!(Login::from_spec(&stored(&name).unwrap()).unwrap().unwrap().password, "hunter2");
+    assert_eq!(Login::from_spec(&stored(&name).unwrap(), &registry.host).unwrap().unwrap().password, "hunter2");
     assert!(stored("other.test/app").is_none());
 }
 
@@ -94,6 +94,53 @@ fn a_redirect_keeps_the_login_only_on_the_same_server() {
     Node::new().pull_as(&registry.push("1", &[b"a"]), login.clone()).unwrap();
     assert_eq!(Vec::from_iter(storage.requests("").iter().map(|it| it.header("authorization"))), ["", ""]);
     assert_fails(Node::new().pull_as(&registry.push("loop", &[]), login), &["redirects more than"]);
+}
+
+#[test]
+fn a_registry_behind_a_redirect_gets_an_anonymous_token_and_no_login() {
+    let other = Mock::new(|request, reply| match (&*request.path, request.header("authorization")) {
+        (path, _) if path.starts_with("/token") => Reply::new(200, json!({ "token": "anyone" })),
+        (path, "Bearer anyone") if !path.ends_with("/private") => reply,
+        _ => Reply::new(401, "").with("WWW-Authenticate", r#"Bearer realm="/token", Basic"#),
+    });
+    other.push("1", &[b"a"]);
+    let target = other.host.clone();
+    let registry = Mock::new(move |request, _| match request.header("authorization") == basic() {
+        true => {
+            Reply::new(307, "").with("Location", format!("http://{target}{}", request.path.replace("alias", "app")))
+        }
+        false => Reply::new(401, "").with("WWW-Authenticate", "Basic"),
+    });
+    let login = json!({ "username": "me", "password": "hunter2" });
+    let pull = |tag| Node::new().pull_as(&format!("{}/alias:{tag}", registry.host), login.clone());
+    pull("1").unwrap();
+    assert_eq!(
+        Vec::from_iter(other.requests("/token").into_iter().map(|it| it.path)),
+        ["/token?scope=repository%3Aapp%3Apull"]
+    );
+    assert_fails(pull("private"), &["Unauthorized", &format!("redirects to {}", other.host)]);
+    assert!(other.requests("").iter().all(|it| ["", "Bearer anyone"].contains(&it.header("authorization"))));
+}
+
+#[test]
+fn a_login_goes_only_to_the_registry_that_it_is_for() {
+    let registry = Mock::new(with_tokens());
+    let login = |address: &str| json!({ "username": "me", "password": "hunter2", "serveraddress": address });
+    let name = registry.push("1", &[]);
+    assert_fails(Node::new().pull_as(&name, login("other.test")), &["Unauthorized", "--with-registry-auth"]);
+    assert!(registry.requests("").iter().all(|it| it.header("authorization").is_empty()));
+    Node::new().pull_as(&name, login(&format!("https://{}/v1/", registry.host))).unwrap();
+}
+
+#[test]
+fn the_login_with_the_longest_matching_path_is_chosen() {
+    let keys = ["https://r.test/v1/", "r.test/a", "r.test/b", "r.test/b/c", "other.test/d"];
+    let auths = serde_json::Value::from_iter(keys.map(|key| (key, json!({ "username": key, "password": "p" }))));
+    let node = Node::new();
+    node.configure("config.json", json!({ "auths": auths }));
+    let user =
+        |repository| Login::from_node(&node.store.settings, "r.test", repository, None).unwrap().unwrap().username;
+    assert_eq!(["b/app", "b/c", "b/cd", "ab", "d"].map(user), [2, 3, 2, 0, 0].map(|index| keys[index]));
 }
 
 #[test]
@@ -172,6 +219,67 @@ fn a_busy_registry_is_asked_again_unless_it_wants_a_long_pause() {
     Node::new().pull(&registry.push("1", &[b"a"])).unwrap();
     assert_fails(Node::new().pull(&registry.push("limited", &[])), &["Unreachable", "limits the rate"]);
     assert_eq!(registry.requests("/limited").len(), 1);
+}
+
+#[test]
+fn every_request_is_repeated_after_a_cut_connection_or_a_busy_answer() {
+    let failures: [fn(Reply) -> Reply; 3] =
+        [|it| Reply { is_dropped: true, ..it }, |it| Reply { cut: Some(1), ..it }, |_| Reply::new(503, "")];
+    for fail in failures {
+        let seen = std::sync::Mutex::new(std::collections::BTreeSet::new());
+        let registry = Mock::new(move |request, reply| {
+            let reply = match (request.path.starts_with("/token"), request.header("authorization")) {
+                (true, _) => Reply::new(200, json!({ "token": "t" })),
+                (_, "") => return Reply::new(401, "").with("WWW-Authenticate", r#"Bearer realm="/token""#),
+                _ => reply,
+            };
+            if seen.lock().unwrap().insert(request.path.clone()) { fail(reply) } else { reply }
+        });
+        Node::new().pull(&registry.push("1", &[b"layer"])).unwrap();
+    }
+    let dead = Mock::new(|_, reply| Reply { is_dropped: true, ..reply });
+    assert_fails(Node::new().pull(&dead.push("1", &[])), &["Unreachable", "the connection was cut"]);
+}
+
+#[test]
+fn a_pull_that_fails_again_and_again_fetches_its_manifest_once() {
+    let (registry, node) = (Mock::plain(), Node::new());
+    let mut foreign = registry.put("", b"{}");
+    foreign["platform"] = json!({ "os": "linux", "architecture": "other" });
+    let mut broken = registry.image(&[b"a"]);
+    broken["layers"] = json!([]);
+    let name = format!("{}/app:1", registry.host);
+    let gets = || registry.requests("manifests").iter().filter(|it| it.method == "GET").count();
+    for (count, manifest, why) in [
+        (1, json!({ "schemaVersion": 2, "manifests": [foreign] }), "not built for"),
+        (2, json!({ "schemaVersion": 1 }), "schema 1"),
+        (3, broken, "0 layers"),
+    ] {
+        registry.put("manifests/1", manifest.to_string().as_bytes());
+        (0..3).for_each(|_| assert_fails(node.pull(&name), &[why]));
+        assert_eq!(gets(), count);
+    }
+    node.pull(&registry.push("1", &[b"a"])).unwrap();
+}
+
+#[test]
+fn an_error_names_the_mirror_that_has_failed() {
+    let (registry, mirror, node) = (Mock::plain(), Mock::new(|_, _| Reply::new(502, "")), Node::new());
+    node.configure("registries.json", json!({ "mirrors": { &registry.host: [format!("http://{}", mirror.host)] } }));
+    let words = [&format!("the mirror {} has failed", mirror.host), "502", &format!("{} has no", registry.host)];
+    assert_fails(node.pull(&format!("{}/app", registry.host)), &words);
+}
+
+#[test]
+fn an_image_that_was_pulled_with_a_digest_can_stand_in_for_its_tag() {
+    let (registry, node) = (Mock::plain(), Node::new());
+    let name = registry.push("1", &[b"a"]);
+    let pinned = node.pull(&format!("{name}@{}", Digest::of(registry.image(&[b"a"]).to_string().as_bytes()))).unwrap();
+    let node = node.restart();
+    assert_eq!((node.store.find_substitute(&name).unwrap().id.clone(), pinned.names.len()), (pinned.id.clone(), 1));
+    assert!(node.store.find(&name).is_none() && node.store.find_substitute(&format!("{name}0")).is_none());
+    let newer = node.pull(&registry.push("1", &[b"b"])).unwrap();
+    assert_eq!(node.store.find_substitute(&name).unwrap().id, newer.id);
 }
 
 #[test]

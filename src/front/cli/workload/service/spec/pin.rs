@@ -37,7 +37,7 @@ pub fn pin<'a>(
 /// All look-ups run at once and share one deadline. One that hangs, as in DNS, ends with the process.
 fn ask_registries(mut containers: Vec<&mut ContainerSpec>) -> Vec<String> {
     let wanted = BTreeMap::from_iter(containers.iter().map(|it| (it.image.clone(), it.registry_auth.clone())));
-    let (deadline, (sender, answers)) = (monotonic() + TIMEOUT, std::sync::mpsc::sync_channel(wanted.len()));
+    let (deadline, (sender, answers)) = (monotonic() + TIMEOUT + GRACE, std::sync::mpsc::sync_channel(wanted.len()));
     let mut digests = BTreeMap::new();
     for (name, credentials) in wanted {
         let sender = sender.clone();
@@ -85,3 +85,5 @@ fn unpinned(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec> {
 /// So many names of the greatest length fit into a query.
 const LOOKUPS_AT_ONCE: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// For the error of a look-up that has run out of time, which names the mirror or the proxy.
+const GRACE: Duration = Duration::from_millis(200);

@@ -9,7 +9,7 @@ use crate::base::types::base64;
 use crate::base::types::object::Sensitive;
 use crate::front::cli::common::exit::Failure;
 use crate::front::cli::common::text::TextFile;
-use crate::worker::image::stored_registry_auth;
+use crate::worker::image::{Reference, entries_for, stored_registry_auth};
 
 /// The value of `ContainerSpec::registry_auth` for `image`.
 pub fn credentials(image: &str) -> Result<Sensitive, Failure> {
@@ -19,7 +19,7 @@ pub fn credentials(image: &str) -> Result<Sensitive, Failure> {
     let registry = registry_of(image);
     let hint = format!("run `docker login {registry}`");
     let file = TextFile::read(&path, MAX_FILE_BYTES).map_err(|failure| failure.with_hint(&hint))?;
-    let found = read(&file.text(), registry).or_else(|why| match stored_registry_auth(&directory, image) {
+    let found = read(&file.text(), image).or_else(|why| match stored_registry_auth(&directory, image) {
         Ok(Some(of_helper)) => Ok(of_helper),
         Err(error) if why.ends_with(HELPER) => Err(format!("{why}, and {error}")),
         _ => Err(why),
@@ -28,16 +28,14 @@ pub fn credentials(image: &str) -> Result<Sensitive, Failure> {
 }
 
 /// The error continues a sentence that begins with the file's name, and quotes nothing of the file.
-fn read(text: &str, registry: &str) -> Result<Sensitive, String> {
+fn read(text: &str, image: &str) -> Result<Sensitive, String> {
     let config: Value = serde_json::from_str(text).map_err(|error| match text.trim() {
         "" => "is empty".to_owned(),
         _ => format!("is not valid JSON at line {}, column {}", error.line(), error.column()),
     })?;
-    let is_registry = |address: &str| {
-        let host = address.rsplit("://").next().and_then(|it| it.split('/').next());
-        host.is_some_and(|host| host.eq_ignore_ascii_case(registry))
-    };
-    let entries = |key: &str| config[key].as_object().into_iter().flatten().filter(|(address, _)| is_registry(address));
+    let (registry, repository) =
+        (registry_of(image), Reference::parse(image).map(|it| it.repository).unwrap_or_default());
+    let entries = |key: &str| entries_for(&config[key], registry, &repository).into_iter();
     let has_login = |entry: &Value| entry["auth"].as_str().is_some_and(|auth| !auth.is_empty());
     match entries("auths").find(|(_, entry)| has_login(entry)) {
         Some((address, entry)) => encode(address, entry)
@@ -79,15 +77,17 @@ mod tests {
         let config = json!({ "auths": {
             "https://index.docker.io/v1/": { "auth": base64::encode(b"hub:a:b") },
             "registry.test:5000": { "auth": base64::encode(b"own:c") },
+            "registry.test:5000/team": { "auth": base64::encode(b"team:d") },
             "helper.test": {},
         }});
         let user = |image| {
-            let auth = read(&config.to_string(), registry_of(image)).ok()?;
+            let auth = read(&config.to_string(), image).ok()?;
             let auth: Value = serde_json::from_slice(&base64::decode(std::str::from_utf8(&auth.0).ok()?)?).ok()?;
             Some(format!("{} {}", auth["username"].as_str()?, auth["password"].as_str()?))
         };
         assert_eq!(user("team/app:1").as_deref(), Some("hub a:b"));
         assert_eq!(user("registry.test:5000/app").as_deref(), Some("own c"));
+        assert_eq!(user("registry.test:5000/team/app").as_deref(), Some("team d"));
         assert_eq!((user("registry.test/app"), user("helper.test/app")), (None, None));
     }
 
@@ -102,7 +102,7 @@ mod tests {
             (r#"{"credHelpers": {"other.test": "ecr"}}"#, "holds no credentials"),
         ] {
             assert!(
-                read(text, "r.test").is_err_and(|error| error.contains(why) && !error.contains("hunter2")),
+                read(text, "r.test/app").is_err_and(|error| error.contains(why) && !error.contains("hunter2")),
                 "{text}"
             );
         }
