@@ -10,8 +10,7 @@ fn names_come_from_a_module_that_would_crash_a_static_binary() {
     [&m, &w].into_iter().for_each(install_module);
     m.write("/etc/docker/daemon.json", r#"{"registry-mirrors": ["http://mirror.local:5000"]}"#);
     lan.push("library/nginx", "");
-    m.start_node("--containers builtin --socket-group visitors");
-    assert_eq!(m.sh("stat -c %g data/skep.sock").ok().trim(), "7003");
+    m.start_node("--containers builtin");
 
     // Both the command and the daemon look up the mirror.
     let created = m.skep("service create -q --name web nginx sleep 1000");
@@ -19,13 +18,17 @@ fn names_come_from_a_module_that_would_crash_a_static_binary() {
     assert!(m.skep("service inspect web").ok().contains("nginx:latest@sha256:"));
 
     m.skep("service create -q --name own --user guest host sleep 1000").ok();
-    assert_eq!(m.skep("exec own sh -c 'id -u; id -G'").ok(), "7001\n7002 7004\n");
+    assert_eq!(m.skep("exec own sh -c 'id -u; id -G'").ok(), "7001\n7002 7004");
     m.skep("service create -d -q --name stranger --user stranger host true").ok();
     m.until("skep service ps --no-trunc stranger | grep 'user \"stranger\" is not in'");
 
     w.write("token", m.skep("token show --role worker").ok());
     w.sh("chmod 600 token").ok();
     w.start_node("--join manager --token-file token");
+
+    let flags = "--data-dir other --listen 127.0.0.1:4300 --executor none --socket /run/other.sock";
+    w.spawn("other", &format!("skep run {flags} --socket-group visitors"));
+    w.until("[ $(stat -c %g /run/other.sock) = 7003 ]");
 }
 
 /// The module ends a static program as one of another glibc version does, and knows names that no file has.
