@@ -8,7 +8,7 @@
 //! Not here: the forwarding of the packets of containers (`worker::network`).
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, ToSocketAddrs as _};
+use std::net::IpAddr;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,7 @@ use self::rules::Rule;
 pub use self::rules::Source;
 use super::options::Flags;
 use super::sudo::as_root;
+use crate::base::sys::lookup;
 use crate::base::types::object::{EndpointSpec, PortConfig, Protocol, PublishMode};
 use crate::front::cli::common::context::{CommandContext, SYSTEM_DATA_DIR};
 use crate::front::cli::common::exit::Failure;
@@ -184,7 +185,7 @@ fn link_of(addresses: &[IpAddr]) -> Option<String> {
 }
 
 fn resolve(address: &str) -> Vec<IpAddr> {
-    complete(address).to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect()
+    lookup::socket_addresses(&complete(address)).into_iter().flatten().map(|it| it.ip()).collect()
 }
 
 /// `HOST:PORT`. The daemon says what is wrong with an address, and warns of a URL.
