@@ -91,7 +91,7 @@ fn the_next_daemon_resumes_a_download_and_repairs_a_damaged_one() {
 
 #[test]
 fn content_with_a_wrong_digest_is_refused() {
-    let (registry, node) = (Mock::plain(), Node::new());
+    let (registry, mut node) = (Mock::plain(), Node::new());
     let (name, manifest) = (registry.push("1", &[b"a"]), registry.image(&[b"a"]));
     let pinned = format!("{name}@{}", Digest::of(manifest.to_string().as_bytes()));
     let other = registry.image(&[b"b"]).to_string();
@@ -103,6 +103,9 @@ fn content_with_a_wrong_digest_is_refused() {
         registry.push("1", &[b"a"]);
         registry.put(&path, bytes.as_bytes());
         assert_fails(node.pull(&pinned), &["Invalid", "sent content with the digest"]);
+        assert_eq!(node.unpacked(), 0);
+        // The daemon keeps the manifest of a failed pull, and would not fetch the wrong one.
+        node = node.restart();
     }
     registry.put("manifests/1", &vec![b' '; 5 << 20]);
     assert_fails(node.pull(&name), &["Invalid", "more than"]);
