@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::{Mirror, quote};
 use crate::command::Ended;
 
-/// It has a new disk, and is deleted when it is dropped. `VM_KEEP=1` leaves it running.
+/// It has a new disk, and is deleted when it is dropped. With `VM_KEEP=1` it is taken as it is, and left running.
 ///
 /// Two tests cannot have the same guest, so they run with `--test-threads=1`.
 pub struct Guest {
@@ -24,7 +24,9 @@ impl Guest {
     pub fn start(number: u8, mirror: &Mirror) -> Self {
         let (name, address) = (format!("vm{number}"), format!("198.51.100.{number}"));
         let guest = Self { name, address, number, mirror_port: mirror.port };
-        guest.vm(&["down", "--wipe"]).ok();
+        if !is_kept() {
+            guest.vm(&["down", "--wipe"]).ok();
+        }
         guest.vm(&["up"]).ok();
         guest.root("systemctl is-system-running --wait || systemctl --failed").ok();
         guest
@@ -81,12 +83,16 @@ impl Drop for Guest {
         if std::thread::panicking() {
             eprintln!("---- {}\n{}", self.name, self.root("journalctl -n 40 -u 'skep*'").stdout);
         }
-        if std::env::var_os("VM_KEEP").is_none() {
+        if !is_kept() {
             self.vm(&["down", "--wipe"]);
         }
     }
 }
 
+pub(super) fn is_kept() -> bool {
+    std::env::var_os("VM_KEEP").is_some()
+}
+
 /// An emulated guest is slow.
-const PATIENCE: Duration = Duration::from_secs(300);
+const PATIENCE: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_secs(2);

@@ -18,7 +18,9 @@ impl Mirror {
     #[track_caller]
     pub fn start() -> Self {
         let dir = tempfile::Builder::new().prefix("skep-mirror").tempdir().unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        // A guest that is kept remembers the port.
+        let wanted = if super::guest::is_kept() { 5000 } else { 0 };
+        let port = TcpListener::bind(("127.0.0.1", wanted)).unwrap().local_addr().unwrap().port();
         let config = format!(
             "version: 0.1\nstorage: {{filesystem: {{rootdirectory: .}}}}\nhttp: {{addr: '127.0.0.1:{port}'}}\n"
         );
