@@ -95,8 +95,11 @@ fn follow_the_first_screen(one: &Guest, two: &Guest) {
     ] {
         let ended = one.op(&format!("sudo {line}"));
         eprintln!("$ sudo {line}\n{}{}", ended.stderr, ended.stdout);
+        assert_eq!(ended.stderr.contains("--add-port=80/tcp"), line.contains("-p 80"));
         ended.ok();
     }
+    one.op("for lasting in '' --permanent; do sudo firewall-cmd $lasting --add-port=80-81/tcp; done").ok();
+    two.op("sudo ufw allow 80:81/tcp").ok();
     let shell = one.op("echo 'tty; exit' | script -qec 'sudo skep exec -it web.2 sh' /dev/null").ok();
     assert!(shell.contains("/dev/pts/0"), "{shell}");
     let top = one.op("sudo skep top").ok();
