@@ -24,7 +24,8 @@ pub struct Probe {
 impl Probe {
     /// Starts a probe of the task in `dir`. `register` gets the pipe of its output.
     pub fn start(
-        (check, environment): &(HealthCheck, Environment),
+        check: &HealthCheck,
+        environment: &Environment,
         cgroup: &Cgroup,
         dir: &Path,
         now: Instant,

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::path::Path;
 use std::time::Duration;
 
 use mio::Token;
@@ -21,7 +22,7 @@ use crate::worker::linux::procfs::{self, ProcessId, TASK_ID_VARIABLE};
 use crate::worker::linux::spawn::{self, Environment};
 use crate::worker::linux::{budget, directories};
 use crate::worker::network::connections::ConnectionScanner;
-use crate::worker::oci::bundle::{Bundle, PID, RELAY, RUNTIME_STATE, WRITABLE, helper_command};
+use crate::worker::oci::bundle::{Bundle, PID, PROBE, RELAY, RUNTIME_STATE, WRITABLE, helper_command};
 use crate::worker::oci::job::DISK_FULL;
 use crate::worker::shim::layout::cannot_write;
 use crate::worker::shim::output::Output;
@@ -60,7 +61,11 @@ impl Task {
         let variables = BTreeMap::from(variables.map(|(name, value)| (name.to_owned(), value)));
         let environment =
             Environment { variables, dir: fs::canonicalize(&self.dir).map_err(unwritable)?, ..Environment::default() };
-        let argv = helper_command(&["probe"]);
+        // Only a shim of version 0.3.0 runs this command, after an upgrade that was undone. Later ones start a helper.
+        let text = |path: &Path| path.to_string_lossy().into_owned();
+        let (runtime, state, id) =
+            (text(&plan.runtime), text(&environment.dir.join(RUNTIME_STATE)), self.id.to_string());
+        let argv = [&runtime, "--root", &state, "exec", "--process", PROBE, &id].map(str::to_owned).into();
         record.health_check =
             plan.health_check.clone().map(|check| (HealthCheck { argv, ..check }, environment.clone()));
         (record.stop_signal, record.stop_grace_ms) =
@@ -77,16 +82,9 @@ impl Task {
         let streams;
         (self.output, streams) =
             prepare::streams(spec.rotation, &self.dir, &environment.credentials).map_err(unwritable)?;
-        let argv = helper_command(&["launch", &cgroup_path.to_string_lossy()]);
+        let argv = helper_command(&["launch", &text(&cgroup_path)]);
         let pid = spawn::spawn(&argv, &environment, &Cgroup::default(), streams, Some(slot))?;
         Ok(procfs::stat(pid).map_or(ProcessId { pid, start_ticks: 0 }, |stat| stat.id))
-    }
-
-    /// In a record of version 0.3.0 the health check is a command of the runtime.
-    pub(super) fn renew_probe_command(&mut self) {
-        if let (Some(_), Some((check, _))) = (&self.record.container, &mut self.record.health_check) {
-            check.argv = helper_command(&["probe"]);
-        }
     }
 
     /// Takes over a container whose start the last shim did not see to its end.

@@ -21,7 +21,7 @@ use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{ContainerStatus, Protocol, PublishMode, TaskState};
-use crate::worker::executor::health::{Health, WAITING_FOR_HEALTH};
+use crate::worker::executor::health::{Health, HealthCheck, WAITING_FOR_HEALTH};
 use crate::worker::executor::stop::{LONGEST_DRAIN, SHORTEST_DRAIN};
 use crate::worker::linux::budget::{self, Claim, Pool};
 use crate::worker::linux::guard::Guard;
@@ -29,6 +29,7 @@ use crate::worker::linux::pid_file::{self, Role};
 use crate::worker::linux::{directories, procfs, spawn};
 use crate::worker::network::connections::ConnectionScanner;
 use crate::worker::network::ports::TaskPorts;
+use crate::worker::oci::bundle::helper_command;
 
 mod container;
 
@@ -227,7 +228,6 @@ impl Task {
         // A record of an older shim has no space yet. Without it, a save that fails is repeated.
         let _ = task.record.reserve_space(&task.dir);
         probe::kill_leftover(&task.dir);
-        task.renew_probe_command();
         if task.record.process.is_none()
             && task.record.container.is_none()
             && let Some(process) = pid_file::read(&task.dir, Role::Main)
@@ -533,10 +533,13 @@ impl Task {
     }
 
     fn start_probe(&mut self, now: Instant, context: &mut Context) -> Result<(), String> {
-        let Some(check) = &self.record.health_check else { return Ok(()) };
-        // The runtime puts the probe of a container into the cgroup, and does not count against its limits itself.
-        let cgroup = if self.record.container.is_some() { &Default::default() } else { &self.record.cgroup };
-        let probe = Probe::start(check, cgroup, &self.dir, now, |pipe| self.register(pipe, context))?;
+        let Some((check, environment)) = &self.record.health_check else { return Ok(()) };
+        let (check, cgroup) = match self.record.container {
+            // The runtime puts the probe into the cgroup, and does not count against its limits itself.
+            Some(_) => (&HealthCheck { argv: helper_command(&["probe"]), ..check.clone() }, &Default::default()),
+            None => (check, &self.record.cgroup),
+        };
+        let probe = Probe::start(check, environment, cgroup, &self.dir, now, |pipe| self.register(pipe, context))?;
         context.children.insert(probe.pid, self.id);
         self.probe = Some(probe);
         Ok(())
