@@ -68,14 +68,14 @@ fn none_of_500_starts_is_lost() {
 #[test]
 fn mounts_and_the_user_are_as_with_docker() {
     on_both(|lan, host| {
-        let image = lan.push("odd", "touch proc etc/mtab; mkdir -m 750 cache");
+        let image = lan.push("odd", "touch proc etc/mtab; mkdir -m 750 cache dev dev/shm");
         host.sh("echo content >file; mkdir -p tree/below; mount -t tmpfs t tree/below; chmod 777 file tree").ok();
         let dir = host.path().display();
         let flags = format!(
             "-u 1234 -w /made/up --mount type=bind,src={dir}/file,dst=/app.conf,ro --mount type=bind,src={dir}/tree,dst=/ro,ro \
-             --mount type=bind,src={dir}/tree,dst=/rw --mount type=tmpfs,dst=/cache --mount type=tmpfs,dst=/new"
+             --mount type=bind,src={dir}/tree,dst=/rw --mount type=tmpfs,dst=/cache --mount type=tmpfs,dst=/dev/shm"
         );
-        let script = r#"cat /app.conf; echo $HOME $PWD >/dev/stdout; stat -c %a /cache /new; readlink /etc/mtab
+        let script = r#"cat /app.conf; echo $HOME $PWD >/dev/stdout; stat -c %a /cache /dev/shm; readlink /etc/mtab
             for path in /app.conf /ro/a /ro/below/a /rw/below/a; do touch $path; done
             grep -c "/docker/containers/$HOSTNAME[0-9a-f]\{52\}/" /proc/self/mountinfo"#;
         let expected = "content\n/ /made/up\n750\n1777\n/proc/mounts\ntouch: /app.conf: Read-only file system\n\

@@ -61,7 +61,7 @@ pub fn prepare(plan: &Plan, mounts: &[Mount]) -> Result<Vec<config::Mount>, Stri
         (MountKind::Volume(options), _) => {
             Ok(config::Mount::bind(volume(index, mount, options)?, &mount.target, mount.read_only))
         }
-        (MountKind::Tmpfs(options), _) => Ok(tmpfs(mount, options)),
+        (MountKind::Tmpfs(options), _) => Ok(tmpfs(mount, options, mounts)),
         (MountKind::Npipe | MountKind::Cluster, _) => Err("its type is not supported".to_owned()),
     };
     mounts.iter().enumerate().map(|(index, mount)| convert(index, mount).map_err(|why| failed(mount, why))).collect()
@@ -113,10 +113,12 @@ fn complete_root(plan: &Plan) -> io::Result<()> {
 }
 
 /// Without a mode of its own it has that of the image's directory. Only runc sees to that by itself.
-fn tmpfs(mount: &Mount, options: &TmpfsOptions) -> config::Mount {
+fn tmpfs(mount: &Mount, options: &TmpfsOptions, all: &[Mount]) -> config::Mount {
     let options = format!("noexec,nosuid,nodev,{}", tmpfs_options(mount, options));
     let mut tmpfs = config::Mount::new("tmpfs", &mount.target, &options);
-    if !tmpfs.options.iter().any(|option| option.starts_with("mode=")) {
+    let mut others = all.iter().map(|it| it.target.as_str()).filter(|it| *it != mount.target).chain(["/dev", "/sys"]);
+    let is_in_image = !others.any(|other| Path::new(&mount.target).starts_with(other));
+    if is_in_image && !tmpfs.options.iter().any(|option| option.starts_with("mode=")) {
         let covered =
             open_below(Path::new(ROOTFS), Path::new(&mount.target)).and_then(|dir| fs::metadata(path_of(&dir)));
         tmpfs.options.extend(covered.map(|dir| format!("mode={:o}", dir.mode() & 0o7777)));
