@@ -101,6 +101,10 @@ fn an_exec_and_a_health_check_start_as_the_task_does() {
             assert_eq!([inside("", "cat /tmp/probe"), inside("", state)], [own.clone(), own], "with {}", host.name);
             assert_eq!(inside("-u 99", "echo $HOME >/dev/stdout"), "/");
         }
+        host.spawn("client", "skep exec plain.1 sleep 987");
+        host.until("pgrep -xf 'sleep 987'");
+        host.kill("client", "KILL");
+        host.until("! pgrep -xf 'sleep 987'");
         let failing = "--health-cmd 'echo broken; exit 3' --health-retries 1 --health-interval 100ms";
         create(host, &format!("-d --name ill {failing}"), IMAGE, "exec sleep 1000");
         host.until("skep service ps --no-trunc ill | grep 'unhealthy: broken'");

@@ -73,11 +73,18 @@ pub fn attend(
 }
 
 /// Kills a program with its descendants, and with the jobs that it has left in its session.
-pub fn kill_session(leader: i32) {
+pub fn kill_session(program: i32) {
+    let session = session_of(program);
     kill_all(|| {
-        let members = procfs::processes().filter(|stat| stat.session == leader && !stat.is_zombie);
+        let members = procfs::processes().filter(|stat| stat.session == session && !stat.is_zombie);
         members.flat_map(|stat| procfs::descendants(stat.id.pid).into_iter().chain([stat.id])).collect()
     });
+}
+
+/// A program's own session and process group. With crun before 1.20 their leader is a fork of the runtime that has exited.
+fn session_of(program: i32) -> i32 {
+    let has_no_leader = |session: &i32| *session > 1 && procfs::stat(*session).is_none_or(|leader| leader.is_zombie);
+    procfs::stat(program).map(|stat| stat.session).filter(has_no_leader).unwrap_or(program)
 }
 
 /// Stops them all first, because a killed parent no longer leads to its children.
@@ -96,8 +103,10 @@ fn kill_all(find: impl Fn() -> Vec<ProcessId>) {
 }
 
 /// Signals a program's whole process group, as a terminal does.
-pub fn signal_group(leader: i32, signal: i32) {
-    if let Some((leader, signal)) = Pid::from_raw(leader).zip(rustix::process::Signal::from_named_raw(signal)) {
+pub fn signal_group(program: i32, signal: i32) {
+    if let Some((leader, signal)) =
+        Pid::from_raw(session_of(program)).zip(rustix::process::Signal::from_named_raw(signal))
+    {
         // The program may have ended.
         let _ = rustix::process::kill_process_group(leader, signal);
     }

@@ -24,7 +24,7 @@ use crate::base::types::workload::stream::{ExecSpec, WindowSize};
 use crate::worker::executor::container::environment;
 use crate::worker::linux::spawn;
 
-/// A child of this process that leads a session.
+/// A child of this process in a session of its own.
 pub struct Program {
     pub pid: Pid,
     pub input: File,
