@@ -86,7 +86,7 @@ impl Cgroup {
         let mut cgroup = Self::default();
         for (version, parent) in outside_unit() {
             // Without it the task runs too, but would end with the unit.
-            let _ = cgroup.add_dir(version, parent.join(format!("skep-task-{task}")));
+            let _ = cgroup.add_dir(version, parent.join(name_of(task)));
         }
         let warning = limits.enforce(|controller, limits| cgroup.add(task, controller, limits));
         (cgroup, warning.unwrap_or_default())
@@ -97,7 +97,7 @@ impl Cgroup {
     /// They are beside those of processes if the shim may create any there. Else they are at the top, and so always in
     /// version 1, where a runtime takes one path for all hierarchies.
     pub fn of_container(task: ObjectId) -> (Self, PathBuf) {
-        let name = format!("skep-task-{task}");
+        let name = name_of(task);
         if !is_unified() {
             let hierarchies = fs::read_dir(ROOT)
                 .into_iter()
@@ -130,7 +130,7 @@ impl Cgroup {
         if version == Version::V2 {
             enable(&parent, controller)?;
         }
-        let dir = parent.join(format!("skep-task-{task}"));
+        let dir = parent.join(name_of(task));
         self.add_dir(version, dir.clone())?;
         limits.write(controller, version, &dir)
     }
@@ -197,6 +197,12 @@ fn outside_unit() -> Vec<(Version, PathBuf)> {
     let roots = hierarchies.iter().map(|(version, name)| (*version, Path::new(ROOT).join(name)));
     let dirs = roots.filter(|(_, root)| is_hierarchy(root)).map(|(version, root)| (version, root.join(TASKS)));
     dirs.filter(|(_, dir)| create_dir(dir).is_ok()).collect()
+}
+
+/// needrestart takes the last part of a cgroup for the unit of its processes. If that names none, it restarts the machine's own
+/// service of the same program, such as nginx.
+fn name_of(task: ObjectId) -> String {
+    format!("skep-task-{task}{}", if is_shim_unit(&OWN_CGROUPS) { ".service" } else { "" })
 }
 
 fn is_shim_unit(own_cgroups: &str) -> bool {

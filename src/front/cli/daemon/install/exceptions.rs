@@ -35,8 +35,8 @@ impl Exception {
 }
 
 fn needrestart() -> String {
-    r"# A restart of these units would stop tasks. `skep install` upgrades them without one.
-$nrconf{override_rc}{qr(^skep-(shim|shutdown))} = 0;
+    r"# A restart of these units would stop tasks, and skep-task-ID is a task. `skep install` upgrades them without one.
+$nrconf{override_rc}{qr(^skep-(shim|shutdown|task-))} = 0;
 "
     .to_owned()
 }
