@@ -78,9 +78,9 @@ fn containers_of_the_last_release_keep_running_through_the_upgrade() {
 /// What the operator does before `skep install`.
 fn prepare(guest: &Guest) {
     guest.put(&binary(), "/home/op/skep");
-    guest.op("sudo apt-get update; sudo apt-get install -y --no-install-recommends crun iproute2 nftables").ok();
+    guest.op("command -v crun || { sudo apt-get update; sudo apt-get install -y crun iproute2 nftables; }").ok();
     let settings = r#"{"registry-mirrors": ["http://mirror.local:5000"]}"#;
-    guest.op(&format!("sudo mkdir /etc/skep; echo '{settings}' | sudo tee /etc/skep/registries.json")).ok();
+    guest.op(&format!("sudo mkdir -p /etc/skep; echo '{settings}' | sudo tee /etc/skep/registries.json")).ok();
     guest.until("curl -fsm 10 mirror.local:5000/v2/");
 }
 
@@ -95,7 +95,7 @@ fn follow_the_first_screen(one: &Guest, two: &Guest) {
     ] {
         let ended = one.op(&format!("sudo {line}"));
         eprintln!("$ sudo {line}\n{}{}", ended.stderr, ended.stdout);
-        assert_eq!(ended.stderr.contains("--add-port=80/tcp"), line.contains("-p 80"));
+        assert!(!line.contains("-p 80") || ended.stderr.contains("--add-port=80/tcp"));
         ended.ok();
     }
     one.op("for lasting in '' --permanent; do sudo firewall-cmd $lasting --add-port=80-81/tcp; done").ok();

@@ -74,6 +74,7 @@ impl Guest {
         command.env("VM_KIND", "lived-in").env("VM_MIRROR_PORT", self.mirror_port.to_string());
         let output = command.arg(self.number.to_string()).args(arguments).stdin(Stdio::null()).output().unwrap();
         let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        eprintln!("{:>4} s {} {:.120}", began.elapsed().as_secs(), self.name, arguments.join(" "));
         Ended { code: output.status.code(), stdout, stderr, took: began.elapsed() }
     }
 }
