@@ -146,6 +146,13 @@ fn check_firewall(lan: &Lan, m: &Host, flags: &str, rules: &str, allow: &str) {
     let create = "skep service create -q --name web -p 80:80 host sh -c 'exec busybox httpd -f -p $PORT'";
     says(&sh(m, create), 0, &["has no rule for 80/tcp", allow]);
     assert!(!is_open(80));
+    // On a node with tasks, only another program's port is closed again.
+    m.spawn("later", "busybox httpd -f -p 20001");
+    m.until("bash -c ': </dev/tcp/127.0.0.1/20001'");
+    sh(m, "skep install --open-firewall").ok();
+    let task_port =
+        sh(m, "tr '\\0' '\\n' </proc/$(pgrep -nf 'httpd -f -p' -u nobody)/environ | sed -n 's/^PORT=//p'").ok();
+    assert!(!is_open(20001) && is_open(task_port.parse().unwrap()));
     m.sh(allow).ok();
     assert!(is_open(80) && !sh(m, "skep service update -d --publish-add 80:80 web").stderr.contains("no rule"));
 

@@ -15,7 +15,7 @@ use super::api_socket::ApiSocket;
 use super::calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
 use super::layout::Layout;
 use super::protocol::Settings;
-use super::record::Origin;
+use super::record::{Origin, Record};
 use crate::base::sys::error::describe;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
@@ -48,14 +48,19 @@ struct Saved {
     reservation: Reservation,
 }
 
+impl Saved {
+    fn load(layout: &Layout, id: ObjectId) -> Option<Self> {
+        serde_json::from_slice(&fs::read(layout.container(id)).ok()?).ok()
+    }
+}
+
 impl Containers {
     /// Takes over the reservations that have a file.
     pub fn recover(layout: Layout, ports: &mut TaskPorts) -> io::Result<Self> {
         let origin = Origin::of(&layout.root)?;
         let mut reservations = BTreeMap::new();
         for id in layout.container_ids() {
-            let saved = fs::read(layout.container(id)).ok().and_then(|it| serde_json::from_slice::<Saved>(&it).ok());
-            match saved.filter(|saved| saved.version == VERSION && saved.origin == origin) {
+            match Saved::load(&layout, id).filter(|saved| saved.version == VERSION && saved.origin == origin) {
                 Some(Saved { reservation, .. }) => {
                     ports.hold(&reservation.ports);
                     reservations.insert(id, reservation);
@@ -180,6 +185,19 @@ impl Containers {
         }
         Ok(self.drains.get_mut(&id).is_some_and(|(since, scanner)| scanner.are_all_closed(*since, now)))
     }
+}
+
+/// The ports of the node that the shim of a data directory has given to tasks, by its files.
+pub fn assigned_ports(data_dir: &Path) -> BTreeSet<u16> {
+    let layout = Layout::of(data_dir);
+    let reserved = layout
+        .container_ids()
+        .into_iter()
+        .filter_map(|id| Saved::load(&layout, id))
+        .flat_map(|it| it.reservation.ports);
+    let records = layout.task_ids().into_iter().flatten().filter_map(|id| Record::load(&layout.task(id)));
+    let of_tasks = records.filter(|it| !it.status.state.is_terminal()).flat_map(|it| it.status.ports);
+    reserved.chain(of_tasks).filter_map(|port| port.published_port.try_into().ok()).collect()
 }
 
 fn is_in_container(process: &ContainerProcess) -> bool {

@@ -403,7 +403,7 @@ impl Before {
             _ if args.no_firewall => Ok(None),
             _ if args.open_firewall.is_some() || has_moved || !plan::is_member(self.phase) => {
                 let further = args.open_firewall.as_deref().unwrap_or_default();
-                firewall::Plan::open(opened, flags, further, self.shim.pid.is_some())
+                firewall::Plan::open(opened, flags, further)
             }
             Some(opened) => firewall::Plan::follow(opened, flags, &[]),
             None => Ok(None),

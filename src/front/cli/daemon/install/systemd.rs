@@ -53,7 +53,8 @@ pub fn run(program: impl AsRef<OsStr>, arguments: &[&str]) -> Result<String, Fai
 pub fn output(command: &mut Command) -> Result<String, Failure> {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let line = words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ");
-    let output = command.env("LC_ALL", "C").stdin(Stdio::null()).process_group(0).output();
+    // Python, and so ufw, puts `LANGUAGE` first.
+    let output = command.env("LC_ALL", "C").env_remove("LANGUAGE").stdin(Stdio::null()).process_group(0).output();
     let output = output.map_err(|error| Failure::internal(format!("cannot run `{line}`: {error}")))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     match output.status.success() {

@@ -27,6 +27,7 @@ use crate::front::cli::common::{address, advertise};
 use crate::node;
 use crate::transport::client::SshTarget;
 use crate::worker::executor::container::protocol_name;
+use crate::worker::shim;
 
 mod program;
 mod rules;
@@ -65,23 +66,15 @@ pub struct Plan {
 
 impl Plan {
     /// Opens all that is closed, for the node's neighbours and `further` sources. `None` if no firewall is active.
-    pub fn open(
-        before: Option<&Opened>,
-        flags: &Flags,
-        further: &[Source],
-        has_tasks: bool,
-    ) -> Result<Option<Self>, Failure> {
+    pub fn open(before: Option<&Opened>, flags: &Flags, further: &[Source]) -> Result<Option<Self>, Failure> {
         let own = own_addresses(flags);
-        let Some((firewall, _)) = Firewall::active(link_of(&own).as_deref()) else { return Ok(None) };
+        let Some((firewall, _)) = Firewall::active(link_of(&own).as_deref(), &own) else { return Ok(None) };
         let subnets = node::addresses().unwrap_or_default().into_iter().filter(|it| own.contains(&it.addr()));
         let managers = flags.get("join").map(resolve).unwrap_or_default().into_iter().map(Source::from);
         let earlier = before.iter().flat_map(|it| &it.sources);
         let sources = subnets.filter_map(Source::of_neighbours).chain(managers).chain(earlier.chain(further).copied());
-        // A task's port cannot be told from that of another program.
-        let spared = match has_tasks {
-            true => before.map(|it| it.spared.clone()).unwrap_or_default(),
-            false => rules::used_task_ports(flags),
-        };
+        let mut spared = &rules::used_task_ports(flags) - &shim::assigned_ports(Path::new(SYSTEM_DATA_DIR));
+        spared.extend(before.iter().flat_map(|it| &it.spared));
         let sources = Source::merged(sources);
         let wanted = rules::wanted(flags, &sources, &spared);
         let opened = Opened { firewall, sources, spared, wanted, added: BTreeSet::new() };
@@ -153,7 +146,7 @@ pub fn warn_of_closed_ports<'a>(context: &CommandContext, endpoints: impl IntoIt
     if ports.is_empty() || !rustix::process::geteuid().is_root() || SshTarget::parse(&context.socket).is_some() {
         return;
     }
-    let Some((firewall, listing)) = Firewall::active(link_of(&own_addresses(&Flags::default())).as_deref()) else {
+    let Some((firewall, listing)) = Firewall::active(link_of(&own_addresses(&Flags::default())).as_deref(), &[]) else {
         return;
     };
     for (number, protocol) in

@@ -4,9 +4,11 @@
 //! the rules that others have added at run time. Plain ports would be merged with the operator's ranges.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::Path;
 use std::{fmt, fs};
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::rules::Rule;
@@ -31,8 +33,9 @@ pub enum Action {
 }
 
 impl Firewall {
-    /// The one that refuses packets from this link unless a rule admits them, with its listing.
-    pub fn active(link: Option<&str>) -> Option<(Self, String)> {
+    /// The one that refuses packets from this link unless a rule admits them, with its listing. The packets come from
+    /// the neighbours of the addresses `own`.
+    pub fn active(link: Option<&str>, own: &[IpAddr]) -> Option<(Self, String)> {
         // Both programs are slow to start, so the files come first.
         let is_ufw_enabled = fs::read_to_string("/etc/ufw/ufw.conf").is_ok_and(|settings| {
             settings.lines().any(|line| line.starts_with("ENABLED=") && line.to_ascii_lowercase().contains("yes"))
@@ -44,9 +47,8 @@ impl Firewall {
         if !is_firewalld_running() {
             return None;
         }
-        // It fails for a link in no zone.
-        let of_link = link.and_then(|link| run(FIREWALL_CMD, &[&format!("--get-zone-of-interface={link}")]).ok());
-        let zone = of_link.or_else(|| run(FIREWALL_CMD, &["--get-default-zone"]).ok())?;
+        let bound = zone_of(&run(FIREWALL_CMD, &["--get-active-zones"]).unwrap_or_default(), link, own);
+        let zone = bound.or_else(|| run(FIREWALL_CMD, &["--get-default-zone"]).ok())?;
         let listing = run(FIREWALL_CMD, &[&format!("--zone={zone}"), "--list-all"]).ok()?;
         (!listing.contains("target: ACCEPT")).then_some((Self::Firewalld { zone }, listing))
     }
@@ -60,6 +62,11 @@ impl Firewall {
                 firewalld_permanent(is_firewalld_running(), zone, &["--list-rich-rules".to_owned()])?
             }
         };
+        let lacks_ipv6 = |settings: String| settings.lines().any(|line| line.replace('"', "").trim() == "IPV6=no");
+        if *self == Self::Ufw && fs::read_to_string("/etc/default/ufw").is_ok_and(lacks_ipv6) {
+            // It would refuse them.
+            rules.retain(|rule| rule.from.is_none_or(|from| from.is_ipv4()));
+        }
         rules.retain(|rule| !present.lines().any(|line| self.is_about(line, rule)));
         Ok(rules)
     }
@@ -152,6 +159,22 @@ impl fmt::Display for Firewall {
     }
 }
 
+/// By the output of `--get-active-zones`. A zone that has a packet's source comes before the zone of its link.
+fn zone_of(active: &str, link: Option<&str>, own: &[IpAddr]) -> Option<String> {
+    let (mut zone, mut of_link) = (None, None);
+    let has_own = |source: &str| source.parse::<IpNet>().is_ok_and(|it| own.iter().any(|ip| it.contains(ip)));
+    for line in active.lines() {
+        let mut words = line.split_whitespace();
+        match words.next() {
+            Some("sources:") if words.any(has_own) => return zone,
+            Some("interfaces:") if words.any(|name| Some(name) == link) => of_link.clone_from(&zone),
+            name if !line.starts_with(' ') => zone = name.map(str::to_owned),
+            _ => {}
+        }
+    }
+    of_link
+}
+
 /// The ports of a service of firewalld, as `80/tcp 443/tcp`. From its file, because each call of `firewall-cmd` is slow.
 fn service_ports(name: &str) -> String {
     let read = |dir: &str| fs::read_to_string(format!("{dir}/firewalld/services/{name}.xml")).ok();
@@ -190,6 +213,15 @@ const FIREWALL_CMD: &str = "firewall-cmd";
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_zone_of_the_subnet_comes_before_that_of_the_link() {
+        let active = "public (default)\n  interfaces: eth0 eth1\ninternal\n  sources: ipset:a 10.0.0.0/24\n";
+        let check = |link, own: [u8; 4]| zone_of(active, Some(link), &[own.into()]);
+        assert_eq!(check("eth1", [10, 0, 0, 5]).as_deref(), Some("internal"));
+        assert_eq!(check("eth1", [10, 0, 1, 5]).as_deref(), Some("public"));
+        assert_eq!(check("eth2", [10, 0, 1, 5]), None);
+    }
 
     #[test]
     fn a_port_with_a_rule_of_the_operator_is_found_in_a_listing() {
