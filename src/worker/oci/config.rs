@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::seccomp::Profile;
 use crate::base::types::workload::devices::HostAccess;
+use crate::worker::linux::user;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -184,7 +185,7 @@ impl Linux {
         let joined = network.map(|path| Namespace { kind: "network", path: Some(path.to_owned()) });
         let throttles = (0..).map(|cpu| format!("/sys/devices/system/cpu/cpu{cpu}/thermal_throttle"));
         // In a user namespace, as of an LXC guest, the kernel refuses groups that are not mapped.
-        let ping = has_all_groups().then_some(("net.ipv4.ping_group_range", "0 2147483647"));
+        let ping = (!user::is_in_user_namespace()).then_some(("net.ipv4.ping_group_range", "0 2147483647"));
         let sysctl =
             ping.into_iter().chain([("net.ipv4.ip_unprivileged_port_start", "0")]).filter(|_| network.is_some());
         Self {
@@ -219,11 +220,6 @@ impl Linux {
         self.resources.devices = vec![DeviceRule { allow: true, access: "rwm".to_owned(), ..DeviceRule::default() }];
         (self.masked_paths, self.readonly_paths) = Default::default();
     }
-}
-
-fn has_all_groups() -> bool {
-    let map = std::fs::read_to_string("/proc/self/gid_map");
-    map.map_or(true, |map| map.split_whitespace().eq(["0", "0", "4294967295"]))
 }
 
 pub const VERSION: &str = "1.0.2";

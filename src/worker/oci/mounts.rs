@@ -21,7 +21,7 @@ use super::{config, fstab, runtime};
 use crate::base::types::object::{BindOptions, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions};
 use crate::worker::executor::container::{is_docker_socket, tmpfs_options};
 use crate::worker::image::layer_dir;
-use crate::worker::linux::spawn;
+use crate::worker::linux::{spawn, user};
 
 /// Enters a new mount namespace, mounts [`ROOTFS`] there, and returns the runtime's form of `mounts`.
 pub fn prepare(plan: &Plan, mounts: &[Mount]) -> Result<Vec<config::Mount>, String> {
@@ -90,7 +90,10 @@ fn mount_root(plan: &Plan) -> io::Result<()> {
     let lower = Vec::from_iter(layers.iter().map(|layer| path_of(layer).display().to_string())).join(":");
     // Without `volatile`, the end of each container would sync the whole disk.
     let volatile = if runtime::kernel_version() >= (5, 10) { ",volatile" } else { "" };
-    let options = CString::new(format!("lowerdir={lower},upperdir={upper},workdir={work},index=off{volatile}"))?;
+    // There the layers mark their opaque directories with `user.` attributes.
+    let attributes = if user::is_in_user_namespace() { ",userxattr" } else { "" };
+    let options =
+        CString::new(format!("lowerdir={lower},upperdir={upper},workdir={work},index=off{volatile}{attributes}"))?;
     Ok(rustix::mount::mount("overlay", ROOTFS, "overlay", MountFlags::empty(), options.as_c_str())?)
 }
 
