@@ -1,0 +1,147 @@
+//! Requests to the kernel over netlink(7), and its notices of changes. A socket belongs to the namespace it was opened in.
+//!
+//! Not here: what the messages of each family mean.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use rustix::io::Errno;
+use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
+use rustix::net::sockopt::{Timeout, set_socket_timeout};
+use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType};
+
+#[derive(Debug)]
+pub struct Netlink(OwnedFd);
+
+impl Netlink {
+    /// For links, addresses and routes.
+    pub fn route() -> io::Result<Self> {
+        Self::open(None)
+    }
+
+    /// For nftables and connection tracking.
+    pub fn netfilter() -> io::Result<Self> {
+        Self::open(Some(NETFILTER))
+    }
+
+    fn open(protocol: Option<Protocol>) -> io::Result<Self> {
+        let socket = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
+        set_socket_timeout(&socket, Timeout::Recv, Some(PATIENCE))?;
+        Ok(Self(socket))
+    }
+
+    /// Lists the objects of a kind, and gives the body of each message to `read`. A list that has changed while the kernel
+    /// sent it may lack an object, and is asked for again.
+    pub fn dump<T>(&self, kind: u16, body: &[u8], read: impl Fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
+        let mut found = Vec::new();
+        for _ in 0..DUMP_ATTEMPTS {
+            found.clear();
+            if self.call(kind, libc::NLM_F_DUMP, body, |body| found.extend(read(body)))? {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Asks for a change, and waits for the result.
+    pub fn change(&self, kind: u16, body: &[u8]) -> io::Result<()> {
+        self.call(kind, libc::NLM_F_ACK, body, |_| {}).map(drop)
+    }
+
+    /// Makes the socket receive the notices of the groups in this mask.
+    pub fn subscribe(self, groups: u32) -> io::Result<Self> {
+        rustix::net::bind(&self.0, &SocketAddrNetlink::new(0, groups))?;
+        Ok(self)
+    }
+
+    /// Discards the notices that have come, and returns whether there were any. It does not wait.
+    pub fn take_notices(&self) -> bool {
+        // `NOBUFS` stands for notices that were lost.
+        let take =
+            || matches!(rustix::net::recv(&self.0, &mut [0; 1], RecvFlags::DONTWAIT), Ok(_) | Err(Errno::NOBUFS));
+        (0..MAX_NOTICES).take_while(|_| take()).count() > 0
+    }
+
+    /// Returns whether the answers are consistent.
+    fn call(&self, kind: u16, flags: i32, body: &[u8], mut on_answer: impl FnMut(&[u8])) -> io::Result<bool> {
+        let (length, flags) = ((HEADER_BYTES + body.len()) as u32, (libc::NLM_F_REQUEST | flags) as u16);
+        let request = [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], body].concat();
+        rustix::net::send(&self.0, &request, SendFlags::empty())?;
+        let (mut buffer, mut is_consistent) = (vec![0; MAX_DATAGRAM_BYTES], true);
+        loop {
+            let (length, _) =
+                rustix::io::retry_on_intr(|| rustix::net::recv(&self.0, &mut buffer[..], RecvFlags::empty()))?;
+            let mut rest = &buffer[..length];
+            while let Some(&[a, b, c, d, e, f, g, h]) = rest.first_chunk() {
+                let length = u32::from_ne_bytes([a, b, c, d]) as usize;
+                let body = rest.get(HEADER_BYTES..length).ok_or(io::ErrorKind::InvalidData)?;
+                is_consistent &= i32::from(u16::from_ne_bytes([g, h])) & libc::NLM_F_DUMP_INTR == 0;
+                if matches!(i32::from(u16::from_ne_bytes([e, f])), libc::NLMSG_DONE | libc::NLMSG_ERROR) {
+                    return match body.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code)) {
+                        code @ -4095..0 => Err(Errno::from_raw_os_error(-code).into()),
+                        _ => Ok(is_consistent),
+                    };
+                }
+                on_answer(body);
+                rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+            }
+        }
+    }
+}
+
+/// The value of an attribute. `path` leads to it through the attributes that it is nested in.
+pub fn value<'a>(attributes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
+    path.iter().try_fold(attributes, |inner, kind| find(inner, *kind)?.get(4..))
+}
+
+/// A [`value`] of a fixed size.
+pub fn array<const N: usize>(attributes: &[u8], path: &[u16]) -> Option<[u8; N]> {
+    value(attributes, path)?.try_into().ok()
+}
+
+/// A [`value`] that is a string; empty if there is none.
+pub fn text(attributes: &[u8], path: &[u16]) -> String {
+    String::from_utf8_lossy(value(attributes, path).unwrap_or_default()).trim_end_matches('\0').to_owned()
+}
+
+/// An attribute with its header.
+pub fn find(mut attributes: &[u8], wanted: u16) -> Option<&[u8]> {
+    loop {
+        let &[a, b, c, d] = attributes.first_chunk()?;
+        let length = usize::from(u16::from_ne_bytes([a, b])).max(4);
+        if u16::from_ne_bytes([c, d]) & libc::NLA_TYPE_MASK as u16 == wanted {
+            return attributes.get(..length);
+        }
+        attributes = attributes.get(length.next_multiple_of(4)..)?;
+    }
+}
+
+/// Encodes an attribute that is a string.
+pub fn text_attribute(kind: u16, text: &str) -> Vec<u8> {
+    let length = 4 + text.len() + 1;
+    let mut bytes = [&(length as u16).to_ne_bytes(), &kind.to_ne_bytes(), text.as_bytes()].concat();
+    bytes.resize(length.next_multiple_of(4), 0);
+    bytes
+}
+
+/// `nlmsghdr`.
+const HEADER_BYTES: usize = 16;
+/// The kernel fills no datagram of a dump beyond this.
+const MAX_DATAGRAM_BYTES: usize = 32_768;
+const DUMP_ATTEMPTS: usize = 5;
+/// More than a socket's buffer holds.
+const MAX_NOTICES: usize = 4096;
+const PATIENCE: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_attribute_is_found_after_the_padding_of_another() {
+        let attributes = [text_attribute(1, "padded"), text_attribute(2, "abc")].concat();
+        assert_eq!([1, 2, 3].map(|kind| text(&attributes, &[kind])), ["padded", "abc", ""]);
+        assert_eq!(value(&attributes[..attributes.len() - 1], &[2]), None);
+    }
+}
