@@ -57,7 +57,9 @@ fn short_form(text: &str) -> Result<Ports, String> {
     let (ports, name) = text.split_once('/').unwrap_or((text, "tcp"));
     let (published, target) = ports.rsplit_once(':').unwrap_or(("", ports));
     if published.contains(':') {
-        return Err("a port is published on each node's own address; leave out the IP address".to_owned());
+        return Err("a port is published on each node's own address; leave out the IP address, and choose it with \
+                    --publish-addr of `skep install`, or for a port in host mode with the label skep.port-addresses"
+            .to_owned());
     }
     paired(published, target, PortConfig { protocol: protocol(name)?, ..PortConfig::default() })
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::images::Progress;
+use super::resolvers::Resolvers;
 use super::start;
 use super::table::{Entry, Shared, Stage};
 use super::view::ContainerHandle;
@@ -196,11 +197,12 @@ fn collect(shared: &Shared) {
 }
 
 fn send_networks(shared: &Shared) {
-    let mut repeat_at = monotonic();
+    let (mut repeat_at, mut resolvers) = (monotonic(), Resolvers::default());
     while !shared.table().is_detached {
         let (repeats, is_connected) = (monotonic() >= repeat_at, shared.table().is_connected);
         if repeats {
             repeat_at = monotonic() + IDLE;
+            resolvers.follow_host(shared);
         }
         if is_connected && let Err(error) = shared.networks.send(repeats) {
             debug!("the shim was not sent the networks: {error}");

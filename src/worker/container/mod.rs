@@ -26,6 +26,7 @@ mod events;
 mod executor;
 mod images;
 mod networks;
+mod resolvers;
 mod start;
 mod table;
 mod view;

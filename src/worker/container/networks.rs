@@ -16,11 +16,12 @@ use crate::worker::executor::pool::lock;
 use crate::worker::network::dns::RESOLVER;
 use crate::worker::network::driver::NetworksClient;
 use crate::worker::network::name_files::{self, NameSettings};
+use crate::worker::network::proxy::is_local;
 use crate::worker::network::resolv_conf::ResolvConf;
 use crate::worker::network::routes;
 use crate::worker::network::sandbox::{addresses, namespace_path};
 use crate::worker::network::state::{Container, NetworkErrors, NetworkState, Sandbox};
-use crate::worker::oci::bundle::NetworkPlan;
+use crate::worker::oci::bundle::{NetworkPlan, Plan};
 use crate::worker::shim::ShimHandle;
 use crate::worker::shim::layout::Layout;
 
@@ -34,11 +35,12 @@ pub struct Networks {
 }
 
 impl Networks {
-    /// Begins with what the shim has, so that a new daemon changes nothing before it has heard from the managers.
+    /// Begins with what the shim has, so that a new daemon removes nothing before it has heard from the managers.
     pub fn new(node: &NodeInfo, shim: ShimHandle) -> Self {
         let client = NetworksClient::new(Layout::of(&node.data_dir).network());
         let saved = Some(client.saved_state()).filter(|state| state.is_builtin && state.node == node.id);
-        let wanted = NetworkState { node: node.id, is_builtin: true, ..saved.unwrap_or_default() };
+        let mut wanted = NetworkState { node: node.id, is_builtin: true, ..saved.unwrap_or_default() };
+        move_task_ports(&mut wanted, node.listen_ip, is_local);
         Self { shim, client, wanted: Mutex::new(wanted), sent: Mutex::default() }
     }
 
@@ -68,6 +70,17 @@ impl Networks {
         ids.find_map(|id| errors.get(&id)).map_or(Ok(plan), |error| Err(format!("cannot set up its network: {error}")))
     }
 
+    /// The `resolv.conf` that a running container should have now, unless it is on an overlay, whose server follows the host.
+    pub fn resolv_conf(&self, plan: &Plan) -> Option<String> {
+        if plan.network.namespace.is_none() {
+            return Some(with_spec(ResolvConf::of_host(), &plan.description).to_string());
+        }
+        let of_host = host_resolver();
+        let mut wanted = lock(&self.wanted);
+        let is_plain = wanted.sandboxes.get(&plan.task)?.overlays.is_empty();
+        is_plain.then(|| plan_resolver(&mut wanted, plan.task, &plan.description, None, of_host))
+    }
+
     /// Returns the shim's errors. `repeats` sends an unchanged state too, in case the shim is a new one.
     pub fn send(&self, repeats: bool) -> Result<NetworkErrors, String> {
         let mut sent = lock(&self.sent);
@@ -91,7 +104,7 @@ fn add(
     mut foreign: Vec<Ipv4Net>,
 ) -> Result<NetworkPlan, String> {
     let namespace = Some(namespace_path(state.node, task.id));
-    let mut plan = NetworkPlan { namespace: namespace.clone(), ports: ports.clone(), ..NetworkPlan::default() };
+    let mut plan = NetworkPlan { namespace, ports: ports.clone(), ..NetworkPlan::default() };
     let (mut sandbox, mut has_way_out, mut server) =
         (Sandbox { ports, ..Sandbox::default() }, !plan.ports.is_empty(), None);
     for attachment in overlays_of(task) {
@@ -114,21 +127,46 @@ fn add(
     };
     let own = sandbox.overlays.iter().map(|(_, address)| *address).chain(sandbox.gateway.filter(|_| server.is_none()));
     plan.hosts = name_files::hosts(&description.hostname, own, &description.hosts, &settings);
-    let direct = with_spec(of_host.clone(), description);
-    plan.resolv_conf = direct.to_string();
-    if let Some(server) = server.or(direct.nameservers.is_empty().then_some(RESOLVER)) {
-        plan.resolv_conf = name_files::resolver(server, &description.dns, &settings, of_host);
-        let container = Container {
-            namespace,
-            standalone: None,
-            first_network: sandbox.overlays.first().map(|(network, _)| *network),
-            nameservers: description.dns.nameservers.clone(),
-            publishes_ports: !plan.ports.is_empty(),
-        };
-        state.containers.insert(task.id, container);
-    }
     state.sandboxes.insert(task.id, sandbox);
+    plan.resolv_conf = plan_resolver(state, task.id, description, server, of_host);
     Ok(plan)
+}
+
+/// The `resolv.conf` of a task that has a sandbox. `server` is the node's address on its first overlay. The shim also serves
+/// a container that can reach no other server, and goes on doing so, because a program may have read the file only once.
+fn plan_resolver(
+    state: &mut NetworkState,
+    task: ObjectId,
+    description: &Description,
+    server: Option<Ipv4Addr>,
+    of_host: ResolvConf,
+) -> String {
+    let direct = with_spec(of_host.clone(), description);
+    let needs_shim = direct.nameservers.is_empty() || state.containers.contains_key(&task);
+    let Some((server, sandbox)) = server.or(needs_shim.then_some(RESOLVER)).zip(state.sandboxes.get(&task)) else {
+        return direct.to_string();
+    };
+    let container = Container {
+        namespace: Some(namespace_path(state.node, task)),
+        standalone: None,
+        first_network: sandbox.overlays.first().map(|(network, _)| *network),
+        nameservers: description.dns.nameservers.clone(),
+        publishes_ports: !sandbox.ports.is_empty(),
+    };
+    state.containers.insert(task, container);
+    name_files::resolver(server, &description.dns, &NameSettings::default(), of_host)
+}
+
+/// Moves the ports of running containers to the node's present address, where the proxies look for them. A port that has other
+/// clients too moves only from an address that the machine has lost.
+fn move_task_ports(state: &mut NetworkState, listen_ip: IpAddr, is_local: impl Fn(IpAddr) -> bool) {
+    let lost = state.listen_ip.replace(listen_ip).filter(|old| !old.is_unspecified() && !is_local(*old));
+    for binding in state.sandboxes.values_mut().flat_map(|sandbox| &mut sandbox.ports) {
+        if !binding.is_public || lost.is_some() && binding.ip == lost {
+            binding.ip = Some(listen_ip).filter(|ip| !ip.is_unspecified());
+            binding.is_public |= listen_ip.is_ipv6();
+        }
+    }
 }
 
 /// For a container on the host's network.
@@ -174,4 +212,26 @@ fn with_spec(mut file: ResolvConf, Description { dns, .. }: &Description) -> Res
         }
     }
     file
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::base::types::object::Protocol;
+
+    #[test]
+    fn task_ports_follow_the_node_and_public_ports_only_leave_a_lost_address() {
+        let [old, new, floating] = [1, 2, 3].map(|host| IpAddr::from([192, 0, 2, host]));
+        let check = |ip, is_public, has_old: bool| {
+            let ports = vec![Binding { protocol: Protocol::Tcp, ip, port: 20_000, target: 80, is_public }];
+            let sandboxes = [(ObjectId(1), Sandbox { ports, ..Sandbox::default() })].into();
+            let mut state = NetworkState { sandboxes, listen_ip: Some(old), ..NetworkState::default() };
+            move_task_ports(&mut state, new, |ip| ip == new || ip == old && has_old);
+            state.sandboxes[&ObjectId(1)].ports[0].ip
+        };
+        assert_eq!([check(Some(old), false, true), check(Some(old), true, false)], [Some(new); 2]);
+        assert_eq!(check(Some(old), true, true), Some(old));
+        assert_eq!([check(Some(floating), true, false), check(None, true, false)], [Some(floating), None]);
+    }
 }

@@ -24,6 +24,7 @@
 //! | `firewall` | keeps the task ports of containers to the swarm's nodes |
 //! | `sandbox` | the network namespaces of built-in containers, their way out and their ports |
 //! | `driver` | the thread that makes `overlay`, `tunnel`, `sandbox` and `dns` match the `state`, and its client |
+//! | `paths` | tests with packets, for `skep doctor`, what the other parts have built |
 
 pub mod connections;
 pub mod dns;
@@ -33,6 +34,7 @@ pub mod firewall;
 pub mod icmp;
 pub mod name_files;
 pub mod overlay;
+pub mod paths;
 pub mod peers;
 pub mod ports;
 pub mod proxy;

@@ -22,12 +22,16 @@ pub fn routing_table() -> String {
 
 /// The destinations of the routes, without default routes and the halves that a VPN puts in their place.
 pub fn destinations(table: &str) -> Vec<Ipv4Net> {
+    routes(table).map(|(_, network)| network).filter(|network| network.prefix_len() >= 8).collect()
+}
+
+/// The link and the destination of each route.
+pub fn routes(table: &str) -> impl Iterator<Item = (&str, Ipv4Net)> {
     let address = |hex: &str| u32::from_str_radix(hex, 16).ok().map(|bits| Ipv4Addr::from(bits.to_ne_bytes()));
-    let destination = |line: &str| {
+    table.lines().filter_map(move |line| {
         let fields = Vec::from_iter(line.split_whitespace());
-        Ipv4Net::with_netmask(address(fields.get(1)?)?, address(fields.get(7)?)?).ok()
-    };
-    table.lines().filter_map(destination).filter(|network| network.prefix_len() >= 8).collect()
+        Some((*fields.first()?, Ipv4Net::with_netmask(address(fields.get(1)?)?, address(fields.get(7)?)?).ok()?))
+    })
 }
 
 #[cfg(test)]

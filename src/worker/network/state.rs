@@ -34,6 +34,9 @@ pub struct NetworkState {
     /// By task.
     #[serde(default)]
     pub sandboxes: BTreeMap<ObjectId, Sandbox>,
+    /// The address of the task ports of the sandboxes. A daemon of version 0.3.0 sends none.
+    #[serde(default)]
+    pub listen_ip: Option<IpAddr>,
 }
 
 impl NetworkState {

@@ -430,6 +430,7 @@ impl State {
             publishes_ports: member.publishes_ports,
         };
         Some(NetworkState {
+            listen_ip: None,
             node,
             containers: self.members.values().map(|member| (member.task, container(member))).collect(),
             nameservers: Vec::new(),

@@ -12,7 +12,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use crate::base::types::{NodeId, ObjectId};
-use crate::worker::network::overlay::{gateway_bridge, in_namespace, is_namespace, nft, node_tag};
+use crate::worker::network::overlay::{gateway_bridge, has_chain, in_namespace, is_namespace, nft, node_tag};
 use crate::worker::network::state::NetworkState;
 
 #[derive(Debug, Default)]
@@ -44,8 +44,8 @@ impl GatewayRules {
     }
 
     /// Makes the next [`Self::apply`] restore the host's rules, which a reload of its firewall deletes.
-    pub fn recheck(&mut self) {
-        self.mtu.take_if(|mtu| mtu.is_some());
+    pub fn recheck(&mut self, node: NodeId) {
+        self.mtu.take_if(|mtu| mtu.is_some() && !has_chain(&segment_table(node), "forward"));
     }
 }
 
@@ -91,7 +91,7 @@ fn port_rules(addresses: &[Ipv4Addr]) -> String {
 
 /// The kernel only ever lowers the option.
 fn segment_rules(node: NodeId, mtu: Option<u32>) -> String {
-    let (table, bridge) = (format!("ip skep-{}-mtu", node_tag(node)), gateway_bridge(node));
+    let (table, bridge) = (segment_table(node), gateway_bridge(node));
     let Some(mtu) = mtu else { return format!("add table {table}\ndelete table {table}\n") };
     let lower = format!("tcp flags syn tcp option maxseg size set {}", mtu.saturating_sub(TCP_HEADERS_BYTES));
     format!(
@@ -101,6 +101,10 @@ fn segment_rules(node: NodeId, mtu: Option<u32>) -> String {
          add rule {table} forward iifname \"{bridge}\" {lower}\n\
          add rule {table} forward oifname \"{bridge}\" {lower}\n"
     )
+}
+
+fn segment_table(node: NodeId) -> String {
+    format!("ip skep-{}-mtu", node_tag(node))
 }
 
 const TABLE: &str = "ip skep-gateway";

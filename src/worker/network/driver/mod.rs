@@ -26,6 +26,7 @@ mod hosts;
 mod preference;
 mod probes;
 mod run;
+mod watch;
 
 pub use run::Networks;
 

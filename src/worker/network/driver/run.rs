@@ -15,6 +15,7 @@ use super::gateway::GatewayRules;
 use super::hosts::HostCache;
 use super::preference::{self, Target, Verdicts};
 use super::probes::Probes;
+use super::watch::Watch;
 use super::{Request, load, receive, send};
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
@@ -82,6 +83,7 @@ impl Networks {
             verdicts: Verdicts::new(),
             errors: NetworkErrors::new(),
             check_at: monotonic(),
+            watch: None,
         };
         Ok(Self { shared, thread: Some(thread::spawn("networks", move || runner.run(&listener))?) })
     }
@@ -141,6 +143,8 @@ struct Runner {
     verdicts: Verdicts,
     errors: NetworkErrors,
     check_at: Instant,
+    /// Runs while there is something to repair.
+    watch: Option<Watch>,
 }
 
 impl Runner {
@@ -164,26 +168,14 @@ impl Runner {
                 return self.tunnel.remove();
             }
             self.keep_tunnel();
-            let is_check_due = monotonic() >= self.check_at;
-            if is_check_due {
-                self.hosts.refresh();
-                self.check_at = monotonic() + CHECK_INTERVAL;
-            }
-            if is_check_due && !self.state.is_empty() {
-                self.is_saved = self.is_saved || self.save().is_ok();
-                self.kernel.recheck();
-                self.gateway.recheck();
-                self.sandboxes.recheck();
-                self.apply();
-            }
+            self.repair();
             if let Some(verdicts) = self.probes.as_ref().and_then(Probes::take) {
                 self.verdicts = verdicts;
                 self.apply();
             }
-            let timeout = match self.check_at.since(monotonic()) {
-                _ if self.state.is_empty() => IDLE,
-                left if self.kernel.awaits_bridge_filter() => left.min(RETRY_INTERVAL),
-                left => left,
+            let timeout = match &self.watch {
+                None => IDLE,
+                Some(watch) => self.check_at.min(watch.deadline()).since(monotonic()),
             };
             let timeout = self.tunnel.deadline().map_or(timeout, |deadline| deadline.since(monotonic()).min(timeout));
             if self.shared.wake.wait(Some((listener.as_fd(), PollFlags::IN)), timeout)
@@ -192,6 +184,30 @@ impl Runner {
                 warn!("cannot answer a request about networks: {error}");
             }
         }
+    }
+
+    /// Restores what others have changed: when the kernel announces a change, and from time to time.
+    fn repair(&mut self) {
+        let is_check_due = monotonic() >= self.check_at;
+        if is_check_due {
+            self.hosts.refresh();
+            self.check_at = monotonic() + CHECK_INTERVAL;
+        }
+        if self.state.is_empty() {
+            self.watch = None;
+            return;
+        }
+        // Rules may have changed between the first `apply` and the start of the watch.
+        let is_new = self.watch.is_none();
+        let changes = self.watch.get_or_insert_with(Watch::start).take();
+        if is_check_due || is_new || changes.links || changes.rules || self.sandboxes.is_retry_due() {
+            self.is_saved = self.is_saved || self.save().is_ok();
+            self.kernel.recheck();
+            self.gateway.recheck(self.state.node);
+            self.sandboxes.recheck(is_new || changes.rules);
+            self.apply();
+        }
+        self.kernel.follow_bridge_filter();
     }
 
     fn answer(&mut self, stream: &UnixStream) -> io::Result<()> {

@@ -30,6 +30,7 @@ use crate::base::types::workload::network::Overlay;
 use crate::base::types::{NodeId, ObjectId};
 
 pub mod conntrack;
+mod links;
 pub mod names;
 mod plan;
 pub mod system;
@@ -37,7 +38,7 @@ pub mod system;
 mod tests;
 
 pub use names::{Names, gateway_bridge, node_tag};
-pub use plan::{BRIDGE, Chain, TUNNEL_VXLAN_PORT, mac, set, table};
+pub use plan::{BRIDGE, Chain, TUNNEL_VXLAN_PORT, VXLAN_PORT, mac, set, table};
 use plan::{Contents, Plan};
 use system::Link;
 pub use system::{check_requirements, has_chain, in_namespace, is_namespace, links, nft};
@@ -84,9 +85,9 @@ impl Kernel {
     /// Makes the next [`Self::apply`] repair what others have deleted, as a reload of the host's firewall does.
     pub fn recheck(&mut self) {
         self.links = None;
-        if !system::has_chain(&names::guard_table(self.node), "input") {
-            self.guard = None;
-        }
+        // Without overlays the script deletes the table, and to run it again would be another change to check.
+        let removal = plan::guard(self.node, std::iter::empty());
+        self.guard.take_if(|loaded| *loaded != removal && !system::has_chain(&names::guard_table(self.node), "input"));
         let has_guard = || Ok(system::has_chain(plan::TUNNEL_TABLE, "input"));
         self.tunnel_guard.take_if(|_| in_namespace(&names::tunnel_path(self.node), has_guard) != Ok(true));
         self.configure_namespaces();
@@ -98,13 +99,12 @@ impl Kernel {
         self.applied.retain(|_, plan| !plan.is_encrypted);
     }
 
-    /// Whether `br_netfilter` is still to be loaded; if so, this must be called again soon. Docker loads the module when it
-    /// first needs it, and the module then turns itself on in every namespace, where it breaks virtual addresses.
-    pub fn awaits_bridge_filter(&mut self) -> bool {
+    /// To be called about once a second. Docker loads `br_netfilter` when it first needs it, and the module then turns
+    /// itself on in every namespace, where it breaks virtual addresses.
+    pub fn follow_bridge_filter(&mut self) {
         if !self.has_bridge_filter && system::has_bridge_filter() {
             self.configure_namespaces();
         }
-        !self.has_bridge_filter
     }
 
     /// Forgets all connections through virtual addresses to these tasks. Another task resets each at its next packet.
@@ -163,8 +163,11 @@ impl Kernel {
                     .is_ok();
             self.tunnel_guard = is_loaded.then_some(guard);
         }
+        let repairs =
+            String::from_iter(plans.values().filter(|it| intact.contains(&it.names)).map(|it| it.repairs(&links)));
+        system::attempt("ip", &repairs);
         // Links that are created below are missing from the list.
-        self.links = (intact.len() == plans.len()).then_some(links);
+        self.links = (intact.len() == plans.len() && repairs.is_empty()).then_some(links);
         for (id, plan) in plans {
             let created = if intact.contains(&plan.names) { Ok(()) } else { create(&plan) };
             let before = self.applied.remove(&id).filter(|before| before.is_encrypted == plan.is_encrypted);
@@ -195,6 +198,8 @@ fn create(plan: &Plan) -> Result<(), String> {
     in_namespace(&names.path(), || system::set_sysctls(&plan::NAMESPACE_SYSCTLS))?;
     system::set_sysctls(&[(&format!("ipv6/conf/{}/disable_ipv6", names.bridge()), "1")])?;
     system::ip(&plan.host_links())?;
+    // A link with an MTU below 1280 has no IPv6, and `ip` would fail to change its settings for that.
+    system::set_sysctls(&[(&format!("ipv6/conf/{}/disable_ipv6", names.patch()), "1")])?;
     in_namespace(&names.path(), || system::ip(&plan.inner_links()))?;
     system::ip(&plan.seal())
 }

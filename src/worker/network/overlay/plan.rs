@@ -97,6 +97,17 @@ impl Plan {
         links.iter().any(|link| link.ifname == patch && link.master == bridge && link.ifalias == settings)
     }
 
+    /// For `ip` on the host: undoes what a network manager has done to the links. A patch that is up without an engine
+    /// would put the host on the overlay.
+    pub fn repairs(&self, links: &[Link]) -> String {
+        let is_up = |name: String| links.iter().find(|link| link.ifname == name).map(|link| link.is_up);
+        let mut script = if is_up(self.names.patch()) == Some(!self.has_engine) { self.seal() } else { String::new() };
+        if self.has_engine && is_up(self.names.bridge()) == Some(false) {
+            script += &format!("link set dev {} up\n", self.names.bridge());
+        }
+        script
+    }
+
     /// For `ip` on the host. With ARP on, the engine's bridge would answer for the host's addresses, and cut off a container
     /// that has one of them.
     pub fn host_links(&self) -> String {
@@ -107,8 +118,7 @@ impl Plan {
             false => Default::default(),
         };
         format!(
-            "{no_arp}link add name {patch} mtu {mtu}{master} type veth peer name patch mtu {mtu} netns {namespace}\n\
-             link set dev {patch} addrgenmode none\n"
+            "{no_arp}link add name {patch} mtu {mtu}{master} type veth peer name patch mtu {mtu} netns {namespace}\n"
         )
     }
 
@@ -343,7 +353,7 @@ pub const NAMESPACE_SYSCTLS: [(&str, &str); 6] = [
     ("ipv6/conf/default/disable_ipv6", "1"),
     ("bridge/bridge-nf-call-iptables", "0"),
 ];
-const VXLAN_PORT: u16 = 4789;
+pub const VXLAN_PORT: u16 = 4789;
 /// The proxy reaches published ports in the tunnel too, and must never be sent to this one. Nobody can publish it anyway on a
 /// node whose WireGuard has the default port.
 pub const TUNNEL_VXLAN_PORT: u16 = tunnel::DEFAULT_PORT;

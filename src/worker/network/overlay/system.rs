@@ -5,52 +5,25 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Seek as _, Write as _};
+use std::io::{self, Read as _, Seek as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Child, Command, ExitStatus};
+use std::time::Duration;
 
+use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::MemfdFlags;
+use rustix::process::{Pid, PidfdFlags};
 use rustix::thread::{CapabilitySet, LinkNameSpaceType};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+pub use super::links::{Link, links};
 use super::names::NAMESPACE_DIR;
 use super::plan::FLOOD_MAC;
+use crate::base::sys::netlink::{Netlink, text_attribute};
 use crate::worker::linux::programs::find;
-
-/// A link, as `ip -json` shows it.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Link {
-    pub ifindex: u32,
-    /// The index of its other end, if that is in another namespace.
-    pub link_index: u32,
-    pub ifname: String,
-    pub ifalias: String,
-    pub master: String,
-    pub mtu: u32,
-    pub addr_info: Vec<LinkAddress>,
-    pub linkinfo: LinkInfo,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct LinkInfo {
-    pub info_kind: String,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-pub struct LinkAddress {
-    pub local: Option<IpAddr>,
-}
-
-impl Link {
-    pub fn has_address(&self, address: IpAddr) -> bool {
-        self.addr_info.iter().any(|info| info.local == Some(address))
-    }
-}
 
 /// Says what this process lacks to build overlays.
 pub fn check_requirements() -> Result<(), String> {
@@ -114,9 +87,14 @@ pub fn attempt(program: &str, script: &str) {
     let _ = run_script(program, &["-force", "-batch", "-"], script);
 }
 
-/// `table` includes its family.
+/// Whether a chain exists and has a rule. `table` includes its family, `ip` or `inet`. It starts no program.
 pub fn has_chain(table: &str, chain: &str) -> bool {
-    run("nft", &[&format!("list chain {table} {chain}")], "").is_ok_and(|rules| rules.contains("drop"))
+    let Some((family, table)) = table.split_once(' ') else { return false };
+    let family = if family == "ip" { libc::NFPROTO_IPV4 } else { libc::NFPROTO_INET } as u8;
+    let request =
+        [vec![family, 0, 0, 0], text_attribute(RULE_TABLE, table), text_attribute(RULE_CHAIN, chain)].concat();
+    let rules = Netlink::netfilter().and_then(|socket| socket.dump(GET_RULES, &request, |_| Some(())));
+    rules.is_ok_and(|rules| !rules.is_empty())
 }
 
 /// Whether the kernel has loaded `br_netfilter`.
@@ -124,13 +102,9 @@ pub fn has_bridge_filter() -> bool {
     Path::new("/proc/sys/net/bridge").exists()
 }
 
-pub fn links() -> Result<Vec<Link>, String> {
-    query("ip", &["-json", "-details", "address", "show"])
-}
-
 pub fn addresses(link: &str) -> Result<BTreeSet<Ipv4Addr>, String> {
-    let links: Vec<Link> = query("ip", &["-json", "address", "show", "dev", link])?;
-    let addresses = links.into_iter().flat_map(|link| link.addr_info).filter_map(|info| match info.local? {
+    let found = links()?.into_iter().find(|it| it.ifname == link).ok_or_else(|| format!("the link {link} is gone"))?;
+    let addresses = found.addresses.into_iter().filter_map(|address| match address {
         IpAddr::V4(address) => Some(address),
         IpAddr::V6(_) => None,
     });
@@ -157,19 +131,43 @@ fn run_script(program: &str, args: &[&str], script: &str) -> Result<(), String> 
     if script.is_empty() { Ok(()) } else { run(program, args, script).map(drop) }
 }
 
-/// Returns the standard output. The input is a file, so that neither side can block on a pipe.
+/// Returns the standard output.
 pub fn run(program: &str, args: &[&str], input: &str) -> Result<String, String> {
-    let start = || {
-        let mut file = File::from(rustix::fs::memfd_create("script", MemfdFlags::CLOEXEC)?);
-        file.write_all(input.as_bytes())?;
-        file.rewind()?;
-        Command::new(find(program)?).args(args).env_clear().stdin(file).output()
+    run_within(program, args, input, PATIENCE)
+}
+
+/// Kills the program after `patience`. Its input and output are files, so that neither side can block on a pipe.
+pub fn run_within(program: &str, args: &[&str], input: &str, patience: Duration) -> Result<String, String> {
+    let file = || io::Result::Ok(File::from(rustix::fs::memfd_create("script", MemfdFlags::CLOEXEC)?));
+    let read = |mut file: File| {
+        let mut bytes = Vec::new();
+        file.rewind().and_then(|()| file.read_to_end(&mut bytes)).map(|_| String::from_utf8_lossy(&bytes).into_owned())
     };
-    let output = start().map_err(|error| format!("cannot run `{program}`: {error}"))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    let run = || {
+        let (mut stdin, stdout, stderr) = (file()?, file()?, file()?);
+        stdin.write_all(input.as_bytes())?;
+        stdin.rewind()?;
+        let mut command = Command::new(find(program)?);
+        command.args(args).env_clear().stdin(stdin).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
+        io::Result::Ok(match wait(command.spawn()?, patience)?.success() {
+            true => Ok(read(stdout)?),
+            false => Err(explain(program, input, &read(stderr)?)),
+        })
+    };
+    run().map_err(|error| format!("cannot run `{program}`: {error}"))?
+}
+
+/// Before Linux 5.3 there is no descriptor to wait on, and so no deadline.
+fn wait(mut child: Child, patience: Duration) -> io::Result<ExitStatus> {
+    if let Ok(process) = rustix::process::pidfd_open(Pid::from_child(&child), PidfdFlags::empty()) {
+        let timeout = Timespec::try_from(patience).ok();
+        let poll = || rustix::event::poll(&mut [PollFd::new(&process, PollFlags::IN)], timeout.as_ref());
+        if rustix::io::retry_on_intr(poll) == Ok(0) {
+            child.kill().and_then(|()| child.wait())?;
+            return Err(io::Error::other(format!("it has not ended within {patience:?}")));
+        }
     }
-    Err(explain(program, input, &String::from_utf8_lossy(&output.stderr)))
+    child.wait()
 }
 
 /// Names the line that failed: `ip` and `bridge` give its number, and `nft` quotes it.
@@ -185,3 +183,8 @@ pub(super) fn explain(program: &str, script: &str, stderr: &str) -> String {
 }
 
 const NSFS_MAGIC: rustix::fs::FsWord = 0x6e73_6673;
+const PATIENCE: Duration = Duration::from_secs(60);
+/// `NFT_MSG_GETRULE` of the subsystem nftables, and its attributes, from `nf_tables.h`.
+const GET_RULES: u16 = 0xa07;
+const RULE_TABLE: u16 = 1;
+const RULE_CHAIN: u16 = 2;

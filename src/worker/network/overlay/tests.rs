@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::plan::{StaleEntries, guard};
-use super::system::{LinkAddress, explain};
+use super::system::explain;
 use super::*;
 use crate::base::types::workload::network::{EndpointState, OverlayEndpoint, OverlayNode, OverlayService};
 
@@ -48,7 +48,7 @@ fn overlay() -> Overlay {
 
 fn plan_on(overlay: &Overlay, own_address: &str, mtu: u32) -> Plan {
     let hosts = overlay.nodes.iter().filter_map(|node| Some((node.host.clone(), node.host.parse().ok()?))).collect();
-    let uplink = Link { mtu, addr_info: vec![LinkAddress { local: own_address.parse().ok() }], ..Link::default() };
+    let uplink = Link { mtu, addresses: Vec::from_iter(own_address.parse().ok()), ..Link::default() };
     Plan::new(overlay, NODE, &hosts, &[uplink]).unwrap()
 }
 
@@ -137,7 +137,7 @@ fn only_differences_are_applied() {
 fn flows_leave_a_task_that_gets_no_traffic_unless_they_are_established() {
     let check = |destination: u8, backend: u8, is_established| {
         let [destination, backend] = [destination, backend].map(|last| [10, 0, 1, last].into());
-        plan(&overlay()).must_move(conntrack::Flow { destination, backend, is_established })
+        plan(&overlay()).must_move(conntrack::Flow { destination, backend, is_established, udp_port: None })
     };
     assert!(check(2, 22, false) && check(3, 20, false));
     assert!(!check(2, 22, true) && !check(2, 20, false) && !check(22, 22, false));
@@ -177,4 +177,13 @@ fn an_error_names_the_command_that_failed() {
     assert_eq!(explain("ip", "first\nlink add x\n", stderr), "`ip link add x` failed: Unknown device type");
     let stderr = "/dev/stdin:1:1-9: Error: Operation not supported\nadd table bridge skep\n^^^\n";
     assert_eq!(explain("nft", "", stderr), "`nft add table bridge skep` failed: Operation not supported");
+}
+
+#[test]
+fn a_program_that_hangs_is_killed() {
+    let run = |seconds, patience_ms| {
+        system::run_within("sleep", &[seconds], "", std::time::Duration::from_millis(patience_ms))
+    };
+    assert_eq!(run("600", 10).unwrap_err(), "cannot run `sleep`: it has not ended within 10ms");
+    assert_eq!(run("0", 600_000), Ok(String::new()));
 }

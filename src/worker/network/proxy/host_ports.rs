@@ -13,7 +13,6 @@ use socket2::Socket;
 use super::dialer::Dialer;
 use super::run::{Handle, Meters, Target};
 use super::{CLOSE_PATIENCE, CLOSE_POLL, SHARE_PATIENCE, listener, name};
-use crate::base::sys::error::describe;
 use crate::base::sys::limits::allow_open_files;
 use crate::base::sys::time::monotonic;
 use crate::base::types::ObjectId;
@@ -35,7 +34,8 @@ impl HostPorts {
         for binding in bindings.iter().filter(|it| it.is_public && it.protocol != Protocol::Sctp) {
             if !self.sockets.contains_key(&(task, *binding)) {
                 let socket = self.bind(binding).map_err(|error| {
-                    format!("cannot publish port {}: {}", name((binding.protocol, binding.port)), describe(&error))
+                    let why = listener::explain(&error, binding.protocol, address(binding));
+                    format!("cannot publish port {}: {why}", name((binding.protocol, binding.port)))
                 })?;
                 self.sockets.insert((task, *binding), (Arc::new(socket), container));
                 self.send_table();
@@ -44,14 +44,14 @@ impl HostPorts {
         Ok(())
     }
 
-    /// Closes the ports of the other tasks, and waits until they can be bound again.
-    pub fn retain(&mut self, is_kept: impl Fn(&ObjectId) -> bool) {
-        let closed = self.sockets.iter().filter(|((task, _), _)| !is_kept(task));
+    /// Closes the other ports, and waits until they can be bound again.
+    pub fn retain(&mut self, is_kept: impl Fn(&(ObjectId, Binding)) -> bool) {
+        let closed = self.sockets.iter().filter(|(key, _)| !is_kept(key));
         let closed = Vec::from_iter(closed.map(|(_, (socket, _))| Arc::downgrade(socket)));
         if closed.is_empty() {
             return;
         }
-        self.sockets.retain(|(task, _), _| is_kept(task));
+        self.sockets.retain(|key, _| is_kept(key));
         self.send_table();
         let deadline = monotonic() + CLOSE_PATIENCE;
         while closed.iter().any(|socket| socket.strong_count() > 0) && monotonic() < deadline {
@@ -64,7 +64,7 @@ impl HostPorts {
             let budget = Budget::of((allow_open_files(0) / DESCRIPTOR_DIVISOR).try_into().unwrap_or(usize::MAX));
             self.thread = Some(Handle::start(Meters::default(), &budget, SHARE_PATIENCE, &Dialer::default())?);
         }
-        listener::bind(binding.protocol, (binding.ip.unwrap_or(Ipv6Addr::UNSPECIFIED.into()), binding.port).into())
+        listener::bind(binding.protocol, address(binding))
     }
 
     fn send_table(&self) {
@@ -82,6 +82,10 @@ impl HostPorts {
             thread.send(table);
         }
     }
+}
+
+fn address(binding: &Binding) -> SocketAddr {
+    (binding.ip.unwrap_or(Ipv6Addr::UNSPECIFIED.into()), binding.port).into()
 }
 
 /// The relay has the budget of a shim with this fraction of the open files.

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use socket2::{Domain, Socket, Type};
 
 use super::{pktinfo, tcp};
+use crate::base::sys::error::describe;
 use crate::base::types::object::Protocol;
 
 /// `::` takes IPv4 clients too, and only those on a host without IPv6. Any other address need not be on a link yet.
@@ -42,6 +43,26 @@ pub fn bind(protocol: Protocol, address: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
+/// Why [`bind`] has failed, with the remedy for a port that another program has. It tries the loopback to learn where that
+/// program listens, because a search of all processes is too slow for the shim's loop.
+pub fn explain(error: &io::Error, protocol: Protocol, address: SocketAddr) -> String {
+    let (why, port) = (describe(error), address.port());
+    if error.kind() != io::ErrorKind::AddrInUse {
+        return why;
+    }
+    let is_free = |ip: Ipv4Addr| bind(protocol, (ip, port).into()).is_ok();
+    let has_other_addresses = address.ip().is_unspecified() && is_free(SPARE_LOOPBACK);
+    let elsewhere = "publish on the node's own address only, with `skep install --publish-addr ADDRESS`";
+    let search = format!("`ss -lpn sport = :{port}` names the program");
+    match has_other_addresses {
+        true if port == 53 && !is_free(RESOLVED_STUB) => format!(
+            "{why}: systemd-resolved listens on {RESOLVED_STUB}; {elsewhere}, or set DNSStubListener=no in /etc/systemd/resolved.conf"
+        ),
+        true => format!("{why}: {search}; if it listens on another address, {elsewhere}"),
+        false => format!("{why}: {search}"),
+    }
+}
+
 /// Takes over a socket of the binary before this one. Returns what [`bind`] was asked for, if that is one of `ips`.
 pub fn adopt(socket: &Socket, ips: &[IpAddr]) -> Option<(Protocol, SocketAddr)> {
     let address = socket.local_addr().ok()?.as_socket()?;
@@ -53,3 +74,7 @@ pub fn adopt(socket: &Socket, ips: &[IpAddr]) -> Option<(Protocol, SocketAddr)> 
     }
     pktinfo::enable(socket, address.is_ipv6()).ok().map(|()| (Protocol::Udp, asked))
 }
+
+const RESOLVED_STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
+/// Only a program that listens on all addresses is expected to have this one.
+const SPARE_LOOPBACK: Ipv4Addr = Ipv4Addr::new(127, 115, 107, 1);

@@ -24,7 +24,6 @@ use std::{fs, io};
 use serde::{Deserialize, Serialize};
 use socket2::Socket;
 
-use crate::base::sys::error::describe;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Protocol;
 use crate::base::types::workload::addresses::is_relative;
@@ -59,6 +58,7 @@ mod udp;
 use dialer::Dialer;
 use inlet::{Backends, Inlet};
 use overload::Overloads;
+pub use probes::{is_local, withhold_handshake};
 use resolver::Resolver;
 use run::{Handle, Meters, Target};
 
@@ -299,7 +299,8 @@ impl Proxy {
         for (port, ip) in wanted {
             if let Err(error) = self.start_thread().and_then(|()| self.bind(port, ip)) {
                 let address = SocketAddr::new(ip, port.1);
-                self.errors.insert(name(port), format!("cannot listen on {address}: {}", describe(&error)));
+                let why = listener::explain(&error, port.0, address);
+                self.errors.insert(name(port), format!("cannot listen on {address}: {why}"));
             }
         }
         let overloaded: Vec<Port> = self.overloads.ports().filter(|port| !self.sockets_of(*port).is_empty()).collect();
@@ -442,6 +443,13 @@ impl Proxy {
 pub fn saved_tcp_ports(path: &Path) -> BTreeSet<u16> {
     let routes = State::load(path).into_iter().flat_map(|state| state.routes);
     routes.filter(|route| route.protocol == Protocol::Tcp).map(|route| route.published_port).collect()
+}
+
+/// The tasks on other nodes that the proxy with this file reaches over TCP in the clear.
+pub fn saved_tcp_backends(path: &Path) -> Vec<Backend> {
+    let Some(State { routes, node, .. }) = State::load(path) else { return Vec::new() };
+    let plain = routes.into_iter().filter(|it| it.protocol == Protocol::Tcp && it.encryption != Encryption::On);
+    plain.flat_map(|route| route.backends).filter(|backend| backend.node != node).collect()
 }
 
 const fn port(route: &Route) -> Port {

@@ -150,10 +150,13 @@ impl Probes {
     }
 }
 
+fn open(dialer: &Dialer, address: SocketAddr) -> io::Result<Socket> {
+    dialer.socket(address, Type::STREAM).and_then(withhold_handshake)
+}
+
 /// Without quick acknowledgements Linux holds back the last packet of the handshake for 200 ms. Closing the socket before
 /// that sends a reset in its place. HAProxy's checks work this way.
-fn open(dialer: &Dialer, address: SocketAddr) -> io::Result<Socket> {
-    let socket = dialer.socket(address, Type::STREAM)?;
+pub fn withhold_handshake(socket: Socket) -> io::Result<Socket> {
     socket.set_tcp_quickack(false)?;
     socket.set_linger(Some(Duration::ZERO))?;
     Ok(socket)

@@ -156,7 +156,7 @@ fn a_port_in_use_is_reported_and_bound_once_it_is_free() {
     let other = TcpListener::bind((fixture.ip, PUBLISHED)).unwrap();
     let (backend, address) = fixture.listen();
     fixture.publish(Protocol::Tcp, None, &[address]);
-    assert!(fixture.proxy.errors()["18080/tcp"].ends_with(":18080: Address already in use"));
+    assert!(fixture.proxy.errors()["18080/tcp"].contains(":18080: Address already in use: `ss -lpn sport = :18080`"));
     drop(other);
     let deadline = monotonic() + PATIENCE;
     while !fixture.proxy.errors().is_empty() && monotonic() < deadline {

@@ -1,12 +1,16 @@
-//! Makes the host route for its containers: `ip_forward`, the `nft` table, and a passage through iptables.
+//! Makes the host route for its containers: `ip_forward`, the `nft` table, and a passage through its firewall.
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::passage;
 use super::rules::{self, PORTS, table_name};
+use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::NodeId;
 use crate::worker::linux::procfs::boot_id;
 use crate::worker::network::overlay::names::gateway_prefix;
@@ -20,6 +24,18 @@ pub struct Host {
     /// The rules in the chain of ports; `None` if the table must be loaded.
     ports: Option<BTreeSet<String>>,
     is_checked: bool,
+    passage: Passage,
+}
+
+#[derive(Debug)]
+enum Passage {
+    Unknown,
+    Open,
+    /// Each attempt may wait long for firewalld, so the pauses grow.
+    Failed {
+        retry_at: Instant,
+        pause: Duration,
+    },
 }
 
 /// The links that the host had when skep turned `ip_forward` on. The host was no router between them, and must not become
@@ -34,24 +50,34 @@ struct Forwarding {
 
 impl Host {
     pub const fn new(file: PathBuf) -> Self {
-        Self { file, ports: None, is_checked: false }
+        Self { file, ports: None, is_checked: false, passage: Passage::Unknown }
     }
 
-    pub const fn recheck(&mut self) {
+    pub fn recheck(&mut self, have_rules_changed: bool) {
         self.is_checked = false;
+        if matches!(self.passage, Passage::Open) && (have_rules_changed || passage::has_legacy_rules()) {
+            self.passage = Passage::Unknown;
+        }
     }
 
-    pub fn apply<'a>(&mut self, node: NodeId, sandboxes: impl Iterator<Item = &'a Sandbox>) -> Result<(), String> {
+    /// Returns the rules for ports that it has added.
+    pub fn apply<'a>(
+        &mut self,
+        node: NodeId,
+        sandboxes: impl Iterator<Item = &'a Sandbox>,
+    ) -> Result<BTreeSet<String>, String> {
         let (table, is_routing) = (table_name(node), is_routing());
         if !std::mem::replace(&mut self.is_checked, true) {
-            self.ports.take_if(|_| !system::has_chain(&table, "forward"));
-            set_iptables(node, true);
+            let has = |chain| system::has_chain(&table, chain);
+            self.ports.take_if(|ports| !has("forward") || !ports.is_empty() && !has(PORTS));
+            self.open_passage(node);
         }
         if !is_routing {
             self.ports = None;
             self.save_links()?;
         }
         let wanted: BTreeSet<String> = sandboxes.flat_map(rules::ports).collect();
+        let added = self.ports.as_ref().map_or_else(|| wanted.clone(), |loaded| &wanted - loaded);
         let flush = format!("flush chain {table} {PORTS}\n");
         // Adding a rule is fast. A flush waits for the kernel to free the old ones.
         let (mut script, loaded) = match self.ports.take() {
@@ -65,13 +91,37 @@ impl Host {
         script.extend(wanted.difference(&loaded).map(|rule| format!("add rule {table} {PORTS} {rule}\n")));
         nft(&script)?;
         self.ports = Some(wanted);
-        if is_routing { Ok(()) } else { system::set_sysctls(&[(IP_FORWARD, "1")]) }
+        if !is_routing {
+            system::set_sysctls(&[(IP_FORWARD, "1")])?;
+        }
+        Ok(added)
+    }
+
+    pub fn is_retry_due(&self) -> bool {
+        matches!(self.passage, Passage::Failed { retry_at, .. } if monotonic() >= retry_at)
+    }
+
+    /// A failure rejects no task, because overlays work without the passage.
+    fn open_passage(&mut self, node: NodeId) {
+        let pause = match self.passage {
+            Passage::Unknown => *RETRY_PAUSES.start(),
+            Passage::Failed { pause, .. } if self.is_retry_due() => (pause * 2).min(*RETRY_PAUSES.end()),
+            _ => return,
+        };
+        self.passage = match passage::open(node) {
+            Ok(()) => Passage::Open,
+            Err(error) => {
+                warn!("the host's firewall may cut containers off: {error}");
+                Passage::Failed { retry_at: monotonic() + pause, pause }
+            }
+        };
     }
 
     /// Turns `ip_forward` off again, unless a new link suggests that another program needs it by now.
     pub fn remove(&mut self, node: NodeId) -> Result<(), String> {
-        (self.ports, self.is_checked) = (None, false);
-        set_iptables(node, false);
+        (self.ports, self.is_checked, self.passage) = (None, false, Passage::Unknown);
+        passage::close(node)
+            .unwrap_or_else(|error| warn!("the host's firewall keeps its rules for containers: {error}"));
         if let Some(Forwarding { links, .. }) = self.load() {
             let is_known = |name: &String| {
                 links.contains(name) || name.starts_with(&gateway_prefix(node)) || name.starts_with("skp")
@@ -94,7 +144,7 @@ impl Host {
         for link in
             system::links()?.into_iter().filter(|it| !it.ifname.starts_with("skg") && !it.ifname.contains(['"', '*']))
         {
-            forwarding.non_bridges.extend((link.linkinfo.info_kind != "bridge").then(|| link.ifname.clone()));
+            forwarding.non_bridges.extend((link.kind != "bridge").then(|| link.ifname.clone()));
             forwarding.links.push(link.ifname);
         }
         let save = || fs::write(&self.file, serde_json::to_vec(&forwarding)?);
@@ -106,21 +156,5 @@ fn is_routing() -> bool {
     fs::read(format!("/proc/sys/net/{IP_FORWARD}")).is_ok_and(|value| value.starts_with(b"1"))
 }
 
-/// Docker and ufw drop routed packets in iptables, and an accept in another table does not overrule that. The drops of
-/// skep's own table stay in force.
-fn set_iptables(node: NodeId, is_wanted: bool) {
-    let iptables =
-        |words: &str| system::run("iptables", &Vec::from_iter(["-w", "2"].into_iter().chain(words.split(' '))), "");
-    let Ok(chain) = iptables("-S FORWARD") else { return };
-    let is_wanted = is_wanted && (chain.contains("DROP") || chain.contains("REJECT"));
-    for direction in ["-i", "-o"] {
-        let rule = format!("FORWARD {direction} {}+ -j ACCEPT", gateway_prefix(node));
-        if chain.contains(&rule) != is_wanted
-            && let Err(error) = iptables(&format!("{} {rule}", if is_wanted { "-I" } else { "-D" }))
-        {
-            warn!("cannot change the rules for containers in iptables: {error}");
-        }
-    }
-}
-
 const IP_FORWARD: &str = "ipv4/ip_forward";
+const RETRY_PAUSES: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(300);

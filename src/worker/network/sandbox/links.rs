@@ -1,15 +1,19 @@
 //! Creates and removes the namespace of a container and its links.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+
+use ipnet::Ipv4Net;
 
 use super::addresses::router;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::network::overlay::names::{NAMESPACE_DIR, Names, gateway_prefix, node_tag, tag};
-use crate::worker::network::overlay::system::{self, in_namespace, ip};
+use crate::worker::network::overlay::system::{self, Link, in_namespace, ip};
 use crate::worker::network::overlay::{BRIDGE, mac};
+use crate::worker::network::routes::{routes, routing_table};
 
 /// A link of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,8 +39,12 @@ enum Peer {
 
 impl Veth {
     pub fn to_host(node: NodeId, name: &str, address: Ipv4Addr, mtu: u32) -> Self {
-        let peer = Peer::Host { name: format!("{}{:04x}", gateway_prefix(node), address.to_bits() as u16) };
-        Self { name: name.to_owned(), address, mtu, peer }
+        Self::to_host_as(host_end(node, address), name, address, mtu)
+    }
+
+    /// With another name for the host's end.
+    pub fn to_host_as(host_end: String, name: &str, address: Ipv4Addr, mtu: u32) -> Self {
+        Self { name: name.to_owned(), address, mtu, peer: Peer::Host { name: host_end } }
     }
 
     pub fn to_overlay(node: NodeId, index: usize, overlay: &Overlay, address: Ipv4Addr, mtu: u32) -> Self {
@@ -50,10 +58,10 @@ impl Veth {
         }
     }
 
-    /// False if it leads to the host, and the host has lost its end.
-    pub fn has_host_end(&self) -> bool {
+    /// False if it leads to the host, and the host's end is not as it was built.
+    pub fn is_intact(&self, host: &HostEnds) -> bool {
         let Peer::Host { name } = &self.peer else { return true };
-        Path::new("/proc/sys/net/ipv4/conf").join(name).exists()
+        host.is_intact(name, self.address)
     }
 
     /// The alias that the container's end gets last, once the link is complete.
@@ -69,27 +77,35 @@ impl Veth {
         let Self { name, address, mtu, peer } = self;
         let veth =
             format!("mtu {mtu} type veth peer name {name} address {} mtu {mtu} netns {namespace}", mac(*address));
-        let router = router(*address);
         match peer {
             Peer::Overlay { .. } => format!("link add name v{} master {BRIDGE} up {veth}\n", tag(namespace)),
-            Peer::Host { name } => format!(
-                "link add name {name} address {} {veth}\n\
-                 link set dev {name} up\n\
-                 address add {router}/32 dev {name}\n\
-                 route add {address}/32 dev {name} src {router}\n",
-                mac(router)
-            ),
+            Peer::Host { name } => format!("link add name {name} address {} {veth}\n", mac(router(*address))),
         }
+    }
+
+    /// For `ip` on the host. Each line leaves a link that is right as it is.
+    fn host_script(&self) -> String {
+        let (Peer::Host { name }, address, router) = (&self.peer, self.address, router(self.address)) else {
+            return String::new();
+        };
+        format!(
+            "link set dev {name} nomaster up\n\
+             address replace {router}/32 dev {name}\n\
+             route replace {address}/32 dev {name} src {router}\n"
+        )
     }
 
     /// For `ip` in the container.
     fn inner_script(&self) -> String {
         let Self { name, address, .. } = self;
         let (prefix_len, route) = match self.peer {
-            Peer::Host { .. } => (32, format!("route add default via {} dev {name} onlink\n", router(*address))),
+            // Programs in the container add routes through the router, which needs a route to it.
+            Peer::Host { .. } => {
+                (32, format!("route add {0}/32 dev {name}\nroute add default via {0} dev {name}\n", router(*address)))
+            }
             // Without the link, the overlay's traffic must not take the default route and leave the node in the clear.
             Peer::Overlay { prefix_len, .. } => {
-                let subnet = ipnet::Ipv4Net::new(*address, prefix_len).unwrap_or_default().trunc();
+                let subnet = Ipv4Net::new(*address, prefix_len).unwrap_or_default().trunc();
                 (prefix_len, format!("route replace unreachable {subnet} metric 9999\n"))
             }
         };
@@ -102,10 +118,42 @@ impl Veth {
     }
 }
 
-/// Creates what is missing or incomplete.
-pub fn build(node: NodeId, task: ObjectId, links: &[Veth]) -> Result<(), String> {
-    let (name, path) = (namespace(node, task), namespace_path(node, task));
-    let (mut missing, mut on_host) = (links.to_vec(), String::new());
+/// The host's links and routes at one moment.
+pub struct HostEnds {
+    links: BTreeMap<String, Link>,
+    routes: BTreeSet<(String, Ipv4Net)>,
+}
+
+impl HostEnds {
+    pub fn read() -> Result<Self, String> {
+        let links = system::links()?.into_iter().map(|link| (link.ifname.clone(), link)).collect();
+        Ok(Self { links, routes: routes(&routing_table()).map(|(link, to)| (link.to_owned(), to)).collect() })
+    }
+
+    /// Whether the link `name` leads to the container with that address. A network manager takes addresses and routes from
+    /// links that it believes to be its own.
+    pub fn is_intact(&self, name: &str, address: Ipv4Addr) -> bool {
+        let is_on = |setting: &&str| {
+            std::fs::read(format!("/proc/sys/net/ipv4/conf/{name}/{setting}")).is_ok_and(|it| it.starts_with(b"1"))
+        };
+        self.links
+            .get(name)
+            .is_some_and(|it| it.is_up && it.master.is_empty() && it.has_address(router(address).into()))
+            && self.routes.contains(&(name.to_owned(), address.into()))
+            && HOST_END_SETTINGS.iter().all(is_on)
+    }
+}
+
+/// The name of the host's end of the link to the container with that address.
+pub fn host_end(node: NodeId, address: Ipv4Addr) -> String {
+    format!("{}{:04x}", gateway_prefix(node), address.to_bits() as u16)
+}
+
+/// Creates what is missing or incomplete in the namespace `name`, and repairs the host's end.
+///
+/// The links are created in their order, which is the order that a program in the container finds their addresses in.
+pub fn build(name: &str, links: &[Veth]) -> Result<(), String> {
+    let (path, mut missing) = (Path::new(NAMESPACE_DIR).join(name), links.to_vec());
     if system::is_namespace(&path) {
         in_namespace(&path, || {
             let found = system::links()?;
@@ -119,18 +167,19 @@ pub fn build(node: NodeId, task: ObjectId, links: &[Veth]) -> Result<(), String>
     } else {
         // A killed `ip` may have left an empty file.
         let _ = std::fs::remove_file(&path);
-        on_host = format!("netns add {name}\n");
+        ip(&format!("netns add {name}\n"))?;
     }
-    on_host.extend(missing.iter().filter(|it| matches!(it.peer, Peer::Host { .. })).map(|it| it.outer_script(&name)));
-    ip(&on_host)?;
-    for link in &missing {
+    for link in links {
+        let create = if missing.contains(link) { link.outer_script(name) } else { String::new() };
         match &link.peer {
-            Peer::Overlay { namespace, .. } => in_namespace(namespace, || ip(&link.outer_script(&name)))?,
-            // `route_localnet` lets a port be published on the loopback. `rules` keeps the container away from there.
-            Peer::Host { name } => system::set_sysctls(&[
-                (&format!("ipv4/conf/{name}/route_localnet"), "1"),
-                (&format!("ipv6/conf/{name}/disable_ipv6"), "1"),
-            ])?,
+            Peer::Overlay { namespace, .. } => in_namespace(namespace, || ip(&create))?,
+            Peer::Host { name } => {
+                ip(&(create + &link.host_script()))?;
+                system::set_sysctls(&[(&format!("ipv6/conf/{name}/disable_ipv6"), "1")])?;
+                for setting in HOST_END_SETTINGS {
+                    system::set_sysctls(&[(&format!("ipv4/conf/{name}/{setting}"), "1")])?;
+                }
+            }
         }
     }
     in_namespace(&path, || {
@@ -169,6 +218,9 @@ pub fn namespace_path(node: NodeId, task: ObjectId) -> PathBuf {
     Path::new(NAMESPACE_DIR).join(namespace(node, task))
 }
 
-fn namespace(node: NodeId, task: impl std::fmt::Display) -> String {
+pub fn namespace(node: NodeId, task: impl std::fmt::Display) -> String {
     format!("skep-{}-task-{task}", node_tag(node))
 }
+
+/// They must be 1. `route_localnet` lets a port be published on the loopback. `rules` keeps the container away from there.
+const HOST_END_SETTINGS: [&str; 2] = ["forwarding", "route_localnet"];

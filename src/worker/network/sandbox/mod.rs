@@ -13,7 +13,7 @@
 //! exist before the first link does.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use super::overlay::{Kernel, conntrack, system};
@@ -26,11 +26,13 @@ use crate::base::types::object::Protocol;
 pub mod addresses;
 mod host;
 mod links;
+pub mod passage;
 mod rules;
+pub mod trial;
 
 use host::Host;
-use links::Veth;
 pub use links::namespace_path;
+use links::{HostEnds, Veth};
 
 #[derive(Debug)]
 pub struct Sandboxes {
@@ -64,11 +66,21 @@ impl Sandboxes {
         self.is_in_use |= !state.sandboxes.is_empty();
     }
 
-    /// Makes the next [`Self::apply`] repair what others have deleted.
-    pub fn recheck(&mut self) {
+    /// Makes the next [`Self::apply`] repair what others have changed. The host's own firewall is looked at only if its
+    /// rules have changed, because that starts programs.
+    pub fn recheck(&mut self, have_rules_changed: bool) {
         self.mtu = None;
-        self.host.recheck();
-        self.built.retain(|_, links| links.iter().all(Veth::has_host_end));
+        self.host.recheck(have_rules_changed);
+        if !self.built.is_empty()
+            && let Ok(host) = HostEnds::read()
+        {
+            self.built.retain(|_, links| links.iter().all(|link| link.is_intact(&host)));
+        }
+    }
+
+    /// Whether the host's firewall, which could not be opened, must be tried again.
+    pub fn is_retry_due(&self) -> bool {
+        self.host.is_retry_due()
     }
 
     /// Builds the sandboxes of the state, and removes the node's others. Returns why each task's sandbox has failed.
@@ -77,7 +89,7 @@ impl Sandboxes {
         if !std::mem::replace(&mut self.is_in_use, !wanted.is_empty()) && wanted.is_empty() {
             return errors;
         }
-        self.ports.retain(|task| wanted.contains_key(task));
+        self.ports.retain(|(task, binding)| wanted.get(task).is_some_and(|it| it.ports.contains(binding)));
         for task in links::tasks(state.node).into_iter().filter(|task| !wanted.contains_key(task)) {
             links::destroy(state.node, task, &self.built.remove(&task).unwrap_or_default());
         }
@@ -88,15 +100,14 @@ impl Sandboxes {
         // A port that another program has must not be translated.
         let usable = Vec::from_iter(wanted.iter().filter(|(task, _)| !errors.contains_key(*task)));
         let host = match wanted.is_empty() {
-            true => self.host.remove(state.node),
+            true => self.host.remove(state.node).map(|()| BTreeSet::new()),
             false => self.host.apply(state.node, usable.iter().map(|(_, sandbox)| *sandbox)),
         };
-        self.move_udp_flows(state);
         for (task, sandbox) in usable {
-            errors.extend(
-                host.clone().and_then(|()| self.build(state, *task, sandbox, kernel)).err().map(|it| (*task, it)),
-            );
+            let built = host.as_ref().map_err(String::clone).and_then(|_| self.build(state, *task, sandbox, kernel));
+            errors.extend(built.err().map(|error| (*task, error)));
         }
+        self.move_udp_flows(state, &host.unwrap_or_default());
         errors
     }
 
@@ -113,26 +124,39 @@ impl Sandboxes {
             let found = state.overlays.iter().find(|it| it.id == *network).zip(kernel.container_mtu(*network));
             links.extend(found.map(|(overlay, mtu)| Veth::to_overlay(state.node, index, overlay, *address, mtu)));
         }
+        // Last, because some programs listen on their first address and expect their neighbours to reach it.
         if let Some(address) = sandbox.gateway {
             let name = if sandbox.overlays.is_empty() { "eth0" } else { "gw0" };
             links.push(Veth::to_host(state.node, name, address, *self.mtu.get_or_insert_with(uplink_mtu)));
         }
         if self.built.get(&task) != Some(&links) {
-            links::build(state.node, task, &links)?;
+            links::build(&links::namespace(state.node, task), &links)?;
             self.built.insert(task, links);
         }
         Ok(())
     }
 
-    /// A steady UDP flow would otherwise stay translated to a container that is gone.
-    fn move_udp_flows(&mut self, state: &NetworkState) {
-        let has_udp = |sandbox: &&Sandbox| sandbox.ports.iter().any(|port| port.protocol == Protocol::Udp);
-        let backends = state.sandboxes.values().filter(has_udp).filter_map(|sandbox| sandbox.gateway).collect();
+    /// The kernel treats all packets of a steady UDP flow as it did the first. The flow would stay translated to a container
+    /// that is gone, or stay untranslated if it is older than its port's rule among the `added`.
+    fn move_udp_flows(&mut self, state: &NetworkState, added: &BTreeSet<String>) {
+        let mut ports = Vec::new();
+        for (sandbox, address) in state.sandboxes.values().filter_map(|it| Some((it, it.gateway?))) {
+            ports.extend(sandbox.ports.iter().filter(|it| it.protocol == Protocol::Udp).map(|it| (it, address)));
+        }
+        let backends = ports.iter().map(|(_, address)| *address).collect();
         let gone = &std::mem::replace(&mut self.udp_backends, backends) - &self.udp_backends;
-        if !gone.is_empty()
-            && let Err(error) = conntrack::delete_flows(|flow| gone.contains(&flow.backend))
-        {
-            warn!("cannot delete conntrack entries, so steady UDP flows stay with containers that are gone: {error}");
+        ports.retain(|(port, address)| rules::port(port, *address).is_some_and(|rule| added.contains(&rule)));
+        if gone.is_empty() && ports.is_empty() {
+            return;
+        }
+        let own = BTreeSet::from_iter(system::links().into_iter().flatten().flat_map(|link| link.addresses));
+        let is_untranslated = |flow: conntrack::Flow| {
+            flow.backend == flow.destination
+                && own.contains(&IpAddr::from(flow.destination))
+                && ports.iter().any(|(binding, _)| flow.udp_port == Some(binding.port))
+        };
+        if let Err(error) = conntrack::delete_flows(|flow| gone.contains(&flow.backend) || is_untranslated(flow)) {
+            warn!("cannot delete conntrack entries, so steady UDP flows do not move to new containers: {error}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The host's `nft` table for built-in containers. No I/O.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use crate::base::types::NodeId;
 use crate::worker::executor::container::{Binding, protocol_name};
@@ -50,14 +50,17 @@ pub fn base(node: NodeId, unrouted: (&[String], &[String])) -> String {
 
 /// The rules of [`PORTS`] for one container.
 pub fn ports(sandbox: &Sandbox) -> impl Iterator<Item = String> {
-    sandbox.ports.iter().filter_map(|Binding { protocol, ip, port, target, .. }| {
-        let destination = match ip {
-            Some(IpAddr::V6(_)) => return None,
-            Some(ip) if !ip.is_unspecified() => format!("ip daddr {ip} "),
-            _ => String::new(),
-        };
-        Some(format!("{destination}{} dport {port} dnat to {}:{target}", protocol_name(*protocol), sandbox.gateway?))
-    })
+    sandbox.ports.iter().filter_map(|binding| port(binding, sandbox.gateway?))
+}
+
+/// `None` for an IPv6 address, whose clients are relayed.
+pub fn port(Binding { protocol, ip, port, target, .. }: &Binding, container: Ipv4Addr) -> Option<String> {
+    let destination = match ip {
+        Some(IpAddr::V6(_)) => return None,
+        Some(ip) if !ip.is_unspecified() => format!("ip daddr {ip} "),
+        _ => String::new(),
+    };
+    Some(format!("{destination}{} dport {port} dnat to {container}:{target}", protocol_name(*protocol)))
 }
 
 /// The chain that translates published ports.

@@ -1,0 +1,98 @@
+//! Single probes. Each blocks for at most [`PATIENCE`].
+
+use std::io::{self, Read as _};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use socket2::{Domain, Socket, Type};
+
+use crate::base::sys::time::monotonic;
+use crate::worker::network::icmp::{self, ECHO_REQUEST};
+use crate::worker::network::proxy::withhold_handshake;
+
+/// What came back from a port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reply {
+    Accepted,
+    /// The packet has arrived, and nothing listens.
+    Refused,
+    /// A firewall has said so, or there is no route.
+    Rejected,
+    Silent,
+}
+
+/// Which echo requests were answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Echo {
+    None,
+    OnlySmall,
+    All,
+}
+
+impl Reply {
+    pub const fn has_arrived(self) -> bool {
+        matches!(self, Self::Accepted | Self::Refused)
+    }
+
+    fn of(result: io::Result<()>) -> Self {
+        match result.map_err(|error| error.kind()) {
+            Ok(()) => Self::Accepted,
+            Err(io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset) => Self::Refused,
+            Err(io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock) => Self::Silent,
+            Err(_) => Self::Rejected,
+        }
+    }
+}
+
+/// The program that listens sees no connection.
+pub fn tcp(address: SocketAddr) -> Reply {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None).and_then(withhold_handshake);
+    Reply::of(socket.and_then(|socket| socket.connect_timeout(&address.into(), PATIENCE)))
+}
+
+/// A port that takes the datagram is as silent as one that a firewall hides.
+pub fn udp(address: SocketAddr) -> Reply {
+    Reply::of(connect_udp(address).and_then(|socket| {
+        socket.set_read_timeout(Some(RETRY_INTERVAL))?;
+        socket.send(&[0])?;
+        socket.recv(&mut [0]).map(drop)
+    }))
+}
+
+/// The MTU of the route to an address, with what the kernel has learnt about the path. Nothing is sent.
+pub fn route_mtu(ip: Ipv4Addr) -> Option<u32> {
+    rustix::net::sockopt::ip_mtu(connect_udp((ip, 9).into()).ok()?).ok()
+}
+
+/// Sends a small request and one that fills `mtu`, through a socket of [`icmp::open`].
+pub fn echo(mut socket: &Socket, ip: Ipv4Addr, mtu: u32) -> Echo {
+    let (mut large, mut packet, mut found) = (ECHO_REQUEST.to_vec(), [0; 128], Echo::None);
+    large.resize((mtu as usize).max(packet.len()) - IP_HEADER_BYTES, 0);
+    let (deadline, mut send_at) = (monotonic() + PATIENCE, monotonic());
+    // Without these the loop spins, and still ends.
+    let _ = (socket.set_nonblocking(false), socket.set_read_timeout(Some(RETRY_INTERVAL)));
+    while found != Echo::All && monotonic() < deadline {
+        if monotonic() >= send_at {
+            send_at = monotonic() + RETRY_INTERVAL;
+            // A request that cannot leave is not answered, and traffic would fare no better.
+            let _ = [&ECHO_REQUEST[..], &large].map(|it| socket.send_to(it, &SocketAddr::from((ip, 0)).into()));
+        }
+        if let Ok(length) = socket.read(&mut packet)
+            && icmp::replier(&packet[..length]) == Some(ip)
+        {
+            found = found.max(if length == packet.len() { Echo::All } else { Echo::OnlySmall });
+        }
+    }
+    found
+}
+
+fn connect_udp(address: SocketAddr) -> io::Result<UdpSocket> {
+    let any = if address.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect(address).map(|()| socket)
+}
+
+/// Allows for one lost packet of a TCP handshake.
+const PATIENCE: Duration = Duration::from_millis(2000);
+const RETRY_INTERVAL: Duration = Duration::from_millis(400);
+const IP_HEADER_BYTES: usize = 20;

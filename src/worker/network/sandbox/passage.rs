@@ -1,0 +1,202 @@
+//! Lets the traffic of containers through the host's own firewall.
+//!
+//! A packet must pass every table, so an accept in skep's table does not overrule a drop in another. For the same reason the
+//! drops of skep's table stay in force whatever is opened here.
+//!
+//! | firewall | what skep does |
+//! |---|---|
+//! | iptables, as Docker and ufw use it | inserts two rules into `FORWARD` |
+//! | firewalld | binds its links to the zone `trusted`, which accepts what Docker's zone does |
+//! | any other table of nftables | nothing: the table is the operator's, and [`closed_chains`] says what to add |
+//!
+//! Nothing is permanent. A new zone would need a reload of firewalld, which discards the runtime rules of everybody else. The
+//! passage is therefore opened again after each change of the host's rules, as Docker and Podman do after a reload.
+
+use std::time::Duration;
+use std::{fmt, fs};
+
+use serde_json::Value;
+
+use crate::base::types::NodeId;
+use crate::worker::linux::programs::find;
+use crate::worker::network::overlay::names::{GATEWAY_PREFIX, gateway_prefix};
+use crate::worker::network::overlay::system::{self, has_chain};
+
+/// A chain of nftables that drops forwarded packets, and has no rule for the links of containers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClosedChain {
+    family: String,
+    table: String,
+    name: String,
+}
+
+impl ClosedChain {
+    /// What the operator must do. The second rule admits only answers and published ports.
+    pub fn remedy(&self) -> String {
+        let links = format!("\"{GATEWAY_PREFIX}*\"");
+        let rules = format!("`iifname {links} accept` and `oifname {links} ct status snat,dnat accept`");
+        match self.table.as_str() {
+            FIREWALLD => format!("run `firewall-cmd --zone={ZONE} --add-interface={GATEWAY_PREFIX}+`"),
+            _ => format!("put the rules {rules} first in that chain, usually in /etc/nftables.conf, and reload it"),
+        }
+    }
+}
+
+impl fmt::Display for ClosedChain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the chain `{}` of the nft table `{} {}`", self.name, self.family, self.table)
+    }
+}
+
+/// Opens the passage where it is closed. Each firewall is tried, also after another has failed.
+pub fn open(node: NodeId) -> Result<(), String> {
+    set_iptables(node, true).and(set_firewalld(node, true))
+}
+
+pub fn close(node: NodeId) -> Result<(), String> {
+    set_iptables(node, false).and(set_firewalld(node, false))
+}
+
+/// Whether the host has rules in the old iptables, whose changes the kernel does not announce.
+pub fn has_legacy_rules() -> bool {
+    fs::read_to_string("/proc/net/ip_tables_names").is_ok_and(|names| names.lines().any(|name| name == "filter"))
+}
+
+/// The chains that skep does not open by itself. Empty without `nft` or root.
+pub fn closed_chains() -> Vec<ClosedChain> {
+    let has_iptables = find("iptables").is_ok();
+    let is_opened =
+        |it: &ClosedChain| it.table == FIREWALLD || has_iptables && it.family == "ip" && it.name == "FORWARD";
+    Vec::from_iter(dropping_chains().into_iter().filter(|chain| !is_opened(chain)))
+}
+
+/// As [`closed_chains`], with those that skep should have opened.
+pub fn dropping_chains() -> Vec<ClosedChain> {
+    let list = |words: &[&str]| {
+        let listing = system::run("nft", &[&["--json", "--terse", "list"], words].concat(), "").unwrap_or_default();
+        serde_json::from_str::<Value>(&listing).unwrap_or_default()
+    };
+    let is_closed = |it: &ClosedChain| match it.table.as_str() {
+        FIREWALLD => !firewalld_rules().contains(&format!("\"{GATEWAY_PREFIX}")),
+        _ => drops_containers(&list(&["chain", &it.family, &it.table, &it.name])),
+    };
+    forward_chains(&list(&["chains"])).into_iter().filter(is_closed).collect()
+}
+
+/// The rules stay while the policy accepts, as it does for a moment during `ufw reload`.
+fn set_iptables(node: NodeId, is_wanted: bool) -> Result<(), String> {
+    let iptables =
+        |words: &str| system::run("iptables", &Vec::from_iter(["-w", "2"].into_iter().chain(words.split(' '))), "");
+    let Ok(chain) = iptables("-S FORWARD") else { return Ok(()) };
+    iptables_changes(&gateway_prefix(node), &chain, is_wanted).iter().try_for_each(|it| iptables(it).map(drop))
+}
+
+fn iptables_changes(prefix: &str, chain: &str, is_wanted: bool) -> Vec<String> {
+    let drops = chain.contains("DROP") || chain.contains("REJECT");
+    let change = |direction| {
+        let rule = format!("FORWARD {direction} {prefix}+ -j ACCEPT");
+        match (chain.contains(&rule), is_wanted) {
+            (false, true) if drops => Some(format!("-I {rule}")),
+            (true, false) => Some(format!("-D {rule}")),
+            _ => None,
+        }
+    };
+    ["-i", "-o"].into_iter().filter_map(change).collect()
+}
+
+fn set_firewalld(node: NodeId, is_wanted: bool) -> Result<(), String> {
+    let Some(change) = firewalld_change(&gateway_prefix(node), &firewalld_rules(), is_wanted) else { return Ok(()) };
+    system::run_within("firewall-cmd", &[&format!("--zone={ZONE}"), &change], "", FIREWALLD_PATIENCE).map(drop)
+}
+
+/// Empty unless firewalld has loaded its rules into nftables. `nft` answers much sooner than `firewall-cmd`.
+fn firewalld_rules() -> String {
+    let list = || system::run("nft", &["--terse", "list", "table", "inet", FIREWALLD], "").ok();
+    has_chain(&format!("inet {FIREWALLD}"), "filter_FORWARD").then(list).flatten().unwrap_or_default()
+}
+
+/// An operator who has bound `skg+` to a zone has decided what containers may do.
+fn firewalld_change(prefix: &str, rules: &str, is_wanted: bool) -> Option<String> {
+    let is_bound = |prefix: &str| rules.contains(&format!("iifname \"{prefix}*\""));
+    match (is_bound(prefix), is_wanted) {
+        (false, true) if !rules.is_empty() && !is_bound(GATEWAY_PREFIX) => Some(format!("--add-interface={prefix}+")),
+        (true, false) => Some(format!("--remove-interface={prefix}+")),
+        _ => None,
+    }
+}
+
+/// The chains of other programs that see forwarded IPv4 packets. `nft` parses its arguments, so odd names are left out.
+fn forward_chains(listing: &Value) -> Vec<ClosedChain> {
+    let is_word = |name: &&str| name.chars().all(|it| it.is_ascii_alphanumeric() || "_-./".contains(it));
+    let read = |chain: &Value| {
+        let field = |key: &str| chain[key].as_str().filter(is_word).map(str::to_owned);
+        Some(ClosedChain { family: field("family")?, table: field("table")?, name: field("name")? })
+    };
+    let hooked = objects(listing, "chain").filter(|chain| chain["hook"] == "forward").filter_map(read);
+    let is_foreign = |it: &ClosedChain| match it.table.as_str() {
+        FIREWALLD => it.name == "filter_FORWARD",
+        table => !table.starts_with("skep-"),
+    };
+    hooked.filter(|it| ["ip", "inet"].contains(&it.family.as_str()) && is_foreign(it)).collect()
+}
+
+/// Whether a chain ends by dropping, by its policy or by a rule without a condition, and does not name the links of containers.
+fn drops_containers(listing: &Value) -> bool {
+    let has = |statement: &Value, keys: &[&str]| keys.iter().any(|key| statement.get(key).is_some());
+    let drops_all = |rule: &Value| {
+        let statements = rule["expr"].as_array().map_or(&[][..], Vec::as_slice);
+        statements.last().is_some_and(|it| has(it, &["drop", "reject"]))
+            && statements.iter().all(|it| has(it, &["drop", "reject", "counter", "log"]))
+    };
+    let drops = objects(listing, "chain").any(|it| it["policy"] == "drop") || objects(listing, "rule").any(drops_all);
+    drops && !objects(listing, "rule").any(|rule| rule["expr"].to_string().contains(&format!("\"{GATEWAY_PREFIX}")))
+}
+
+fn objects<'a>(listing: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Value> {
+    listing["nftables"].as_array().into_iter().flatten().filter_map(move |object| object.get(kind))
+}
+
+/// The name of its table.
+const FIREWALLD: &str = "firewalld";
+const ZONE: &str = "trusted";
+/// Less than the daemon waits for the shim.
+const FIREWALLD_PATIENCE: Duration = Duration::from_secs(15);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn iptables_gets_rules_once_it_drops_and_keeps_them_until_the_end() {
+        let check = |chain: &str, is_wanted| iptables_changes("skg1", chain, is_wanted).join(", ");
+        assert_eq!(check("-P FORWARD ACCEPT", true), "");
+        assert_eq!(check("-P FORWARD DROP", true), "-I FORWARD -i skg1+ -j ACCEPT, -I FORWARD -o skg1+ -j ACCEPT");
+        let reloading = "-P FORWARD ACCEPT\n-A FORWARD -i skg1+ -j ACCEPT";
+        assert_eq!([true, false].map(|it| check(reloading, it)), ["", "-D FORWARD -i skg1+ -j ACCEPT"]);
+    }
+
+    #[test]
+    fn firewalld_gets_the_links_unless_they_have_a_zone() {
+        let check = |link: &str, is_wanted| {
+            firewalld_change("skg1", &format!("iifname \"{link}\" goto filter_FWD_x"), is_wanted).unwrap_or_default()
+        };
+        let links = ["eth0", "skg2*", "skg1*", "skg*"];
+        assert_eq!(links.map(|it| check(it, true)), ["--add-interface=skg1+", "--add-interface=skg1+", "", ""]);
+        assert_eq!(links.map(|it| check(it, false)), ["", "", "--remove-interface=skg1+", ""]);
+        assert_eq!(firewalld_change("skg1", "", true), None);
+    }
+
+    #[test]
+    fn a_chain_is_closed_if_it_ends_by_dropping_and_does_not_name_the_links() {
+        let check = |policy: &str, rule: Value| {
+            drops_containers(&json!({"nftables": [{"chain": {"policy": policy}}, {"rule": {"expr": rule}}]}))
+        };
+        let from = |link: &str| json!({"match": {"left": {"meta": {"key": "iifname"}}, "right": link}});
+        assert!(check("drop", json!([from("eth0"), {"accept": null}])));
+        assert!(check("accept", json!([{"counter": {}}, {"reject": {}}])));
+        assert!(!check("accept", json!([from("eth0"), {"drop": null}])));
+        assert!(!check("drop", json!([from("skg*"), {"accept": null}])));
+    }
+}
