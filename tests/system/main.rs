@@ -15,5 +15,6 @@ mod needs;
 mod guests;
 mod install;
 mod names;
+mod networks;
 mod registries;
 mod runtimes;

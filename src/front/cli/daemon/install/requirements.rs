@@ -8,6 +8,7 @@ use super::packages::Package;
 use crate::front::cli::common::context::SYSTEM_DATA_DIR;
 use crate::node;
 use crate::worker::executor::choice::ContainerKind;
+use crate::worker::network::sandbox::passage;
 
 #[derive(Debug, Default)]
 pub struct Missing {
@@ -31,6 +32,10 @@ pub fn missing(flags: &Flags, root: &Path) -> Missing {
         Some(ContainerKind::Builtin) => {
             missing.packages.extend(machine.missing_runtime());
             missing.warnings.extend(machine.is_user_namespace().then(|| USER_NAMESPACE.to_owned()));
+            let chains = if root == Path::new("/") { passage::closed_chains() } else { Vec::new() };
+            for chain in chains {
+                missing.warnings.push(format!("{chain} will cut containers off: {}", chain.remedy()));
+            }
         }
     }
     let tools = [("ip", Package::Iproute), ("nft", Package::Nftables)].into_iter();

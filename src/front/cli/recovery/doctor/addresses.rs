@@ -1,23 +1,27 @@
 //! Collects facts about the addresses of this node's ports and of the swarm's nodes.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use super::facts::ManagerFacts;
 use crate::base::sys::error::describe;
-use crate::base::types::api::Filter;
-use crate::base::types::object::Node;
+use crate::base::types::api::{Filter, StatusReport};
+use crate::base::types::object::{Node, NodeState};
 use crate::base::types::workload::addresses::AddressCheck;
 use crate::base::types::workload::tunnel::{Encryption, Settings};
 use crate::base::types::{Kind, Object};
 use crate::manager::allocator::links;
-use crate::manager::constraint::host;
+use crate::manager::constraint::{host, host_of};
 use crate::manager::encryption;
 use crate::node::PortNotes;
 use crate::transport::client::Client;
 use crate::worker::network::driver::NetworksClient;
-use crate::worker::network::firewall;
+use crate::worker::network::paths::{self, Paths, Swarm};
+use crate::worker::network::sandbox::passage::{self, ClosedChain};
 use crate::worker::network::state::TunnelStatus;
+use crate::worker::network::{firewall, proxy};
 use crate::worker::shim::layout::Layout;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -35,6 +39,11 @@ pub struct AddressFacts {
     pub tunnel: Option<Result<TunnelStatus, String>>,
     /// On a manager: the other nodes' faults, each with a hint.
     pub tunnel_faults: Vec<(String, String)>,
+    /// The hosts of the other nodes that are up, as far as this node knows them. A manager has its port.
+    pub nodes: BTreeMap<String, Option<u16>>,
+    pub paths: Paths,
+    /// Read only while no packet can test the host's forwarding.
+    pub closed_chains: Vec<ClosedChain>,
 }
 
 impl AddressFacts {
@@ -66,11 +75,36 @@ impl AddressFacts {
                 Some((format!("node {name} cannot encrypt traffic: {why}"), hint))
             }));
         }
+        for node in nodes.iter().filter(|node| node.id != own && node.status.state == NodeState::Ready) {
+            facts.nodes.insert(host(node).to_owned(), None);
+        }
         for node in &nodes {
             if let AddressCheck::Refused(stated) = node.description.address_check() {
                 facts.refused.push((node.description.hostname.clone(), stated.to_owned(), host(node).to_owned()));
             }
         }
         facts
+    }
+
+    /// Sends packets to the other nodes. A worker knows its manager, and the nodes that it shares traffic with.
+    pub fn with_paths(mut self, dir: &Path, manager: Option<&ManagerFacts>, worker: Option<&StatusReport>) -> Self {
+        let own = manager.and_then(|it| it.status.as_ref()).map(|status| status.node_id);
+        let members = manager.iter().flat_map(|it| &it.members).filter(|it| Some(it.node_id) != own).map(|it| &it.addr);
+        for address in members.chain(worker.and_then(|status| Some(&status.manager.as_ref()?.1))) {
+            let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+            self.nodes.insert(host_of(address).to_owned(), port);
+        }
+        self.nodes.remove("");
+        let (layout, tunnel) = (Layout::of(dir), self.tunnel.as_ref().and_then(|status| status.as_ref().ok()));
+        self.paths = paths::test(&Swarm {
+            state: NetworksClient::new(layout.network()).saved_state(),
+            nodes: self.nodes.clone(),
+            backends: proxy::saved_tcp_backends(&layout.routes()),
+            is_encrypted: tunnel.is_some_and(|it| matches!(it.report.follows, Some((Encryption::On, _)))),
+        });
+        if self.paths.forwarding.is_none() {
+            self.closed_chains = passage::closed_chains();
+        }
+        self
     }
 }

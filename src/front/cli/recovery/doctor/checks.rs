@@ -8,6 +8,7 @@ use crate::front::cli::common::exit::Exit;
 use crate::manager::control::{OUTLIVED, even_managers};
 
 mod containers;
+mod paths;
 mod ports;
 mod tunnel;
 
@@ -55,7 +56,7 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in output order.
-const CHECKS: [(&str, Check); 31] = [
+const CHECKS: [(&str, Check); 33] = [
     ("daemon", daemon),
     ("stopped", stopped),
     ("version", version),
@@ -64,6 +65,8 @@ const CHECKS: [(&str, Check); 31] = [
     ("executor", executor),
     ("engine", containers::engine),
     ("traffic", traffic),
+    ("paths", paths::nodes),
+    ("forwarding", paths::forwarding),
     ("tunnel", tunnel::tunnel),
     ("ports", ports::published),
     ("task-ports", ports::task_ports),
@@ -224,8 +227,7 @@ fn executor(facts: &Facts) -> Vec<Found> {
 }
 
 fn traffic(facts: &Facts) -> Vec<Found> {
-    let hint = "unless that node is down, open 4789/udp and the task ports (20000-29999, TCP and UDP) between the nodes; \
-                until then, services use their tasks on other nodes";
+    let hint = "the check `paths` looks for the cause; meanwhile services use their tasks on other nodes";
     let hint = |silence: &str| if silence.ends_with("in the tunnel") { "see the check `tunnel`" } else { hint };
     facts.dir.unreachable_peers.iter().flat_map(|silence| warn(silence, hint(silence))).collect()
 }

@@ -183,7 +183,11 @@ pub fn collect(common: &Common) -> Result<Facts, Failure> {
     Ok(Facts {
         now_ms: wall_ms(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        addresses: AddressFacts::collect(&dir.path, running.then_some(socket.as_path()), common.timeout),
+        addresses: AddressFacts::collect(&dir.path, running.then_some(socket.as_path()), common.timeout).with_paths(
+            &dir.path,
+            manager.as_deref().ok(),
+            worker.as_deref(),
+        ),
         socket,
         token: token(pid),
         process: pid.and_then(process),

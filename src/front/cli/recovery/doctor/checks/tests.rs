@@ -187,10 +187,10 @@ fn nothing_is_wrong_with_a_sound_manager() {
 }
 
 #[test]
-fn a_node_that_does_not_answer_probes_is_a_warning_with_the_ports_to_open() {
+fn a_node_that_does_not_answer_probes_is_a_warning() {
     let inject_fault =
         |facts: &mut Facts| facts.dir.unreachable_peers = vec!["node 192.0.2.3 does not answer".to_owned()];
-    check(inject_fault, "traffic", Severity::Warn, &["192.0.2.3", "4789/udp"]);
+    check(inject_fault, "traffic", Severity::Warn, &["192.0.2.3", "`paths`"]);
 }
 
 #[test]
