@@ -18,6 +18,7 @@ pub(crate) mod change;
 pub(crate) mod devices;
 pub(crate) mod docker_socket;
 pub(crate) mod image;
+pub(crate) mod instance;
 pub(crate) mod log_details;
 pub mod network;
 pub(crate) mod overview;

@@ -36,6 +36,8 @@ pub(super) struct Lists {
     pub returning: BTreeSet<NodeId>,
     /// Nodes for which a change to `Down` is in flight.
     pub going_down: BTreeSet<NodeId>,
+    /// Nodes of which a refused copy has spoken since the presence service last looked, each with the notice for people.
+    pub copied: BTreeMap<NodeId, String>,
 }
 
 /// A node's place among those that are here, until this is dropped.
@@ -86,6 +88,11 @@ impl SessionTable {
         if store.view(|state| state.node(node_id).is_some_and(Node::is_awaited)) {
             self.lists().returning.insert(node_id);
         }
+    }
+
+    /// On the leader: a refused copy of the node has called from `source`.
+    pub(crate) fn note_copy(&self, node_id: NodeId, source: &str) {
+        self.lists().copied.insert(node_id, super::takeover::notice(source));
     }
 
     /// On the leader, after a linearizable read: promises not to declare the node down for [`crate::base::types::session::LEASE`].

@@ -13,6 +13,7 @@
 //!   its session was certainly removed.
 //! - The cost of a session does not grow with the rate of changes. It reads the store twice a second, and once more
 //!   right after it has sent a role change. It reads nothing if no entry was applied since.
+//! - Of two machines with one worker's certificate, only one has a session; see `takeover`.
 //! - A report with no new information writes nothing.
 //! - A node that no manager has heard from for six heartbeat periods is marked down; see [`presence`]. A manager
 //!   without a leader keeps no sessions, so its workers move to another manager.
@@ -48,9 +49,11 @@ mod peers;
 pub mod presence;
 mod routes;
 pub(crate) mod status;
+pub(crate) mod takeover;
 mod tunnels;
 
 use presence::{Place, SessionTable};
+use takeover::Tenure;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -77,6 +80,7 @@ pub struct Session {
     look_at: Instant,
     /// The node is here as long as its session is.
     place: Place,
+    tenure: Option<Tenure>,
 }
 
 /// Begins a session with the node that asks.
@@ -88,16 +92,20 @@ pub fn session(
     confirmed: bool,
 ) -> Step<Session> {
     let asked: Result<SessionRequest, Status> = decode(request);
-    let node_id = match (asked, request.caller.node_id()) {
+    let (node_id, tenure) = match (asked, request.caller.node_id()) {
         (Err(status), _) => return Step::Refuse(status),
         (Ok(_), None) => return Step::Refuse(Status::new(Code::PermissionDenied, "only a node can open a session")),
-        (Ok(_), Some(node_id)) => node_id,
+        (Ok(asked), Some(node_id)) => (node_id, Tenure::new(&request.caller, asked.description.instance())),
     };
     if let Err(status) = store.view(|state| known(state, node_id).map(|_| ())) {
         return refuse(status, confirmed);
     }
     if let Some(status) = attendance.refusal(now) {
         return Step::Refuse(status);
+    }
+    // This store may not have the caller's report yet.
+    if let Some(Err(status)) = tenure.map(|tenure| store.view(|state| tenure.check(state))) {
+        return Step::RefuseIfConfirmed(status);
     }
     Step::Stream(Session {
         store: store.clone(),
@@ -107,6 +115,7 @@ pub fn session(
         waiting: None,
         look_at: Instant::default(),
         place: attendance.enter(node_id),
+        tenure,
     })
 }
 
@@ -126,7 +135,11 @@ impl Session {
                 return Pull::Idle(Some(self.look_at));
             }
             self.seen = applied;
-            let item = match self.store.view(|state| item(state, self.node_id)) {
+            let look = |state: &State| {
+                self.tenure.iter().try_for_each(|tenure| tenure.check(state))?;
+                item(state, self.node_id)
+            };
+            let item = match self.store.view(look) {
                 Ok(item) => item,
                 Err(status) => return Pull::End(status),
             };

@@ -11,9 +11,10 @@
 //! the managers from before a recovery. Thousands of nodes take longer than the missed rounds to reconnect after a manager's death, so
 //! the silent ones also get more rounds while a crowd is still coming back.
 //!
-//! A node with two sessions for longer than a dead one lasts is two machines with one disk's content, which nobody can tell
-//! apart by name: that is written down for people.
+//! A node's message also says that a refused copy of its disk runs (`takeover`). Copies that state no instance cannot be refused.
+//! They show as two sessions that last longer than a dead one does, and that is written down too.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -43,6 +44,9 @@ pub use self::SessionTable as Attendance;
 /// session behind that lasts a minute at most.
 const SHARED: u32 = 18;
 
+/// A refused copy calls every ten seconds. After so long without a call it has been stopped.
+const COPY_SILENCE: Duration = Duration::from_secs(30);
+
 /// After a recovery a worker waits a minute for its former managers, counted from when it noticed their loss. It is not marked down
 /// for so long after the start of a term, or after it last connected.
 const RECOVERY_GRACE: Duration = Duration::from_secs(120);
@@ -61,6 +65,8 @@ pub struct Presence {
     missed: BTreeMap<NodeId, u32>,
     /// Rounds in which each node had two sessions, one after another.
     shared: BTreeMap<NodeId, u32>,
+    /// The notice about each node's refused copy, and when it lapses.
+    copied: BTreeMap<NodeId, (String, u64)>,
     /// When this round ends at the earliest; `None` while the swarm has one node.
     round_ends_ms: Option<u64>,
     /// The first look of the term.
@@ -89,11 +95,13 @@ impl Presence {
         lists.vouched.clear();
         lists.spoken.clear();
         lists.going_down.clear();
+        lists.copied.clear();
         drop(lists);
         Self {
             attendance,
             missed: BTreeMap::new(),
             shared: BTreeMap::new(),
+            copied: BTreeMap::new(),
             round_ends_ms: None,
             began_ms: None,
             spared_until_ms: BTreeMap::new(),
@@ -110,8 +118,9 @@ impl Presence {
     fn look(&mut self, now_ms: u64, state: &State, reachable: &[NodeId]) -> Vec<Effect> {
         self.began_ms.get_or_insert(now_ms);
         self.note_spared(now_ms);
+        self.note_copies(now_ms);
         if self.silent_until_ms.take_if(|until_ms| *until_ms <= now_ms).is_some() {
-            self.due.extend(self.silent.drain(..).map(|id| (id, (NodeState::Down, SILENT))));
+            self.due.extend(self.silent.drain(..).map(|id| (id, (NodeState::Down, SILENT.into()))));
         }
         let period_ms = heartbeat(state).as_millis() as u64;
         let next_ms = (state.count(Kind::Node) > 1).then_some(now_ms.saturating_add(period_ms));
@@ -131,7 +140,7 @@ impl Presence {
             && let Some((id, says)) = self.due.pop_first()
         {
             let stored = state.node(id).filter(|node| is_watched(node));
-            if let Some(node) = stored.filter(|node| (node.status.state, &*node.status.message) != says)
+            if let Some(node) = stored.filter(|node| (node.status.state, &*node.status.message) != (says.0, &*says.1))
                 && (says.0 != NodeState::Down || !reachable.contains(&id) && self.begin_going_down(id))
             {
                 effects.push(self.write_down(now_ms, state, node, says));
@@ -153,6 +162,13 @@ impl Presence {
         for (id, span) in leased.chain(returning) {
             self.spared_until_ms.insert(id, now_ms.saturating_add(span.as_millis() as u64));
         }
+    }
+
+    fn note_copies(&mut self, now_ms: u64) {
+        self.copied.retain(|_, (_, until_ms)| *until_ms > now_ms);
+        let until_ms = now_ms.saturating_add(COPY_SILENCE.as_millis() as u64);
+        let copied = std::mem::take(&mut self.attendance.lists().copied);
+        self.copied.extend(copied.into_iter().map(|(id, notice)| (id, (notice, until_ms))));
     }
 
     fn is_spared(&self, now_ms: u64, node: &Node) -> bool {
@@ -201,13 +217,16 @@ impl Presence {
                     self.spared_until_ms.entry(node.id).and_modify(|until_ms| {
                         *until_ms = now_ms.saturating_add(LEASE.as_millis() as u64);
                     });
-                    self.due.insert(node.id, (NodeState::Ready, ""))
+                    self.due.insert(node.id, READY)
                 }
-                true if is_shared => self.due.insert(node.id, (NodeState::Ready, TWO_MACHINES)),
-                true if is_there && node.status.message == TWO_MACHINES && !self.shared.contains_key(&node.id) => {
-                    self.due.insert(node.id, (NodeState::Ready, ""))
+                true if is_there && self.copied.contains_key(&node.id) => {
+                    self.due.insert(node.id, (NodeState::Ready, self.copied[&node.id].0.clone().into()))
                 }
-                false if is_there => self.due.insert(node.id, (NodeState::Ready, "")),
+                true if is_shared => self.due.insert(node.id, (NodeState::Ready, TWO_MACHINES.into())),
+                true if is_there && !node.status.message.is_empty() && !self.shared.contains_key(&node.id) => {
+                    self.due.insert(node.id, READY)
+                }
+                false if is_there => self.due.insert(node.id, READY),
                 _ => self.due.remove(&node.id),
             };
         }
@@ -220,7 +239,7 @@ impl Presence {
         self.under_way.insert(token, node.id);
         let mut node = node.clone();
         node.status.state = is;
-        message.clone_into(&mut node.status.message);
+        node.status.message = message.into_owned();
         // The term is in it, because a change of a former leader under the same id may have been refused for its term.
         let (term, version) = (state.applied().term.0, node.meta.version.0);
         let parts = [b"presence".as_slice(), &term.to_le_bytes(), &node.id.0.to_le_bytes(), &version.to_le_bytes()];
@@ -288,8 +307,9 @@ fn is_watched(node: &Node) -> bool {
 const LOOKS_PER_ROUND: u64 = 5;
 
 /// A node's state, and why for people.
-type Says = (NodeState, &'static str);
+type Says = (NodeState, Cow<'static, str>);
 
+const READY: Says = (NodeState::Ready, Cow::Borrowed(""));
 const SILENT: &str = "no manager has a session with it";
 const TWO_MACHINES: &str = "two machines use its certificate, as when a disk was copied: stop one of them, remove \
      its data directory, and join it again";

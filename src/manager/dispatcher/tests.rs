@@ -253,3 +253,14 @@ fn a_worker_that_states_a_loopback_address_is_recorded_where_it_connects_from() 
     assert_eq!(node.status.addr, "10.9.9.9");
     assert_eq!(node.description.address_check(), AddressCheck::Refused("127.0.0.1"));
 }
+
+#[test]
+fn a_session_ends_when_another_instance_has_reported_and_is_not_given_again() {
+    let mut swarm = Swarm::new();
+    let mut session = begin(&swarm);
+    read(session.pull(at(0), 1 << 20));
+    let other = crate::base::types::workload::instance::Instance::new("boot", 1, 2);
+    swarm.set_node(WORKER, |node| node.description.state_instance(other));
+    assert!(matches!(session.pull(at(500), 1 << 20), Pull::End(status) if status.code == Code::Aborted));
+    assert!(matches!(open(&swarm, WORKER, false), Step::RefuseIfConfirmed(status) if status.code == Code::Aborted));
+}

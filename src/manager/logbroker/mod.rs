@@ -29,6 +29,8 @@ struct Read<C> {
     deadline: Instant,
     /// Managers that were asked and have not answered; 0 if the node itself was asked.
     peers_left: usize,
+    /// The failure of a peer that may have the node. It tells more than the other peers' [`not_connected`].
+    failure: Option<Status>,
 }
 
 /// A caller's read of logs.
@@ -81,7 +83,8 @@ impl<C> LogBroker<C> {
         if !is_here && peers.is_empty() {
             return Some(Effect::Answer { caller, result: Err(not_connected()) });
         }
-        self.reads.insert(read, Read { caller, node, deadline, peers_left: if is_here { 0 } else { peers.len() } });
+        let peers_left = if is_here { 0 } else { peers.len() };
+        self.reads.insert(read, Read { caller, node, deadline, peers_left, failure: None });
         self.deadlines.insert((deadline, read));
         let query = || envelope::encode_v2(&WorkloadQuery::Logs { node, tasks, relayed: true }).into();
         (!is_here).then(|| Effect::AskPeers { read, peers, query: query(), deadline })
@@ -100,7 +103,12 @@ impl<C> LogBroker<C> {
             // `Internal` is the node's own word that it cannot read them.
             Err(status) if status.code != Code::Internal && waiting.peers_left > 1 => {
                 waiting.peers_left -= 1;
+                waiting.failure = waiting.failure.take().or((status.code != Code::Unavailable).then_some(status));
                 None
+            }
+            Err(status) if status.code == Code::Unavailable => {
+                let status = waiting.failure.take().unwrap_or(status);
+                self.finish(read, Err(status))
             }
             result => self.finish(read, result),
         }

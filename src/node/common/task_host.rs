@@ -1,6 +1,7 @@
 //! Hosts the node's task manager, connects it to a manager in either role, and builds the node's description.
 
 use std::collections::VecDeque;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -13,11 +14,13 @@ use crate::base::sys::time::wall_ms;
 use crate::base::template::NodeFields;
 use crate::base::types::api::Hello;
 use crate::base::types::object::NodeDescription;
+use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::ShutdownState;
 use crate::base::types::{Code, NodeId, Status};
 use crate::transport::client::{Client, ClientError};
 use crate::worker::agent::{Link, SharedIdentity};
 use crate::worker::executor::{Detach, NodeInfo};
+use crate::worker::linux::procfs::boot_id;
 use crate::worker::tasks::{Connector, TaskManager};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,6 +47,7 @@ pub enum Source {
 #[derive(Clone, Debug)]
 struct Uplink {
     own: SharedIdentity,
+    instance: Instance,
     source: Arc<Mutex<Option<Source>>>,
     /// The managers to ask in place of [`Source::Local`], the next one first.
     fallback: Arc<Mutex<VecDeque<(NodeId, String)>>>,
@@ -72,7 +76,13 @@ impl TaskHost {
             warn!("this machine does not have the address {ip} of --publish-addr; ports answer there once it does");
         }
         notes.write(&config.data_dir);
-        let uplink = Uplink { own: own.clone(), source: Arc::default(), fallback: Arc::default() };
+        let dir = std::fs::metadata(&config.data_dir)?;
+        let instance = Instance::new(&boot_id(), dir.dev(), dir.ino());
+        // The leader asks a node's task manager whether the node still runs.
+        if !options.executors.is_empty() {
+            description.state_instance(instance);
+        }
+        let uplink = Uplink { own: own.clone(), instance, source: Arc::default(), fallback: Arc::default() };
         let (id, hostname) = (own.identity().node_id, description.hostname.clone());
         let (architecture, os) = (description.architecture.clone(), description.os.clone());
         let fields = NodeFields { id, hostname: hostname.clone(), architecture, os };
@@ -166,6 +176,8 @@ impl Connector for Uplink {
         match self.lock().as_ref()? {
             Source::Local(_) if self.fallback().is_empty() => Some(String::new()),
             Source::Local(_) => Some(format!("a peer {}", self.own.identity().not_after_ms)),
+            // No connection has this target, so the present one is closed.
+            Source::Session { link, .. } if link.duplicate().is_some() => Some("none".to_owned()),
             Source::Session { link, .. } => {
                 Some(format!("{} {}", link.state().manager?.1, self.own.identity().not_after_ms))
             }
@@ -186,6 +198,10 @@ impl Connector for Uplink {
         // The session or the peer link has already checked this manager's lineage.
         target.expected = Some(manager);
         Client::tls(target, CONNECT_TIMEOUT).map_err(ClientError::into_status)
+    }
+
+    fn instance(&self) -> Instance {
+        self.instance
     }
 
     fn set_heartbeat(&self, period: Duration) {

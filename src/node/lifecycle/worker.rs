@@ -33,14 +33,18 @@ use crate::node::datadir::credential_store::CredentialStore;
 use crate::node::datadir::keys::{KeyStore, unseal};
 use crate::node::datadir::managers::{all_remembered, remember, remembered_lineage};
 use crate::node::datadir::{DataDir, NodeFile, Phase};
-use crate::transport::client::ClientError;
+use crate::transport::client::{Client, ClientError};
 use crate::transport::net::Pages;
 use crate::transport::net::handler::Incoming;
 use crate::transport::net::routes;
+use crate::worker::agent::duplicate::Duplicate;
 use crate::worker::agent::outside::{Parts, RemoteSwarm};
 use crate::worker::agent::run::{Agent, Observer};
 use crate::worker::agent::{Link, SharedIdentity, run};
 use crate::worker::tasks::METRIC_PREFIXES;
+
+/// The state in the status of a worker whose node another machine holds.
+pub(crate) const DUPLICATE_STATE: &str = "duplicate";
 
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -99,6 +103,7 @@ impl Worker {
             dir: context.dir.clone(),
             keys: context.keys.store.clone(),
             file: file.clone(),
+            link: link.clone(),
             tasks: context.tasks.clone(),
         };
         let sockets = &context.sockets;
@@ -157,6 +162,7 @@ struct RoleWatcher {
     dir: Arc<DataDir>,
     keys: KeyStore,
     file: NodeFile,
+    link: Link,
     tasks: TaskHost,
 }
 
@@ -192,6 +198,12 @@ impl Observer for RoleWatcher {
 
     fn described(&mut self, description: &NodeDescription) {
         self.tasks.described(description);
+    }
+
+    fn tick(&mut self) {
+        if self.link.duplicate() == Some(Duplicate::Displaced) {
+            self.tasks.shutdown(true);
+        }
     }
 }
 
@@ -261,7 +273,10 @@ impl WorkerHandler {
             status.warnings.push(blocked_reason.clone());
         }
         drop(blocked_reason);
-        if !link.trouble.is_empty() {
+        if self.link.duplicate().is_some() {
+            DUPLICATE_STATE.clone_into(&mut status.state);
+            status.warnings.push(link.trouble);
+        } else if !link.trouble.is_empty() {
             status.warnings.push(format!("no session with a manager: {}", link.trouble));
         }
         if let Some(offset_ms) = link.clock_offset_ms {
@@ -339,8 +354,9 @@ impl WorkerHandler {
     /// Asks the leader to remove this worker, and blocks the control socket until the leader answers. The removal stops
     /// the node, so the caller could not poll for the answer later.
     fn leave(&self, force: bool) -> Result<(), Status> {
-        let asked =
-            self.tasks.connect().and_then(|mut it| it.leave_as_worker(LEAVE_TIMEOUT).map_err(ClientError::into_status));
+        let ask = |mut client: Client| client.leave_as_worker(LEAVE_TIMEOUT).map_err(ClientError::into_status);
+        // The node stays in the swarm if it is another machine's.
+        let asked = if self.link.duplicate().is_some() { Ok(()) } else { self.tasks.connect().and_then(ask) };
         if let Some(mut status) = asked.err().filter(|status| !force && !status.is_removal()) {
             if status.code == Code::InvalidArgument {
                 "the leader's version of skep does not let workers leave".clone_into(&mut status.message);

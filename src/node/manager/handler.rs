@@ -36,6 +36,7 @@ use crate::consensus::store::{State, Store};
 use crate::manager::ca::{self, Skew};
 use crate::manager::control::{self, Context, Control};
 use crate::manager::dispatcher::presence::SessionTable;
+use crate::manager::dispatcher::takeover::Claim;
 use crate::manager::logbroker::LogBroker;
 use crate::node::common::startup_server::{Joiner, Progress, StartupHandler as _};
 use crate::node::common::stop::{StopCell, Stopped};
@@ -52,6 +53,7 @@ mod members;
 mod requests;
 mod samples;
 mod snapshots;
+mod takeovers;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -191,6 +193,8 @@ pub struct NodeHandler {
     /// Requests for task logs that were relayed to other managers. Maps each call's token to the id of the read that it
     /// serves.
     relaying: BTreeMap<u64, u64>,
+    /// The reads of logs that ask whether a node's holder still answers.
+    probes: BTreeMap<StreamId, Claim>,
     samples: samples::Samples,
 }
 
@@ -265,6 +269,7 @@ impl NodeHandler {
             refusals: BTreeMap::new(),
             logs: LogBroker::default(),
             relaying: BTreeMap::new(),
+            probes: BTreeMap::new(),
             samples: samples::Samples::default(),
         }
     }
@@ -527,6 +532,7 @@ impl Handler for NodeHandler {
         if let Some(changes) = self.take_nearby_changes() {
             self.drive(now, Event::WrittenNearby(changes), out);
         }
+        self.advance_takeovers(now, out);
         self.end_workload_turn(now, out);
         self.drive(now, Event::TurnEnded, out);
         self.wake_raft();
@@ -556,6 +562,7 @@ impl Handler for NodeHandler {
         let requests = self.member.as_ref().and_then(|member| member.requests.next_deadline());
         let fetch = self.fetching.as_ref().and_then(|fetching| fetching.retry_at);
         let lost = self.addresses.next_deadline();
+        let takeovers = self.member.as_ref().and_then(|member| member.requests.service().takeovers.next_deadline());
         removed_members
             .into_iter()
             .chain(requests)
@@ -563,6 +570,7 @@ impl Handler for NodeHandler {
             .chain(self.connect_grace_until)
             .chain(fetch)
             .chain(lost)
+            .chain(takeovers)
             .chain(self.logs.next_deadline())
             .min()
     }

@@ -15,6 +15,7 @@ use crate::manager::ca::{self, Decision, IssueKind, RateLimiter};
 use crate::manager::control::{self, Control};
 use crate::manager::dispatcher;
 use crate::manager::dispatcher::presence::SessionTable;
+use crate::manager::dispatcher::takeover::{Claim, Takeovers};
 use crate::transport::net::handler::Incoming;
 use crate::transport::net::requests::{Pull, Responder, Step};
 
@@ -28,6 +29,8 @@ pub struct Router {
     pub attendance: SessionTable,
     /// Serves the calls about services and tasks (envelope version 2).
     pub workloads: Workloads,
+    /// The requests of machines that claim a node which another machine holds.
+    pub takeovers: Takeovers<Incoming>,
 }
 
 /// A response stream of one of the services.
@@ -58,7 +61,8 @@ fn step<W>(step: Step<W>, wrap: impl FnOnce(W) -> Feed) -> Step<Feed> {
 
 impl Router {
     pub fn new(control: Control, attendance: SessionTable) -> Self {
-        Self { control, gate: RateLimiter::default(), attendance, workloads: Workloads::default() }
+        let (workloads, takeovers) = Default::default();
+        Self { control, gate: RateLimiter::default(), attendance, workloads, takeovers }
     }
 
     pub fn with_workloads(self, workloads: Workloads) -> Self {
@@ -67,6 +71,11 @@ impl Router {
 
     fn store(&self) -> &Arc<Store> {
         self.control.store()
+    }
+
+    /// Whether the handler must first find out that the node's holder is gone.
+    fn must_wait(&self, request: &Incoming) -> bool {
+        self.store().view(|state| Claim::of(state, request)).is_some_and(|claim| !self.takeovers.allows(claim))
     }
 
     fn certificate(&mut self, request: &Incoming, attempt: u32, confirmed: bool) -> Step<Feed> {
@@ -150,6 +159,7 @@ impl Responder for Router {
                 let decided = self.workloads.decide(&self.control, &self.attendance, request, attempt, confirmed);
                 decided.map_or_else(Step::Refuse, |decided| step(decided, Feed::Assignments))
             }
+            Call::Report | Call::Issue if self.must_wait(request) => Step::Elsewhere,
             Call::GetRoot | Call::Issue | Call::CertificateStatus => self.certificate(request, attempt, confirmed),
             Call::Session => {
                 let begun = dispatcher::session(monotonic(), self.store(), &self.attendance, request, confirmed);

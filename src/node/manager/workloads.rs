@@ -21,6 +21,7 @@ use crate::manager::control::{self, Control};
 use crate::manager::dispatcher::assignments::Assignments;
 use crate::manager::dispatcher::presence::SessionTable;
 use crate::manager::dispatcher::status::StatusInbox;
+use crate::manager::dispatcher::takeover::Tenure;
 use crate::manager::roles::level::PeerLevels;
 use crate::node::common::task_host::TaskHost;
 use crate::transport::net::handler::{Incoming, StreamId};
@@ -47,6 +48,7 @@ pub struct Workloads {
 pub struct AssignmentFeed {
     assignments: SharedAssignments,
     stream: StreamId,
+    tenure: Option<Tenure>,
 }
 
 /// Only the `net` thread locks it. It is shared so that a feed closes its stream when it is dropped.
@@ -105,6 +107,10 @@ impl Workloads {
                     self.controllers.iter().for_each(LeaderHandle::wake);
                     Step::Answer(Bytes::new())
                 }
+                (node, NodeReport::Duplicate) => {
+                    attendance.note_copy(node, &request.addr);
+                    Step::Answer(envelope::encode_v2(&()).into())
+                }
                 (_, NodeReport::Attachment(_) | NodeReport::Leave { .. }) if !confirmed => Step::Barrier,
                 (node, NodeReport::Leave { change }) => {
                     leave::decide(&store.snapshot(), node, change, attempt, wall_ms())
@@ -137,8 +143,12 @@ impl Workloads {
                         Step::Answer(Bytes::new())
                     }
                     NodeCall::Assignments => {
-                        self.assignments().open(request.stream, node()?, store);
-                        Step::Stream(AssignmentFeed { assignments: self.assignments.clone(), stream: request.stream })
+                        let (node, stream) = (node()?, request.stream);
+                        // A worker opens this stream only while it has a session, so it is the holder.
+                        let holder = store.view(|state| state.node(node)?.description.instance());
+                        let tenure = Tenure::new(&request.caller, holder);
+                        self.assignments().open(stream, node, store);
+                        Step::Stream(AssignmentFeed { assignments: self.assignments.clone(), stream, tenure })
                     }
                 }
             }
@@ -166,11 +176,12 @@ impl Workloads {
 
 impl AssignmentFeed {
     pub fn pull(&self, now: Instant, store: &Store, attendance: &SessionTable, room: usize) -> Pull {
-        if let Some(status) = attendance.refusal(now) {
+        let state = store.snapshot();
+        if let Some(status) = attendance.refusal(now).or_else(|| self.tenure?.check(&state).err()) {
             return Pull::End(status);
         }
         lock(&self.assignments)
-            .pull(self.stream, &store.snapshot(), room)
+            .pull(self.stream, &state, room)
             .map_or(Pull::Idle(Some(now + LEADER_CHECK_INTERVAL)), Pull::Part)
     }
 }

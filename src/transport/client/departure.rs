@@ -28,6 +28,12 @@ impl Client {
         })
     }
 
+    /// Tells the leader that the caller still runs, though another machine holds its node.
+    pub(crate) fn report_duplicate(&mut self, timeout: Duration) -> Result<(), ClientError> {
+        let body = envelope::encode_v2(&NodeReport::Duplicate);
+        self.read(timeout, |client, deadline| client.attempt_with(Call::Report, &body, deadline, envelope::decode_v2))
+    }
+
     fn shutdown_state(&mut self, begins: bool, timeout: Duration) -> Result<ShutdownState, ClientError> {
         let body = envelope::encode_v2(&NodeCall::Shutdown { begins });
         self.read(timeout, |client, deadline| client.attempt_with(Call::Session, &body, deadline, envelope::decode_v2))

@@ -27,6 +27,7 @@
 //! Invariants: nothing is used before it is on disk; an accepted certificate is for the requesting key, this node and
 //! this swarm, and chains to a root that is already trusted.
 
+pub(crate) mod duplicate;
 pub mod files;
 pub mod machine;
 pub mod outside;

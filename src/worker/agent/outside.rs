@@ -1,8 +1,9 @@
 //! A worker's connection to the swarm: a session with one manager, and calls to any manager that answers.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use super::duplicate::{Duplicate, REMINDER_PAUSE};
 use super::own::SharedIdentity;
 use super::remotes::Remotes;
 use super::run::{Swarm, SwarmEvent};
@@ -13,7 +14,7 @@ use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::api::{Answer, Call, Hello, IssueRequest, ReportRequest, SessionItem, SessionRequest};
 use crate::base::types::object::NodeDescription;
 use crate::base::types::session::{MISSED, VOUCH};
-use crate::base::types::{Code, Lineage, NodeId, Revision, Status};
+use crate::base::types::{ChangeId, Code, Lineage, NodeId, Revision, Status};
 use crate::transport::client::{Client, ClientError, Session};
 
 /// The timeout for connecting, and for one call.
@@ -50,7 +51,7 @@ pub type Remember = Box<dyn FnMut(&[(NodeId, String)], Option<Lineage>) + Send>;
 
 /// The status of a worker's connection to a manager. Clones share the status.
 #[derive(Clone, Debug, Default)]
-pub struct Link(Arc<Mutex<LinkState>>, Arc<Mutex<Option<Duration>>>);
+pub struct Link(Arc<Mutex<LinkState>>, Arc<Mutex<Option<Duration>>>, Arc<OnceLock<Duplicate>>);
 
 /// What `skep status` says of a worker's connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,6 +68,11 @@ impl Link {
     /// The current status.
     pub fn state(&self) -> LinkState {
         self.0.lock().expect("no code panics while it holds this lock").clone()
+    }
+
+    /// Why the worker no longer acts as its node, if another machine does. [`LinkState::trouble`] explains it.
+    pub(crate) fn duplicate(&self) -> Option<Duplicate> {
+        self.2.get().copied()
     }
 
     /// Pings and the pauses between attempts follow the swarm's heartbeat period from now on.
@@ -132,6 +138,8 @@ pub struct RemoteSwarm {
     pause: Duration,
     revision: Revision,
     jitter: SeededEntropy,
+    /// The last report that the agent has made, whether or not it arrived.
+    last_report: Option<ReportRequest>,
 }
 
 #[doc(hidden)]
@@ -181,6 +189,7 @@ impl RemoteSwarm {
             pause: Duration::ZERO,
             revision: Revision(0),
             jitter: SeededEntropy::new(seed ^ 1),
+            last_report: None,
         }
     }
 
@@ -247,6 +256,10 @@ impl RemoteSwarm {
 
     /// Handles a manager that refused this node or was unreachable. `lineage` is the manager's lineage, if known.
     fn refused(&mut self, now: Instant, addr: &str, status: Status, lineage: Option<Lineage>) -> SwarmEvent {
+        if status.code == Code::Aborted {
+            self.claim(now, addr, status);
+            return SwarmEvent::Nothing;
+        }
         // Decides whether to trust a reply that the node was removed. A manager of another lineage (a history forked by
         // a recovery or a restore) may have removed the node while its own lineage has not. An older manager refuses
         // before its hello, so its lineage is unknown.
@@ -277,6 +290,44 @@ impl RemoteSwarm {
         }
     }
 
+    /// Handles a manager's word that another instance holds the node.
+    fn claim(&mut self, now: Instant, addr: &str, status: Status) {
+        if self.session.take().is_some_and(|current| current.heard) {
+            return self.withdraw(&status);
+        }
+        // The report was lost, as when the managers were down at this machine's start, or were restored from a backup.
+        let Some(report) = self.last_report.clone() else { return self.fail(now, None, status) };
+        let change = ChangeId::ordered(wall_ms(), OsEntropy.next_u128());
+        let report = ReportRequest { change, after: self.revision, ..report };
+        match self.call_first(Some(addr.to_owned()), Call::Report, &report) {
+            _ if self.link.duplicate().is_some() => {}
+            Ok(_) => self.pause_sessions(monotonic()),
+            Err(status) => self.fail(monotonic(), None, status),
+        }
+    }
+
+    /// Stops acting as the node, for as long as this process runs.
+    fn withdraw(&mut self, status: &Status) {
+        // A copy on the original's machine would find the original's processes, and must not stop them.
+        let was_served = !self.lineage_served.1.is_empty();
+        let duplicate = if was_served { Duplicate::Displaced } else { Duplicate::Refused };
+        let trouble = duplicate.explain(status);
+        error!("{trouble}");
+        self.link.set(LinkState { manager: None, clock_offset_ms: None, trouble });
+        self.link.2.get_or_init(|| duplicate);
+        (self.session, self.retry_at) = (None, monotonic());
+    }
+
+    /// Lets the managers' `skep doctor` name this duplicate.
+    fn remind_leader(&mut self, now: Instant) {
+        self.retry_at = now + REMINDER_PAUSE;
+        let Some(addr) = self.remotes.choose() else { return };
+        let report = |mut client: Client| client.report_duplicate(CALL_TIMEOUT).map_err(ClientError::into_status);
+        if self.connect(&addr).and_then(report).is_err() {
+            self.remotes.failed(&addr);
+        }
+    }
+
     fn fail(&mut self, now: Instant, addr: Option<&str>, status: Status) {
         if let Some(addr) = addr {
             self.remotes.failed(addr);
@@ -295,6 +346,10 @@ impl RemoteSwarm {
             false => format!("{}; {}", status.message, status.hint),
         };
         self.link.set(LinkState { manager: None, clock_offset_ms: None, trouble });
+        self.pause_sessions(now);
+    }
+
+    fn pause_sessions(&mut self, now: Instant) {
         self.pause = (self.pause * 2 + PAUSE_INCREMENT)
             .min(LONGEST_PAUSE.mul_f64(self.link.heartbeat().div_duration_f64(VOUCH)));
         let millis = u64::try_from(self.pause.as_millis()).unwrap_or(u64::MAX);
@@ -385,8 +440,19 @@ impl RemoteSwarm {
 
     /// Makes a call. Tries the session's manager first, if any, then the managers with the fewest failures.
     fn call<B: serde::Serialize>(&mut self, call: Call, body: &B) -> Result<Answer, Status> {
+        self.call_first(self.session.as_ref().map(|current| current.addr.clone()), call, body)
+    }
+
+    fn call_first<B: serde::Serialize>(
+        &mut self,
+        mut first: Option<String>,
+        call: Call,
+        body: &B,
+    ) -> Result<Answer, Status> {
+        if self.link.duplicate().is_some() {
+            return Err(Status::new(Code::AlreadyExists, "another machine runs as this node"));
+        }
         let mut failure = Status::new(Code::Unavailable, "no manager's address is known");
-        let mut first = self.session.as_ref().map(|current| current.addr.clone());
         for _ in 0..MAX_ATTEMPTS.min(self.remotes.len().max(1)) {
             if self.is_stopping() {
                 break;
@@ -398,6 +464,9 @@ impl RemoteSwarm {
             match called {
                 Ok(answer) => return Ok(answer),
                 Err(status) if is_final(&status) => {
+                    if status.code == Code::AlreadyExists {
+                        self.withdraw(&status);
+                    }
                     return Err(status);
                 }
                 Err(status) => {
@@ -425,7 +494,10 @@ impl Swarm for RemoteSwarm {
         // With an expired certificate the node cannot begin a session. It can only renew.
         let expired = self.own.identity().is_expired(wall_ms());
         if !expired && now >= self.retry_at {
-            return self.begin(now);
+            if self.link.duplicate().is_none() {
+                return self.begin(now);
+            }
+            self.remind_leader(now);
         }
         let until = if expired { deadline } else { deadline.min(self.retry_at) };
         match self.stop.recv_until(until) {
@@ -446,6 +518,7 @@ impl Swarm for RemoteSwarm {
     }
 
     fn report(&mut self, request: &ReportRequest) -> Result<Answer, Status> {
+        self.last_report = Some(request.clone());
         self.call(Call::Report, request)
     }
 

@@ -76,6 +76,8 @@ pub trait Observer: Send {
     }
     /// The leader has stored this description.
     fn described(&mut self, _description: &NodeDescription) {}
+    /// Called after each event, and at least once a second.
+    fn tick(&mut self) {}
 }
 
 #[doc(hidden)]
@@ -138,6 +140,7 @@ impl<S: Swarm> Runner<S> {
         self.agent.follow.holds(&self.agent.own.identity());
         self.handle(Event::Tick);
         loop {
+            self.agent.follow.tick();
             self.report_new_description();
             let latest = monotonic() + CHECK_INTERVAL;
             let deadline = self.machine.next_deadline().map_or(latest, |due| due.min(latest));

@@ -24,6 +24,7 @@ use crate::base::sys::wake::Wake;
 use crate::base::template::NodeFields;
 use crate::base::types::object::NodeDescription;
 use crate::base::types::workload::capabilities::SHUTTING_DOWN;
+use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
 use crate::base::types::workload::{LogPage, LogPosition, log_details};
 use crate::base::types::{Code, ObjectId, Status};
@@ -37,6 +38,8 @@ pub trait Connector: Send {
     /// Names the manager and the certificate to use; `None` while there is no manager. A connection is made anew when it changes.
     fn target(&self) -> Option<String>;
     fn connect(&self) -> Result<Client, Status>;
+    /// What the node connects as.
+    fn instance(&self) -> Instance;
     /// The swarm's heartbeat period has become known.
     fn set_heartbeat(&self, period: Duration);
 }
@@ -357,16 +360,21 @@ impl Runner {
     }
 
     fn read_logs(&mut self, request: u64, tasks: Vec<(ObjectId, LogPosition)>) -> Result<(), Status> {
+        let is_own_probe = tasks == Instance::probe(Some(self.connector.instance()));
+        let tasks = if is_own_probe { Vec::new() } else { tasks };
         let with_executor =
             |(id, from)| (id, from, self.machine.holder(id).map(|holder| self.executors[holder].0.clone()));
         let read = LogRead { link: self.links, request, tasks: tasks.into_iter().map(with_executor).collect() };
-        match (self.log_reads.try_send(read), &mut self.link) {
-            (Err(Full(_)), Some(link)) => {
-                let result = Err(Status::new(Code::Internal, "too many of its logs are being read"));
-                link.stream.call(&NodeCall::Logs { request, result }).map_err(ClientError::into_status)
-            }
-            _ => Ok(()),
-        }
+        // A probe names no task of this node, and must not wait behind a slow read.
+        let result = if read.tasks.iter().all(|(.., holder)| holder.is_none()) {
+            read_pages(&read)
+        } else if let Err(Full(_)) = self.log_reads.try_send(read) {
+            Err(Status::new(Code::Internal, "too many of its logs are being read"))
+        } else {
+            return Ok(());
+        };
+        let Some(link) = &mut self.link else { return Ok(()) };
+        link.stream.call(&NodeCall::Logs { request, result }).map_err(ClientError::into_status)
     }
 
     fn send(&mut self) -> Result<(), Status> {

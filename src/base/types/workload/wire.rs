@@ -250,6 +250,8 @@ pub(crate) enum NodeReport {
     Leave {
         change: ChangeId,
     },
+    /// The caller was refused because another machine holds its node, and still runs. A leader of version 0.3.0 refuses it.
+    Duplicate,
 }
 
 /// Connects or disconnects a standalone container. The caller repeats it until the answer is `Done`.

@@ -384,3 +384,17 @@ fn nobody_is_down_while_a_crowd_reconnects_but_not_for_ever() {
     };
     assert_eq!([1, 10, 30].map(first_loss), [MISSED, 11, MISSED_BEHIND_CROWD].map(Some));
 }
+
+#[test]
+fn a_refused_copy_is_named_until_it_has_stopped_calling() {
+    let mut bench = Bench::new(1);
+    let message = |bench: &Bench| bench.state.node(NodeId(10)).expect("the bench has it").status.message.clone();
+    bench.look();
+    bench.attendance.note_copy(NodeId(10), "10.0.0.9:5000");
+    for _ in 0..COPY_SILENCE.as_millis() as u64 / ROUND_MS {
+        bench.round(&[10]);
+        assert!(message(&bench).starts_with("a second machine at 10.0.0.9 "), "{}", message(&bench));
+    }
+    bench.round(&[10]);
+    assert_eq!(message(&bench), "");
+}

@@ -150,6 +150,9 @@ impl NodeHandler {
                     body,
                 });
             }
+            Effect::Elsewhere(request) if matches!(request.call, Call::Report | Call::Issue) => {
+                self.hold_claim(request, out);
+            }
             Effect::Elsewhere(request) if request.call != Call::Snapshot => self.serve_workload(&request, out),
             Effect::Elsewhere(request) => self.serve_snapshot(&request, out),
         }

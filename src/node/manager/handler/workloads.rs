@@ -26,17 +26,24 @@ impl NodeHandler {
                     refused.then(|| logbroker::Effect::Answer { caller: stream, result: Err(busy()) })
                 }
                 Ok(WorkloadQuery::Logs { node, tasks, relayed }) => {
-                    let peers =
-                        self.links.values().filter(|link| link.alive && !relayed).map(|link| link.node_id).collect();
-                    let mut assignments = member.requests.service().workloads.assignments();
-                    let read = LogRead { caller: stream, node, tasks, deadline };
-                    self.logs.begin(read, |node, record| assignments.send(node, record), peers)
+                    self.begin_log_read(LogRead { caller: stream, node, tasks, deadline }, relayed)
                 }
                 Ok(WorkloadQuery::Raft { manager }) => return self.serve_sample(request, manager, out),
                 Err(status) => Some(logbroker::Effect::Answer { caller: stream, result: Err(status) }),
             },
         };
         self.carry_out_log_effect(effect, out);
+    }
+
+    /// A read that another manager has relayed is passed to no further manager.
+    pub(super) fn begin_log_read(
+        &mut self,
+        read: LogRead<StreamId>,
+        is_relayed: bool,
+    ) -> Option<logbroker::Effect<StreamId>> {
+        let peers = self.links.values().filter(|link| link.alive && !is_relayed).map(|link| link.node_id).collect();
+        let mut assignments = self.member.as_ref()?.requests.service().workloads.assignments();
+        self.logs.begin(read, |node, record| assignments.send(node, record), peers)
     }
 
     pub(super) fn ask_nodes(&self, streams::Ask { records, reply }: streams::Ask) {
@@ -79,8 +86,11 @@ impl NodeHandler {
         woken.into_iter().for_each(|stream| member.requests.wake(stream));
     }
 
-    fn carry_out_log_effect(&mut self, effect: Option<logbroker::Effect<StreamId>>, out: &mut Outbox) {
+    pub(super) fn carry_out_log_effect(&mut self, effect: Option<logbroker::Effect<StreamId>>, out: &mut Outbox) {
         match effect {
+            Some(logbroker::Effect::Answer { caller, result }) if caller.connection == IN_PROCESS => {
+                self.holder_probed(caller, result, out);
+            }
             Some(logbroker::Effect::Answer { caller, result: Ok(body) }) => out.answer(caller, body),
             Some(logbroker::Effect::Answer { caller, result: Err(status) }) => out.refuse(caller, status),
             Some(logbroker::Effect::AskPeers { read, peers, query, deadline }) => {

@@ -6,6 +6,7 @@ use crate::base::types::api::{DiskLevel, DiskSpace, MemberReport, StatusReport};
 use crate::base::types::duration::short_duration;
 use crate::front::cli::common::exit::Exit;
 use crate::manager::control::{OUTLIVED, even_managers};
+use crate::node::DUPLICATE_STATE;
 
 mod containers;
 mod paths;
@@ -251,6 +252,7 @@ const JOIN_HINT: &str = "see its log; the manager that it joins must be reachabl
 fn worker_state(status: &StatusReport) -> Vec<Found> {
     let said = status.warnings.join("; ");
     match &status.manager {
+        None if status.state == DUPLICATE_STATE => fail(said, ""),
         None => {
             let hint = "the worker retries by itself: start a manager that it knows, check the network, or give it \
                  another manager with `skep run --peer HOST:PORT`";
