@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::base::sys::metrics::Metrics;
 use crate::node::common::Config;
+use crate::node::common::own_address::OwnAddress;
 use crate::node::common::sockets::Sockets;
 use crate::node::common::startup_server::Progress;
 use crate::node::common::task_host::TaskHost;
@@ -28,6 +29,7 @@ pub struct NodeContext {
     pub clock_unset: bool,
     /// Where other nodes reach this node's tasks while it is a worker. Empty: the address that it connects from.
     pub worker_host: String,
+    pub address: OwnAddress,
     /// Why a promotion to manager has failed, for `skep status`. Empty if it has not.
     pub blocked_reason: Arc<Mutex<String>>,
 }

@@ -39,6 +39,8 @@ pub(crate) struct PortNotes {
     pub has_old_task_ports: bool,
     /// The addresses of `--publish-addr`.
     pub publish_ips: Vec<IpAddr>,
+    /// The warning that the machine has lost an address which the node uses.
+    pub lost_address: Option<String>,
 }
 
 impl PortNotes {

@@ -29,7 +29,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use self::keys::{KEY_FILE, KeyStore};
 use self::replace::NEXT_LOG;
@@ -89,8 +89,8 @@ pub struct NodeFile {
     pub cluster_id: Option<ClusterId>,
     /// The node's id in the Raft group.
     pub raft_id: Option<RaftId>,
-    /// The address advertised at the first start, unless it defaulted to the listen address. It is saved because a
-    /// later start may run before the network is up, or find more addresses.
+    /// The address advertised at the first start, unless it defaulted to the listen address, or the one that the running
+    /// node has followed to. It is saved because a later start may run before the network is up, or find more addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advertise: Option<String>,
     /// The lineage of the node's log.
@@ -198,6 +198,8 @@ pub struct DataDir {
     disk: Arc<dyn Disk>,
     /// Holds the lock.
     _lock: File,
+    /// Held while `node.json` is replaced, so that [`Self::update`] undoes no other thread's write.
+    writing: Mutex<()>,
 }
 
 impl DataDir {
@@ -286,7 +288,7 @@ impl DataDir {
             }
             Err(error) => return Err(fail(error.into())),
         }
-        Ok(Self { path: path.to_owned(), disk, _lock: lock })
+        Ok(Self { path: path.to_owned(), disk, _lock: lock, writing: Mutex::default() })
     }
 
     /// Refuses a directory that is not skep's, and finishes operations that a crash interrupted.
@@ -384,7 +386,16 @@ impl DataDir {
 
     /// Replaces `node.json`, durably.
     pub fn write(&self, file: &NodeFile) -> Result<(), StartError> {
+        let _writing = self.writing.lock();
         self.replace(NODE_FILE, &encode(file))
+    }
+
+    /// Changes `node.json`, if it exists.
+    pub fn update(&self, change: impl FnOnce(&mut NodeFile)) -> Result<(), StartError> {
+        let _writing = self.writing.lock();
+        let Some(mut file) = self.read()? else { return Ok(()) };
+        change(&mut file);
+        self.replace(NODE_FILE, &encode(&file))
     }
 
     /// Marks a new directory (one without `node.json`) as using the current port defaults, not those of version 0.1.0.
@@ -536,6 +547,11 @@ pub fn first_advertised(path: &Path) -> Option<String> {
     start(path)?.advertise
 }
 
+/// The manager that the directory's node has joined through, if it did not create the swarm.
+pub(crate) fn joined_through(path: &Path) -> Option<String> {
+    start(path)?.join
+}
+
 /// The phase in `node.json`; `None` if the file is missing or unreadable.
 pub(crate) fn phase(path: &Path) -> Option<Phase> {
     start(path).map(|start| start.phase)
@@ -547,6 +563,7 @@ struct Start {
     phase: Phase,
     node_id: Option<IgnoredAny>,
     advertise: Option<String>,
+    join: Option<String>,
 }
 
 fn start(path: &Path) -> Option<Start> {

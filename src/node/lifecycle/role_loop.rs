@@ -290,6 +290,7 @@ impl RoleLoop {
             self.unretired = false;
         }
         let (listen, advertise) = sockets::bind_listen(&self.context.config)?;
+        let advertise = self.context.address.current(&advertise);
         self.file = self.context.dir.read()?.unwrap_or_else(|| self.file.clone());
         self.file.phase = Phase::Joining;
         // Peers treat each promotion as a new start, which needs a higher boot counter.

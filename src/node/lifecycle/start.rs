@@ -13,6 +13,7 @@ use crate::base::types::{ClusterId, NodeId, Role, Timestamp};
 use crate::node::common::description::describe;
 use crate::node::common::error::internal;
 use crate::node::common::exposure;
+use crate::node::common::own_address::OwnAddress;
 use crate::node::common::sockets::{self, Sockets};
 use crate::node::common::startup_server::{Joiner, Progress, StartupServer};
 use crate::node::common::task_host::TaskHost;
@@ -147,6 +148,7 @@ pub fn start(
     let pages = options.pages.clone();
     let advertised = config.advertise.as_deref().filter(|_| !options.is_advertise_guessed);
     let worker_host = reachable_host(advertised.unwrap_or(&config.listen));
+    let address = OwnAddress::new(&config, options.is_advertise_guessed);
     let bound = exposure::with_bound_ports(&config, listen.as_ref(), sockets.http.as_ref());
     let tasks = TaskHost::start(&bound, options, file.phase == Phase::Worker, &own, &metrics).map_err(internal)?;
     let context = NodeContext {
@@ -161,6 +163,7 @@ pub fn start(
         progress,
         clock_unset,
         worker_host,
+        address,
         blocked_reason: Arc::default(),
     };
     // A member without a log was removed from the Raft group. It starts as a worker and asks the managers for its role.

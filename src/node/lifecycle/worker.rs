@@ -25,6 +25,7 @@ use crate::manager::control;
 use crate::node::common::StartError;
 use crate::node::common::description::non_member_hello;
 use crate::node::common::error::internal;
+use crate::node::common::own_address::OwnAddress;
 use crate::node::common::startup_server::{StartupHandler, StartupServer};
 use crate::node::common::stop::StopCell;
 use crate::node::common::task_host::{Source, TaskHost};
@@ -89,6 +90,7 @@ impl Worker {
             own: context.own.clone(),
             link: link.clone(),
             in_doubt: Arc::new(Mutex::new(in_doubt)),
+            address: context.address.clone(),
             blocked_reason: context.blocked_reason.clone(),
             pages: context.pages.clone(),
             metrics: context.tasks.runs_tasks().then(|| context.metrics.clone()),
@@ -103,6 +105,7 @@ impl Worker {
             dir: context.dir.clone(),
             keys: context.keys.store.clone(),
             file: file.clone(),
+            address: context.address.clone(),
             link: link.clone(),
             tasks: context.tasks.clone(),
         };
@@ -162,6 +165,7 @@ struct RoleWatcher {
     dir: Arc<DataDir>,
     keys: KeyStore,
     file: NodeFile,
+    address: OwnAddress,
     link: Link,
     tasks: TaskHost,
 }
@@ -201,6 +205,7 @@ impl Observer for RoleWatcher {
     }
 
     fn tick(&mut self) {
+        self.address.look(&self.dir, false);
         if self.link.duplicate() == Some(Duplicate::Displaced) {
             self.tasks.shutdown(true);
         }
@@ -243,6 +248,7 @@ struct WorkerHandler {
     own: SharedIdentity,
     link: Link,
     in_doubt: Arc<Mutex<bool>>,
+    address: OwnAddress,
     blocked_reason: Arc<Mutex<String>>,
     relay: AttachmentRelay,
     tasks: TaskHost,
@@ -273,6 +279,7 @@ impl WorkerHandler {
             status.warnings.push(blocked_reason.clone());
         }
         drop(blocked_reason);
+        status.warnings.extend(self.address.warning());
         if self.link.duplicate().is_some() {
             DUPLICATE_STATE.clone_into(&mut status.state);
             status.warnings.push(link.trouble);
@@ -367,8 +374,7 @@ impl WorkerHandler {
             )));
         }
         // Record the departure locally: after a forced leave, the managers may still accept this node.
-        let mark = |file: NodeFile| self.dir.write(&NodeFile { left: true, ..file });
-        if let Err(error) = self.dir.read().and_then(|file| file.map_or(Ok(()), mark)) {
+        if let Err(error) = self.dir.update(|file| file.left = true) {
             error!("{error}");
         }
         self.end.stop(WorkerEnd::Removed);

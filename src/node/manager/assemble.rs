@@ -11,11 +11,11 @@ use super::handler::{Active, Identity, NodeHandler, Parts};
 use super::key_manager::Needed;
 use super::local_swarm::{LocalSwarm, newest_ms};
 use super::monitor::Monitor;
+use super::observer::ManagerObserver;
 use super::pace::{Pace, WritePacer};
 use super::workloads::Workloads;
 use super::{Manager, Running};
 use super::{controllers, key_manager, leader, queries, snapshots, space, streams};
-use crate::base::pki;
 use crate::base::pki::seal::DataKey;
 use crate::base::sys::entropy::{Entropy, OsEntropy};
 use crate::base::sys::files::RealDisk;
@@ -23,9 +23,8 @@ use crate::base::sys::metrics::{Gauge, Metrics};
 use crate::base::sys::queue::{Sender, bounded};
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{monotonic, set_floor};
-use crate::base::types::api::{DiskSpace, FEATURE_LEVEL, Hello, JoinAnswer, RaftReport, RaftState, SessionItem};
-use crate::base::types::object::NodeDescription;
-use crate::base::types::{Code, Index, Lineage, RaftId, Role, Status, Term};
+use crate::base::types::api::{DiskSpace, FEATURE_LEVEL, Hello, JoinAnswer, RaftReport, RaftState};
+use crate::base::types::{Code, Index, Lineage, RaftId, Status, Term};
 use crate::consensus::raft::machine::{Machine as RaftMachine, Options};
 use crate::consensus::raft::recover::{Recovery, Snapshots};
 use crate::consensus::raft::run::{self as raft_run, Inbox, Outlet, Workers};
@@ -44,7 +43,7 @@ use crate::node::common::description::{describe, non_member_hello};
 use crate::node::common::error::internal;
 use crate::node::common::sockets::{SocketAnchor, Sockets};
 use crate::node::common::stop::{StopCell, Stopped};
-use crate::node::common::task_host::{Source, TaskHost};
+use crate::node::common::task_host::Source;
 use crate::node::common::{StartError, StartFailure};
 use crate::node::context::NodeContext;
 use crate::node::datadir::credential_store::CredentialStore;
@@ -53,7 +52,7 @@ use crate::node::datadir::{NodeFile, Phase};
 use crate::node::datadir::{keys, managers};
 use crate::node::join;
 use crate::transport::net::{self, NetHandle, NetInbox};
-use crate::worker::agent::run::{self as agent_run, Agent, Observer};
+use crate::worker::agent::run::{self as agent_run, Agent};
 
 /// The capacity of the log and apply queues, in batches. Raft bounds their size in bytes.
 const WORK_QUEUE: usize = 1024;
@@ -436,7 +435,14 @@ impl<'a> Starter<'a> {
             own: self.context.own.clone(),
             swarm: local_swarm,
             keep: Box::new(CredentialStore::new(self.context.dir.clone(), self.context.keys.store.clone())),
-            follow: Box::new(DemotionWatcher { stop: self.stop.clone(), tasks: self.context.tasks.clone() }),
+            follow: Box::new(ManagerObserver {
+                tasks: self.context.tasks.clone(),
+                stop: self.stop.clone(),
+                dir: self.context.dir.clone(),
+                net: self.net.clone(),
+                address: self.context.address.clone(),
+                told: (self.identity.advertise.clone(), None),
+            }),
             description: self.context.tasks.describe(),
             advertise: self.identity.advertise.clone(),
         })
@@ -473,8 +479,11 @@ impl<'a> Starter<'a> {
 
     /// Returns a function that builds this member's hello with the current end of its log.
     fn member_hello(&self, raft_id: RaftId, lineage: Lineage) -> impl Fn() -> Hello + Send + use<> {
-        let (raft, hello) = (self.raft.clone(), self.hello());
-        move || Hello { raft_id: Some(raft_id), lineage, last: raft.durable().last, ..hello.clone() }
+        let (raft, address, hello) = (self.raft.clone(), self.context.address.clone(), self.hello());
+        move || {
+            let (last, advertise) = (raft.durable().last, address.current(&hello.advertise));
+            Hello { raft_id: Some(raft_id), lineage, last, advertise, ..hello.clone() }
+        }
     }
 
     /// Dials addresses whose node ids are unknown, such as those of `--peer`, on a separate thread. If `uncalled` holds
@@ -552,33 +561,6 @@ impl<'a> Starter<'a> {
         let log = open_log(&self.context.dir, &self.opened.keys, profile, lineage)?;
         self.context.dir.write(&self.file)?;
         Ok(log)
-    }
-}
-
-/// Stops the manager role when the agent holds a worker certificate. A role changes only after the node has left the
-/// Raft group, and a manager that was offline then may have no other way to learn of it. Session updates are ignored,
-/// because they come from the manager's own store.
-struct DemotionWatcher {
-    tasks: TaskHost,
-    stop: Arc<StopCell<Stopped>>,
-}
-
-impl Observer for DemotionWatcher {
-    fn holds(&mut self, identity: &pki::Identity) {
-        if identity.role == Role::Worker {
-            self.stop.stop(Stopped::Demoted);
-        }
-    }
-
-    fn told(&mut self, _: &pki::Identity, _: &SessionItem) {}
-    fn removed(&mut self, _: &Status) {}
-
-    fn description(&mut self) -> Option<NodeDescription> {
-        Some(self.tasks.describe())
-    }
-
-    fn described(&mut self, description: &NodeDescription) {
-        self.tasks.described(description);
     }
 }
 

@@ -44,6 +44,8 @@ pub enum Completion {
     Outcomes(Vec<(u64, Outcome)>),
     /// The store changed.
     Moved,
+    /// This manager's address has changed, or the machine has lost it or has it back.
+    OwnAddress { advertise: String, warning: Option<String> },
     /// The leadership changed.
     Leadership(Leadership),
     /// Members changed.

@@ -159,6 +159,10 @@ pub struct NodeHandler {
     resolving: BTreeMap<u64, (NodeId, Option<String>)>,
     /// The token of the pending call that reports this manager's new address to the leader.
     moving: Option<u64>,
+    /// When this manager last told the swarm of a new address, on the wall clock.
+    moved_ms: Option<u64>,
+    /// The machine has lost this manager's address.
+    address_warning: Option<String>,
     /// Snapshot streams that this node serves.
     serving: BTreeMap<StreamId, NodeId>,
     /// The bytes handed to the socket loop so far, for each stream in `serving`.
@@ -252,6 +256,8 @@ impl NodeHandler {
             addresses: Addresses::default(),
             resolving: BTreeMap::new(),
             moving: None,
+            moved_ms: None,
+            address_warning: None,
             serving: BTreeMap::new(),
             answered: BTreeMap::new(),
             leaving: BTreeSet::new(),
@@ -341,6 +347,8 @@ impl NodeHandler {
                 .stale_lineage
                 .notice(monotonic())
                 .into_iter()
+                .chain(self.address_warning.clone())
+                .chain(self.move_notice())
                 .chain(refused)
                 .chain(leader_notices)
                 .chain(of_certificate)

@@ -28,6 +28,7 @@ mod key_manager;
 mod leader;
 mod local_swarm;
 mod monitor;
+mod observer;
 mod pace;
 mod queries;
 mod router;

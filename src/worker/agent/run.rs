@@ -78,6 +78,10 @@ pub trait Observer: Send {
     fn described(&mut self, _description: &NodeDescription) {}
     /// Called after each event, and at least once a second.
     fn tick(&mut self) {}
+    /// The node's advertised address, if it can change while the node runs. The agent reports each new one.
+    fn advertise(&mut self) -> Option<String> {
+        None
+    }
 }
 
 #[doc(hidden)]
@@ -164,6 +168,10 @@ impl<S: Swarm> Runner<S> {
     fn report_new_description(&mut self) {
         if let Some(description) = self.agent.follow.description().filter(|new| *new != self.agent.description) {
             self.agent.description = description;
+            self.describe_at.get_or_insert_default();
+        }
+        if let Some(advertise) = self.agent.follow.advertise().filter(|new| *new != self.agent.advertise) {
+            self.agent.advertise = advertise;
             self.describe_at.get_or_insert_default();
         }
         // Wait for the swarm's first update. No manager is connected before it, and the machine's first report follows

@@ -8,7 +8,7 @@ use super::output::tell;
 use crate::base::sys::lookup;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::Code;
-use crate::node::{LinkAddress, link_addresses};
+use crate::node::{LinkAddress, addresses, link_addresses};
 
 /// Checks `HOST:PORT`.
 pub fn check(flag: &str, address: &str) -> Result<(), Failure> {
@@ -102,6 +102,21 @@ pub fn first_candidates(listen: &str, join: Option<&str>) -> Vec<IpAddr> {
     }
 }
 
+/// The addresses to [`choose`] from at a later start. If the machine has lost `former`, its successor is the one address in the
+/// same subnet, and else what a first start would take.
+pub fn later_candidates(deadline: Instant, former: &str, listen: &str, join: Option<&str>) -> Vec<IpAddr> {
+    let (found, former) = (without_local_links(interfaces_by(deadline, former), Some(former)), ip_of(former));
+    if found.len() < 2 || former.is_some_and(|ip| found.contains(&ip)) {
+        return found;
+    }
+    let mut near = addresses().unwrap_or_default();
+    near.retain(|net| found.contains(&net.addr()) && former.is_some_and(|ip| net.contains(&ip)));
+    match near[..] {
+        [net] => vec![net.addr()],
+        _ => first_candidates(listen, join),
+    }
+}
+
 /// Leaves out the addresses of links that are down and of bridges for containers, except that of `kept`.
 pub fn without_local_links(mut found: Vec<IpAddr>, kept: Option<&str>) -> Vec<IpAddr> {
     let links = link_addresses().unwrap_or_default();
@@ -146,7 +161,7 @@ fn ip_of(address: &str) -> Option<IpAddr> {
 
 /// [`interfaces`], as soon as there are any, or none at the deadline. While the machine starts, they come one after the other:
 /// then the one of `first` is waited for, where others were told to reach this node.
-pub fn interfaces_by(deadline: Instant, first: &str) -> Vec<IpAddr> {
+fn interfaces_by(deadline: Instant, first: &str) -> Vec<IpAddr> {
     let starts = rustix::system::sysinfo().uptime < STARTING_S;
     let awaited = ip_of(first).filter(|_| starts);
     let has_come = || {

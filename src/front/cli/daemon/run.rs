@@ -303,7 +303,8 @@ fn options(common: &Common, args: &RunArgs) -> Result<Options, Failure> {
     let first = crate::node::first_advertised(&data_dir);
     let chosen = advertise::choose(&listen, advertised.as_deref(), first.as_deref(), || match &first {
         Some(first) => {
-            advertise::without_local_links(advertise::interfaces_by(monotonic() + NETWORK_PATIENCE, first), Some(first))
+            let join = crate::node::joined_through(&data_dir);
+            advertise::later_candidates(monotonic() + NETWORK_PATIENCE, first, &listen, join.as_deref())
         }
         // A member has had another address, which may not be that of a route.
         None if crate::node::is_member(&data_dir) => advertise::without_local_links(advertise::interfaces(), None),

@@ -35,6 +35,14 @@ impl NodeHandler {
                 self.set_peers(now, members, out);
                 self.announce(now, out);
             }
+            Completion::OwnAddress { advertise, warning } => {
+                self.address_warning = warning;
+                if std::mem::replace(&mut self.identity.advertise, advertise) != self.identity.advertise {
+                    // The links from the former address are dead, and the hello of a new link has the new address.
+                    out.commands.extend(self.links.keys().map(|node| Command::Disconnect(*node)));
+                }
+                self.announce(now, out);
+            }
             Completion::Departed(nodes) => out.commands.push(Command::Judge(nodes)),
             Completion::Fetch(fetch) => self.begin_fetch(fetch, out),
             Completion::Served { stream, body, end } => {

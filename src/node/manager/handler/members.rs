@@ -2,9 +2,12 @@
 //! addresses, and reports this manager's own address changes.
 
 use super::*;
+use crate::base::types::object::{Node, NodeState};
 
 /// How long a removed member keeps its connections, so that the answer to its leave request can reach it.
 const REMOVAL_GRACE: Duration = Duration::from_millis(500);
+/// How long after a move the workers that have lost their manager may still be listed as ready.
+const MOVE_UNSEEN_MS: u64 = 90_000;
 
 impl NodeHandler {
     pub(super) fn announce(&mut self, now: Instant, out: &mut Outbox) {
@@ -165,6 +168,23 @@ impl NodeHandler {
         out.commands.push(Command::Peers(peers.map(dial).chain(found).collect()));
     }
 
+    /// The workers of a swarm's only manager have no other manager from which to learn its new address.
+    pub(super) fn move_notice(&self) -> Option<String> {
+        let moved_ms = self.moved_ms.filter(|_| self.peers.len() == 1)?;
+        let is_recent = wall_ms() < moved_ms + MOVE_UNSEEN_MS;
+        let may_be_lost = |node: &Node| match node.status.state {
+            NodeState::Down => node.meta.updated_at.0 >= moved_ms,
+            _ => is_recent && node.id != self.identity.node_id,
+        };
+        let addr = &self.identity.advertise;
+        self.member.as_ref()?.store.view(|state| state.nodes().any(may_be_lost)).then(|| {
+            format!(
+                "this manager has moved to {addr}: on each worker that looks for it at its former address, run `skep \
+                 install --peer {addr}` (without systemd: restart skep with that flag)"
+            )
+        })
+    }
+
     /// Reports this manager's address to the leader if it differs from the member list.
     fn move_if_needed(&mut self, out: &mut Outbox) {
         let own = self.peers.iter().find(|member| member.node_id == self.identity.node_id);
@@ -174,6 +194,7 @@ impl NodeHandler {
         }
         let addr = self.identity.advertise.clone();
         info!("this manager moved from {} to {addr}: telling the swarm", own.addr);
+        self.moved_ms = Some(wall_ms());
         let token = self.own_token();
         if leader == self.identity.node_id {
             let order = Order::SetAddress { node_id: leader, addr };

@@ -57,12 +57,13 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in output order.
-const CHECKS: [(&str, Check); 33] = [
+const CHECKS: [(&str, Check); 34] = [
     ("daemon", daemon),
     ("stopped", stopped),
     ("version", version),
     ("state", state),
     ("warnings", warnings),
+    ("own-address", own_address),
     ("executor", executor),
     ("engine", containers::engine),
     ("traffic", traffic),
@@ -227,8 +228,18 @@ fn executor(facts: &Facts) -> Vec<Found> {
     warn(format!("this node cannot start processes, and gets no new tasks: {reason}"), hint)
 }
 
+/// The warning of a running node whose machine has lost the node's address.
+fn lost_address(facts: &Facts) -> Option<&String> {
+    facts.addresses.notes.lost_address.as_ref().filter(|_| manager(facts).is_some() || facts.worker.is_some())
+}
+
+fn own_address(facts: &Facts) -> Vec<Found> {
+    lost_address(facts).into_iter().flat_map(|warning| fail(warning, "")).collect()
+}
+
 fn traffic(facts: &Facts) -> Vec<Found> {
     let hint = "the check `paths` looks for the cause; meanwhile services use their tasks on other nodes";
+    let hint = if lost_address(facts).is_some() { "see the check `own-address`" } else { hint };
     let hint = |silence: &str| if silence.ends_with("in the tunnel") { "see the check `tunnel`" } else { hint };
     facts.dir.unreachable_peers.iter().flat_map(|silence| warn(silence, hint(silence))).collect()
 }
@@ -249,8 +260,9 @@ const JOIN_HINT: &str = "see its log; the manager that it joins must be reachabl
      connect back; if joins need approval, run `skep node approve NODE` on that manager";
 
 /// A worker is healthy if it is connected to a manager. Its own warnings are the only other information available.
-fn worker_state(status: &StatusReport) -> Vec<Found> {
-    let said = status.warnings.join("; ");
+fn worker_state(facts: &Facts, status: &StatusReport) -> Vec<Found> {
+    let others = status.warnings.iter().filter(|warning| lost_address(facts) != Some(warning));
+    let said = Vec::from_iter(others.map(String::as_str)).join("; ");
     match &status.manager {
         None if status.state == DUPLICATE_STATE => fail(said, ""),
         None => {
@@ -265,7 +277,7 @@ fn worker_state(status: &StatusReport) -> Vec<Found> {
 
 fn state(facts: &Facts) -> Vec<Found> {
     if let Some(status) = &facts.worker {
-        return worker_state(status);
+        return worker_state(facts, status);
     }
     let Some(manager) = manager(facts) else { return Vec::new() };
     let raft = &manager.diagnosis.raft;
@@ -303,6 +315,7 @@ fn warnings(facts: &Facts) -> Vec<Found> {
         let text = warning.strip_prefix("only ").unwrap_or(warning);
         manager.diagnosis.raft.alarms.contains(warning)
             || even.as_ref() == Some(warning)
+            || lost_address(facts) == Some(warning)
             || begins.iter().any(|begin| text.starts_with(begin))
     };
     status.warnings.iter().filter(|warning| !is_judged(warning)).flat_map(|warning| warn(warning, "")).collect()

@@ -1,0 +1,61 @@
+//! What a manager does on its agent's thread besides keeping its certificate.
+
+use std::sync::Arc;
+
+use super::event_sink::Completion;
+use crate::base::pki::Identity;
+use crate::base::types::api::SessionItem;
+use crate::base::types::object::NodeDescription;
+use crate::base::types::{Role, Status};
+use crate::node::common::own_address::OwnAddress;
+use crate::node::common::stop::{StopCell, Stopped};
+use crate::node::common::task_host::TaskHost;
+use crate::node::datadir::DataDir;
+use crate::transport::net::NetHandle;
+use crate::worker::agent::run::Observer;
+
+/// Ends the manager role at a demotion, and passes changes of the machine's address on to the agent and the net thread.
+pub struct ManagerObserver {
+    pub tasks: TaskHost,
+    pub stop: Arc<StopCell<Stopped>>,
+    pub dir: Arc<DataDir>,
+    pub net: NetHandle<Completion>,
+    pub address: OwnAddress,
+    /// The advertised address and the warning that the net thread has.
+    pub told: (String, Option<String>),
+}
+
+impl Observer for ManagerObserver {
+    /// A role changes only after the node has left the Raft group, and a manager that was offline then may have no other
+    /// way to learn of it than its worker certificate.
+    fn holds(&mut self, identity: &Identity) {
+        if identity.role == Role::Worker {
+            self.stop.stop(Stopped::Demoted);
+        }
+    }
+
+    /// Session updates are ignored, because they come from the manager's own store.
+    fn told(&mut self, _: &Identity, _: &SessionItem) {}
+    fn removed(&mut self, _: &Status) {}
+
+    fn description(&mut self) -> Option<NodeDescription> {
+        Some(self.tasks.describe())
+    }
+
+    fn described(&mut self, description: &NodeDescription) {
+        self.tasks.described(description);
+    }
+
+    fn tick(&mut self) {
+        self.address.look(&self.dir, true);
+        let found = (self.address.current(&self.told.0), self.address.warning());
+        let (advertise, warning) = found.clone();
+        if found != self.told && self.net.send(Completion::OwnAddress { advertise, warning }).is_ok() {
+            self.told = found;
+        }
+    }
+
+    fn advertise(&mut self) -> Option<String> {
+        Some(self.told.0.clone())
+    }
+}
