@@ -3,6 +3,8 @@
 //! Logs stay on the nodes. The reader asks each node for pages through its manager and holds one page for each task, so
 //! a slow reader costs the swarm nothing. In follow mode, a new round of reads starts every [`FOLLOW_PERIOD`].
 //!
+//! A task that the swarm has removed is read to its end. Its node keeps the log for that (`worker::tasks::followers`).
+//!
 //! Nodes keep a long line in parts. The reader joins them, so that no other task's line comes between.
 
 use std::cmp::Reverse;
@@ -23,7 +25,7 @@ use crate::base::types::{Code, NodeId, ObjectId, Status};
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct LogOptions {
-    /// Keep reading new lines and new tasks, until the service or the task is removed.
+    /// Keep reading new lines and new tasks, until the service or the task is removed and its tasks have ended.
     pub follow: bool,
     /// Read only this many lines from the end of each task's log.
     pub tail: Option<u64>,
@@ -79,6 +81,8 @@ pub struct Logs {
     next_round: Option<Instant>,
     /// The bytes of the lines that are being joined, or were joined and are not yielded yet.
     joined_bytes: usize,
+    /// The services are gone, and the filter names the tasks that they have left.
+    is_finishing: bool,
 }
 
 type NodeAnswer = (NodeId, Result<LogPages, Status>);
@@ -183,6 +187,7 @@ impl Client {
             unavailable: BTreeMap::new(),
             next_round: None,
             joined_bytes: 0,
+            is_finishing: false,
         };
         logs.begin_round(logs.options.tail)?;
         // Resolve names to ids, because another service may take over a name while logs are followed.
@@ -208,9 +213,11 @@ impl Logs {
             // Use stale reads, so that following works without a leader.
             self.options.stale = true;
             match self.begin_round(None) {
-                Err(ClientError::Refused(status)) if status.code == Code::NotFound => self.options.follow = false,
+                Err(ClientError::Refused(status)) if status.code == Code::NotFound => self.begin_finishing()?,
                 result => result?,
             }
+            // The tasks of a node that is down do not end.
+            self.options.follow &= !self.is_finishing || !self.unread.is_empty();
             self.options.follow &= self.filter.id_prefixes.is_empty() || !self.unread.is_empty() || self.awaits_start();
             self.options.follow &= self.filter.labels.is_empty() || !self.sources.is_empty() || self.has_services();
         }
@@ -225,6 +232,15 @@ impl Logs {
         }
         self.next_round = self.options.follow.then(|| monotonic() + FOLLOW_PERIOD);
         Ok(self.next_round.map(|_| LogEvent::CaughtUp))
+    }
+
+    /// Follows the tasks of a removed service while they stop.
+    fn begin_finishing(&mut self) -> Result<(), ClientError> {
+        let live = self.sources.iter().filter(|(_, source)| !source.is_exhausted).map(|(id, _)| id.to_string());
+        self.filter = TaskFilter { id_prefixes: live.take(MAX_FINISHING).collect(), ..TaskFilter::default() };
+        self.is_finishing = true;
+        // An empty filter would match every task.
+        if self.filter.id_prefixes.is_empty() { Ok(()) } else { self.begin_round(None) }
     }
 
     /// Whether the task whose logs are followed, if selected by id, may still produce lines.
@@ -251,7 +267,7 @@ impl Logs {
         })?;
         let (mut known, now) = (std::mem::take(&mut self.sources), monotonic());
         for (id, node, has_ended, name, node_name) in listed.into_iter().flatten() {
-            let mut source = known.remove(&id).unwrap_or_else(|| Source {
+            let source = known.remove(&id).unwrap_or_else(|| Source {
                 name,
                 node,
                 node_name: if node_name.is_empty() { node.to_string() } else { node_name },
@@ -264,11 +280,15 @@ impl Logs {
                 has_ended,
                 is_exhausted: false,
             });
-            (source.has_ended, source.round_end) = (has_ended, None);
-            if !source.is_exhausted && self.unavailable.get(&node).is_none_or(|retry_at| *retry_at <= now) {
-                self.unread.insert(id);
+            self.sources.insert(id, Source { has_ended, ..source });
+        }
+        known.retain(|_, removed| !removed.is_exhausted && !self.unavailable.contains_key(&removed.node));
+        self.sources.extend(known.into_iter().map(|(id, removed)| (id, Source { has_ended: true, ..removed })));
+        for (id, source) in &mut self.sources {
+            source.round_end = None;
+            if !source.is_exhausted && self.unavailable.get(&source.node).is_none_or(|retry_at| *retry_at <= now) {
+                self.unread.insert(*id);
             }
-            self.sources.insert(id, source);
         }
         self.joined_bytes = self.sources.values().flat_map(|it| &it.unfinished).map(|line| line.text.len()).sum();
         Ok(())
@@ -381,6 +401,8 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_NODE: Duration = Duration::from_secs(5);
 /// The most nodes asked concurrently. Their answers together fit in a manager's send queue for one connection.
 const NODES_AT_ONCE: usize = 32;
+/// As many ids fit into a query. Further tasks of a removed service are read once more.
+const MAX_FINISHING: usize = 1000;
 const MAX_JOINED_BYTES: usize = 32 << 20;
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::followers::Followers;
 use super::launch::{self, File};
 use super::lease::{Lease, LeaseRequest};
 use super::shutdown::Shutdown;
@@ -57,6 +58,7 @@ pub struct Machine {
     /// The pulls that running tasks wait for, with their states once they have any.
     pulls: BTreeMap<PullKey, Option<PullState>>,
     pulls_changed: bool,
+    pub(super) followers: Followers,
 }
 
 /// A service, and the version of its spec.
@@ -167,6 +169,7 @@ impl Machine {
             spared: BTreeSet::new(),
             pulls: BTreeMap::new(),
             pulls_changed: false,
+            followers: Followers::default(),
         }
     }
 
@@ -236,6 +239,7 @@ impl Machine {
     /// The requests that the events so far call for. `now_ms` is the wall clock.
     pub fn decide(&mut self, now: Instant, now_ms: u64) -> Vec<Effect> {
         let mut effects = self.advance_shutdown(now);
+        self.dirty.extend(self.followers.take_due(now));
         if self.synced.is_none() {
             return effects;
         }
@@ -264,7 +268,7 @@ impl Machine {
         }
         while let Some(id) = self.dirty.pop_first() {
             self.awaiting_lease.remove(&id);
-            effects.extend(self.reconcile(id, now_ms, may_start));
+            effects.extend(self.reconcile(id, now, now_ms, may_start));
             self.update_report(id);
         }
         effects
@@ -460,7 +464,7 @@ impl Machine {
         }
     }
 
-    fn reconcile(&mut self, id: ObjectId, now_ms: u64, may_start: bool) -> Option<Effect> {
+    fn reconcile(&mut self, id: ObjectId, now: Instant, now_ms: u64, may_start: bool) -> Option<Effect> {
         let entry = self.tasks.get_mut(&id)?;
         let executor = entry.holder.or_else(|| {
             let wanted = &entry.assigned.as_ref()?.executor;
@@ -470,12 +474,16 @@ impl Machine {
         if executor_state.is_some_and(|executor| !executor.is_ready() && !executor.never_started(id, entry)) {
             return None;
         }
+        let has_ended = entry.status.as_ref().is_some_and(|status| status.state.is_terminal());
         let Some(assigned) = &entry.assigned else {
             self.schedule_report(id, None);
+            if has_ended && self.followers.keeps(now, id) {
+                return None;
+            }
             return self.tasks.remove(&id)?.holder.map(|holder| Effect::Remove(holder, id));
         };
         let must_stop = assigned.desired_state >= TaskState::Shutdown || assigned.state.is_terminal();
-        if entry.status.as_ref().is_some_and(|status| status.state.is_terminal()) {
+        if has_ended {
             return None;
         }
         if let Some(holder) = entry.holder {

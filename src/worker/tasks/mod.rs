@@ -11,11 +11,13 @@
 //! - A task is given to its executor only after the managers have confirmed the assignments, and while the node cannot be declared
 //!   down; see `lease`.
 //! - A status is repeated until the assignments show it.
+//! - An ended task that the swarm has removed keeps its log until its followers have read it; see `followers`.
 //! - Secrets are in memory only, and only until their tasks have started.
 //!
 //! Not here: how a task runs (`executor`, `shim`), and the node's identity and session (`agent`).
 
 mod devices;
+mod followers;
 mod launch;
 mod lease;
 mod local_api;

@@ -260,11 +260,12 @@ impl Runner {
         }
     }
 
-    /// How long until the machine has something to send.
+    /// How long until the machine has something to send or to remove.
     fn machine_timeout(&self) -> Option<Duration> {
         let link = self.link.as_ref()?;
         let report_at = self.machine.next_report().filter(|_| link.stream.can_report());
-        report_at.into_iter().chain(self.machine.next_lease_request()).min().map(|at| at.since(uptime()))
+        let others = self.machine.next_lease_request().into_iter().chain(self.machine.followers.next_deadline());
+        others.chain(report_at).min().map(|at| at.since(uptime()))
     }
 
     fn take_reports(&mut self) {
@@ -362,6 +363,9 @@ impl Runner {
     fn read_logs(&mut self, request: u64, tasks: Vec<(ObjectId, LogPosition)>) -> Result<(), Status> {
         let is_own_probe = tasks == Instance::probe(Some(self.connector.instance()));
         let tasks = if is_own_probe { Vec::new() } else { tasks };
+        for (id, _) in tasks.iter().filter(|(_, from)| matches!(from, LogPosition::Resume(_))) {
+            self.machine.followers.resumed(uptime(), *id);
+        }
         let with_executor =
             |(id, from)| (id, from, self.machine.holder(id).map(|holder| self.executors[holder].0.clone()));
         let read = LogRead { link: self.links, request, tasks: tasks.into_iter().map(with_executor).collect() };
@@ -402,6 +406,12 @@ impl Runner {
             link.stream.report(statuses).map_err(ClientError::into_status)?;
         }
         while let Some((asked_on, answer)) = self.log_answers.try_recv().or_else(|| self.streams.take_answer()) {
+            if let NodeCall::Logs { result: Ok(pages), .. } = &answer {
+                pages
+                    .iter()
+                    .filter(|(_, page)| !page.more)
+                    .for_each(|it| self.machine.followers.caught_up(uptime(), it.0));
+            }
             if asked_on == self.links {
                 link.stream.call(&answer).map_err(ClientError::into_status)?;
             }

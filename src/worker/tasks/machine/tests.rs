@@ -170,3 +170,24 @@ fn a_task_that_may_be_running_ends_only_when_an_inventory_lacks_it() {
         }
     }
 }
+
+#[test]
+fn a_removed_task_stays_only_while_it_has_ended_and_is_followed() {
+    // The follower reads at these times, and has caught up at the last one. Returns when the task is removed.
+    let check = |state, reads_ms: &[u64]| {
+        let mut machine = ready_machine();
+        let statuses = [(TASK, TaskStatus { state, ..TaskStatus::default() })].into();
+        machine.reports(0, Reports { statuses, ..Reports::default() });
+        assert_eq!(machine.assignment(Assignment::TaskRemoved(TASK)), Ok(()));
+        (0..100_000).step_by(100).find(|ms| {
+            reads_ms.iter().filter(|at| *at == ms).for_each(|_| machine.followers.resumed(at(*ms), TASK));
+            reads_ms.last().iter().filter(|at| **at == ms).for_each(|_| machine.followers.caught_up(at(*ms), TASK));
+            machine.decide(at(*ms), 1).iter().any(|effect| matches!(effect, Effect::Remove(0, TASK)))
+        })
+    };
+    assert_eq!(check(TaskState::Shutdown, &[]), Some(0));
+    assert_eq!(check(TaskState::Running, &[0, 200]), Some(0));
+    assert_eq!(check(TaskState::Shutdown, &[0]), Some(4000));
+    assert_eq!(check(TaskState::Shutdown, &[0, 3000, 6000]), Some(7000));
+    assert_eq!(check(TaskState::Shutdown, &Vec::from_iter((0..90_000).step_by(1000))), Some(60_000));
+}

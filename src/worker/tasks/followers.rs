@@ -1,0 +1,61 @@
+//! Keeps the log of a removed task while somebody follows it. No clock, no I/O.
+//!
+//! The swarm deletes a task as soon as it has ended at a scale-down or with its service. A follower polls, so it would miss
+//! whatever the task has printed since the last poll.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::base::sys::time::Instant;
+use crate::base::types::ObjectId;
+
+#[derive(Debug, Default)]
+pub struct Followers {
+    tasks: BTreeMap<ObjectId, Followed>,
+}
+
+#[derive(Debug)]
+struct Followed {
+    /// The task counts as followed until then.
+    until: Instant,
+    /// When the swarm removed the task.
+    removed_at: Option<Instant>,
+}
+
+impl Followers {
+    /// A reader has come back for more of a task's log.
+    pub fn resumed(&mut self, now: Instant, task: ObjectId) {
+        let followed = self.tasks.entry(task).or_insert(Followed { until: now, removed_at: None });
+        followed.until = followed.removed_at.map_or(now + PATIENCE, |at| (now + PATIENCE).min(at + LONGEST));
+    }
+
+    /// A reader has all that the log holds now. A removed task then waits only for other readers that are as quick.
+    pub fn caught_up(&mut self, now: Instant, task: ObjectId) {
+        if let Some(followed) = self.tasks.get_mut(&task).filter(|it| it.removed_at.is_some()) {
+            followed.until = followed.until.min(now + AFTER_END);
+        }
+    }
+
+    /// Whether a task that the swarm has removed must stay for now. [`Self::take_due`] names it when it may go.
+    pub fn keeps(&mut self, now: Instant, task: ObjectId) -> bool {
+        self.tasks.get_mut(&task).map(|followed| followed.removed_at.get_or_insert(now)).is_some()
+    }
+
+    /// The kept tasks that nobody follows any more.
+    pub fn take_due(&mut self, now: Instant) -> Vec<ObjectId> {
+        let is_due = |followed: &Followed| followed.until <= now && followed.removed_at.is_some();
+        let due = self.tasks.iter().filter(|(_, followed)| is_due(followed)).map(|(task, _)| *task).collect();
+        self.tasks.retain(|_, followed| followed.until > now);
+        due
+    }
+
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.tasks.values().filter(|it| it.removed_at.is_some()).map(|it| it.until).min()
+    }
+}
+
+/// A follower polls five times a second, but waits up to three seconds for another node.
+const PATIENCE: Duration = Duration::from_secs(4);
+const AFTER_END: Duration = Duration::from_secs(1);
+/// A slow reader must not keep a task's container and its volumes in use for long.
+const LONGEST: Duration = Duration::from_secs(60);
