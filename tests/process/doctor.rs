@@ -45,7 +45,7 @@ fn the_doctor_sees_a_swarm_well_without_a_majority_without_a_manager_and_damaged
     };
     let said = offline(&["doctor"]);
     assert_eq!(said.code, Some(4), "{said:?}");
-    assert!(said.stdout.contains("FAIL  daemon       no manager runs") && said.stdout.contains("skep run --data-dir"));
+    assert!(said.stdout.contains("FAIL  daemon       no node runs") && said.stdout.contains("skep run --data-dir"));
     assert!(said.stdout.contains("ok    log "), "{said:?}");
 
     // A byte in the middle of the log.
@@ -128,6 +128,6 @@ fn a_bundle_holds_what_helps_and_no_secret() {
     })
     .ok();
     let dir = unpack(&path);
-    assert!(read(&dir, "doctor.txt").contains("no manager runs") && read(&dir, "log.jsonl").contains("segment"));
+    assert!(read(&dir, "doctor.txt").contains("no node runs") && read(&dir, "log.jsonl").contains("segment"));
     assert!(!dir.join("status.json").exists() && read(&dir, "errors.txt").contains("the manager's diagnostics"));
 }

@@ -65,6 +65,11 @@ pub fn wall_ms() -> u64 {
     system.max(floor.saturating_add(passed))
 }
 
+/// How far [`wall_ms`] is ahead of a system clock that was never set.
+pub(crate) fn correction_ms() -> u64 {
+    wall_ms().saturating_sub(system_ms().saturating_add_signed(wound_ms()))
+}
+
 /// It is this late at least, in milliseconds since 1970: a machine without a battery for its clock begins in 1970 at each
 /// start, and knows better by what it has written down. From now on [`wall_ms`] goes on from here, until the system's
 /// clock has been set. An earlier floor than the present one changes nothing.

@@ -270,7 +270,7 @@ fn waiting_warnings(state: &State) -> Vec<String> {
 }
 
 fn clock_warning(name: &str, link: &LinkReport) -> Option<String> {
-    clock_words(name, link.clock_offset_ms)
+    clock_words(name, link.clock_offset_ms.saturating_add_unsigned(crate::base::sys::time::correction_ms()))
 }
 
 /// What to say when another machine's clock, `offset` milliseconds ahead of ours, is too far from it.

@@ -92,7 +92,8 @@ pub fn holdups<'a>(now_ms: u64, state: &'a State, service: &'a Service) -> Vec<(
     for slot in view.slots().values() {
         holdups.extend(is_counted(&view, slot).then(|| holdup(&view, slot)).flatten());
         let stopping = slot.entries.iter().filter(|entry| view.is_stopping(entry.task));
-        holdups.extend(stopping.map(|entry| (entry.task, Holdup::Leaving("is stopping".to_owned()))));
+        let leaving = |task| Holdup::Leaving(format!("is stopping{}", servers_if_slow(&view, task)));
+        holdups.extend(stopping.map(|entry| (entry.task, leaving(entry.task))));
     }
     holdups
 }
@@ -192,9 +193,19 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
         }
         node => {
             let node = node.map_or("its node", |node| &node.description.hostname);
-            format!("is {} on {node}: {}", status.state.name(), status.message)
+            // Any other message names its own cause, such as a pull or a health check.
+            let servers =
+                if status.message == status.state.name() { servers_if_slow(view, task) } else { String::new() };
+            format!("is {} on {node}: {}{servers}", status.state.name(), status.message)
         }
     })
+}
+
+/// Names the file servers of a task whose start or stop makes no progress.
+fn servers_if_slow(view: &View<'_>, task: &Task) -> String {
+    let usual_ms = if task.status.state == TaskState::Running { SLOW_STOP_MS } else { SLOW_START_MS };
+    let is_slow = view.now_ms.saturating_sub(task.meta.updated_at.0) >= usual_ms;
+    if is_slow { volumes::suspected_servers(task) } else { String::new() }
 }
 
 fn exhausted(view: &View<'_>, task: &Task, why: Exhausted) -> Holdup {
@@ -254,5 +265,8 @@ fn update_convergence<'s, 'a: 's>(
     }
 }
 
+const SLOW_START_MS: u64 = 3000;
+/// More than the default grace period.
+const SLOW_STOP_MS: u64 = 12_000;
 /// A slot whose task has served for so long after a restart is well again.
 const CRASH_LOOP_MS: u64 = 10 * 60_000;

@@ -11,6 +11,7 @@
 
 mod keeper;
 mod places;
+mod servers;
 pub mod writes;
 
 use std::borrow::Cow;
@@ -18,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use keeper::Keeper;
 pub use places::place_for;
+pub use servers::suspected_servers;
 
 use crate::base::template::{Context, NodeFields};
 use crate::base::types::object::{ContainerSpec, Meta, Mount, PackedResource, Service, ServiceMode, Task, TaskState};

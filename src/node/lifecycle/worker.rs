@@ -16,7 +16,7 @@ use crate::base::sys::metrics::{Gauge, Metrics};
 use crate::base::sys::metrics_text::CONTENT_TYPE;
 use crate::base::sys::queue::{Sender, bounded};
 use crate::base::sys::thread::Thread;
-use crate::base::sys::time::wall_ms;
+use crate::base::sys::time::{correction_ms, wall_ms};
 use crate::base::types::api::{Admin, Answer, Call, Query, QueryKind, RaftState, SessionItem, StatusReport};
 use crate::base::types::object::NodeDescription;
 use crate::base::types::workload::wire::{NodeCall, NodeReport};
@@ -287,6 +287,8 @@ impl WorkerHandler {
             status.warnings.push(format!("no session with a manager: {}", link.trouble));
         }
         if let Some(offset_ms) = link.clock_offset_ms {
+            // People set the machine's clock, and not the daemon's corrected one.
+            let offset_ms = offset_ms.saturating_add_unsigned(correction_ms());
             status.warnings.extend(control::clock_words("the manager", offset_ms));
         }
         status.warnings.extend(control::certificate_warning(status.certificate.as_ref(), wall_ms()));

@@ -314,11 +314,11 @@ fn cannot_reach(path: &Path, error: &io::Error) -> ClientError {
     let shown = path.display();
     let status = match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused | io::ErrorKind::NotADirectory => {
-            let status = Status::new(Code::Unavailable, format!("no manager answers at {shown}: is it running?"));
+            let status = Status::new(Code::Unavailable, format!("no node answers at {shown}: is it running?"));
             if path.parent().is_some_and(|dir| dir.join("node.json").exists()) {
                 status.with_hint(
                     "start it with its usual options (or `systemctl start skep`), or give the socket of a running \
-                     manager with --socket",
+                     node with --socket",
                 )
             } else {
                 // The directory holds no node, so `skep run` would create a new swarm.

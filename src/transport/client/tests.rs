@@ -329,7 +329,7 @@ fn nobody_at_the_socket_is_said_at_once_with_what_to_do() {
     let error = Client::local(&dir.path().join("skep.sock"), TIMEOUT).unwrap_err();
     let ClientError::Unreachable(status) = error else { panic!("{error:?}") };
     assert_eq!(status.code, Code::Unavailable);
-    assert!(status.message.contains("no manager answers at"), "{}", status.message);
+    assert!(status.message.contains("no node answers at"), "{}", status.message);
     assert!(status.hint.contains("skep run"), "{}", status.hint);
 
     let error = Client::local(&dir.path().join("n".repeat(200)), TIMEOUT).unwrap_err();

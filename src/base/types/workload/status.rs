@@ -2,7 +2,8 @@
 //!
 //! The layout of a status is fixed, so a cause is a part of its `error` or `message`. Nodes of every release use these words.
 
-use crate::base::types::object::{TaskState, TaskStatus};
+use crate::base::types::Timestamp;
+use crate::base::types::object::{Task, TaskState, TaskStatus};
 
 /// The error of a task that ran when its machine was restarted.
 pub(crate) const ENDED_BY_REBOOT: &str = "ended when the node was restarted";
@@ -10,6 +11,9 @@ pub(crate) const ENDED_BY_REBOOT: &str = "ended when the node was restarted";
 pub(crate) const STOPPED_FOR_SHUTDOWN: &str = "stopped because its node was shut down";
 /// Begins the error of a task that the kernel killed for memory.
 pub(crate) const OUT_OF_MEMORY: &str = "killed: out of memory";
+
+/// In the message of a task, begins the list of its limits that have no effect.
+const NOT_ENFORCED: &str = "limits are not enforced (";
 
 /// The errors of tasks that ended while nothing watched them.
 pub(crate) const ENDED_WITHOUT_SHIM: &str = "ended with an unknown exit code: the shim that started it is gone";
@@ -39,8 +43,22 @@ impl TaskStatus {
             .and_then(super::image::without_note)
     }
 
+    /// Whether the node has said that the task's memory limit has no effect. The shim names controllers, and Docker's executor flags.
+    pub(crate) fn is_memory_unlimited(&self) -> bool {
+        let lists = self.message.split(NOT_ENFORCED).skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
+        lists.flat_map(|list| list.split(", ")).any(|limit| ["memory", "limit-memory"].contains(&limit))
+    }
+
     pub(crate) fn was_out_of_memory(&self) -> bool {
         self.state == TaskState::Failed && self.error.starts_with(OUT_OF_MEMORY)
+    }
+}
+
+impl Task {
+    /// When the task entered its state: the node's time if that is possible, and else the leader's. A node's clock may be wrong.
+    pub(crate) fn state_since(&self) -> Timestamp {
+        let stored = self.status.applied_at.unwrap_or(self.status.timestamp);
+        Some(self.status.timestamp).filter(|at| (self.meta.created_at..=stored).contains(at)).unwrap_or(stored)
     }
 }
 
@@ -55,3 +73,28 @@ pub(crate) fn bounded(mut status: TaskStatus) -> TaskStatus {
 }
 
 const MAX_TEXT_CHARS: usize = 1000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_age_of_a_state_does_not_depend_on_a_wrong_clock_of_the_node() {
+        let check = |node_ms| {
+            let mut task = Task::default();
+            (task.meta.created_at, task.status.applied_at) = (Timestamp(100), Some(Timestamp(200)));
+            task.status.timestamp = Timestamp(node_ms);
+            task.state_since().0
+        };
+        assert_eq!([check(150), check(1), check(999)], [150, 200, 200]);
+    }
+
+    #[test]
+    fn a_memory_limit_holds_unless_the_node_names_it() {
+        let check =
+            |message: &str| TaskStatus { message: message.to_owned(), ..TaskStatus::default() }.is_memory_unlimited();
+        assert!(check("started; limits are not enforced (memory, pids): no cgroup file system is mounted"));
+        assert!(check("started; limits are not enforced (limit-cpu, limit-memory): the engine dropped them"));
+        assert!(!check("started") && !check("started; limits are not enforced (memory-swap): no memory"));
+    }
+}

@@ -81,7 +81,7 @@ pub fn task(summary: &TaskSummary, is_whole: bool, now_ms: u64) -> Value {
         "Image": if is_whole { image } else { without_digest(image) },
         "Node": summary.node_name,
         "DesiredState": capitalized(task.desired_state.name()),
-        "CurrentState": format!("{} {}", capitalized(status.state.name()), ago(status.timestamp, now_ms).to_lowercase()),
+        "CurrentState": format!("{} {}", capitalized(status.state.name()), ago(task.state_since(), now_ms).to_lowercase()),
         "Error": if error.is_empty() { error } else { format!("\"{error}\"") },
         "Ports": ports.collect::<Vec<_>>().join(","),
     })

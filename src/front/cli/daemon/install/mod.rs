@@ -97,7 +97,7 @@ pub fn refusal(why: impl Into<String>, hint: impl Into<String>) -> Failure {
 }
 
 const CONFIG_DIR: &str = "/etc/skep";
-const OPTIONS_FILE: &str = "/etc/skep/options";
+pub const OPTIONS_FILE: &str = "/etc/skep/options";
 /// Exists only until the node has joined.
 const TOKEN_FILE: &str = "/etc/skep/token";
 /// This program, also after its file was replaced.

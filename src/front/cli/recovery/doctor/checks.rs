@@ -57,7 +57,7 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in output order.
-const CHECKS: [(&str, Check); 34] = [
+const CHECKS: [(&str, Check); 35] = [
     ("daemon", daemon),
     ("stopped", stopped),
     ("version", version),
@@ -66,6 +66,7 @@ const CHECKS: [(&str, Check); 34] = [
     ("own-address", own_address),
     ("executor", executor),
     ("engine", containers::engine),
+    ("memory", containers::memory),
     ("traffic", traffic),
     ("paths", paths::nodes),
     ("forwarding", paths::forwarding),
@@ -97,9 +98,18 @@ const CHECKS: [(&str, Check); 34] = [
 /// Runs every check.
 pub fn examine(facts: &Facts) -> Vec<Finding> {
     let run = |(check, run): (&'static str, Check)| {
-        run(facts).into_iter().map(move |(severity, text, hint)| Finding { check, severity, text, hint })
+        let finding = move |(severity, text, hint)| Finding { check, severity, text, hint: for_machine(facts, hint) };
+        run(facts).into_iter().map(finding)
     };
     CHECKS.into_iter().flat_map(run).collect()
+}
+
+/// Hints set flags with `skep run`. On an installed node that would start a second daemon, and `skep install` takes the same flags.
+fn for_machine(facts: &Facts, hint: String) -> String {
+    if !facts.dir.is_installed {
+        return hint;
+    }
+    hint.replace("`skep run --", "`skep install --").replace("`skep install --data-dir", "`skep run --data-dir")
 }
 
 const MIB: u64 = 1 << 20;
@@ -156,6 +166,9 @@ fn start(facts: &Facts) -> String {
             "{path} holds no data: check that its disk is mounted, or give the node's directory with --data-dir"
         );
     }
+    if facts.dir.is_installed {
+        return "start it: `systemctl start skep`".to_owned();
+    }
     format!(
         "start it: `systemctl start skep`, or `skep run --data-dir {}` with its usual options",
         facts.dir.path.display()
@@ -182,7 +195,7 @@ fn daemon(facts: &Facts) -> Vec<Found> {
             );
         }
         NoReport::Joining(_) => return fail(why.to_string(), JOIN_HINT),
-        NoReport::Denied(why, hint) => return fail(format!("cannot query the manager: {why}"), hint),
+        NoReport::Denied(why, hint) => return fail(format!("cannot query the node: {why}"), hint),
         NoReport::Other(_) => {}
     }
     if let Some(pid) = facts.dir.locked_by {
@@ -194,14 +207,14 @@ fn daemon(facts: &Facts) -> Vec<Found> {
     }
     if facts.dir.stopped.is_some() {
         let hint = "before you start it again, read why it stopped by itself";
-        return fail(format!("no manager runs: {why}"), hint);
+        return fail(format!("no node runs: {why}"), hint);
     }
     let is_bad = |(severity, ..): &Found| matches!(severity, Severity::Fail | Severity::Damage);
     if facts.dir.barred.is_some() || log(facts).iter().any(is_bad) {
-        return fail(format!("no manager runs: {why}"), "before you start it, read the checks below");
+        return fail(format!("no node runs: {why}"), "before you start it, read the checks below");
     }
     let then = if facts.dir.is_sealed { "; its keys are locked, so run `skep unlock` afterwards" } else { "" };
-    fail(format!("no manager runs: {why}"), start(facts) + then + "; `journalctl -u skep -n 50` says why it stopped")
+    fail(format!("no node runs: {why}"), start(facts) + then + "; `journalctl -u skep -n 50` says why it stopped")
 }
 
 /// Reports why the node last stopped by itself. A member that was rolled back, or whose state differs from the
@@ -328,8 +341,12 @@ fn role(status: &StatusReport) -> String {
 fn voters(facts: &Facts) -> Vec<Found> {
     let Some(status) = status(facts) else { return Vec::new() };
     let (voters, tolerates) = (status.voters, status.tolerates);
-    let add =
-        "add one: `skep token show --role manager` here, then `skep run --join HOST:PORT --token-file FILE` there";
+    let add = match facts.dir.is_installed {
+        true => "add one: `skep node add --role manager USER@HOST`",
+        false => {
+            "add one: `skep token show --role manager` here, then `skep run --join HOST:PORT --token-file FILE` there"
+        }
+    };
     match voters {
         0 => Vec::new(),
         1 => warn("one manager: losing its disk loses the swarm", add),
@@ -643,7 +660,7 @@ fn directory(facts: &Facts) -> Vec<Found> {
         None if manager(facts).is_some() => {
             warn(format!("{path} is not the directory of this manager"), "give the manager's directory with --data-dir")
         }
-        None => fail(format!("{path} holds no manager"), "give a node's data directory with --data-dir"),
+        None => fail(format!("{path} holds no node"), "give a node's data directory with --data-dir"),
         Some(Err(why)) => damage(
             format!("{path}/node.json: {why}"),
             "restore the file from a backup, or stop the node's tasks (`skep shim --stop --data-dir DIR`), move the \

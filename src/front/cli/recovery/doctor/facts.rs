@@ -16,6 +16,7 @@ use crate::consensus::wal::Found;
 use crate::front::cli::common::args::Common;
 use crate::front::cli::common::context;
 use crate::front::cli::common::exit::Failure;
+use crate::front::cli::daemon::install::OPTIONS_FILE;
 use crate::front::cli::daemon::run::STOPPED_FILE;
 use crate::front::cli::recovery::wal;
 use crate::node::{repair, retired_logs};
@@ -59,6 +60,8 @@ pub struct ManagerFacts {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DirFacts {
     pub path: PathBuf,
+    /// The directory is that of the machine's systemd service, whose flags `skep install` sets.
+    pub is_installed: bool,
     /// Why the directory cannot be read; `None` if it can.
     pub unreadable: Option<String>,
     /// The directory's permission bits.
@@ -96,6 +99,8 @@ pub struct DirFacts {
     /// The node's container engine, or why it could not be used.
     pub engine: Option<Result<String, String>>,
     pub containers: ContainerSupport,
+    /// The kernel offers no memory controller for cgroups.
+    pub lacks_memory_controller: bool,
     /// The disk's available bytes, total bytes and free inodes.
     pub disk: Option<(u64, u64, u64)>,
     /// The file system of the data directory or of the log is mounted read-only.
@@ -256,7 +261,8 @@ fn ask(common: &Common, socket: &Path) -> (Result<Box<ManagerFacts>, NoReport>, 
 }
 
 fn inspect_dir(path: &Path, running: bool) -> DirFacts {
-    let mut facts = DirFacts { path: path.to_owned(), ..DirFacts::default() };
+    let is_installed = path == Path::new(context::SYSTEM_DATA_DIR) && Path::new(OPTIONS_FILE).exists();
+    let mut facts = DirFacts { path: path.to_owned(), is_installed, ..DirFacts::default() };
     match std::fs::metadata(path) {
         Ok(metadata) => facts.mode = metadata.permissions().mode() & 0o7777,
         Err(error) => {
@@ -290,6 +296,7 @@ fn inspect_dir(path: &Path, running: bool) -> DirFacts {
     facts.unreachable_peers = crate::worker::shim::layout::unreachable_peers(path);
     facts.engine = crate::worker::executor::choice::state(path);
     facts.containers = ContainerSupport::of(path);
+    facts.lacks_memory_controller = lacks_memory_controller();
     facts.stopped =
         read(&path.join(STOPPED_FILE)).and_then(Result::ok).and_then(|text| serde_json::from_str(&text).ok());
     facts.retired = retired_logs(path).into_iter().next();
@@ -308,6 +315,15 @@ fn inspect_dir(path: &Path, running: bool) -> DirFacts {
         (stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize, inodes)
     });
     facts
+}
+
+/// Version 1 mounts a hierarchy for the controller, and version 2 lists it. `/proc/cgroups` omits it on new kernels.
+fn lacks_memory_controller() -> bool {
+    let root = Path::new("/sys/fs/cgroup");
+    match std::fs::read_to_string(root.join("cgroup.controllers")) {
+        Ok(controllers) => !controllers.split_whitespace().any(|name| name == "memory"),
+        Err(_) => root.join("pids").exists() && !root.join("memory").exists(),
+    }
 }
 
 /// Reads a text file. Returns `None` if it does not exist.

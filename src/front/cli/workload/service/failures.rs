@@ -99,8 +99,11 @@ impl FailureWatch {
             if now.since(since) >= patience && self.warned.len() < MAX_WARNINGS && self.warned.insert(kind) {
                 progress.clear();
                 match self.describe(reason) {
+                    text if is_step(&text) && context.out.json => {}
                     // A pull takes its time, and is no fault.
-                    text if !context.out.json && text.contains(": pulling ") => progress.note(&text),
+                    text if !context.out.json && (is_step(&text) || text.contains(": pulling ")) => {
+                        progress.note(&text)
+                    }
                     text => warn(context.out.json, &text),
                 }
             }
@@ -131,6 +134,12 @@ fn is_own_failure(service: &Service, after: Revision, task: &Task) -> bool {
         && !task.status.was_lost_with_node()
 }
 
+/// Whether a reason only names the step that a start has reached. A slow machine takes seconds for each.
+fn is_step(reason: &str) -> bool {
+    let steps = ["assigned to a node", "accepted", "preparing", "starting", "is about to start"];
+    reason.rsplit_once(": ").is_some_and(|(_, step)| steps.contains(&step))
+}
+
 /// A key for a text that stays the same when only a count or an age in it changes.
 fn kind(text: &str) -> String {
     text.split(' ')
@@ -149,6 +158,12 @@ mod tests {
     use super::*;
     use crate::base::types::object::TaskStatus;
     use crate::base::types::workload::status::ENDED_BY_REBOOT;
+
+    #[test]
+    fn a_slow_start_is_no_warning_unless_the_reason_names_a_cause() {
+        assert!(is_step("a.1: is assigned on vm2: assigned to a node") && is_step("a.1: is starting on vm2: starting"));
+        assert!(!is_step("a.1: is starting on vm2: starting; volume data may be waiting for its server nas"));
+    }
 
     #[test]
     fn only_a_new_failure_of_the_present_spec_is_the_commands_own() {

@@ -168,7 +168,7 @@ fn mark_unconfirmed(row: &mut Value, doubt: &str, json: bool) {
 
 fn task_for_people(summary: &TaskSummary, is_whole: bool, now_ms: u64) -> Value {
     let mut row = rows::task(summary);
-    row["since"] = short_duration(now_ms.saturating_sub(summary.task.status.timestamp.0) / 1000 * 1000).into();
+    row["since"] = short_duration(now_ms.saturating_sub(summary.task.state_since().0) / 1000 * 1000).into();
     let mut error = word(&row["error"]).split_whitespace().collect::<Vec<_>>().join(" ");
     if !is_whole {
         row["id"] = word(&row["id"])[..objects::SHORT_ID].into();

@@ -27,6 +27,17 @@ pub(super) fn engine(facts: &Facts) -> Vec<Found> {
     }
 }
 
+pub(super) fn memory(facts: &Facts) -> Vec<Found> {
+    if !facts.dir.lacks_memory_controller || manager(facts).is_none() && facts.worker.is_none() {
+        return Vec::new();
+    }
+    warn(
+        "the kernel's memory controller is off, so no task's memory limit is enforced",
+        "add `cgroup_enable=memory` to the kernel's command line (on a Raspberry Pi: /boot/firmware/cmdline.txt), remove \
+         any `cgroup_disable=memory` from it, and reboot",
+    )
+}
+
 fn builtin(facts: &Facts) -> Vec<Found> {
     let machine = &facts.dir.containers;
     let init = if machine.lacks_init { "; `--init` needs the package catatonit or tini" } else { "" };

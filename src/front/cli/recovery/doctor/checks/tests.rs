@@ -222,7 +222,7 @@ fn a_manager_that_does_not_run_is_told_from_one_that_hangs() {
         facts.dir.locked_by = None;
         facts.process = None;
     };
-    let findings = check(gone, "daemon", Fail, &["no manager runs: nobody listens", "`skep run --data-dir /d`"]);
+    let findings = check(gone, "daemon", Fail, &["no node runs: nobody listens", "`skep run --data-dir /d`"]);
     assert_eq!(exit(&findings) as u8, 4);
     let waits = |facts: &mut Facts| facts.manager = Err(NoReport::Locked);
     check(waits, "daemon", Fail, &["the manager is locked", "`skep unlock`"]);
@@ -434,7 +434,7 @@ fn permissions_and_limits() {
         facts.manager = Err(NoReport::Other("nobody".to_owned()));
         facts.dir = DirFacts { path: PathBuf::from("/d"), ..DirFacts::default() };
     };
-    check(nothing, "directory", Fail, &["/d holds no manager"]);
+    check(nothing, "directory", Fail, &["/d holds no node"]);
 }
 
 #[test]
@@ -483,4 +483,28 @@ fn the_defaults_of_an_earlier_version_are_named_with_the_flags_that_change_them(
     facts.dir.engine = Some(Ok("Docker".to_owned()));
     assert!(hint(&facts, "task-ports").is_some_and(|hint| hint.contains("--task-ports-allow nodes")));
     assert_eq!(exit(&examine(&facts)), Exit::Done);
+}
+
+#[test]
+fn an_installed_node_is_advised_the_commands_of_an_installation() {
+    for (is_installed, add, peer) in [
+        (true, "`skep node add --role manager", "`skep install --peer"),
+        (false, "`skep run --join", "`skep run --peer"),
+    ] {
+        let alone = |facts: &mut Facts| {
+            facts.dir.is_installed = is_installed;
+            (status_mut(facts).voters, status_mut(facts).reachable) = (1, 1);
+        };
+        check(alone, "voters", Severity::Warn, &[add]);
+        let cut_off = |facts: &mut Facts| {
+            *facts = worker();
+            (facts.dir.is_installed, facts.worker.as_mut().unwrap().manager) = (is_installed, None);
+        };
+        check(cut_off, "state", Severity::Fail, &[peer]);
+    }
+}
+
+#[test]
+fn a_missing_memory_controller_is_named_with_the_kernels_option() {
+    check(|facts| facts.dir.lacks_memory_controller = true, "memory", Severity::Warn, &["`cgroup_enable=memory`"]);
 }
