@@ -166,6 +166,7 @@ pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
     let attempted = || format!("cannot remove node {node} from the swarm");
     let Answer::Status(status) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
     let is_manager = status.role != RaftState::Worker;
+    let is_duplicate = status.state == crate::node::DUPLICATE_STATE;
     // A manager may be refused, and must then still have its tasks. The removal stops what is left, in a hurry.
     let has_stopped_tasks =
         !is_manager && (args.force || status.manager.is_some()) && shutdown::stop_tasks(context).is_ok();
@@ -182,9 +183,12 @@ pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
     }
     match context.out.json {
         true => context.out.document(&json!({ "node_id": node }))?,
+        false if is_duplicate => {
+            context.out.line(&format!("this machine left the swarm; node {node} stays, on the other"))?
+        }
         false => context.out.line(&format!("node {node} left the swarm"))?,
     };
-    if args.force && !context.out.json {
+    if args.force && !is_duplicate && !context.out.json {
         tell(match is_manager {
             true => "hint: if `skep members` on another manager still lists it, it still counts towards the majority",
             false => "hint: if `skep node ls` on a manager still lists it, remove it with `skep node rm --force NODE`",
