@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::base::sys::time::Instant;
 use crate::base::types::ObjectId;
+use crate::base::types::workload::LogPosition;
 
 #[derive(Debug, Default)]
 pub struct Followers {
@@ -23,16 +24,17 @@ struct Followed {
 }
 
 impl Followers {
-    /// A reader has come back for more of a task's log.
-    pub fn resumed(&mut self, now: Instant, task: ObjectId) {
+    /// Somebody reads a task's log. A first read may be that of a follower too.
+    pub fn read(&mut self, now: Instant, task: ObjectId, from: LogPosition) {
+        let until = now + if matches!(from, LogPosition::Resume(_)) { PATIENCE } else { NEXT_POLL };
         let followed = self.tasks.entry(task).or_insert(Followed { until: now, removed_at: None });
-        followed.until = followed.removed_at.map_or(now + PATIENCE, |at| (now + PATIENCE).min(at + LONGEST));
+        followed.until = followed.removed_at.map_or(until, |at| until.min(at + LONGEST)).max(followed.until);
     }
 
     /// A reader has all that the log holds now. A removed task then waits only for other readers that are as quick.
     pub fn caught_up(&mut self, now: Instant, task: ObjectId) {
         if let Some(followed) = self.tasks.get_mut(&task).filter(|it| it.removed_at.is_some()) {
-            followed.until = followed.until.min(now + AFTER_END);
+            followed.until = followed.until.min(now + NEXT_POLL);
         }
     }
 
@@ -56,6 +58,6 @@ impl Followers {
 
 /// A follower polls five times a second, but waits up to three seconds for another node.
 const PATIENCE: Duration = Duration::from_secs(4);
-const AFTER_END: Duration = Duration::from_secs(1);
+const NEXT_POLL: Duration = Duration::from_secs(1);
 /// A slow reader must not keep a task's container and its volumes in use for long.
 const LONGEST: Duration = Duration::from_secs(60);

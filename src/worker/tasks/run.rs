@@ -363,9 +363,7 @@ impl Runner {
     fn read_logs(&mut self, request: u64, tasks: Vec<(ObjectId, LogPosition)>) -> Result<(), Status> {
         let is_own_probe = tasks == Instance::probe(Some(self.connector.instance()));
         let tasks = if is_own_probe { Vec::new() } else { tasks };
-        for (id, _) in tasks.iter().filter(|(_, from)| matches!(from, LogPosition::Resume(_))) {
-            self.machine.followers.resumed(uptime(), *id);
-        }
+        tasks.iter().for_each(|(id, from)| self.machine.followers.read(uptime(), *id, *from));
         let with_executor =
             |(id, from)| (id, from, self.machine.holder(id).map(|holder| self.executors[holder].0.clone()));
         let read = LogRead { link: self.links, request, tasks: tasks.into_iter().map(with_executor).collect() };
