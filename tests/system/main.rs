@@ -16,5 +16,7 @@ mod guests;
 mod install;
 mod names;
 mod networks;
+mod nodes;
 mod registries;
 mod runtimes;
+mod upgrade;

@@ -1,0 +1,112 @@
+//! Upgrades hosts with built-in containers from the binary `SKEP_OLD_BIN`, under load. `scripts/compat` runs it.
+
+use std::path::{Path, PathBuf};
+
+use crate::frame::{Host, IMAGE, Lan, Runtime, binary, eventually, quote};
+
+const FLAGS: &str = "--containers builtin";
+
+#[test]
+#[ignore = "needs the binary of a release: run scripts/compat"]
+fn an_upgrade_changes_no_pid_and_fails_no_request() {
+    let old = PathBuf::from(std::env::var_os("SKEP_OLD_BIN").expect("SKEP_OLD_BIN names the release's binary"));
+    let lan = Lan::start().expect("the machine can run system tests");
+    let hosts = [("m", Runtime::Crun), ("w1", Runtime::Runc), ("w2", Runtime::Crun)];
+    let hosts = hosts.map(|(name, runtime)| lan.host_with(name, runtime));
+    let [m, w1, w2] = &hosts;
+    hosts.iter().for_each(|host| install(host, &old));
+    m.start_node(FLAGS);
+    [w1, w2].iter().for_each(|worker| worker.join(m, "worker", FLAGS));
+    deploy(m);
+    let tasks = running_tasks(m);
+    assert_eq!(tasks.len(), 6, "{tasks:?}");
+    let processes = || Vec::from_iter(hosts.iter().map(|host| host.sh("pgrep -f '^httpd -f'").ok()));
+    let pids = processes();
+
+    let load = Load::start(&lan, &hosts);
+    // One worker is new beside an old manager, and the other is old beside a new one.
+    for host in [w1, m, w2] {
+        install(host, &binary());
+        host.kill("node", "TERM");
+        host.start_node(FLAGS);
+        host.until("[ /proc/$(pgrep -of '[s]kep shim')/exe -ef bin/skep ]");
+        m.until("skep service create -q --name once --mode global-job host true && skep service rm once");
+        load.check(&format!("the upgrade of {}", host.name));
+    }
+    assert_eq!((running_tasks(m), processes()), (tasks.clone(), pids));
+
+    // The new binary has taken the containers over.
+    for (id, _) in &tasks {
+        assert_eq!(m.skep(&format!("exec {id} echo inside")).ok().trim(), "inside");
+    }
+    assert_eq!(m.skep("service logs --raw web").ok().matches("serving").count(), 3);
+    m.skep("service rm web client").ok();
+    hosts.iter().for_each(|host| drop(host.until("! pgrep -f '^httpd -f' && [ -z \"$(ls data/shim/tasks)\" ]")));
+}
+
+/// Replaces the file, as a package does. The shim executes its own path again when its daemon restarts.
+fn install(host: &Host, binary: &Path) {
+    host.sh(&format!("install {} bin/next; mv bin/next bin/skep", quote(binary.to_str().unwrap()))).ok();
+}
+
+/// On each node, `web` has an ingress port and a host port, and `client` waits for the order to call it over the overlay.
+fn deploy(manager: &Host) {
+    manager.skep("network create net").ok();
+    let common = "service create -q --mode global --network net --stop-signal KILL";
+    let web = "--name web -p 8080:80 -p mode=host,published=8081,target=80 --health-cmd 'wget -qO- 127.0.0.1' --health-interval 1s";
+    let serve = "sh -c 'echo serving | tee /www/index.html; exec httpd -f -h /www'";
+    manager.skep(&format!("{common} {web} {IMAGE} {serve}")).ok();
+    let call = format!("until [ -e /tmp/go ]; do sleep 0.1; done; {}", requests("wget -qO-", "web"));
+    manager.skep(&format!("{common} --name client {IMAGE} sh -c {}", quote(&call))).ok();
+}
+
+/// A script that requests each of `urls` without end, and prints a line for each.
+fn requests(program: &str, urls: &str) -> String {
+    format!("while sleep 0.05; do for url in {urls}; do timeout 10 {program} $url || echo FAILED $url; done; done")
+}
+
+/// The id and the pid of each.
+fn running_tasks(manager: &Host) -> Vec<(String, u64)> {
+    let rows = manager.rows("service ps web client").into_iter().filter(|row| row["state"] == "running");
+    rows.map(|row| (row["id"].as_str().unwrap().to_owned(), row["pid"].as_u64().unwrap())).collect()
+}
+
+/// Requests from outside the swarm to every published port, and from a container on each node to a service's name.
+struct Load<'a> {
+    outside: &'a Host,
+    manager: &'a Host,
+    clients: Vec<String>,
+}
+
+impl<'a> Load<'a> {
+    fn start(lan: &'a Lan, hosts: &'a [Host]) -> Self {
+        let (outside, manager) = (&lan.outside, &hosts[0]);
+        let urls = hosts.iter().flat_map(|host| [8080, 8081].map(|port| format!("{}:{port}", host.address)));
+        let urls = Vec::from_iter(urls).join(" ");
+        // Each port leads to each task in turn.
+        outside.until(&format!("for url in {urls}; do curl -fsS -m 2 $url $url $url; done"));
+        outside.spawn("load", &format!("sh -c {}", quote(&requests("curl -fsS", &urls))));
+        let clients: Vec<String> = manager.skep("service ps -q client").ok().lines().map(str::to_owned).collect();
+        for client in &clients {
+            manager.until(&format!("skep exec {client} timeout 5 sh -c 'wget -qO- web web web && touch /tmp/go'"));
+        }
+        let load = Self { outside, manager, clients };
+        load.check("the start");
+        load
+    }
+
+    /// Waits for further answers to every client, and checks that no request has failed.
+    fn check(&self, after: &str) {
+        let logs = || {
+            let inside = self.clients.iter().map(|client| self.manager.until(&format!("skep task logs {client} 2>&1")));
+            Vec::from_iter(inside.chain([self.outside.log("load")]))
+        };
+        let (answers, before) = (|log: &String| log.matches("serving").count(), logs());
+        eventually("every client gets answers", || {
+            let now = logs();
+            let failures = now.iter().flat_map(|log| log.lines()).filter(|line| !line.ends_with("serving"));
+            assert_eq!(Vec::from_iter(failures), [""; 0], "after {after}");
+            now.iter().zip(&before).all(|(now, before)| answers(now) >= answers(before) + 20).then_some(())
+        });
+    }
+}
