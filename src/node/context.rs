@@ -4,12 +4,12 @@ use std::sync::{Arc, Mutex};
 
 use crate::base::sys::metrics::Metrics;
 use crate::node::common::Config;
-use crate::node::common::own_address::OwnAddress;
 use crate::node::common::sockets::Sockets;
 use crate::node::common::startup_server::Progress;
 use crate::node::common::task_host::TaskHost;
 use crate::node::datadir::DataDir;
 use crate::node::datadir::keys::Keys;
+use crate::node::own_address::OwnAddress;
 use crate::transport::net::Pages;
 use crate::worker::agent::SharedIdentity;
 

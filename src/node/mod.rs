@@ -19,6 +19,7 @@
 //! | `common` | configuration, errors, sockets, the reason to stop, the task manager |
 //! | `datadir` | the data directory: its lock, its files and keys, the first log of a new swarm |
 //! | `recovery` | offline operations: recover a lost majority, restore a backup, repair a log |
+//! | `own_address` | notices that the node's address has gone, and follows it |
 //! | `context` | the state that outlives a change of role |
 //! | `join` | getting a certificate and a place in the Raft group |
 //! | `manager` | a running manager: its threads and their wiring |
@@ -40,6 +41,7 @@ pub mod fuzz;
 mod join;
 mod lifecycle;
 mod manager;
+mod own_address;
 mod recovery;
 
 use std::net::{Ipv4Addr, SocketAddr};

@@ -234,7 +234,11 @@ mod tests {
     }
 
     fn claim(boot_id: &str) -> Claim {
-        Claim { node: NodeId(7), instance: Some(Instance::new(boot_id, 1, 2)), is_node_down: false }
+        Claim {
+            node: NodeId(7),
+            instance: Some(Instance::new(crate::base::codec::digest128(&[boot_id.as_bytes()]))),
+            is_node_down: false,
+        }
     }
 
     /// Holds a request that is named after its instance, and checks that a probe goes out at once.

@@ -259,7 +259,7 @@ fn a_session_ends_when_another_instance_has_reported_and_is_not_given_again() {
     let mut swarm = Swarm::new();
     let mut session = begin(&swarm);
     read(session.pull(at(0), 1 << 20));
-    let other = crate::base::types::workload::instance::Instance::new("boot", 1, 2);
+    let other = crate::base::types::workload::instance::Instance::new(12);
     swarm.set_node(WORKER, |node| node.description.state_instance(other));
     assert!(matches!(session.pull(at(500), 1 << 20), Pull::End(status) if status.code == Code::Aborted));
     assert!(matches!(open(&swarm, WORKER, false), Step::RefuseIfConfirmed(status) if status.code == Code::Aborted));

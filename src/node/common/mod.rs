@@ -6,7 +6,6 @@ pub mod error;
 pub mod exposure;
 pub mod links;
 mod options;
-pub mod own_address;
 pub mod sockets;
 pub mod startup_server;
 pub mod stop;

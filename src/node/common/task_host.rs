@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::description::{describe_machine, non_member_hello, with_links};
 use super::exposure::Addresses;
 use super::{Config, Options};
+use crate::base::codec::digest128;
 use crate::base::sys::metrics::Metrics;
 use crate::base::sys::time::wall_ms;
 use crate::base::template::NodeFields;
@@ -77,7 +78,8 @@ impl TaskHost {
         }
         notes.write(&config.data_dir);
         let dir = std::fs::metadata(&config.data_dir)?;
-        let instance = Instance::new(&boot_id(), dir.dev(), dir.ino());
+        let instance =
+            Instance::new(digest128(&[boot_id().as_bytes(), &dir.dev().to_le_bytes(), &dir.ino().to_le_bytes()]));
         // The leader asks a node's task manager whether the node still runs.
         if !options.executors.is_empty() {
             description.state_instance(instance);

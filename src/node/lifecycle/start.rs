@@ -13,7 +13,6 @@ use crate::base::types::{ClusterId, NodeId, Role, Timestamp};
 use crate::node::common::description::describe;
 use crate::node::common::error::internal;
 use crate::node::common::exposure;
-use crate::node::common::own_address::OwnAddress;
 use crate::node::common::sockets::{self, Sockets};
 use crate::node::common::startup_server::{Joiner, Progress, StartupServer};
 use crate::node::common::task_host::TaskHost;
@@ -26,6 +25,7 @@ use crate::node::datadir::open::{Opened, has_log, make_room, node_keys, read_key
 use crate::node::datadir::{DataDir, NodeFile, Phase};
 use crate::node::join;
 use crate::node::manager::assemble::Starter;
+use crate::node::own_address::OwnAddress;
 use crate::worker::agent::SharedIdentity;
 
 /// Starts a node. While the node waits for its unlock key or for approval, `while_waiting` is called with a status

@@ -7,10 +7,10 @@ use crate::base::pki::Identity;
 use crate::base::types::api::SessionItem;
 use crate::base::types::object::NodeDescription;
 use crate::base::types::{Role, Status};
-use crate::node::common::own_address::OwnAddress;
 use crate::node::common::stop::{StopCell, Stopped};
 use crate::node::common::task_host::TaskHost;
 use crate::node::datadir::DataDir;
+use crate::node::own_address::OwnAddress;
 use crate::transport::net::NetHandle;
 use crate::worker::agent::run::Observer;
 

@@ -17,6 +17,7 @@
 //! | `networks` | tells the shim which namespaces and overlays the containers need |
 //! | `events` | the recent events of containers |
 //! | `table` | the tasks, and what the shim reports of them |
+//! | `resolvers` | keeps the containers' `resolv.conf` in step with the host's |
 //! | `start` | prepares one task, and hands it to the shim |
 //! | `view` | what the Docker API sees and does |
 //! | `executor` | the `Executor`, and its threads |

@@ -1,7 +1,6 @@
 //! Tells apart the machines that have one node's certificate.
 
 use super::LogPosition;
-use crate::base::codec::digest128;
 use crate::base::types::ObjectId;
 use crate::base::types::object::NodeDescription;
 
@@ -15,9 +14,9 @@ const INSTANCE: &str = "Instance";
 pub(crate) struct Instance(u128);
 
 impl Instance {
-    /// `device` and `inode` are those of the data directory.
-    pub fn new(boot_id: &str, device: u64, inode: u64) -> Self {
-        Self(digest128(&[boot_id.as_bytes(), &device.to_le_bytes(), &inode.to_le_bytes()]))
+    /// `digest` is that of the boot's id, and of the device and the inode of the data directory.
+    pub const fn new(digest: u128) -> Self {
+        Self(digest)
     }
 
     /// A read of logs that asks a connected node whether it is this instance. It has that form because nodes and managers of

@@ -8,7 +8,7 @@
 //! Invariant: a packet goes only to a node of the swarm, or to a namespace that was made for it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use super::icmp;
@@ -17,6 +17,7 @@ use super::proxy::is_local;
 use super::sandbox::passage::{self, ClosedChain};
 use super::sandbox::trial::{self, Trial};
 use super::state::NetworkState;
+use crate::base::sys::lookup;
 use crate::base::types::ObjectId;
 use crate::base::types::workload::Backend;
 use crate::base::types::workload::network::{EndpointState, Overlay};
@@ -158,7 +159,7 @@ fn test_forwarding(state: &NetworkState, peer: Option<Ipv4Addr>) -> Result<Forwa
 
 /// The lowest address, as the shim takes it.
 fn resolve(host: &str) -> Option<IpAddr> {
-    (host, 0).to_socket_addrs().ok()?.map(|address| address.ip()).min()
+    lookup::host(host).ok()?.into_iter().min()
 }
 
 const fn ipv4(ip: IpAddr) -> Option<Ipv4Addr> {

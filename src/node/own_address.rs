@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::Config;
-use super::exposure::PortNotes;
-use super::links::{self, LinkAddress};
+use super::common::Config;
+use super::common::exposure::PortNotes;
+use super::common::links::{self, LinkAddress};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::workload::addresses::is_relative;
 use crate::node::datadir::DataDir;
