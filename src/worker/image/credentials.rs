@@ -173,7 +173,7 @@ fn is_home_hidden() -> bool {
 /// The keys of a config file are hosts or URLs, and Docker Hub has several.
 fn normal_host(address: &str) -> &str {
     match without_scheme(address).split('/').next().unwrap_or_default() {
-        "index.docker.io" | "registry-1.docker.io" => DOCKER_HUB,
+        "index.docker.io" | "registry-1.docker.io" | "registry.hub.docker.com" => DOCKER_HUB,
         host => host,
     }
 }
