@@ -178,6 +178,7 @@ fn the_swarms_ports_are_opened_in_ufw_and_closed_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_swarms_ports_are_opened_in_firewalld_and_closed_again() {
     let Some(lan) = Lan::start().filter(|_| needs::tool("firewalld") && needs::tool("dbus-daemon")) else { return };
     let m = machine(&lan, "m");

@@ -130,6 +130,9 @@ fn is_privileged() -> bool {
         assert!(!is_required, "{test} needs root, and SKEP_TEST_REQUIRE_TOOLS is set");
         // `eprintln!` would be captured, and hidden because the test passes.
         let _ = writeln!(std::io::stderr(), "SKIPPED {test}: it needs root");
+        if let Some(list) = std::env::var_os("SKEP_TEST_SKIPPED") {
+            writeln!(std::fs::File::options().append(true).open(list).unwrap(), "{test}").unwrap();
+        }
     }
     is_met
 }
