@@ -5,8 +5,8 @@
 //!
 //! | the holder | as after | the report is |
 //! |---|---|---|
-//! | has no stream, or the node is down | a reboot | stored at once |
-//! | is silent for [`PATIENCE`] | a power cut | stored then, or as soon as the dead connection is reset |
+//! | has announced its shutdown, or the node is down | a reboot | stored at once |
+//! | is silent or has no stream for [`PATIENCE`] | a power cut | stored then |
 //! | answers | a copied disk | refused with `AlreadyExists` |
 //!
 //! A restarted daemon, a new address and a move to another manager keep the instance, and cost no probe.
@@ -53,7 +53,7 @@ pub(crate) enum Effect<R> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Holder {
     Answers,
-    /// The node has no stream, or the stream is the claimant's own.
+    /// The holder has left, or the stream is the claimant's own.
     Gone,
 }
 

@@ -164,8 +164,9 @@ impl NodeFile {
 /// Entries that a data directory may hold and still count as empty. A stopping node may write some of them after the
 /// operator has moved the other files away. A task shim with its own systemd unit creates its folder before the daemon
 /// starts.
-const HARMLESS: [&str; 13] = [
+const HARMLESS: [&str; 14] = [
     DEFAULTS_FILE,
+    SERVED_FILE,
     CHOICE_FILE,
     ".defaults.new",
     NOTES_FILE,
@@ -189,6 +190,9 @@ const NODE_FILE_HINT: &str = "restore node.json as it was at the last start (a m
      stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole directory aside and join again; if \
      this was the last manager, use `skep recover`";
 const OURS: [&str; 5] = [NODE_FILE, "peers.json", "managers.json", "pki", "raft"];
+
+/// Names the boot and the directory in which a worker has had a session.
+pub(crate) const SERVED_FILE: &str = "served";
 
 /// An open data directory, locked against other processes.
 #[derive(Debug)]

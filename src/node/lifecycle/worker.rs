@@ -29,6 +29,7 @@ use crate::node::common::startup_server::{StartupHandler, StartupServer};
 use crate::node::common::stop::StopCell;
 use crate::node::common::task_host::{Source, TaskHost};
 use crate::node::context::NodeContext;
+use crate::node::datadir::SERVED_FILE;
 use crate::node::datadir::credential_store::CredentialStore;
 use crate::node::datadir::keys::{KeyStore, unseal};
 use crate::node::datadir::managers::{all_remembered, remember, remembered_lineage};
@@ -172,6 +173,11 @@ struct RoleWatcher {
 
 impl Observer for RoleWatcher {
     fn told(&mut self, identity: &Identity, item: &SessionItem) {
+        if !self.was_served()
+            && let Err(error) = self.dir.replace(SERVED_FILE, &self.instance_mark())
+        {
+            warn!("{error}");
+        }
         let is_to_manage = item.role == Role::Manager && item.desired_role == Role::Manager;
         // Release the lock before writing to disk, so that status requests do not block.
         let in_doubt = *self.in_doubt.lock().expect("no code panics while it holds this lock");
@@ -206,13 +212,22 @@ impl Observer for RoleWatcher {
 
     fn tick(&mut self) {
         self.address.look(&self.dir, false);
-        if self.link.duplicate() == Some(Duplicate::Displaced) {
+        if self.link.duplicate().is_some_and(|it| it == Duplicate::Displaced || self.was_served()) {
             self.tasks.shutdown(true);
         }
     }
 }
 
 impl RoleWatcher {
+    /// Whether this instance has had a session, perhaps under an earlier daemon. The tasks on this machine are then its own.
+    fn was_served(&self) -> bool {
+        std::fs::read(self.dir.path().join(SERVED_FILE)).is_ok_and(|mark| mark == self.instance_mark())
+    }
+
+    fn instance_mark(&self) -> Vec<u8> {
+        format!("{:?}\n", self.tasks.describe().instance()).into_bytes()
+    }
+
     /// Records that the node is a worker, and returns whether that succeeded. Deletes the logs from its time as a
     /// manager, because a worker's disk also holds the key that decrypts them. Keeps the logs if the current managers
     /// belong to another lineage, because those managers may lack the data in the logs.

@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::base::codec::envelope;
+use crate::base::types::object::Node;
 use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::log_details;
 use crate::base::types::workload::wire::WorkloadAnswer;
@@ -35,7 +36,10 @@ impl NodeHandler {
                 true => Holder::Gone,
                 false => Holder::Answers,
             },
-            Err(Code::Unavailable) => Holder::Gone,
+            // A holder that runs has no stream for a moment whenever it changes its manager.
+            Err(Code::Unavailable) if member.store.view(|state| state.node(claim.node).is_none_or(has_left)) => {
+                Holder::Gone
+            }
             // `Internal` is the node's own refusal.
             Ok(_) | Err(Code::Internal) => Holder::Answers,
             Err(_) => return,
@@ -71,4 +75,9 @@ impl NodeHandler {
         member.requests.service().attendance.note_copy(id, &request.addr);
         out.refuse(request.stream, takeover::refusal(node));
     }
+}
+
+/// A node without an instance is new, or of version 0.3.0.
+fn has_left(node: &Node) -> bool {
+    node.description.is_shutting_down() || node.description.instance().is_none()
 }
