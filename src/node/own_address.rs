@@ -120,10 +120,11 @@ impl Watch {
         let ip = self.address.ip();
         if addresses.iter().any(|own| own.addr() == ip) {
             self.missing_since = None;
-            if self.seen.is_none() {
-                let others = addresses.iter().map(IpNet::addr).filter(|other| *other != ip).collect();
-                self.seen = links().into_iter().find(|it| it.ip == ip).map(|it| (it.link, others));
-            }
+            // At each look, because a floating address may come at any time, and is no successor.
+            let others = addresses.iter().map(IpNet::addr).filter(|other| *other != ip).collect();
+            let link = self.seen.take().map(|(link, _)| link);
+            let link = link.or_else(|| links().into_iter().find(|it| it.ip == ip).map(|it| it.link));
+            self.seen = link.map(|link| (link, others));
             return Finding::Fine;
         }
         let is_in_subnet = |own: IpAddr| addresses.iter().any(|net| net.addr() == own && net.contains(&ip));
@@ -183,7 +184,10 @@ mod tests {
             watch.step(now, &Vec::from_iter(parsed.iter().map(|it| it.1)), || parsed.iter().map(link).collect())
         };
         let start = Instant::default();
-        assert_eq!([step(start, before), step(start, after)], [Finding::Fine, Finding::Fine]);
+        // The first look does not see the floating address yet.
+        for lines in [&before[..before.len().min(1)], before, after] {
+            assert_eq!(step(start, lines), Finding::Fine);
+        }
         (step(start + PATIENCE, after), watch.address.ip().to_string())
     }
 

@@ -103,7 +103,7 @@ pub fn first_candidates(listen: &str, join: Option<&str>) -> Vec<IpAddr> {
 }
 
 /// The addresses to [`choose`] from at a later start. If the machine has lost `former`, its successor is the one address in the
-/// same subnet, and else what a first start would take.
+/// same subnet, and else for the swarm's founder what a first start would take.
 pub fn later_candidates(deadline: Instant, former: &str, listen: &str, join: Option<&str>) -> Vec<IpAddr> {
     let (found, former) = (without_local_links(interfaces_by(deadline, former), Some(former)), ip_of(former));
     if found.len() < 2 || former.is_some_and(|ip| found.contains(&ip)) {
@@ -113,7 +113,9 @@ pub fn later_candidates(deadline: Instant, former: &str, listen: &str, join: Opt
     near.retain(|net| found.contains(&net.addr()) && former.is_some_and(|ip| net.contains(&ip)));
     match near[..] {
         [net] => vec![net.addr()],
-        _ => first_candidates(listen, join),
+        _ if join.is_none() => first_candidates(listen, None),
+        // While the swarm's card has no address, the route to the manager may lead through a public one.
+        _ => found,
     }
 }
 
