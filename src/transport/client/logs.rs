@@ -236,6 +236,11 @@ impl Logs {
 
     /// Follows the tasks of a removed service while they stop.
     fn begin_finishing(&mut self) -> Result<(), ClientError> {
+        // The tasks of the services that are left would never end.
+        if self.filter.services.len() > 1 || !self.filter.nodes.is_empty() {
+            self.options.follow = false;
+            return Ok(());
+        }
         let live = self.sources.iter().filter(|(_, source)| !source.is_exhausted).map(|(id, _)| id.to_string());
         self.filter = TaskFilter { id_prefixes: live.take(MAX_FINISHING).collect(), ..TaskFilter::default() };
         self.is_finishing = true;
