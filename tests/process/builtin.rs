@@ -159,14 +159,15 @@ const IDLE: &str = "trap exit TERM; sleep 1000 & wait";
 const SERVER: &str = "hostname >/www/index.html; trap exit TERM; httpd -f -h /www & wait";
 
 /// Prints what a container sees of itself. Docker 20.10 masks fewer paths in `/proc` and `/sys`, so those are left out.
-/// So is the default limit of processes, which Docker has only under systemd.
+/// So is the default limit of processes, which Docker has only under systemd. The runtimes differ in the mount that
+/// masks a file, and in whether `/dev/core` may lead nowhere.
 const INTROSPECTION: &str = r#"
     id; pwd; umask; [ "$(hostname)" = "$HOSTNAME" ] && grep -c "$HOSTNAME" /etc/hosts /etc/hostname
     env | grep -v -e ^HOSTNAME= -e ^SHLVL= | sort
     grep -e ^Cap -e ^NoNewPrivs -e ^Seccomp: /proc/self/status
     awk '{ split($4, options, ","); print $2, ($3 ~ /^(proc|sysfs|tmpfs|devpts|mqueue)$/ ? $3 : "other"), options[1] }' /proc/mounts |
-        grep -v -e '^/sys/[^ ]' -e ^/proc/interrupts | sort
-    ls /dev; df -k /dev/shm | awk 'NR == 2 { print $2 }'; ls -ld /. /tmp | cut -c1-10; [ $$ = 1 ] && echo first; [ -t 1 ] && echo terminal
+        grep -v -e '^/sys/[^ ]' -e ^/proc/interrupts | sed -E 's,^(/proc/(k|lat|sched|timer)[^ ]*) .*,\1 masked,' | sort
+    ls /dev | grep -vx core; df -k /dev/shm | awk 'NR == 2 { print $2 }'; ls -ld /. /tmp | cut -c1-10; [ $$ = 1 ] && echo first; [ -t 1 ] && echo terminal
     cat /proc/self/oom_score_adj /proc/sys/net/core/somaxconn /proc/sys/net/ipv4/ip_unprivileged_port_start
     cd /sys/fs/cgroup; cat memory.max cpu.max memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us 2>/dev/null
     for attempt in 'unshare -U true' 'mount -t tmpfs t /www' 'touch /x' 'chown 5 /tmp' 'sysctl -w kernel.domainname=x' \
@@ -205,6 +206,7 @@ fn a_container_sees_the_same_as_on_docker(runtime: Runtime) {
             "stat -c '%u %a %n' /run/secrets/key /t /bin /www; cat /run/secrets/key; ls /bin/sh /b/bin/sh",
         ),
     ];
+    let mut differences = Vec::new();
     for (number, (flags, further)) in table.iter().enumerate() {
         let script = format!("{INTROSPECTION}{further}\necho end");
         site.create(&format!("--name s{number} --mode global-job --restart-condition none {flags}"), &script).ok();
@@ -216,8 +218,14 @@ fn a_container_sees_the_same_as_on_docker(runtime: Runtime) {
         let name = if matches!(runtime, Runtime::Crun) { "/crun" } else { "/runc" };
         assert!(site.node().log_since(0).lines().any(|line| line.contains("run with") && line.ends_with(name)));
         assert!(seen[1].trim_end().ends_with("end"), "{}", seen[1]);
-        assert_eq!(seen[0], seen[1], "with {flags:?}\nbuilt in:\n{}\non Docker:\n{}", seen[0], seen[1]);
+        if seen[0] != seen[1] {
+            let only = |own: usize| {
+                Vec::from_iter(seen[own].lines().filter(|line| !seen[1 - own].lines().any(|it| it == *line)))
+            };
+            differences.push(format!("with {flags:?}\nonly built in: {:?}\nonly on Docker: {:?}", only(0), only(1)));
+        }
     }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 fn containers_serve_through_crashes_of_the_daemon_and_the_shim_and_leave_nothing(runtime: Runtime) {
