@@ -59,7 +59,7 @@ impl Proxies {
             _ => None,
         };
         let setting = if is_plain { "HTTP_PROXY, or `http-proxy`" } else { "HTTPS_PROXY, or `https-proxy`" };
-        let form = "[USER:PASSWORD@]HOST[:PORT] after http://, https:// or socks5://";
+        let form = "[USER:PASSWORD@]HOST[:PORT] after http://, https:// or socks5://, with a percent-encoded password";
         // In `http://me:a/b@host`, the user would be taken for the host and be shown in messages.
         let is_whole = !rest.trim_end_matches('/').contains(['/', '?', '#']) || !rest.contains('@');
         let why = || PullError::Local(format!("the proxy is not {form}; correct {setting} in daemon.json"));

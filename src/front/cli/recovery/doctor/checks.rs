@@ -527,7 +527,7 @@ fn disk_space(facts: &Facts) -> Vec<Found> {
     }
     let Some((free, total, inodes)) = facts.dir.disk else { return Vec::new() };
     let said = format!("{} of {} are free", size(free), size(total));
-    let hint = "free space there, or move the directory to a larger disk while the manager is stopped";
+    let hint = "free space there, or move the directory to a larger disk while skep is stopped";
     let low = manager(facts)
         .map(|manager| &manager.diagnosis.raft.disk)
         .filter(|disk| disk.level != DiskLevel::Ok && !disk.is_log_lost());

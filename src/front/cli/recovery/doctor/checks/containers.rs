@@ -7,6 +7,9 @@ pub(super) fn engine(facts: &Facts) -> Vec<Found> {
     let machine = &facts.dir.containers;
     match &facts.dir.engine {
         _ if manager(facts).is_none() && facts.worker.is_none() => Vec::new(),
+        None if !machine.lacks_engine && machine.has_runtime => {
+            ok("this node runs no containers; for them, start its Docker or Podman, or give it `--containers builtin`")
+        }
         None if !machine.lacks_engine => Vec::new(),
         None if !machine.has_runtime => {
             ok("this node runs no containers; for them, install crun or runc, and restart skep")
