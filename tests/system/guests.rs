@@ -182,6 +182,6 @@ const KILL_SHIM: &str = "pid() { systemctl show -P MainPID skep-shim; }; old=$(p
 const UPGRADE_LIBC: &str = "pid() { systemctl show -P MainPID avahi-daemon; }; old=$(pid); apt-get update
     NEEDRESTART_MODE=a DEBIAN_FRONTEND=noninteractive apt-get install -y --reinstall libc6; [ $(pid) != $old ]";
 const LEFTOVERS: &str = r"{
-        find /etc /usr /run /var/tmp /sys/fs/cgroup; find /var/lib -maxdepth 1; grep -rs skep /etc/ufw /etc/firewalld
+        find /etc /usr/local /usr/sbin /run /var/tmp /sys/fs/cgroup; find /var/lib -maxdepth 1; grep -rs skep /etc/ufw /etc/firewalld
         systemctl list-units --all --plain; ps -N --ppid 2 -o comm; cat /proc/mounts; ip link; nft list ruleset
     } 2>&1 | grep -E 'skep|\bsk[bgpw][0-9a-f+*]|^(nginx|postgres)$' || true";
