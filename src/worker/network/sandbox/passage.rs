@@ -105,8 +105,17 @@ fn iptables_changes(prefix: &str, chain: &str, is_wanted: bool) -> Vec<String> {
 }
 
 fn set_firewalld(node: NodeId, is_wanted: bool) -> Result<(), String> {
-    let Some(change) = firewalld_change(&gateway_prefix(node), &firewalld_rules(), is_wanted) else { return Ok(()) };
-    system::run_within("firewall-cmd", &[&format!("--zone={ZONE}"), &change], "", FIREWALLD_PATIENCE).map(drop)
+    let prefix = gateway_prefix(node);
+    if !needs_firewalld_change(&prefix, &firewalld_rules(), is_wanted) {
+        return Ok(());
+    }
+    let (verb, links) = (if is_wanted { "add" } else { "remove" }, format!("{prefix}+"));
+    // On a small board `firewall-cmd` can need longer than the patience just to start.
+    let (program, line) = match find("busctl") {
+        Ok(_) => ("busctl", format!("call {BUS_NAME} {BUS_PATH} {BUS_NAME}.zone {verb}Interface ss {ZONE} {links}")),
+        Err(_) => ("firewall-cmd", format!("--zone={ZONE} --{verb}-interface={links}")),
+    };
+    system::run_within(program, &Vec::from_iter(line.split(' ')), "", FIREWALLD_PATIENCE).map(drop)
 }
 
 /// Empty unless firewalld has loaded its rules into nftables. `nft` answers much sooner than `firewall-cmd`.
@@ -116,13 +125,9 @@ fn firewalld_rules() -> String {
 }
 
 /// An operator who has bound `skg+` to a zone has decided what containers may do.
-fn firewalld_change(prefix: &str, rules: &str, is_wanted: bool) -> Option<String> {
+fn needs_firewalld_change(prefix: &str, rules: &str, is_wanted: bool) -> bool {
     let is_bound = |prefix: &str| rules.contains(&format!("iifname \"{prefix}*\""));
-    match (is_bound(prefix), is_wanted) {
-        (false, true) if !rules.is_empty() && !is_bound(GATEWAY_PREFIX) => Some(format!("--add-interface={prefix}+")),
-        (true, false) => Some(format!("--remove-interface={prefix}+")),
-        _ => None,
-    }
+    if is_wanted { !rules.is_empty() && !is_bound(prefix) && !is_bound(GATEWAY_PREFIX) } else { is_bound(prefix) }
 }
 
 /// The chains of other programs that see forwarded IPv4 packets. `nft` parses its arguments, so odd names are left out.
@@ -158,6 +163,8 @@ fn objects<'a>(listing: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Va
 
 /// The name of its table.
 const FIREWALLD: &str = "firewalld";
+const BUS_NAME: &str = "org.fedoraproject.FirewallD1";
+const BUS_PATH: &str = "/org/fedoraproject/FirewallD1";
 const ZONE: &str = "trusted";
 /// Less than the daemon waits for the shim.
 const FIREWALLD_PATIENCE: Duration = Duration::from_secs(15);
@@ -180,12 +187,12 @@ mod tests {
     #[test]
     fn firewalld_gets_the_links_unless_they_have_a_zone() {
         let check = |link: &str, is_wanted| {
-            firewalld_change("skg1", &format!("iifname \"{link}\" goto filter_FWD_x"), is_wanted).unwrap_or_default()
+            needs_firewalld_change("skg1", &format!("iifname \"{link}\" goto filter_FWD_x"), is_wanted)
         };
         let links = ["eth0", "skg2*", "skg1*", "skg*"];
-        assert_eq!(links.map(|it| check(it, true)), ["--add-interface=skg1+", "--add-interface=skg1+", "", ""]);
-        assert_eq!(links.map(|it| check(it, false)), ["", "", "--remove-interface=skg1+", ""]);
-        assert_eq!(firewalld_change("skg1", "", true), None);
+        assert_eq!(links.map(|it| check(it, true)), [true, true, false, false]);
+        assert_eq!(links.map(|it| check(it, false)), [false, false, true, false]);
+        assert!(!needs_firewalld_change("skg1", "", true));
     }
 
     #[test]
