@@ -155,9 +155,10 @@ impl Watch {
         let (ip, port) = (self.address.ip(), self.address.port());
         let flag = if self.origin == Origin::ListenFlag { "--listen" } else { "--advertise" };
         let next = successor.map_or_else(|| format!("ADDRESS:{port}"), |ip| SocketAddr::new(ip, port).to_string());
+        let command = format!("skep install {flag} {next}");
         format!(
             "this machine does not have the address {ip}, at which the other nodes look for it: bring the address back, or \
-             run `skep install {flag} {next}` (without systemd: restart skep with that flag)"
+             run `{command}` (without systemd: restart skep with that flag)"
         )
     }
 }

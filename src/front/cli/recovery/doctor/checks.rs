@@ -109,7 +109,7 @@ fn for_machine(facts: &Facts, hint: String) -> String {
     if !facts.dir.is_installed {
         return hint;
     }
-    hint.replace("`skep run --", "`skep install --").replace("`skep install --data-dir", "`skep run --data-dir")
+    hint.replace("skep run --", "skep install --").replace("skep install --data-dir", "skep run --data-dir")
 }
 
 const MIB: u64 = 1 << 20;

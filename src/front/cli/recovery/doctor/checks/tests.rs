@@ -487,10 +487,9 @@ fn the_defaults_of_an_earlier_version_are_named_with_the_flags_that_change_them(
 
 #[test]
 fn an_installed_node_is_advised_the_commands_of_an_installation() {
-    for (is_installed, add, peer) in [
-        (true, "`skep node add --role manager", "`skep install --peer"),
-        (false, "`skep run --join", "`skep run --peer"),
-    ] {
+    for (is_installed, add, peer) in
+        [(true, "skep node add --role manager", "skep install --peer"), (false, "skep run --join", "skep run --peer")]
+    {
         let alone = |facts: &mut Facts| {
             facts.dir.is_installed = is_installed;
             (status_mut(facts).voters, status_mut(facts).reachable) = (1, 1);
