@@ -203,7 +203,9 @@ fn secrets_are_shown_nowhere() {
         }
     }
     // Nor does the disk: it is sealed.
-    for manager in &swarm.managers {
+    for manager in &mut swarm.managers {
+        // A running manager renames the files of its log.
+        manager.kill();
         for entry in std::fs::read_dir(manager.dir.join("raft")).unwrap().flatten() {
             if entry.file_type().unwrap().is_file() {
                 let bytes = std::fs::read(entry.path()).unwrap();
