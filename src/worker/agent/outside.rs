@@ -293,8 +293,8 @@ impl RemoteSwarm {
     /// Handles a manager's word that another instance holds the node.
     fn claim(&mut self, now: Instant, addr: &str, status: Status) {
         if self.session.take().is_some_and(|current| current.heard) {
-            // Only the leader decides, at the next session's claim. One of version 0.3.0 has asked nobody.
-            return self.fail(now, None, status);
+            // A new claim could displace the successor before that has opened its stream.
+            return self.withdraw(&status);
         }
         // The report was lost, as when the managers were down at this machine's start, or were restored from a backup.
         let Some(report) = self.last_report.clone() else { return self.fail(now, None, status) };
