@@ -177,7 +177,7 @@ fn of_node(node: &Node) -> (Key, [Timestamp; 3]) {
 }
 
 fn of_service(service: &Service) -> (Key, [Timestamp; 3]) {
-    (key(Kind::Service, service.id), stored_times(&service.meta, service.job_status.and_then(|job| job.last_execution)))
+    (key(Kind::Service, service.id), stored_times(&service.meta, service.scheduled_from()))
 }
 
 fn stored_times(meta: &Meta, entered: Option<Timestamp>) -> [Timestamp; 3] {

@@ -19,7 +19,7 @@ pub(super) enum Phase<'s, 'a> {
     Active(&'s Entry<'a>),
     Completed,
     Failed(&'s Entry<'a>, restart::Exhausted),
-    /// The node of a global job is not available, and the job does not wait for it.
+    /// The node of a global job is not available, and the job does not wait for it. Or the job has no run yet.
     Skipped,
 }
 
@@ -76,7 +76,7 @@ fn look_at(plan: &mut Plan<'_, '_>, index: &mut SlotIndex, key: SlotKey) {
 
 pub(super) fn phase<'s, 'a>(view: &View<'_>, slot: &'s Slot<'a>) -> Phase<'s, 'a> {
     let Some(newest) = slot.newest().filter(|entry| is_of_this_run(view, entry)) else {
-        return if view.is_open(slot) { Phase::Unstarted } else { Phase::Skipped };
+        return if view.is_open(slot) && !view.service.awaits_first_run() { Phase::Unstarted } else { Phase::Skipped };
     };
     let state = newest.task.status.state;
     match restart::successor(view, newest) {

@@ -72,7 +72,7 @@ pub fn summary(now_ms: u64, state: &State, service: &Service) -> ServiceSummary 
         }
         ServiceMode::Global | ServiceMode::GlobalJob => occupied,
     };
-    let is_settled = is_settled && occupied == desired;
+    let is_settled = is_settled && occupied == desired || service.awaits_first_run();
     let tasks = match failed {
         // A job has failed only when its other slots have ended too.
         Some((reason, task)) if is_settled || !service.spec.mode.is_job() => {

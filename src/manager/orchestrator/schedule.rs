@@ -8,7 +8,7 @@ use super::view::View;
 /// the time that the clock was stepped to, without the time that the last run was for.
 pub(super) fn next_run_ms(view: &View<'_>) -> Option<u64> {
     let next_after = |at_ms| view.settings.next_run_ms(at_ms);
-    let (clock, last_ms) = (&view.clock, view.service.job_status?.last_execution.unwrap_or_default().0);
+    let (clock, last_ms) = (&view.clock, view.service.scheduled_from()?.0);
     let planned_ms = next_after(last_ms)?;
     if last_ms <= clock.wall_ms() {
         return Some(planned_ms);
@@ -16,6 +16,9 @@ pub(super) fn next_run_ms(view: &View<'_>) -> Option<u64> {
     // The last run, on the present clock.
     let ran_ms = clock.wall_ms().saturating_sub(clock.now_ms().saturating_sub(clock.last_run_ms(view.service)));
     let mut after_ms = clock.stepped_to_ms().max(ran_ms);
+    if view.service.awaits_first_run() {
+        return next_after(after_ms);
+    }
     if last_ms.saturating_sub(after_ms) <= CORRECTION_MS {
         // Earlier times come again too. The job keeps its pace, to the nearest time of its schedule.
         after_ms = after_ms.max(ran_ms + (planned_ms - last_ms) / 2);

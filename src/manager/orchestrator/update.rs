@@ -21,7 +21,7 @@ use crate::base::types::workload::image;
 use crate::base::types::{Code, Expect, Kind, Object, Operation, Selector, Status, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::allocator::{allocate_ports, networks};
-use crate::manager::settings::{self, TaskTemplate};
+use crate::manager::settings::{self, Settings, TaskTemplate};
 use crate::manager::volumes;
 
 /// Gives the slots that have changed the tags that do not depend on other slots. It must precede [`reconcile`].
@@ -387,7 +387,11 @@ pub fn begin(
     } else if !is_unfinished {
         service.update_status = None;
     }
-    let runs_again = changes_template || total(&service.spec) != total(&old.spec);
+    let runs_again = if old.awaits_first_run() {
+        service.spec.task.force_update > old.spec.task.force_update || !Settings::of(&service.spec).defers_first_run()
+    } else {
+        changes_template || total(&service.spec) != total(&old.spec)
+    };
     if let Some(job) = service.job_status.as_mut().filter(|_| runs_again) {
         *job = JobStatus { iteration: job.iteration + 1, last_execution: Some(Timestamp(now_ms)) };
     }

@@ -4,17 +4,20 @@
 
 pub mod duration;
 pub mod limits;
+pub mod proxy_protocol;
 mod schedule;
 pub mod warnings;
 
 use std::collections::BTreeMap;
 
+use jiff::tz::TimeZone;
+
 use crate::base::types::object::{
-    ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, ServiceSpec, Task, TaskSpec,
-    UpdateConfig,
+    ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, Service, ServiceSpec, Task,
+    TaskSpec, UpdateConfig,
 };
 use crate::base::types::workload::devices::{self, HostAccess};
-use crate::base::types::workload::{docker_socket, image, volumes};
+use crate::base::types::workload::{docker_socket, drain, image, volumes};
 use crate::base::types::{Code, Status};
 
 use schedule::Schedule;
@@ -27,6 +30,8 @@ pub struct Settings {
     /// How long a new task of an update may take to run.
     pub update_deadline_ms: u64,
     pub schedule: Option<Schedule>,
+    time_zone: TimeZone,
+    runs_at_creation: bool,
     pub proxy_protocol: Option<u8>,
     /// DNS lists its tasks before they are healthy.
     pub dns_lists_unready: bool,
@@ -38,6 +43,8 @@ impl Default for Settings {
             disconnect_wait_ms: 0,
             update_deadline_ms: 600_000,
             schedule: None,
+            time_zone: TimeZone::UTC,
+            runs_at_creation: true,
             proxy_protocol: None,
             dns_lists_unready: false,
         }
@@ -66,7 +73,12 @@ impl Settings {
 
     /// The first time of the schedule after `after_ms`.
     pub fn next_run_ms(&self, after_ms: u64) -> Option<u64> {
-        self.schedule.as_ref()?.next_run_ms(after_ms)
+        self.schedule.as_ref()?.next_run_ms(after_ms, &self.time_zone)
+    }
+
+    /// Whether a job's first run is at a time of its schedule.
+    pub const fn defers_first_run(&self) -> bool {
+        self.schedule.is_some() && !self.runs_at_creation
     }
 
     /// Changes nothing if it fails.
@@ -77,20 +89,21 @@ impl Settings {
                 self.update_deadline_ms =
                     Some(duration::label_ms(value)?).filter(|ms| *ms > 0).ok_or("it must be above 0")?;
             }
-            ("skep.proxy-protocol", "v1") => self.proxy_protocol = Some(1),
-            ("skep.proxy-protocol", "v2") => self.proxy_protocol = Some(2),
-            ("skep.proxy-protocol", _) => return Err("it must be v1 or v2".to_owned()),
-            ("skep.dns.unready", _) => {
-                self.dns_lists_unready = value.to_ascii_lowercase().parse().map_err(|_| "it must be true or false")?;
-            }
+            (proxy_protocol::LABEL, "v1") => self.proxy_protocol = Some(1),
+            (proxy_protocol::LABEL, "v2") => self.proxy_protocol = Some(2),
+            (proxy_protocol::LABEL, _) => return Err("it must be v1 or v2".to_owned()),
+            ("skep.dns.unready", _) => self.dns_lists_unready = boolean(value)?,
             // Tasks carry this label, and `docker_socket` reads it.
             (docker_socket::LABEL, docker_socket::READ_ONLY) => {}
             (docker_socket::LABEL, _) => return Err("it must be read-only".to_owned()),
             (volumes::LABEL, volumes::PIN) => {}
             (volumes::LABEL, _) => return Err("it must be pin".to_owned()),
             // Tasks carry these labels.
+            (drain::LABEL, _) => _ = drain::parse_ms(value)?,
             _ if devices::LABELS.contains(&key) => HostAccess::default().set(key, value)?,
             (SCHEDULE_LABEL, _) => self.schedule = Some(Schedule::parse(value)?),
+            (TIME_ZONE_LABEL, _) => self.time_zone = schedule::time_zone(value)?,
+            (RUN_AT_CREATION_LABEL, _) => self.runs_at_creation = boolean(value)?,
             _ => return Err("skep has no such setting".to_owned()),
         }
         Ok(())
@@ -100,8 +113,7 @@ impl Settings {
 /// Refuses a label that a manager of the swarm's feature level cannot read. As leader, it would drop all of the settings.
 pub fn check_level(labels: &BTreeMap<String, String>, feature_level: u32) -> Result<(), Status> {
     let of_devices = devices::LABELS.map(|label| (label, devices::LEVEL));
-    let mut levels =
-        [(docker_socket::LABEL, docker_socket::LEVEL), (volumes::LABEL, volumes::LEVEL)].into_iter().chain(of_devices);
+    let mut levels = LABEL_LEVELS.iter().copied().chain(of_devices);
     if let Some((label, level)) = levels.find(|(label, level)| labels.contains_key(*label) && feature_level < *level) {
         let message = format!("label {label} needs feature level {level}");
         return Err(Status::new(Code::FailedPrecondition, message).with_hint("upgrade every manager"));
@@ -121,22 +133,37 @@ fn own_labels(labels: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, 
     labels.iter().filter(|(key, _)| key.starts_with("skep.")).map(|(key, value)| (key.as_str(), value.trim()))
 }
 
+fn boolean(value: &str) -> Result<bool, &'static str> {
+    value.to_ascii_lowercase().parse().map_err(|_| "it must be true or false")
+}
+
 fn is_duration_label(key: &str) -> bool {
     matches!(key, WAIT_LABEL | DEADLINE_LABEL)
 }
 
+/// The feature level that has introduced each label, if it is above that of services.
+const LABEL_LEVELS: &[(&str, u32)] = &[
+    (docker_socket::LABEL, docker_socket::LEVEL),
+    (volumes::LABEL, volumes::LEVEL),
+    (TIME_ZONE_LABEL, 5),
+    (RUN_AT_CREATION_LABEL, 5),
+];
 /// From this level on, labels take every duration that flags take.
 const SHARED_DURATIONS_LEVEL: u32 = 4;
 const WAIT_LABEL: &str = "skep.disconnect.wait";
 const DEADLINE_LABEL: &str = "skep.update.deadline";
 pub const SCHEDULE_LABEL: &str = "skep.schedule";
+const TIME_ZONE_LABEL: &str = "skep.schedule.timezone";
+const RUN_AT_CREATION_LABEL: &str = "skep.schedule.run-at-creation";
 /// The labels, for hints.
 pub const LABELS: &str = "skep.disconnect.wait=10m|never, skep.update.deadline=10m|never, skep.schedule='0 3 * * *', \
+                          skep.schedule.timezone=Europe/Berlin, skep.schedule.run-at-creation=false, \
                           skep.proxy-protocol=v1|v2, skep.dns.unready=true, skep.docker-socket=read-only, \
                           skep.volumes=pin, skep.devices=/dev/A,/dev/B, skep.privileged=true, skep.shm-size=256m, \
-                          skep.port-addresses=127.0.0.1:8080:80";
+                          skep.port-addresses=127.0.0.1:8080:80, skep.drain=30s";
 /// The service labels that change the task itself, so that a change replaces it.
-pub const TASK_LABELS: [&str; 5] = [
+pub const TASK_LABELS: [&str; 6] = [
+    drain::LABEL,
     docker_socket::LABEL,
     devices::DEVICES_LABEL,
     devices::PRIVILEGED_LABEL,
@@ -186,6 +213,8 @@ pub struct TaskTemplate {
     ports: Vec<PortConfig>,
     has_read_only_socket: bool,
     host_access: HostAccess,
+    drain_limit_ms: Option<u64>,
+    proxy_protocol: Option<u8>,
 }
 
 impl TaskTemplate {
@@ -239,23 +268,27 @@ impl TaskTemplate {
             ports,
             has_read_only_socket: docker_socket::is_read_only(service_labels),
             host_access: HostAccess::of(service_labels),
+            drain_limit_ms: drain::limit_ms(service_labels),
+            proxy_protocol: None,
         }
     }
 
     pub fn of(spec: &ServiceSpec) -> Self {
-        Self::new(&spec.task, ports(spec), &spec.annotations.labels)
+        let proxy_protocol = proxy_protocol::of_spec(spec);
+        Self { proxy_protocol, ..Self::new(&spec.task, ports(spec), &spec.annotations.labels) }
     }
 
-    pub fn of_task(task: &Task) -> Self {
+    pub fn of_task(task: &Task, service: &Service) -> Self {
         let ports = task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.spec.ports);
-        Self::new(&task.spec, ports, &task.service_annotations.labels)
+        let proxy_protocol = proxy_protocol::of_task(task, service);
+        Self { proxy_protocol, ..Self::new(&task.spec, ports, &task.service_annotations.labels) }
     }
 
     /// If this template pins the tag of a task's image: whether the task runs that digest, and the rest of the template.
-    pub fn is_pinning_of(&self, task: &Task) -> Option<bool> {
+    pub fn is_pinning_of(&self, task: &Task, service: &Service) -> Option<bool> {
         let pinned = &self.spec.container()?.image;
         let digest = image::added_digest(&task.spec.container()?.image, pinned)?;
-        let mut own = Self::of_task(task);
+        let mut own = Self::of_task(task, service);
         if let Runtime::Container(container) = &mut own.spec.runtime {
             container.image.clone_from(pinned);
         }
@@ -308,6 +341,10 @@ mod tests {
             ("skep.update.deadline", "0s"),
             ("skep.schedule", "* * * * * *"),
             ("skep.schedule", "0 0 30 2 *"),
+            (TIME_ZONE_LABEL, "Europe/Nowhere"),
+            (TIME_ZONE_LABEL, "Etc/Unknown"),
+            (TIME_ZONE_LABEL, "UTC+2"),
+            (RUN_AT_CREATION_LABEL, "no"),
             ("skep.proxy-protocol", "v3"),
         ] {
             assert!(parse(key, value).is_err_and(|error| error.contains(key)), "{key}={value}");
@@ -328,6 +365,15 @@ mod tests {
         let is_allowed = |value: &str, level| check_level(&[(WAIT_LABEL.into(), value.into())].into(), level).is_ok();
         assert!(["1.5h", "1h 30m", "1M", "Never"].iter().all(|value| is_allowed(value, 3)));
         assert!(!is_allowed(".5h", 3) && is_allowed(".5h", 4));
+    }
+
+    #[test]
+    fn a_label_that_older_managers_do_not_know_waits_for_its_level() {
+        for &(label, level) in LABEL_LEVELS {
+            let check = |level| check_level(&[(label.into(), "1s".into())].into(), level).map_err(|it| it.message);
+            assert_eq!(check(level - 1), Err(format!("label {label} needs feature level {level}")));
+            assert_eq!(check(level), Ok(()));
+        }
     }
 
     #[test]

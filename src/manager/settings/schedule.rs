@@ -1,12 +1,11 @@
-//! The cron expression of a scheduled job.
+//! The cron expression of a scheduled job, and its time zone.
 
-use std::cmp::Ordering;
+use croner::Cron;
+use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
+use jiff::Timestamp;
+use jiff::tz::{TimeZone, TimeZoneDatabase};
 
-use croner::parser::{CronParser, Seconds, Year};
-use croner::{CivilDate, CivilDateTime, CivilTime, Cron, CronDateTime, CronError, Resolution, Weekday};
-use time::{Date, Month, UtcDateTime};
-
-/// Five cron fields, in UTC.
+/// Five cron fields.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     cron: Cron,
@@ -20,9 +19,11 @@ impl Schedule {
         let is_star = |index| text.split_whitespace().nth(index).is_some_and(|field| field.starts_with(['*', '?']));
         let read = |needs_both, is_relaxed| {
             let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
-            let cron = parser.dom_and_dow(needs_both).build().parse(text);
+            let cron = parser.fixed_time_rule(FixedTimeRule::NoWildcard).dom_and_dow(needs_both).build().parse(text);
             let cron = cron.map_err(|error| format!("it must be five cron fields: {error}"))?;
-            Ok::<_, String>(Some(Self { cron, is_relaxed }).filter(|schedule| schedule.next_run_ms(0).is_some()))
+            Ok::<_, String>(
+                Some(Self { cron, is_relaxed }).filter(|schedule| schedule.next_run_ms(0, &TimeZone::UTC).is_some()),
+            )
         };
         match read(is_star(2) || is_star(4), false)? {
             Some(schedule) => Ok(schedule),
@@ -30,45 +31,18 @@ impl Schedule {
         }
     }
 
-    /// The first time of the schedule after `after_ms`.
-    pub(super) fn next_run_ms(&self, after_ms: u64) -> Option<u64> {
-        let after = Utc(UtcDateTime::from_unix_timestamp(i64::try_from(after_ms / 1000).ok()?).ok()?);
-        u64::try_from(self.cron.find_next_occurrence(&after, false).ok()?.0.unix_timestamp() * 1000).ok()
+    /// The first time of the schedule after `after_ms`. A fixed time that daylight saving skips or repeats comes once.
+    pub(super) fn next_run_ms(&self, after_ms: u64, zone: &TimeZone) -> Option<u64> {
+        let after = Timestamp::from_second(i64::try_from(after_ms / 1000).ok()?).ok()?;
+        let next = self.cron.find_next_occurrence(&after.to_zoned_datetime(zone.clone()), false).ok()?;
+        u64::try_from(next.timestamp().as_millisecond()).ok()
     }
 }
 
-/// Lets `croner` work with the dates of `time`.
-#[derive(Clone)]
-struct Utc(UtcDateTime);
-
-impl CronDateTime for Utc {
-    fn to_civil(&self) -> CivilDateTime {
-        let ((year, month, day), (hour, minute, second)) = (self.0.to_calendar_date(), self.0.as_hms());
-        CivilDateTime::new(
-            CivilDate::from_parts_unchecked(year, u8::from(month).into(), day.into()),
-            CivilTime::from_parts_unchecked(hour.into(), minute.into(), second.into()),
-        )
-    }
-
-    fn civil_weekday(&self) -> Weekday {
-        Weekday::from_days_from_sunday(self.0.weekday().number_days_from_sunday().into())
-    }
-
-    fn resolve_civil(&self, civil: CivilDateTime) -> Result<Resolution<Self>, CronError> {
-        Month::try_from(civil.month() as u8)
-            .and_then(|month| Date::from_calendar_date(civil.year(), month, civil.day() as u8))
-            .and_then(|date| date.with_hms(civil.hour() as u8, civil.minute() as u8, civil.second() as u8))
-            .map(|time| Resolution::Single(Self(time.as_utc())))
-            .map_err(|_| CronError::InvalidDate)
-    }
-
-    fn checked_add_seconds(&self, seconds: i64) -> Option<Self> {
-        self.0.checked_add(time::Duration::seconds(seconds)).map(Self)
-    }
-
-    fn cmp_instant(&self, other: &Self) -> Ordering {
-        self.0.cmp(&other.0)
-    }
+/// A zone of the built-in database. The files of a machine are never read: they may differ from manager to manager.
+pub(super) fn time_zone(name: &str) -> Result<TimeZone, &'static str> {
+    let zone = TimeZoneDatabase::bundled().get(name).ok().filter(|zone| !zone.is_unknown());
+    zone.ok_or("it must be the name of a time zone, such as Europe/Berlin")
 }
 
 #[cfg(test)]
@@ -78,8 +52,28 @@ mod tests {
     /// The first runs, as days of 1970. The year began on a Thursday.
     fn days(text: &str) -> Vec<u64> {
         let schedule = Schedule::parse(text).expect(text);
-        let runs = std::iter::successors(schedule.next_run_ms(0), |last| schedule.next_run_ms(*last));
+        let runs = std::iter::successors(Some(0), |last| schedule.next_run_ms(*last, &TimeZone::UTC)).skip(1);
         runs.take(3).map(|ms| ms / 86_400_000 + 1).collect()
+    }
+
+    #[test]
+    fn daylight_saving_neither_drops_nor_repeats_a_fixed_time() {
+        let berlin = time_zone("Europe/Berlin").expect("it is built in");
+        // Its clocks change at 01:00 UTC on both days. The runs are in minutes after midnight UTC.
+        for (text, day, expected) in [
+            ("30 2 * * *", "2027-03-28", [60, 1470]),
+            ("30 2,14 * * *", "2027-03-28", [60, 750]),
+            ("30 * * * *", "2027-03-28", [30, 90]),
+            ("30 2 * * *", "2027-10-31", [30, 1530]),
+            ("30 2,14 * * *", "2027-10-31", [30, 810]),
+            ("30 * * * *", "2027-10-31", [30, 90]),
+        ] {
+            let midnight_ms = format!("{day}T00:00Z").parse::<Timestamp>().expect(day).as_millisecond() as u64;
+            let schedule = Schedule::parse(text).expect(text);
+            let runs = std::iter::successors(Some(midnight_ms), |last| schedule.next_run_ms(last + 1500, &berlin));
+            let minutes = Vec::from_iter(runs.skip(1).take(2).map(|ms| (ms - midnight_ms) / 60_000));
+            assert_eq!(minutes, expected, "{text} on {day}");
+        }
     }
 
     #[test]

@@ -3,14 +3,17 @@
 //! These are warnings because Swarm or released versions accept such specs. A message names a field as the leader's refusals do,
 //! and never shows the value of a variable.
 
-use super::{DEADLINE_LABEL, SCHEDULE_LABEL, Settings, duration, is_duration_label, own_labels, ports};
+use super::{
+    DEADLINE_LABEL, RUN_AT_CREATION_LABEL, SCHEDULE_LABEL, Settings, TIME_ZONE_LABEL, duration, is_duration_label,
+    own_labels, ports,
+};
 use crate::base::types::object::{
     ContainerSpec, FailureAction, GenericResource, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol,
     PublishMode, RestartCondition, RestartPolicy, ServiceMode, ServiceSpec, UpdateOrder,
 };
 use crate::base::types::workload::network::{HOST_NETWORK_ID, MTU_OPTION};
 use crate::base::types::workload::tunnel;
-use crate::base::types::workload::{docker_socket, volumes};
+use crate::base::types::workload::{docker_socket, drain, volumes};
 use crate::manager::constraint::Key;
 
 pub fn of_service(spec: &ServiceSpec) -> Vec<String> {
@@ -69,6 +72,10 @@ impl Warnings {
         for (key, value) in own_labels(labels).filter(|(key, _)| is_duration_label(key)) {
             self.0.extend(duration::surprise(value).map(|meaning| format!("label {key}: {meaning}")));
         }
+        for label in [TIME_ZONE_LABEL, RUN_AT_CREATION_LABEL] {
+            let is_unused = labels.contains_key(label) && settings.schedule.is_none();
+            self.ignored_if(is_unused, &format!("label {label}"), "the service has no label skep.schedule");
+        }
         if settings.schedule.is_some_and(|schedule| schedule.is_relaxed) {
             self.0.push(format!("label {SCHEDULE_LABEL}: no day matches both day fields, so it runs when one matches"));
         }
@@ -81,6 +88,9 @@ impl Warnings {
         let has_overlay = spec.task.networks.iter().chain(&spec.networks).any(|it| it.target != HOST_NETWORK_ID);
         let why = "the service is on no overlay network";
         self.ignored_if(settings.dns_lists_unready && !has_overlay, "label skep.dns.unready", why);
+        let is_balanced = is_proxied || has_overlay && spec.task.container().is_some_and(|it| !it.is_host());
+        let why = "the service has neither a TCP port in ingress mode nor containers on an overlay network";
+        self.ignored_if(labels.contains_key(drain::LABEL) && !is_balanced, "label skep.drain", why);
         let mut mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
         let is_unused = docker_socket::is_read_only(labels) && !mounts.any(|it| matches!(it.kind, MountKind::Bind(_)));
         self.ignored_if(is_unused, "label skep.docker-socket", "the service does not mount /var/run/docker.sock");

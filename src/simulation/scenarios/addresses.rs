@@ -1,7 +1,6 @@
 //! The nodes' own addresses and ports: what subnets, published ports and routes make of them.
 
 use super::*;
-use crate::base::types::api::FEATURE_LEVEL;
 use crate::base::types::workload::addresses::AddressCheck;
 use crate::base::types::{Code, Operation, Status};
 use crate::manager::allocator::networks;
@@ -62,7 +61,7 @@ fn new_networks_come_from_the_pools_that_are_set() {
     set_pool(&mut world, &["172.30.0.0/24", "172.31.0.0/25"], Some(25)).unwrap();
     assert_eq!([next_subnet(&mut world), next_subnet(&mut world)], ["172.30.0.128/25", "172.31.0.0/25"]);
     assert_eq!(world.try_create_network("more", "", |_| {}).unwrap_err().code, Code::FailedPrecondition);
-    let mut old = Cluster { feature_level: FEATURE_LEVEL - 1, ..world.state().cluster().unwrap().clone() };
+    let mut old = Cluster { feature_level: 3, ..world.state().cluster().unwrap().clone() };
     assert!(crate::manager::allocator::set_default_pool(&mut old, &[], Some(26)).is_err());
 }
 

@@ -102,3 +102,33 @@ fn a_node_that_was_frozen_at_any_point_of_a_start_does_not_repeat_a_job_that_has
     }
     assert!(moved > 1, "the frozen node had the assignment and no process in {moved} runs");
 }
+
+/// Its first run is half an hour after the beginning of a world, which is 08:00 UTC.
+fn deferred(mode: ServiceMode) -> Spec {
+    let spec = Spec::job("a", 1, 1).with(|it| it.mode = mode).label("skep.schedule", "0 14 * * *");
+    spec.label("skep.schedule.timezone", "Asia/Kolkata").label("skep.schedule.run-at-creation", "false")
+}
+
+const ONE_SLOT: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+
+#[test]
+fn a_job_can_wait_for_the_first_time_of_its_schedule_in_its_time_zone() {
+    for spec in [ONE_SLOT, ServiceMode::GlobalJob].map(deferred) {
+        let mut world = settled(1, &spec);
+        world.update(&spec.env("V=2"));
+        world.run(29 * 60_000);
+        assert_eq!((world.summary("a").tasks, world.tasks("a").len()), (Convergence::Converged, 0));
+        world.run(60_000);
+        assert_eq!((world.summary("a").completed, world.tasks("a").len()), (1, 1));
+    }
+}
+
+#[test]
+fn a_job_that_waits_for_its_schedule_runs_by_force_or_when_it_loses_the_label() {
+    for next in [deferred(ONE_SLOT).with(|it| it.task.force_update += 1), Spec::job("a", 1, 1)] {
+        let mut world = settled(1, &deferred(ONE_SLOT));
+        world.update(&next);
+        world.settle();
+        assert_eq!(world.summary("a").completed, 1);
+    }
+}

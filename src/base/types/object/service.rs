@@ -149,12 +149,24 @@ pub enum UpdateState {
     RollbackCompleted,
 }
 
+impl Service {
+    /// Whether it is a job that has no tasks until the first time of its schedule.
+    pub(crate) fn awaits_first_run(&self) -> bool {
+        self.job_status.is_some_and(|job| job.last_execution.is_none())
+    }
+
+    /// The time from which a job's schedule counts.
+    pub(crate) fn scheduled_from(&self) -> Option<Timestamp> {
+        self.job_status.map(|job| job.last_execution.unwrap_or(self.meta.created_at))
+    }
+}
+
 /// Which run of a job this is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobStatus {
     /// Raised for each run; tasks of older ones are ended.
     pub iteration: u64,
-    /// When this run began.
+    /// When this run began. `None` while a job waits for the first time of its schedule.
     pub last_execution: Option<Timestamp>,
 }
 

@@ -18,6 +18,9 @@ use crate::manager::{encryption, volumes};
 
 pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanation {
     let (counts, name) = (progress::summary(now_ms, state, service), &service.spec.annotations.name);
+    if service.awaits_first_run() {
+        return Explainer::new(state, now_ms).finish(format!("{name}: waits for the first time of its schedule"));
+    }
     let mut summary = match service.spec.mode.is_job() {
         true => format!("{name}: {} of {} completed, {} running", counts.completed, counts.desired, counts.running),
         false => format!("{name}: {} of {} tasks running", counts.running, counts.desired),

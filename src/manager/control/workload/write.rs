@@ -181,7 +181,8 @@ fn update_cluster(
 
 fn create(state: &State, id: ObjectId, spec: &ServiceSpec, now_ms: u64) -> Result<Vec<Operation>, Reject> {
     let spec = checked_spec(state, spec)?;
-    let job_status = spec.mode.is_job().then_some(JobStatus { iteration: 0, last_execution: Some(Timestamp(now_ms)) });
+    let last_execution = (!settings::Settings::of(&spec).defers_first_run()).then_some(Timestamp(now_ms));
+    let job_status = spec.mode.is_job().then_some(JobStatus { iteration: 0, last_execution });
     let mut service = Service { id, spec, spec_version: Some(Revision(0)), job_status, ..Service::default() };
     check_name_is_free(state, Kind::Service, &service.spec.annotations.name)?;
     check_task_limit(state, None, &service)?;

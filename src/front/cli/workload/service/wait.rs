@@ -347,6 +347,7 @@ fn was_updated(service: &Service, version: Revision) -> bool {
 fn counts(summary: &ServiceSummary, goal: &Goal) -> String {
     let ServiceSummary { running, desired, completed, up_to_date, .. } = summary;
     match goal {
+        _ if summary.service.awaits_first_run() => "waits for the first time of its schedule".to_owned(),
         _ if summary.service.spec.mode.is_job() => {
             format!("{completed} of {desired} tasks completed, {running} running")
         }
