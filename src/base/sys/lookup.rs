@@ -100,7 +100,7 @@ fn addresses(output: &str, port: u16) -> Vec<SocketAddr> {
     found
 }
 
-/// The shim asks on its loop, for each task that it starts. So the deadline is short, and an answer is kept for a while.
+/// The shim asks for each task that it starts, so an answer is kept for a while.
 fn account(database: &'static str, name: &str) -> Option<String> {
     let key = (database, name.to_owned());
     if let Some((_, line)) = recent_accounts().get(&key) {
@@ -156,7 +156,7 @@ const SWITCH_FILES: [&str; 2] = ["/etc/nsswitch.conf", "/usr/etc/nsswitch.conf"]
 const PROGRAMS: [&str; 3] = ["/usr/bin/getent", "/bin/getent", "/run/current-system/sw/bin/getent"];
 /// Avahi waits 5 s for a family of addresses that a host lacks.
 const HOST_TIMEOUT: Duration = Duration::from_secs(8);
-const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(1);
+const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCOUNT_LIFETIME: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use rustix::fs::Access;
 use rustix::mount::UnmountFlags;
 use serde::{Deserialize, Serialize};
 
-use super::user::{Accounts, Credentials};
+use super::user::Credentials;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::error::describe;
 use crate::base::sys::tree;
@@ -47,13 +47,8 @@ impl Directories {
         self.scratch.iter().chain(&self.files).map(PathBuf::as_path)
     }
 
-    pub fn create(
-        &self,
-        secrets: &[FileSpec],
-        configs: &[FileSpec],
-        owner: &Credentials,
-        accounts: &Accounts,
-    ) -> Result<(), String> {
+    /// The owner of each file is a pair of numbers by now.
+    pub fn create(&self, secrets: &[FileSpec], configs: &[FileSpec], owner: &Credentials) -> Result<(), String> {
         let failed = |dir: &Path, error| format!("cannot create {}: {}", dir.display(), describe(&error));
         for dir in self.paths() {
             DirBuilder::new().mode(0o700).create(dir).map_err(|error| failed(dir, error))?;
@@ -65,7 +60,7 @@ impl Directories {
                     fs::create_dir(&dir).and_then(|()| fs::set_permissions(&dir, Permissions::from_mode(0o755)));
                 created.map_err(|error| failed(&dir, error))?;
                 for file in files {
-                    write_file(&dir, file, owner, accounts)
+                    write_file(&dir, file, owner)
                         .map_err(|why| format!("cannot write {:?} in the task's {name}: {why}", file.target.name))?;
                 }
             }
@@ -88,19 +83,13 @@ impl Directories {
     }
 }
 
-/// Removes only links and empty directories, so a volume that stays mounted loses nothing.
+/// A volume that stays mounted loses nothing.
 fn detach_volumes(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
-        let path = entry?.path();
-        if path.is_symlink() {
-            fs::remove_file(path)?;
-        } else {
-            // It fails for a directory whose mount was never made.
-            let _ = rustix::mount::unmount(&path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
-            fs::remove_dir(path)?;
-        }
+        // It fails for a link, and for a directory whose mount was never made.
+        let _ = rustix::mount::unmount(entry?.path(), UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
     }
-    fs::remove_dir(dir)
+    tree::remove(dir)
 }
 
 /// A path for a new directory of secrets and configs.
@@ -125,12 +114,10 @@ pub fn remove_tree(dir: &Path) {
     }
 }
 
-fn write_file(dir: &Path, file: &FileSpec, owner: &Credentials, accounts: &Accounts) -> Result<(), String> {
+fn write_file(dir: &Path, file: &FileSpec, owner: &Credentials) -> Result<(), String> {
     let target = &file.target;
     let name = Path::new(&target.name).file_name().ok_or("the target has no file name")?;
-    // Clients send 0 when the user gave no owner.
-    let uid = if matches!(target.uid.as_str(), "" | "0") { owner.uid } else { accounts.uid(&target.uid)? };
-    let gid = if matches!(target.gid.as_str(), "" | "0") { owner.gid } else { accounts.gid(&target.gid)? };
+    let (uid, gid) = (target.uid.parse().unwrap_or(owner.uid), target.gid.parse().unwrap_or(owner.gid));
     let mut created = File::create_new(dir.join(name)).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => "another target has the same file name".to_owned(),
         _ => describe(&error),

@@ -9,7 +9,8 @@ use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FlockOperation, Mode, OFlags, flock};
+use rustix::fs::{FlockOperation, Mode, OFlags, ResolveFlags, flock};
+use rustix::io::Errno;
 use zeroize::Zeroizing;
 
 use super::directories::SHARED_MEMORY;
@@ -83,7 +84,12 @@ impl Entry {
 /// The lock is shared, so that a new binary takes its own while it still holds the inherited one.
 fn lock(dir: &Path) -> Option<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let dir = rustix::fs::open(dir, flags, Mode::empty()).ok()?;
+    let parent = rustix::fs::open(dir.parent()?, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
+    // What the task has mounted on its directory may not answer.
+    let dir = match rustix::fs::openat2(parent, dir.file_name()?, flags, Mode::empty(), ResolveFlags::NO_XDEV) {
+        Err(Errno::NOSYS | Errno::PERM) => rustix::fs::open(dir, flags, Mode::empty()).ok()?,
+        opened => opened.ok()?,
+    };
     flock(&dir, FlockOperation::NonBlockingLockShared).ok().map(|()| dir)
 }
 

@@ -1,7 +1,7 @@
 //! The file in which the processes of a task name themselves, between `fork` and `exec`.
 //!
 //! The shim learns a pid only after the fork, and may be killed before it has written it down. The child holds a copy of
-//! the shim's lock until it executes its program, so the next shim starts only after the child has written this file.
+//! the shim's lock until it has written this file, so the next shim starts only after that.
 //!
 //! The file has a slot for each [`Role`], with the beginning of `/proc/self/stat`. Both lie in one block, so a probe needs
 //! no free space.

@@ -6,10 +6,10 @@
 #![allow(unsafe_code)]
 
 use std::collections::BTreeMap;
-use std::ffi::CString;
+use std::ffi::{CString, c_char};
 use std::fs::File;
-use std::io;
-use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd, RawFd};
+use std::io::{self, PipeReader, Read as _};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -39,6 +39,51 @@ pub struct Environment {
     /// The task publishes a port below 1024 in host mode.
     #[serde(default)]
     pub binds_low_port: bool,
+}
+
+/// A child that may not have executed its program yet. Its descriptor is readable once it has, or has failed to.
+#[derive(Debug)]
+pub struct Spawning {
+    pub pid: i32,
+    report: PipeReader,
+    program: String,
+    environment: Environment,
+}
+
+impl Spawning {
+    /// As [`spawn`], but does not wait for the steps that a task can hold up: its cgroup may be frozen, its directory and its
+    /// program may be on a share that does not answer, and its user may stop the child. Before Linux 5.9 it does wait.
+    pub fn begin(
+        argv: &[String],
+        environment: &Environment,
+        cgroup: &Cgroup,
+        output: [OwnedFd; 2],
+        slot: Option<Slot>,
+    ) -> Result<Self, String> {
+        let program = argv.first().ok_or("the command is empty")?.clone();
+        let mut setup = Setup::new(environment, cgroup, slot)?;
+        let (report, detached) = Detached::new(argv, environment, &setup.cgroup_files)
+            .map_err(|error| explain(&error, &program, environment))?;
+        setup.detached = Some(detached);
+        let [stdout, stderr] = output.map(Stdio::from);
+        let pid = start(argv, environment, setup, [Stdio::null(), stdout, stderr])?;
+        Ok(Self { pid, report, program, environment: environment.clone() })
+    }
+
+    /// `None` while the child is on its way. An error is returned once, and the child then exits by itself.
+    pub fn outcome(&mut self) -> Option<Result<(), String>> {
+        let mut number = [0; 4];
+        if self.report.read(&mut number).ok()? == 0 {
+            return Some(Ok(()));
+        }
+        Some(Err(explain(&io::Error::from_raw_os_error(i32::from_ne_bytes(number)), &self.program, &self.environment)))
+    }
+}
+
+impl AsFd for Spawning {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.report.as_fd()
+    }
 }
 
 /// Starts a process in a session of its own, as a child subreaper, and returns its pid. The caller reaps it.
@@ -162,6 +207,7 @@ pub fn unblock_signals() {
 
 /// What the child does between `fork` and `exec`.
 struct Setup {
+    detached: Option<Detached>,
     has_terminal: bool,
     slot: Option<Slot>,
     cgroup_files: Vec<File>,
@@ -174,6 +220,69 @@ struct Setup {
     no_new_privileges: bool,
     /// The process keeps `CAP_NET_BIND_SERVICE`, which the shim has.
     binds_low_port: bool,
+}
+
+/// What a child needs to execute its program by itself. `Command::spawn` returns when the child closes a pipe, which it
+/// would else do only with that `exec`.
+struct Detached {
+    report: OwnedFd,
+    /// Sorted. All others are closed, or a child that hangs would keep the shim's lock and connections.
+    kept: Vec<u32>,
+    argv: Strings,
+    variables: Strings,
+}
+
+/// An array of C strings that ends in a null pointer.
+struct Strings {
+    owned: Vec<CString>,
+    addresses: Vec<usize>,
+}
+
+impl Strings {
+    fn new(texts: impl Iterator<Item = String>) -> io::Result<Self> {
+        let owned = texts.map(CString::new).collect::<Result<Vec<_>, _>>()?;
+        Ok(Self { addresses: owned.iter().map(|text| text.as_ptr().expose_provenance()).chain([0]).collect(), owned })
+    }
+}
+
+impl Detached {
+    /// Also returns the parent's end of the report. `argv` is not empty.
+    fn new(argv: &[String], environment: &Environment, needed: &[File]) -> io::Result<(PipeReader, Self)> {
+        let (reader, writer) = io::pipe()?;
+        rustix::io::ioctl_fionbio(&reader, true)?;
+        let kept = needed.iter().map(File::as_raw_fd).chain([writer.as_raw_fd()]);
+        let mut kept = Vec::from_iter(kept.map(i32::cast_unsigned));
+        kept.sort_unstable();
+        let variables = Strings::new(environment.variables.iter().map(|(name, value)| format!("{name}={value}")))?;
+        Ok((reader, Self { report: writer.into(), kept, argv: Strings::new(argv.iter().cloned())?, variables }))
+    }
+
+    /// Only for the child.
+    fn run(&self, setup: &Setup) -> ! {
+        unsafe extern "C" {
+            static mut environ: *const *const c_char;
+        }
+        let mut first = 3;
+        for kept in self.kept.iter().copied().chain([u32::MAX]) {
+            if first < kept {
+                // SAFETY: this function does not return, so no owner of a closed descriptor uses or drops it.
+                unsafe { libc::syscall(libc::SYS_close_range, first, kept - 1, 0_u32) };
+            }
+            first = first.max(kept.saturating_add(1));
+        }
+        let error = setup.become_task().err().unwrap_or_else(|| {
+            // SAFETY: the child has one thread. Both arrays end in a null pointer, and outlive the call with their strings.
+            unsafe {
+                environ = self.variables.addresses.as_ptr().cast();
+                libc::execvp(self.argv.owned[0].as_ptr(), self.argv.addresses.as_ptr().cast());
+            }
+            io::Error::last_os_error()
+        });
+        // The parent may have been replaced.
+        let _ = rustix::io::write(&self.report, &error.raw_os_error().unwrap_or(libc::EINVAL).to_ne_bytes());
+        // SAFETY: the call takes no pointer, and runs none of the parent's handlers.
+        unsafe { libc::_exit(127) }
+    }
 }
 
 /// The child can report only one number, so the step that failed goes in the bits above the error number.
@@ -196,6 +305,7 @@ impl Setup {
         let Credentials { uid, gid, groups } = &environment.credentials;
         let groups = groups.as_ref().map(|groups| groups.iter().copied().map(Gid::from_raw).collect());
         Ok(Self {
+            detached: None,
             has_terminal: false,
             slot,
             cgroup_files: cgroup.open().map_err(|error| format!("cannot open the cgroup: {}", describe(&error)))?,
@@ -213,11 +323,6 @@ impl Setup {
     }
 
     fn apply(&self) -> io::Result<()> {
-        let failed = |step: Step| {
-            move |errno: rustix::io::Errno| {
-                io::Error::from_raw_os_error(((step as i32) << STEP_SHIFT) | errno.raw_os_error())
-            }
-        };
         // Not through libc, which refuses the signals that it reserves, although `posix_spawn` leaves them ignored.
         let (default_action, mask_bytes) = ([0_u64; 8], LAST_SIGNAL as usize / 8);
         for signal in (1..=LAST_SIGNAL).map(libc::c_long::from) {
@@ -233,6 +338,13 @@ impl Setup {
         }
         rustix::process::set_child_subreaper(Some(rustix::process::getpid())).map_err(failed(Step::Session))?;
         self.slot.iter().try_for_each(Slot::fill).map_err(failed(Step::Record))?;
+        match &self.detached {
+            Some(detached) => detached.run(self),
+            None => self.become_task(),
+        }
+    }
+
+    fn become_task(&self) -> io::Result<()> {
         rustix::process::umask(Mode::from_raw_mode(0o022));
         for file in &self.cgroup_files {
             rustix::io::write(file, b"0").map_err(failed(Step::Cgroup))?;
@@ -266,6 +378,10 @@ impl Setup {
         }
         rustix::process::chdir(self.dir.as_c_str()).map_err(failed(Step::Directory))
     }
+}
+
+fn failed(step: Step) -> impl Fn(rustix::io::Errno) -> io::Error {
+    move |errno| io::Error::from_raw_os_error(((step as i32) << STEP_SHIFT) | errno.raw_os_error())
 }
 
 fn explain(error: &io::Error, program: &str, environment: &Environment) -> String {

@@ -33,7 +33,8 @@
 //! pid before it executes its program, so the next shim finds it. Each task and each probe is a child subreaper,
 //! so a child that the shim does not know is left over from one that has ended, and is killed. A task's
 //! status is terminal only after those children are gone and its last output is in the log. Secret data is written only to
-//! a tmpfs. Each kind of work has its own part of the descriptors (`budget`).
+//! a tmpfs. Each kind of work has its own part of the descriptors (`budget`). The loop waits for no lock, name service,
+//! mount or file that a task or its spec chooses: a thread (`pending`), a helper or the task's own child does.
 //!
 //! A part may import only from parts above it.
 //!
@@ -48,6 +49,7 @@
 //! | `calls` | what a container needs of the shim |
 //! | `protocol` | the messages between the daemon and the shim |
 //! | `volumes` | gives a process its named volumes |
+//! | `pending` | finds the user and the volumes of a process, off the loop |
 //! | `prepare` | **starts the process of a task** |
 //! | `probe` | one run of a health check |
 //! | `task` | the life of one task |
@@ -71,6 +73,7 @@ mod liveness;
 mod lock;
 mod logs;
 mod output;
+mod pending;
 mod prepare;
 mod probe;
 mod protocol;

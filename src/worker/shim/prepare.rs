@@ -1,4 +1,4 @@
-//! Turns a spec into a running process: user, ports, cgroup, record, directories, output, and then the process.
+//! Turns a spec into a process: ports, cgroup, record, directories, output, and then the process.
 
 use std::fs::File;
 use std::io;
@@ -7,36 +7,35 @@ use std::path::Path;
 
 use super::layout::cannot_write;
 use super::output::Output;
+use super::pending::Ready;
 use super::protocol::Settings;
 use super::record::Record;
-use super::spec::ProcessSpec;
 use super::volumes;
 use crate::base::sys::time::monotonic;
 use crate::base::types::workload::process::Rotation;
 use crate::worker::linux::cgroup::Cgroup;
 use crate::worker::linux::directories::{CONFIGS, Directories, SECRETS};
 use crate::worker::linux::pid_file::{Role, Slot};
-use crate::worker::linux::spawn::{Environment, spawn};
-use crate::worker::linux::user::{Accounts, Credentials};
+use crate::worker::linux::spawn::{Environment, Spawning};
+use crate::worker::linux::user::Credentials;
 use crate::worker::network::ports::TaskPorts;
 
-/// Starts the task whose directory is `dir`, and returns its pid and its output. `record` names all that was set up, also
+/// Starts the task whose directory is `dir`, and returns its process and its output. `record` names all that was set up, also
 /// after an error, which says why the task is rejected.
 pub fn start(
-    spec: &ProcessSpec,
+    ready: &Ready,
     dir: &Path,
     record: &mut Record,
     settings: &Settings,
     ports: &mut TaskPorts,
-) -> Result<(i32, Option<Output>), String> {
-    let accounts = Accounts::load().with_user(&spec.user);
-    let credentials = accounts.credentials(&spec.user, &spec.groups)?;
+) -> Result<(Spawning, Option<Output>), String> {
+    let spec = &ready.spec;
     record.directories =
         Directories::choose(spec.has_files(), spec.volumes.iter().map(|it| it.source.clone()).collect())?;
     record.status.ports = ports.assign(&spec.ports, &settings.task_ports, monotonic())?;
     (record.cgroup, record.limits_warning) = Cgroup::create(spec.id, &spec.limits);
     (record.stop_signal, record.stop_grace_ms, record.rotation) = (spec.stop_signal, spec.stop_grace_ms, spec.rotation);
-    let environment = environment(spec, record, credentials, &accounts);
+    let environment = environment(ready, record);
     record.health_check = spec.health_check.clone().map(|check| (check, environment.clone()));
     record
         .save(dir)
@@ -45,20 +44,19 @@ pub fn start(
         .map_err(|error| cannot_write("write the task's record", &error))?;
     let slot = Slot::open(dir, Role::Main).map_err(|error| cannot_write("write the task's record", &error))?;
 
-    record.directories.create(&spec.secrets, &spec.configs, &environment.credentials, &accounts)?;
+    record.directories.create(&spec.secrets, &spec.configs, &environment.credentials)?;
     if let Some(volumes_dir) = &record.directories.volumes {
-        volumes::attach(&spec.volumes, volumes_dir, &environment.credentials)?;
+        volumes::attach(&ready.volumes, volumes_dir, &environment.credentials)?;
     }
     let (output, streams) = streams(spec.rotation, dir, &environment.credentials)
         .map_err(|error| cannot_write("create the task's output", &error))?;
-    Ok((spawn(&spec.argv, &environment, &record.cgroup, streams, Some(slot))?, output))
+    Ok((Spawning::begin(&spec.argv, &environment, &record.cgroup, streams, Some(slot))?, output))
 }
 
-fn environment(spec: &ProcessSpec, record: &Record, credentials: Credentials, accounts: &Accounts) -> Environment {
+fn environment(Ready { spec, credentials, home, .. }: &Ready, record: &Record) -> Environment {
     let text = |path: &Path| path.to_string_lossy().into_owned();
     let scratch = record.directories.scratch.clone().unwrap_or_default();
     let mut variables = spec.env.clone();
-    let home = accounts.home(credentials.uid).filter(|home| home.is_dir());
     variables.entry("HOME".to_owned()).or_insert_with(|| text(home.as_ref().unwrap_or(&scratch)));
     variables.insert("SKEP_SCRATCH_DIR".to_owned(), text(&scratch));
     if let Some(files) = &record.directories.files {
@@ -74,7 +72,7 @@ fn environment(spec: &ProcessSpec, record: &Record, credentials: Credentials, ac
         variables,
         // An absolute path replaces the scratch directory. No path is ever relative to the shim's directory.
         dir: if spec.dir.is_empty() { scratch } else { scratch.join(&spec.dir) },
-        credentials,
+        credentials: credentials.clone(),
         ulimits: spec.ulimits.clone(),
         oom_score_adj: spec.oom_score_adj,
         no_new_privileges: spec.no_new_privileges,

@@ -10,12 +10,13 @@ use crate::worker::executor::health::HealthCheck;
 use crate::worker::linux::cgroup::Cgroup;
 use crate::worker::linux::pid_file::{self, Role, Slot};
 use crate::worker::linux::procfs;
-use crate::worker::linux::spawn::{self, Environment};
+use crate::worker::linux::spawn::{self, Environment, Spawning};
 
 #[derive(Debug)]
 pub struct Probe {
     pub pid: i32,
     pub deadline: Instant,
+    child: Spawning,
     pipe: PipeReader,
     /// The end of its output.
     output: Vec<u8>,
@@ -39,8 +40,8 @@ impl Probe {
             Ok((reader, [writer.try_clone()?.into(), writer.into()]))
         };
         let (pipe, output) = open().map_err(|error| format!("cannot start the health check: {}", describe(&error)))?;
-        let pid = spawn::spawn(&check.argv, environment, cgroup, output, Slot::open(dir, Role::Probe).ok())?;
-        Ok(Self { pid, deadline: now + check.timeout, pipe, output: Vec::new() })
+        let child = Spawning::begin(&check.argv, environment, cgroup, output, Slot::open(dir, Role::Probe).ok())?;
+        Ok(Self { pid: child.pid, child, deadline: now + check.timeout, pipe, output: Vec::new() })
     }
 
     pub fn read(&mut self) {
@@ -49,8 +50,11 @@ impl Probe {
         self.output = self.output.split_off(self.output.len().saturating_sub(OUTPUT_BYTES));
     }
 
-    /// The end of the output on one line, or `otherwise` if there is none.
+    /// Why it could not start, or the end of its output on one line, or `otherwise` if there is none.
     pub fn error(&mut self, otherwise: &str) -> String {
+        if let Some(Err(error)) = self.child.outcome() {
+            return error;
+        }
         self.read();
         let text = String::from_utf8_lossy(&self.output);
         let words: Vec<&str> =

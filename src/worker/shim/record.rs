@@ -18,7 +18,7 @@ use crate::base::sys::time::wall_ms;
 use crate::base::types::object::{ContainerStatus, TaskState};
 use crate::base::types::workload::process::{Rotation, signal_name};
 use crate::base::types::workload::status::{ENDED_BY_REBOOT, ENDED_WITHOUT_SHIM, OUT_OF_MEMORY};
-use crate::worker::executor::health::HealthCheck;
+use crate::worker::executor::health::{HealthCheck, WAITING_FOR_HEALTH};
 use crate::worker::executor::status::{Status, next_timestamp};
 use crate::worker::linux::cgroup::Cgroup;
 use crate::worker::linux::directories::Directories;
@@ -80,7 +80,7 @@ pub struct Origin {
 #[serde(rename_all = "snake_case")]
 pub enum StopCause {
     Requested,
-    /// With the last probe's output.
+    /// With the last probe's output, which is not saved.
     Unhealthy(String),
     /// The shim itself was told to stop, as when the machine shuts down.
     ShimStopped,
@@ -115,8 +115,22 @@ impl Record {
     pub fn save(&self, dir: &Path) -> io::Result<()> {
         // The line break comes first, to end a line that a full disk has cut short.
         let mut line = vec![b'\n'];
-        serde_json::to_writer(&mut line, self)?;
+        serde_json::to_writer(&mut line, &self.without_probe_output())?;
         File::options().create(true).append(true).open(dir.join(FILE))?.write_all(&line)
+    }
+
+    /// A health check may print a secret.
+    fn without_probe_output(&self) -> Self {
+        let mut record = self.clone();
+        if self.status.state == TaskState::Starting && self.health_check.is_some() && self.process.is_some() {
+            record.set_state(TaskState::Starting, WAITING_FOR_HEALTH, String::new());
+        }
+        if let Some(cause @ StopCause::Unhealthy(_)) = &mut record.stop_cause {
+            *cause = StopCause::Unhealthy("the check's output was lost when the node's shim restarted".to_owned());
+            record.status.error = cause.error().filter(|_| !self.status.error.is_empty()).unwrap_or_default();
+        }
+        record.status.time_ms = self.status.time_ms;
+        record
     }
 
     /// Keeps what a process has started with, for an exec beside it. It is apart from the record, which is saved often.
@@ -243,7 +257,7 @@ impl std::fmt::Display for Exit {
 const VERSION: u32 = 1;
 /// The most saves after the first: launched, started, healthy, draining, signalled, removed, exited, ended.
 const SAVES: usize = 8;
-/// A later save has a status, and may have a probe's output twice.
+/// A later save has a status, and may have an error twice.
 const GROWTH_BYTES: usize = 1536;
 const FILE: &str = "record";
 const ENVIRONMENT_FILE: &str = "environment";

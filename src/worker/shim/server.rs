@@ -226,6 +226,7 @@ impl Server {
             if let Err(error) = self.exchange() {
                 info!("the connection to the daemon has ended: {error}");
                 self.daemon = None;
+                self.supervisor.forget_pending();
                 self.supervisor.set_has_daemon(false);
             }
             self.proxy.exclude(&(self.supervisor.excluded() | self.containers.excluded()));
@@ -372,6 +373,7 @@ impl Server {
             Err(error) => return warn!("cannot take the daemon's connection: {error}"),
         };
         connection.queue(&Event::Hello { version: VERSION, unavailable: user::check_privileges().err() });
+        self.supervisor.forget_pending();
         connection.queue(&Event::Tasks(self.supervisor.take_all()));
         if self.is_stopping {
             connection.queue(&Event::Stopping);
@@ -395,6 +397,10 @@ impl Server {
             && let Some(daemon) = &mut self.daemon
         {
             (daemon.is_backlog_stale, daemon.is_readable) = (true, true);
+            daemon.has_skipped_start |= self.supervisor.forget_pending();
+        }
+        if let Some(settings) = self.daemon.as_ref().and_then(|daemon| daemon.settings.as_ref()) {
+            self.supervisor.start_ready(settings);
         }
         if let Some(daemon) = self.daemon.as_mut().filter(|daemon| daemon.is_readable) {
             match daemon.connection.receive()? {
@@ -446,7 +452,7 @@ impl Server {
             (Request::Start(_) | Request::StartContainer(_), _) if daemon.is_backlog_stale => {
                 daemon.has_skipped_start = true
             }
-            (Request::Start(spec), Some(settings)) => self.supervisor.start(&spec, settings),
+            (Request::Start(spec), _) => self.supervisor.start(*spec),
             (Request::StartContainer(spec), _) => self.supervisor.start_container(&spec),
             (Request::Stop(id), _) => self.supervisor.stop(id, StopCause::Requested),
             (Request::Remove(id), _) => self.supervisor.remove(id),

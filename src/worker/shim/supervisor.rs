@@ -9,6 +9,7 @@ use mio::{Registry, Token};
 use rustix::process::{Pid, Signal, WaitOptions};
 
 use super::layout::Layout;
+use super::pending::Pending;
 use super::protocol::Settings;
 use super::record::{Exit, Origin, StopCause};
 use super::spec::{ContainerSpec, ProcessSpec};
@@ -23,11 +24,13 @@ use crate::worker::network::ports::TaskPorts;
 use crate::worker::network::tunnel;
 
 /// Lower tokens belong to the server.
+const PENDING: Token = Token(7);
 const FIRST_TASK_TOKEN: usize = 8;
 
 #[derive(Debug)]
 pub struct Supervisor {
     context: Context,
+    pending: Pending,
     tasks: BTreeMap<ObjectId, Entry>,
     tokens: BTreeMap<Token, ObjectId>,
     next_token: usize,
@@ -51,6 +54,8 @@ pub struct Supervisor {
 struct Entry {
     task: Task,
     timer: Option<Instant>,
+    /// Since when its end has waited for leftover processes.
+    held_since: Option<Instant>,
 }
 
 impl Supervisor {
@@ -72,6 +77,7 @@ impl Supervisor {
         };
         trash.for_each(|entry| context.delete_later(&entry.path()));
         let mut supervisor = Self {
+            pending: Pending::new(&context.registry, PENDING)?,
             launching: BTreeSet::new(),
             context,
             tasks: BTreeMap::new(),
@@ -92,10 +98,26 @@ impl Supervisor {
         Ok(supervisor)
     }
 
-    pub fn start(&mut self, spec: &ProcessSpec, settings: &Settings) {
-        // The daemon may repeat a request, and waits for an answer.
-        self.changed.insert(spec.id);
-        self.insert(spec.id, |token, context| Task::start(spec, token, settings, context));
+    pub fn start(&mut self, spec: ProcessSpec) {
+        if self.tasks.contains_key(&spec.id) {
+            // The daemon may repeat a request, and waits for an answer.
+            self.changed.insert(spec.id);
+        } else {
+            let claim = Task::claim_for(&spec, &self.context);
+            self.pending.begin(spec, claim);
+        }
+    }
+
+    /// Starts one of the processes that no longer wait.
+    pub fn start_ready(&mut self, settings: &Settings) {
+        if let Some((id, outcome)) = self.pending.take_outcome() {
+            self.insert(id, |token, context| Task::start(id, outcome, token, settings, context));
+        }
+    }
+
+    /// Forgets the processes that still wait. Returns whether there were any.
+    pub fn forget_pending(&mut self) -> bool {
+        !self.pending.forget_all().is_empty()
     }
 
     pub fn start_container(&mut self, spec: &ContainerSpec) {
@@ -104,11 +126,13 @@ impl Supervisor {
     }
 
     pub fn stop(&mut self, id: ObjectId, cause: StopCause) {
+        self.pending.forget(id);
         self.insert(id, |token, context| Task::never_started(id, &cause, token, context));
         self.update(id, |task, now, context| task.stop(cause, now, context));
     }
 
     pub fn remove(&mut self, id: ObjectId) {
+        self.pending.forget(id);
         self.update(id, |task, now, context| {
             if !std::mem::replace(&mut task.record.is_removed, true) && !task.has_ended() {
                 task.save();
@@ -118,10 +142,15 @@ impl Supervisor {
     }
 
     pub fn stop_all(&mut self) {
-        self.live.clone().into_iter().for_each(|id| self.stop(id, StopCause::ShimStopped));
+        self.live
+            .clone()
+            .into_iter()
+            .chain(self.pending.forget_all())
+            .for_each(|id| self.stop(id, StopCause::ShimStopped));
     }
 
     pub fn remove_all(&mut self) {
+        self.forget_pending();
         self.tasks.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.remove(id));
     }
 
@@ -157,7 +186,13 @@ impl Supervisor {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.timers.first().map(|(time, _)| *time).into_iter().chain(self.sweep_at).min()
+        self.timers
+            .first()
+            .map(|(time, _)| *time)
+            .into_iter()
+            .chain(self.sweep_at)
+            .chain(self.pending.has_outcome().then(monotonic))
+            .min()
     }
 
     /// Gives each task that is due one turn.
@@ -201,14 +236,16 @@ impl Supervisor {
 
     pub fn take_changed(&mut self) -> Vec<(ObjectId, Status)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
-        changed.filter_map(|id| Some((id, self.tasks.get(&id)?.task.record.status.clone()))).collect()
+        let tasks = changed.filter_map(|id| Some(&self.tasks.get(&id)?.task)).filter(|task| !task.is_quiet());
+        tasks.map(|task| (task.id, task.record.status.clone())).chain(self.pending.take_waits(monotonic())).collect()
     }
 
     /// Completes the work that would be lost when the process exits or executes a new binary.
     pub fn checkpoint(&mut self) {
         self.tasks.values_mut().for_each(|entry| entry.task.checkpoint());
+        let deadline = monotonic() + CLEANUP_PATIENCE;
         for thread in self.context.cleanups.drain(..) {
-            thread.join(CLEANUP_PATIENCE);
+            thread.join(deadline.since(monotonic()));
         }
     }
 
@@ -223,14 +260,14 @@ impl Supervisor {
             let token = Token(self.next_token);
             self.next_token += 1;
             self.tokens.insert(token, id);
-            self.tasks.insert(id, Entry { task: create(token, &mut self.context), timer: None });
+            self.tasks.insert(id, Entry { task: create(token, &mut self.context), timer: None, held_since: None });
             self.update(id, |_, _, _| {});
         }
     }
 
     /// Changes a task, lets it do what is due, and brings the indexes up to date.
     fn update(&mut self, id: ObjectId, change: impl FnOnce(&mut Task, Instant, &mut Context)) {
-        let Some(Entry { task, timer }) = self.tasks.get_mut(&id) else { return };
+        let Some(Entry { task, timer, .. }) = self.tasks.get_mut(&id) else { return };
         let (now, time_ms) = (monotonic(), task.record.status.time_ms);
         change(task, now, &mut self.context);
         task.advance(now, &mut self.context);
@@ -279,15 +316,17 @@ impl Supervisor {
         found.extend(records.filter(|record| record.container.is_none()).flat_map(|record| record.cgroup.processes()));
         found.iter().for_each(|pid| spawn::kill(*pid, libc::SIGKILL));
         self.leftovers = found.iter().map(|pid| (*pid, self.leftovers.get(pid).copied().unwrap_or(now))).collect();
-        if self.leftovers.values().any(|since| now.since(*since) < KILL_PATIENCE) {
-            self.sweep_at = Some(now + SWEEP_PAUSE);
-            return;
+        let is_killing = self.leftovers.values().any(|since| now.since(*since) < KILL_PATIENCE);
+        if is_killing {
+            // The probes of another task may leave new ones without end.
+            let is_overdue = |entry: &mut Entry| now.since(*entry.held_since.get_or_insert(now)) >= KILL_PATIENCE;
+            finished.retain(|id| self.tasks.get_mut(id).is_some_and(is_overdue));
         }
-        self.sweep_at = (finished != self.exited).then(|| now + SWEEP_PAUSE);
-        if !found.is_empty() && !self.exited.is_empty() {
+        if !found.is_empty() && !finished.is_empty() {
             warn!("processes of ended tasks outlive SIGKILL: {found:?}");
         }
-        finished.into_iter().for_each(|id| self.update(id, |task, _, context| task.finish(context)));
+        finished.into_iter().for_each(|id| self.update(id, |task, now, context| task.finish(now, context)));
+        self.sweep_at = (is_killing || !self.exited.is_empty()).then(|| now + SWEEP_PAUSE);
     }
 
     /// The descendants of adopted tasks do not become children of this shim, and must be searched for.

@@ -5,8 +5,9 @@
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use rustix::fs::StatVfsMountFlags;
 use rustix::mount::MountFlags;
 
 use super::layout::Layout;
@@ -17,23 +18,27 @@ use crate::worker::linux::user::Credentials;
 use crate::worker::oci::paths::cannot;
 use crate::worker::oci::volumes::{DATA, Volumes};
 
-/// Creates `dir`, with each volume under the base name of its target. The working directory is the shim's.
-pub fn attach(mounts: &[Mount], dir: &Path, owner: &Credentials) -> Result<(), String> {
-    let created = DirBuilder::new().mode(0o700).create(dir);
-    created.map_err(cannot(&format!("create {}", dir.display())))?;
-    for mount in mounts {
-        attach_one(mount, dir, owner).map_err(|why| format!("mount {}: {why}", mount.target))?;
-    }
-    // Only the shim may change its entries. Each volume has a mode of its own.
-    fs::set_permissions(dir, Permissions::from_mode(0o755)).map_err(cannot(&format!("open {}", dir.display())))
+/// A volume that exists, and how a process gets it.
+#[derive(Debug)]
+pub struct Source {
+    contents: PathBuf,
+    /// The base name of its target.
+    name: PathBuf,
+    flags: MountFlags,
 }
 
-fn attach_one(mount: &Mount, dir: &Path, owner: &Credentials) -> Result<(), String> {
+/// Finds or creates a volume. It waits while a launcher has the volume's lock, and then asks `go_on`. The working directory is
+/// the shim's.
+pub fn prepare(mount: &Mount, owner: &Credentials, go_on: impl Fn() -> Result<(), String>) -> Result<Source, String> {
     let (MountKind::Volume(wanted), Some(base)) = (&mount.kind, Path::new(&mount.target).file_name()) else {
         return Err("a process can have only named volumes".to_owned());
     };
-    let (all, point) = (Volumes::of(Path::new("..")), dir.join(base));
+    if mount.read_only && !rustix::process::geteuid().is_root() {
+        return Err("a read-only volume needs a node that runs as root".to_owned());
+    }
+    let all = Volumes::of(Path::new(".."));
     let (volume, _lock) = all.open(&mount.source, wanted)?;
+    go_on()?;
     if !volume.options.is_empty() {
         return Err(format!("volume {} has driver options, which need a container", mount.source));
     }
@@ -44,24 +49,34 @@ fn attach_one(mount: &Mount, dir: &Path, owner: &Credentials) -> Result<(), Stri
             chown(&contents, Some(owner.uid), Some(owner.gid))?;
             fs::set_permissions(&contents, Permissions::from_mode(0o700))?;
         }
-        contents.canonicalize()
+        // A container may have left set-uid programs and devices there. A remount drops the flags that it does not repeat.
+        let (mut flags, own) = (MountFlags::NOSUID | MountFlags::NODEV, rustix::fs::statvfs(&contents)?.f_flag);
+        flags.set(MountFlags::RDONLY, mount.read_only || own.contains(StatVfsMountFlags::RDONLY));
+        flags.set(MountFlags::NOEXEC, own.contains(StatVfsMountFlags::NOEXEC));
+        contents.canonicalize().map(|contents| Source { contents, name: base.into(), flags })
     };
-    let contents = prepare().map_err(cannot("prepare the volume"))?;
-    if !rustix::process::geteuid().is_root() {
-        return match mount.read_only {
-            true => Err("a read-only volume needs a node that runs as root".to_owned()),
-            false => symlink(contents, point).map_err(cannot("link the volume")),
-        };
+    prepare().map_err(cannot("prepare the volume"))
+}
+
+/// Creates `dir` with the volumes in it. Only `owner` may enter it.
+pub fn attach(sources: &[Source], dir: &Path, owner: &Credentials) -> Result<(), String> {
+    DirBuilder::new().mode(0o700).create(dir).map_err(cannot(&format!("create {}", dir.display())))?;
+    for source in sources {
+        attach_one(source, &dir.join(&source.name)).map_err(cannot(&format!("mount the volume {:?}", source.name)))?;
     }
-    let bind = || {
-        fs::create_dir(&point)?;
-        rustix::mount::mount_bind(&contents, &point)?;
-        if mount.read_only {
-            rustix::mount::mount_remount(&point, MountFlags::BIND | MountFlags::RDONLY, "")?;
-        }
-        std::io::Result::Ok(())
-    };
-    bind().map_err(cannot("mount the volume"))
+    // Not writable, so that data under a misspelt name does not go to the tmpfs.
+    fs::set_permissions(dir, Permissions::from_mode(0o500))
+        .and_then(|()| chown(dir, Some(owner.uid), Some(owner.gid)))
+        .map_err(cannot(&format!("open {}", dir.display())))
+}
+
+fn attach_one(Source { contents, flags, .. }: &Source, point: &Path) -> std::io::Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        return symlink(contents, point);
+    }
+    fs::create_dir(point)?;
+    rustix::mount::mount_bind(contents, point)?;
+    Ok(rustix::mount::mount_remount(point, MountFlags::BIND | *flags, "")?)
 }
 
 /// The process tasks of a node that have this volume now.

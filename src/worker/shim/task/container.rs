@@ -211,5 +211,5 @@ const LAUNCH_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a start may go on after the order to stop, so that a program that has begun gets its grace period.
 pub(super) const LAUNCH_STOP_TIMEOUT: Duration = Duration::from_secs(3);
 const RELAY_TIMEOUT: Duration = Duration::from_secs(2);
-/// A probe through the runtime costs ten times as much as a process, so a starting container is probed less often.
+/// A probe through the runtime costs ten times as much as a process, so a container is probed less often.
 pub(super) const PROBE_PAUSE: Duration = Duration::from_millis(250);

@@ -10,20 +10,17 @@ use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::process::{Pid, PidfdFlags};
 
-use super::layout::{Layout, cannot_write};
+use super::layout::Layout;
 use super::output::Output;
-use super::prepare;
 use super::probe::{self, Probe};
-use super::protocol::Settings;
 use super::record::{Exit, Origin, Record, StopCause};
-use super::spec::ProcessSpec;
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{ContainerStatus, Protocol, PublishMode, TaskState};
 use crate::worker::executor::health::{Health, HealthCheck, WAITING_FOR_HEALTH};
 use crate::worker::executor::stop::{LONGEST_DRAIN, SHORTEST_DRAIN};
-use crate::worker::linux::budget::{self, Claim, Pool};
+use crate::worker::linux::budget::{Claim, Pool};
 use crate::worker::linux::guard::Guard;
 use crate::worker::linux::pid_file::{self, Role};
 use crate::worker::linux::{directories, procfs, spawn};
@@ -32,6 +29,7 @@ use crate::worker::network::ports::TaskPorts;
 use crate::worker::oci::bundle::helper_command;
 
 mod container;
+mod process;
 
 /// What all tasks share.
 #[derive(Debug)]
@@ -69,7 +67,7 @@ impl Context {
         match fs::create_dir_all(&trash).and_then(|()| fs::rename(dir, trash.join(name))) {
             Ok(()) => self.delete_later(&trash.join(name)),
             // A rename may need space.
-            Err(_) => directories::remove_tree(dir),
+            Err(_) => self.delete_later(dir),
         }
     }
 }
@@ -96,6 +94,13 @@ pub struct Task {
     /// While a container with its own network drains.
     scanner: Option<ConnectionScanner>,
     relay_deadline: Option<Instant>,
+    /// The main process, until it has executed its program. Its descriptor takes the place of a guard's.
+    spawning: Option<spawn::Spawning>,
+    /// Why it could not.
+    rejection: Option<String>,
+    quiet_until: Option<Instant>,
+    /// Removes the directories on a tmpfs, and is awaited until that time.
+    removal: Option<(Thread, Instant)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,37 +154,16 @@ impl Task {
             is_unsaved: false,
             scanner: None,
             relay_deadline: None,
+            spawning: None,
+            rejection: None,
+            quiet_until: None,
+            removal: None,
         }
-    }
-
-    pub fn start(spec: &ProcessSpec, token: Token, settings: &Settings, context: &mut Context) -> Self {
-        let mut task = Self::new(spec.id, token, context);
-        task.claim = context.descriptors.claim(descriptors(
-            spec.rotation.is_some(),
-            spec.has_files(),
-            spec.health_check.is_some(),
-        ));
-        let started = fs::create_dir(&task.dir)
-            .map_err(|error| cannot_write("create the task's directory", &error))
-            .and_then(|()| task.claim.as_ref().ok_or_else(budget::exhausted))
-            .and_then(|_| prepare::start(spec, &task.dir, &mut task.record, settings, &mut context.ports));
-        match started {
-            Ok((pid, output)) => {
-                context.children.insert(pid, task.id);
-                task.record.process = procfs::stat(pid).map(|stat| stat.id);
-                task.set_started(pid);
-                task.output = output;
-                task.activate(context);
-            }
-            Err(error) => task.reject(error, context),
-        }
-        task.save();
-        task
     }
 
     fn reject(&mut self, error: String, context: &mut Context) {
         self.release(context);
-        self.output = None;
+        (self.output, self.record.status.process) = (None, None);
         self.record.status.ports.clear();
         self.record.set_state(TaskState::Rejected, "rejected", error);
     }
@@ -357,7 +341,7 @@ impl Task {
             Phase::Exited | Phase::Ended => return None,
         };
         let poll = self.adoption.as_ref().filter(|adoption| adoption.pidfd.is_none()).map(|_| now + ADOPTION_POLL);
-        [phase, poll, self.output.as_ref().and_then(Output::deadline)].into_iter().flatten().min()
+        [phase, poll, self.quiet_until, self.output.as_ref().and_then(Output::deadline)].into_iter().flatten().min()
     }
 
     pub fn set_readable(&mut self) {
@@ -369,6 +353,7 @@ impl Task {
         if matches!(self.phase, Phase::Exited | Phase::Ended) {
             return;
         }
+        self.watch_spawn(now, context);
         self.output.iter_mut().for_each(|output| output.pump(now));
         if self.adoption.is_some() && !self.record.process.is_some_and(procfs::ProcessId::is_alive) {
             return self.on_exit(Exit::Unknown, context);
@@ -459,6 +444,7 @@ impl Task {
         if self.is_launching() {
             return self.on_launched(exit, context);
         }
+        self.watch_spawn(now, context);
         let Some(mut probe) = self.probe.take_if(|probe| probe.pid == pid) else { return self.on_exit(exit, context) };
         let result = if exit == Exit::Code(0) { Ok(()) } else { Err(probe.error(&exit.to_string())) };
         self.on_probe_result(result, now);
@@ -470,11 +456,15 @@ impl Task {
         self.cancel_probe(context);
     }
 
-    /// Ends the task, once its descendants are gone.
-    pub fn finish(&mut self, context: &mut Context) {
+    /// Ends the task, once its descendants are gone. To be repeated until it has ended.
+    pub fn finish(&mut self, now: Instant, context: &mut Context) {
+        if self.awaits_removal(now, context) {
+            return;
+        }
+        (self.spawning, self.quiet_until) = (None, None);
         self.output.take().iter_mut().for_each(Output::drain);
         let was_out_of_memory = self.record.cgroup.was_out_of_memory();
-        if let Some(error) = self.record.container.as_mut().and_then(|container| container.rejection.take()) {
+        if let Some(error) = self.record.container.as_mut().map_or(&mut self.rejection, |it| &mut it.rejection).take() {
             self.reject(error + if was_out_of_memory { "; its memory limit is too low" } else { "" }, context);
         } else {
             self.release(context);
@@ -555,11 +545,10 @@ impl Task {
 
     fn on_probe_result(&mut self, result: Result<(), String>, now: Instant) {
         let (Some(health), Some((check, _))) = (&mut self.health, &self.record.health_check) else { return };
+        let earliest = now + if self.record.container.is_some() { container::PROBE_PAUSE } else { PROBE_PAUSE };
         if let Err(error) = result {
             health.on_failure(check, now);
-            if self.record.container.is_some() {
-                health.next_probe = health.next_probe.max(now + container::PROBE_PAUSE);
-            }
+            health.next_probe = health.next_probe.max(earliest);
             // Not saved: the next shim probes again.
             if let Some(message) = health.starting_message(now, self.record.message(), &error) {
                 self.record.set_state(TaskState::Starting, &message, String::new());
@@ -568,6 +557,7 @@ impl Task {
             return;
         }
         health.on_success(check, now);
+        health.next_probe = health.next_probe.max(earliest);
         if self.record.status.state == TaskState::Starting {
             self.record.set_state(TaskState::Running, "started", String::new());
             self.save();
@@ -575,10 +565,12 @@ impl Task {
     }
 }
 
-/// The most descriptors that a task holds: two FIFOs and a log file, a lock for each directory, and a probe's pipe.
+/// The most descriptors that a task holds: two FIFOs and a log file, a lock for each directory, and a probe's two pipes.
 fn descriptors(has_log: bool, has_files: bool, has_health_check: bool) -> usize {
-    3 * usize::from(has_log) + 1 + usize::from(has_files) + usize::from(has_health_check)
+    3 * usize::from(has_log) + 1 + usize::from(has_files) + 2 * usize::from(has_health_check)
 }
 
 const DRAIN_POLL: Duration = Duration::from_millis(10);
+/// The least time between two probes of a process. The fork counts against no limit of the task.
+const PROBE_PAUSE: Duration = Duration::from_millis(20);
 const ADOPTION_POLL: Duration = Duration::from_millis(250);

@@ -1,0 +1,146 @@
+//! The processes that wait for what may block: a name service, a home directory, or the lock of a volume.
+//!
+//! Each has a thread, and the budget of descriptors bounds them. Such a task has no record yet. Like a request that was not
+//! read, it is forgotten with the daemon's connection, and the daemon repeats the start if it is still due.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use mio::unix::SourceFd;
+use mio::{Interest, Registry, Token};
+use rustix::event::{EventfdFlags, eventfd};
+
+use super::spec::ProcessSpec;
+use super::volumes::{self, Source};
+use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::ObjectId;
+use crate::base::types::object::TaskState;
+use crate::worker::executor::status::Status;
+use crate::worker::linux::budget::{self, Claim};
+use crate::worker::linux::user::{Accounts, Credentials};
+use crate::worker::oci::paths::cannot;
+
+/// A process that can be started without waiting.
+#[derive(Debug)]
+pub struct Ready {
+    /// With numbers as the owners of its files.
+    pub spec: ProcessSpec,
+    pub credentials: Credentials,
+    /// `None` if the directory does not exist.
+    pub home: Option<PathBuf>,
+    pub volumes: Vec<Source>,
+}
+
+/// The error says why the task is rejected.
+pub type Outcome = Result<(Ready, Claim), String>;
+
+#[derive(Debug)]
+pub struct Pending {
+    /// A thread's reference is weak, so it learns that its task was forgotten.
+    tasks: BTreeMap<ObjectId, Arc<Mutex<Progress>>>,
+    wake: Arc<OwnedFd>,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// What the thread waits for and since when, until that is reported.
+    wait: Option<(String, Instant)>,
+    outcome: Option<Outcome>,
+}
+
+impl Pending {
+    /// Each outcome is an event of `token`.
+    pub fn new(registry: &Registry, token: Token) -> io::Result<Self> {
+        let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        registry.register(&mut SourceFd(&wake.as_raw_fd()), token, Interest::READABLE)?;
+        Ok(Self { tasks: BTreeMap::new(), wake: Arc::new(wake) })
+    }
+
+    /// Does nothing for a task that is pending already.
+    pub fn begin(&mut self, spec: ProcessSpec, claim: Option<Claim>) {
+        if self.tasks.contains_key(&spec.id) {
+            return;
+        }
+        let progress = &*self.tasks.entry(spec.id).or_default();
+        let (shared, wake) = (Arc::downgrade(progress), self.wake.clone());
+        let run = move |claim| {
+            let announce = |what: String| {
+                let progress = shared.upgrade().ok_or("the task is no longer wanted")?;
+                lock(&progress).wait = Some((what, monotonic()));
+                Ok(())
+            };
+            let outcome = resolve(spec, announce).map(|ready| (ready, claim));
+            if let Some(progress) = shared.upgrade() {
+                *lock(&progress) = Progress { wait: None, outcome: Some(outcome) };
+                // If it fails, the next tick finds the outcome.
+                let _ = rustix::io::write(&*wake, &1_u64.to_ne_bytes());
+            }
+        };
+        let spawn = |claim| thread::spawn("pending", move || run(claim)).map_err(cannot("start a thread"));
+        if let Err(error) = claim.ok_or_else(budget::exhausted).and_then(spawn) {
+            lock(progress).outcome = Some(Err(error));
+        }
+    }
+
+    pub fn forget(&mut self, id: ObjectId) {
+        self.tasks.remove(&id);
+    }
+
+    pub fn forget_all(&mut self) -> Vec<ObjectId> {
+        std::mem::take(&mut self.tasks).into_keys().collect()
+    }
+
+    pub fn has_outcome(&self) -> bool {
+        self.tasks.values().any(|progress| lock(progress).outcome.is_some())
+    }
+
+    pub fn take_outcome(&mut self) -> Option<(ObjectId, Outcome)> {
+        let (id, outcome) = self.tasks.iter().find_map(|(id, progress)| Some((*id, lock(progress).outcome.take()?)))?;
+        self.forget(id);
+        Some((id, outcome))
+    }
+
+    /// A status for each wait that has lasted.
+    pub fn take_waits(&self, now: Instant) -> impl Iterator<Item = (ObjectId, Status)> {
+        self.tasks.iter().filter_map(move |(id, progress)| {
+            let (what, _) = lock(progress).wait.take_if(|(_, since)| now.since(*since) >= QUIET_WAIT)?;
+            let message = format!("waiting for {what}");
+            Some((*id, Status { time_ms: wall_ms(), state: TaskState::Preparing, message, ..Status::default() }))
+        })
+    }
+}
+
+/// `announce` names each wait before it begins, and fails if the task is forgotten.
+fn resolve(mut spec: ProcessSpec, announce: impl Fn(String) -> Result<(), String>) -> Result<Ready, String> {
+    announce("the node's name service".to_owned())?;
+    let accounts = Accounts::load().with_user(&spec.user);
+    let credentials = accounts.credentials(&spec.user, &spec.groups)?;
+    for target in spec.secrets.iter_mut().chain(&mut spec.configs).map(|file| &mut file.target) {
+        // Clients send 0 when the user gave no owner.
+        let uid = if matches!(target.uid.as_str(), "" | "0") { Ok(credentials.uid) } else { accounts.uid(&target.uid) };
+        let gid = if matches!(target.gid.as_str(), "" | "0") { Ok(credentials.gid) } else { accounts.gid(&target.gid) };
+        let [uid, gid] = [uid, gid].map(|id| id.map_err(|why| format!("cannot write {:?}: {why}", target.name)));
+        (target.uid, target.gid) = (uid?.to_string(), gid?.to_string());
+    }
+    announce("the home directory of its user".to_owned())?;
+    let home = accounts.home(credentials.uid).filter(|home| home.is_dir());
+    let mut volumes = Vec::new();
+    for mount in &spec.volumes {
+        let go_on = || announce(format!("volume {}, which another task may be preparing", mount.source));
+        let source = go_on().and_then(|()| volumes::prepare(mount, &credentials, go_on));
+        volumes.push(source.map_err(|why| format!("mount {}: {why}", mount.target))?);
+    }
+    Ok(Ready { spec, credentials, home, volumes })
+}
+
+fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
+    progress.lock().expect("no code panics while it holds this lock")
+}
+
+/// A shorter wait of a starting task is not worth a write to the swarm's log.
+pub const QUIET_WAIT: Duration = Duration::from_secs(1);
