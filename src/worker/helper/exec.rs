@@ -2,7 +2,8 @@
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::Once;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::SeqCst};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
@@ -12,6 +13,7 @@ use super::target::{Kind, Target};
 use crate::base::sys::thread;
 use crate::base::types::workload::stream::{CHUNK_BYTES, Message, WindowSize};
 use crate::transport::stream::Stream;
+use crate::worker::linux::mark::Mark;
 use crate::worker::linux::procfs::{self, ProcessId};
 use crate::worker::linux::spawn;
 use crate::worker::oci::exec::{Program, resize, wait};
@@ -29,20 +31,29 @@ pub trait Control: Send + 'static {
 pub fn serve(program: Program, target: &Target, stream: &Stream) -> Result<Message, String> {
     /// A helper serves one program.
     static HAS_EXITED: AtomicBool = AtomicBool::new(false);
-    let Program { pid, input, stdout, stderr } = program;
+    /// The first of the program's exit and its kill. The helper must not exit in the middle of a kill.
+    static END: Once = Once::new();
+    let Program { pid, input, stdout, stderr, mark } = program;
     let (leader, is_process) = (pid.as_raw_nonzero().get(), matches!(target.kind, Kind::Process(_)));
     // If nobody listens any more, the watcher kills the program.
     let _ = stream.send(&Message::Started { pid: leader });
+    let kill_marked = move || kill_all(|| mark.into_iter().flat_map(Mark::processes).collect());
     let kill = move || {
-        if !HAS_EXITED.load(SeqCst) {
-            kill_session(leader)
-        }
+        END.call_once(|| {
+            kill_session(leader);
+            kill_marked();
+        })
     };
     attend(stream, Pipe { input: Some(input), leader }, stderr.is_none(), target.main, kill).inspect_err(|_| kill())?;
     let code = std::thread::scope(|scope| {
         scope.spawn(|| copy_output(stdout, Message::Data, stream, &HAS_EXITED));
         stderr.map(|stderr| scope.spawn(|| copy_output(stderr, Message::Stderr, stream, &HAS_EXITED)));
         let code = wait(pid);
+        END.call_once(|| {
+            if code > 128 && code - 128 == LAST_SIGNAL.load(SeqCst) {
+                kill_marked();
+            }
+        });
         HAS_EXITED.store(true, SeqCst);
         // A container keeps what the program has left in the background. Beside a process nothing would own it.
         if is_process {
@@ -149,6 +160,7 @@ impl Control for Pipe {
     }
 
     fn signal(&mut self, signal: i32) {
+        LAST_SIGNAL.store(signal, SeqCst);
         signal_group(self.leader, signal);
     }
 }
@@ -172,6 +184,9 @@ fn copy_output(mut output: File, wrap: fn(Vec<u8>) -> Message, stream: &Stream, 
         left_bytes = left_bytes.saturating_sub(if is_last { count } else { 0 });
     }
 }
+
+/// The client's last signal. A program that dies of it was killed, and has not exited by itself.
+static LAST_SIGNAL: AtomicI32 = AtomicI32::new(0);
 
 const LARGEST_PIPE_BYTES: usize = 1 << 20;
 const POLL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };

@@ -29,7 +29,7 @@ pub fn start(task: ObjectId, record: &Record, spec: &ExecSpec) -> Result<Program
     theirs.iter().for_each(|end| drop(fchown(end, Some(environment.credentials.uid), None)));
     let pid = spawn_attached(&spec.argv, &environment, &record.cgroup, theirs)?;
     let (input, stdout, stderr) = ours;
-    Ok(Program { pid: Pid::from_raw(pid).ok_or("the program has no pid")?, input, stdout, stderr })
+    Ok(Program { pid: Pid::from_raw(pid).ok_or("the program has no pid")?, input, stdout, stderr, mark: None })
 }
 
 fn with_changes(mut environment: Environment, spec: &ExecSpec) -> Result<Environment, String> {

@@ -10,6 +10,7 @@
 //! | `heap` | gives freed memory back |
 //! | `programs` | finds the programs of the system |
 //! | `procfs` | what `/proc` says about processes |
+//! | `mark` | finds the daemons that a program has started |
 //! | `user` | users and groups |
 //! | `cgroup` | limits on memory, CPU and processes |
 //! | `usage` | what a task uses |
@@ -23,6 +24,7 @@ pub mod cgroup;
 pub mod directories;
 pub mod guard;
 pub mod heap;
+pub mod mark;
 pub mod pid_file;
 pub mod procfs;
 pub mod programs;

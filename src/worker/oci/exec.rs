@@ -22,6 +22,7 @@ use super::paths::cannot;
 use super::{apparmor, launch, terminal};
 use crate::base::types::workload::stream::{ExecSpec, WindowSize};
 use crate::worker::executor::container::environment;
+use crate::worker::linux::mark::Mark;
 use crate::worker::linux::spawn;
 
 /// A child of this process in a session of its own.
@@ -31,19 +32,21 @@ pub struct Program {
     pub stdout: File,
     /// `None` with a terminal.
     pub stderr: Option<File>,
+    /// That of its descendants, if their orphans do not come to this process.
+    pub mark: Option<Mark>,
 }
 
 /// The working directory is the container's bundle. This process must have only one thread.
 pub fn start(spec: &ExecSpec) -> Result<Program, String> {
     let plan = Bundle(Path::new(".")).plan().map_err(cannot("read the container's plan"))?;
-    let process = process(spec, &plan)?;
+    let (process, mark) = (process(spec, &plan)?, Mark::set());
     let start = || {
         prepare()?;
         let Some(size) = spec.terminal else {
             let (input, stdout, stderr) = (io::pipe()?, io::pipe()?, io::pipe()?);
             let pid = run_runtime(&plan, process, Streams::Own([input.0.into(), stdout.1.into(), stderr.1.into()]))?;
             let [input, stdout, stderr] = [OwnedFd::from(input.1), stdout.0.into(), stderr.0.into()].map(File::from);
-            return Ok(Program { pid, input, stdout, stderr: Some(stderr) });
+            return Ok(Program { pid, input, stdout, stderr: Some(stderr), mark });
         };
         // The bundle's own path may be too long for a socket.
         let socket = format!("/proc/{}/cwd/{ROOTFS}/socket", std::process::id());
@@ -51,7 +54,7 @@ pub fn start(spec: &ExecSpec) -> Result<Program, String> {
         let pid = run_runtime(&plan, process, Streams::Terminal(&socket))?;
         let master = terminal::receive_master(&listener)?;
         resize(&master, size);
-        Ok(Program { pid, input: master.try_clone()?, stdout: master, stderr: None })
+        Ok(Program { pid, input: master.try_clone()?, stdout: master, stderr: None, mark })
     };
     start().map_err(cannot::<io::Error>("start the program"))
 }
