@@ -1,16 +1,26 @@
 //! Completes the description of a container from its image, by Docker's rules. No I/O.
 
 use std::path::Path;
+use std::time::Duration;
 
 use crate::base::types::ObjectId;
-use crate::base::types::object::{Driver, Mount, MountKind};
+use crate::base::types::object::{ContainerSpec, Driver, Mount, MountKind};
+use crate::base::types::workload::docker_socket::clean;
 use crate::base::types::workload::process::Rotation;
 use crate::worker::executor::container::{Description, environment};
+use crate::worker::executor::health::HealthCheck;
+use crate::worker::executor::ignored::Ignored;
 use crate::worker::executor::spec::DEFAULT_PATH;
 use crate::worker::image::ImageConfig;
+use crate::worker::oci::targets::is_reserved;
 
 /// `hostname` is the default one.
-pub fn apply(mut own: Description, image: &ImageConfig, hostname: &str) -> Result<Description, String> {
+pub fn apply(
+    mut own: Description,
+    image: &ImageConfig,
+    hostname: &str,
+    ignored: &mut Ignored,
+) -> Result<Description, String> {
     for (field, default) in [
         (&mut own.hostname, hostname),
         (&mut own.user, &image.user),
@@ -38,8 +48,18 @@ pub fn apply(mut own: Description, image: &ImageConfig, hostname: &str) -> Resul
     let standard = standard.into_iter().chain(own.tty.then(|| "TERM=xterm".to_owned()));
     own.env = environment(standard.chain(image.env.clone()).chain(own.env));
     own.labels = image.labels.clone().into_iter().chain(own.labels).collect();
-    for target in image.volumes.iter().map(|path| Path::new("/").join(path)) {
-        if own.mounts.iter().all(|mount| Path::new(&mount.target) != target) {
+    if image.volumes.len() > MAX_VOLUMES {
+        return Err(format!("the image declares {} volumes, and the limit is {MAX_VOLUMES}", image.volumes.len()));
+    }
+    let mut has_reserved = false;
+    for target in image.volumes.iter().map(|path| clean(&format!("/{path}"))) {
+        if own.mounts.iter().any(|mount| Path::new(&mount.target) == target) {
+            continue;
+        }
+        // The service decides how large `/dev/shm` is.
+        if is_reserved(&target) || target.starts_with("/dev") {
+            has_reserved = true;
+        } else {
             own.mounts.push(Mount {
                 kind: MountKind::Volume(Default::default()),
                 source: String::new(),
@@ -49,7 +69,21 @@ pub fn apply(mut own: Description, image: &ImageConfig, hostname: &str) -> Resul
             });
         }
     }
+    ignored.add(has_reserved, "a VOLUME of the image", "only the service may mount at / or in /dev, /proc and /sys");
     Ok(own)
+}
+
+/// The runtime's work for a probe counts against no limit of the task, so only the service may ask for frequent ones.
+pub fn paced(mut check: HealthCheck, spec: &ContainerSpec) -> HealthCheck {
+    let own = spec.healthcheck.clone().unwrap_or_default();
+    for (interval, own_ms) in
+        [(&mut check.interval, own.interval_ms), (&mut check.start_interval, own.start_interval_ms)]
+    {
+        if own_ms == 0 {
+            *interval = SHORTEST_INTERVAL.max(*interval);
+        }
+    }
+    check
 }
 
 /// A container keeps as much of its log as on an engine.
@@ -73,10 +107,15 @@ pub fn container_id(task: ObjectId) -> String {
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Each may become a copy of most of the image.
+const MAX_VOLUMES: usize = 32;
+const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::base::types::object::HealthConfig;
 
     fn owned(words: &[&str]) -> Vec<String> {
         words.iter().map(|word| (*word).to_owned()).collect()
@@ -92,10 +131,31 @@ mod tests {
     }
 
     #[test]
+    fn an_image_has_a_limited_number_of_volumes_and_none_in_a_reserved_place() {
+        let check = |volumes: &[&str]| {
+            let (image, mut ignored) = (ImageConfig { volumes: owned(volumes), ..image() }, Ignored(Vec::new()));
+            apply(Description::default(), &image, "h", &mut ignored).map(|it| (it.mounts.len(), ignored.0.len()))
+        };
+        assert_eq!(check(&["data", "/devices"]), Ok((2, 0)));
+        assert_eq!(check(&["/", "dev", "/a/../../proc/", "/sys/fs/cgroup", "/dev/shm"]), Ok((0, 1)));
+        assert!(check(&["/data"; 33]).unwrap_err().contains("declares 33 volumes"));
+    }
+
+    #[test]
+    fn only_the_service_can_ask_for_more_than_one_probe_a_second() {
+        let config = HealthConfig { test: owned(&["CMD", "true"]), interval_ms: 300, ..HealthConfig::default() };
+        let check = HealthCheck::new(&config).unwrap().unwrap();
+        let specs = [None, Some(config)].map(|healthcheck| ContainerSpec { healthcheck, ..ContainerSpec::default() });
+        assert_eq!(specs.map(|spec| paced(check.clone(), &spec).interval.as_millis()), [1000, 300]);
+    }
+
+    #[test]
     fn an_own_entrypoint_drops_the_command_of_the_image() {
         let check = |entrypoint: &[&str], args: &[&str]| {
             let own = Description { entrypoint: owned(entrypoint), args: owned(args), ..Description::default() };
-            apply(own, &image(), "h").ok().map(|it| [it.entrypoint, it.args].concat().join(" "))
+            apply(own, &image(), "h", &mut Ignored(Vec::new()))
+                .ok()
+                .map(|it| [it.entrypoint, it.args].concat().join(" "))
         };
         assert_eq!(check(&[], &[]).unwrap(), "entry cmd");
         assert_eq!(check(&[], &["own"]).unwrap(), "entry own");
@@ -107,6 +167,9 @@ mod tests {
     #[test]
     fn the_spec_replaces_and_unsets_the_variables_of_the_image() {
         let own = Description { env: owned(&["A", "B=3=4"]), ..Description::default() };
-        assert_eq!(apply(own, &image(), "h").unwrap().env, ["HOSTNAME=h", "PATH=/bin", "B=3=4"]);
+        assert_eq!(
+            apply(own, &image(), "h", &mut Ignored(Vec::new())).unwrap().env,
+            ["HOSTNAME=h", "PATH=/bin", "B=3=4"]
+        );
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::table::{Shared, Stage};
 use super::{defaults, networks};
 use crate::base::sys::time::wall_ms;
-use crate::base::types::object::{ContainerSpec, MountKind, PublishMode, Task};
+use crate::base::types::object::{ContainerSpec, Driver, MountKind, PublishMode, Task};
 use crate::base::types::workload::docker_socket;
 use crate::base::types::workload::image::note;
 use crate::base::types::workload::network::overlays_of;
@@ -71,14 +71,15 @@ fn prepare(shared: &Shared, launch: &Launch, image: &Image) -> Result<shim::Cont
     let is_on_host = !has_overlays && !task.networks.is_empty();
     let mut ignored = ignored(task, spec, Ignored::of(task, spec, node, is_on_host, health_check.is_some()));
     let all_volumes = Volumes::of(&node.data_dir);
+    let health_check = health_check.map(|check| defaults::paced(check, spec));
     check_not_vanished(task, |name| all_volumes.is_whole(name))?;
-    let devices = inspect_volumes(&all_volumes, spec, &mut ignored)?;
+    let drivers = inspect_volumes(&all_volumes, spec, &mut ignored)?;
     let sockets = [layout::api_socket(&node.data_dir, false)];
-    let spec = read_only_socket::apply(task, spec, &node.data_dir, Some(&shared.api_socket), &sockets, &devices)?;
+    let spec = read_only_socket::apply(task, spec, &node.data_dir, Some(&shared.api_socket), &sockets, &drivers)?;
 
     let (container_id, host) = (defaults::container_id(task.id), rustix::system::uname());
     let hostname = if is_on_host { host.nodename().to_string_lossy() } else { container_id[..12].into() };
-    let description = defaults::apply(Description::new(launch, &spec, node), &image.config, &hostname)?;
+    let description = defaults::apply(Description::new(launch, &spec, node), &image.config, &hostname, &mut ignored)?;
     let reservation = reserve(shared, launch, &spec, is_on_host)?;
     let ports = container::mapped_ports(task, is_on_host, &reservation.ports);
     let network = match is_on_host {
@@ -132,13 +133,13 @@ fn ignored(task: &Task, spec: &ContainerSpec, mut ignored: Ignored) -> Ignored {
     ignored
 }
 
-/// Returns the device of each named volume that exists and has one.
+/// Returns the driver of each named volume that exists.
 fn inspect_volumes(
     all: &Volumes,
     spec: &ContainerSpec,
     ignored: &mut Ignored,
-) -> Result<BTreeMap<String, String>, String> {
-    let mut devices = BTreeMap::new();
+) -> Result<BTreeMap<String, Driver>, String> {
+    let mut drivers = BTreeMap::new();
     for mount in spec.mounts.iter().filter(|mount| !mount.source.is_empty()) {
         let (MountKind::Volume(wanted), name) = (&mount.kind, &mount.source) else { continue };
         let found = all.find(name)?;
@@ -153,10 +154,10 @@ fn inspect_volumes(
                 &format!("volume-label of {name}"),
                 "the volume exists, and keeps its old labels",
             );
-            devices.extend(found.options.get("device").map(|device| (name.clone(), device.clone())));
+            drivers.insert(name.clone(), Driver { name: String::new(), options });
         }
     }
-    Ok(devices)
+    Ok(drivers)
 }
 
 fn reserve(shared: &Shared, launch: &Launch, spec: &ContainerSpec, is_on_host: bool) -> Result<Reservation, String> {

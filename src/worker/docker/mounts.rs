@@ -66,7 +66,7 @@ pub fn all(
             _ if is_docker_socket(mount) && setting.reservation.api.is_some() => {
                 let is_read_only = is_read_only(&launch.task.service_annotations.labels);
                 let socket = shim::layout::api_socket(&setting.node.data_dir, is_read_only);
-                all.mounts.push(bind(&socket, Path::new(&mount.target), mount.read_only));
+                all.mounts.push(bind(&socket, Path::new(&mount.target), mount.read_only || is_read_only));
             }
             (_, Some(line)) => all.binds.push(line),
             (_, None) => all.mounts.push(bind_or_volume(mount, setting.engine)),

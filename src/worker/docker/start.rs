@@ -18,7 +18,7 @@ use super::{create, load, volumes, warnings};
 use crate::base::http::encode_path;
 use crate::base::sys::error::describe;
 use crate::base::types::object::{
-    self, ContainerSpec, FileTarget, MountKind, PublishMode, Runtime, Seccomp, TaskState,
+    self, ContainerSpec, Driver, FileTarget, MountKind, PublishMode, Runtime, Seccomp, TaskState,
 };
 use crate::base::types::workload::network::HOST_NETWORK;
 use crate::base::types::workload::{docker_socket, image, pushed};
@@ -248,15 +248,18 @@ fn with_read_only_socket<'a>(
     launch: &Launch,
     spec: &'a ContainerSpec,
 ) -> Result<Cow<'a, ContainerSpec>, Obstacle> {
-    let (data_dir, mut devices) = (&step.shared.node.data_dir, BTreeMap::new());
+    let (data_dir, mut drivers) = (&step.shared.node.data_dir, BTreeMap::new());
     if docker_socket::is_read_only(&launch.task.service_annotations.labels) {
         for mount in spec.mounts.iter().filter(|it| matches!(it.kind, MountKind::Volume(_)) && !it.source.is_empty()) {
             let volume = if_found(step.engine.call("GET", &format!("/volumes/{}", encode_path(&mount.source)), None))?;
-            devices.extend(volume.map(|volume| (mount.source.clone(), text(&volume["Options"]["device"]))));
+            drivers.extend(volume.map(|volume| {
+                let options = serde_json::from_value(volume["Options"].clone()).unwrap_or_default();
+                (mount.source.clone(), Driver { name: text(&volume["Driver"]), options })
+            }));
         }
     }
     let sockets = [step.engine.socket.clone(), shim::layout::api_socket(data_dir, false)];
-    read_only_socket::apply(&launch.task, spec, data_dir, step.shared.api_socket.as_deref(), &sockets, &devices)
+    read_only_socket::apply(&launch.task, spec, data_dir, step.shared.api_socket.as_deref(), &sockets, &drivers)
         .map_err(Obstacle::Reject)
 }
 

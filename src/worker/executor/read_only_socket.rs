@@ -9,12 +9,13 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::base::types::object::{ContainerSpec, MountKind, Task};
+use super::volumes::{check_device, is_bind};
+use crate::base::types::object::{ContainerSpec, Driver, MountKind, Task};
 use crate::base::types::workload::docker_socket::{LABEL, USUAL_PATHS, clean, is_read_only, node_path};
 
 /// The spec, with the usual path as the source of each mount of a socket. Without the label it is unchanged.
 ///
-/// `sockets` serve the full Docker API besides the node's own `api_socket`. `devices` has the device of each volume of
+/// `sockets` serve the full Docker API besides the node's own `api_socket`. `existing` has the driver of each volume of
 /// the spec that exists: such a volume keeps it, whatever the mount says.
 pub fn apply<'a>(
     task: &Task,
@@ -22,7 +23,7 @@ pub fn apply<'a>(
     data_dir: &Path,
     api_socket: Option<&Path>,
     sockets: &[PathBuf],
-    devices: &BTreeMap<String, String>,
+    existing: &BTreeMap<String, Driver>,
 ) -> Result<Cow<'a, ContainerSpec>, String> {
     if !is_read_only(&task.service_annotations.labels) {
         return Ok(Cow::Borrowed(spec));
@@ -31,8 +32,16 @@ pub fn apply<'a>(
     let (protected, mut spec) =
         (Protected { sockets: usual.chain(sockets.to_vec()).collect(), data_dir }, spec.clone());
     for mount in &mut spec.mounts {
-        let paths = node_path(mount).map(str::to_owned).into_iter().chain(devices.get(&mount.source).cloned());
-        for path in paths.map(|path| clean(&path)) {
+        let target = mount.target.clone();
+        let refused = |why: String| format!("mount {target}: label {LABEL} cannot be honoured: {why}");
+        let mut paths = Vec::from_iter(node_path(mount).map(str::to_owned));
+        if let MountKind::Volume(volume) = &mount.kind {
+            let found = existing.get(&mount.source);
+            volume.driver.iter().chain(found).try_for_each(check_file_system).map_err(refused)?;
+            paths.extend(found.and_then(|driver| driver.options.get("device")).cloned());
+        }
+        // An engine drops a `..` with the name before it, whereas the kernel first follows that name.
+        for path in paths.iter().flat_map(|path| [clean(path), PathBuf::from(path)]) {
             let why = match protected.exposure(&path) {
                 Exposure::None => continue,
                 Exposure::Socket if api_socket.is_none() => "this node serves no Docker API".to_owned(),
@@ -42,10 +51,22 @@ pub fn apply<'a>(
                 }
                 Exposure::Socket | Exposure::Other => format!("{} gives full control of the node", path.display()),
             };
-            return Err(format!("mount {}: label {LABEL} cannot be honoured: {why}", mount.target));
+            return Err(refused(why));
         }
     }
     Ok(Cow::Owned(spec))
+}
+
+/// Other file systems can show the node's files without naming them as the device: an overlay, or the node's own disk.
+fn check_file_system(Driver { name, options }: &Driver) -> Result<(), String> {
+    match options.get("type") {
+        _ if !["", "local"].contains(&name.as_str()) => Ok(()),
+        Some(kind) if !is_bind(options) && !FILE_SYSTEMS.contains(&kind.as_str()) => Err(format!(
+            "a volume of type {kind:.40?} may show the node's files; use a bind, or {}",
+            FILE_SYSTEMS.join(", ")
+        )),
+        _ => check_device(options),
+    }
 }
 
 struct Protected<'a> {
@@ -78,6 +99,8 @@ impl Protected<'_> {
         let is_exposed = self.sockets.iter().any(|socket| contains(socket))
             || contains(&data_dir)
             || real.starts_with(&data_dir)
+            // Such a path leads elsewhere for the process that mounts it.
+            || path.ancestors().any(|it| resolve(it).starts_with(resolve(Path::new("/proc/self"))))
             || OTHER_SOCKETS.iter().any(is_named)
             || ENGINE_SOCKETS.iter().chain(&OTHER_SOCKETS).any(|name| path.join(name).exists());
         if is_exposed { Exposure::Other } else { Exposure::None }
@@ -97,6 +120,7 @@ fn is_same(left: &Path, right: &Path) -> bool {
 
 /// The names of the sockets of engines that the node does not use, such as a rootless one.
 const ENGINE_SOCKETS: [&str; 2] = ["docker.sock", "podman.sock"];
+const FILE_SYSTEMS: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "tmpfs"];
 const OTHER_SOCKETS: [&str; 2] = ["skep.sock", "containerd.sock"];
 
 #[cfg(test)]
@@ -129,5 +153,19 @@ mod tests {
         check(Exposure::Other, &["", "run", "var-run/engine", "lib", "lib/skep/pki", "control", "control/skep.sock"]);
         check(Exposure::None, &["srv", "srv/certs", "srv/certs/db.sock", "missing"]);
         assert_eq!(protected.exposure(Path::new(":/export")), Exposure::None);
+        assert_eq!(protected.exposure(Path::new("/proc/self/cwd")), Exposure::Other);
+    }
+
+    #[test]
+    fn a_volume_is_a_bind_of_an_absolute_path_or_has_a_listed_type() {
+        let check = |values: [&str; 3]| {
+            let options = ["type", "device", "o"].map(str::to_owned).into_iter().zip(values.map(str::to_owned));
+            check_file_system(&Driver { name: String::new(), options: options.collect() })
+        };
+        assert_eq!([["none", "/srv", "ro,bind"], ["nfs", ":/export", "addr=nas"]].map(check), [Ok(()), Ok(())]);
+        assert!(check(["nfs", "../..", "bind"]).unwrap_err().contains("not an absolute path"));
+        for values in [["overlay", "overlay", "lowerdir=/var:/srv"], ["ext4", "/dev/sda1", ""]] {
+            assert!(check(values).unwrap_err().contains("may show the node's files"));
+        }
     }
 }

@@ -1,6 +1,19 @@
-//! Compares the options of a volume that exists with those that a task asks for.
+//! Checks the options of a volume, and compares those of one that exists with those that a task asks for.
 
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Whether the options of the `local` driver ask for a bind mount, which ignores their `type`.
+pub fn is_bind(options: &BTreeMap<String, String>) -> bool {
+    options.get("o").is_some_and(|words| words.split(',').any(|word| ["bind", "rbind"].contains(&word)))
+}
+
+/// A node has no directory that a relative device could mean.
+pub fn check_device(options: &BTreeMap<String, String>) -> Result<(), String> {
+    match options.get("device").filter(|device| is_bind(options) && !device.starts_with('/')) {
+        Some(device) => Err(format!("the volume's device {device:.80?} is not an absolute path")),
+        None => Ok(()),
+    }
+}
 
 /// The options in which the two differ, as each has them.
 pub fn difference(found: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> (String, String) {

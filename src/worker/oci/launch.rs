@@ -16,7 +16,7 @@ use super::bundle::{Bundle, CONFIG, PID, PROBE, Plan, ROOTFS, RUNTIME_LOG, RUNTI
 use super::config::{self, Capabilities, Config, Linux, Mount, Process, Rlimit, Root, User};
 use super::paths::{cannot, read_below};
 use super::seccomp::Profile;
-use super::{apparmor, capabilities, devices, mounts, runtime, terminal};
+use super::{apparmor, capabilities, devices, mounts, runtime, targets, terminal};
 use crate::base::types::object::{Apparmor, Privileges, Seccomp, Ulimit};
 use crate::base::types::workload::devices::HostAccess;
 use crate::worker::executor::container::Description;
@@ -116,6 +116,8 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
     linux.rootfs_propagation = mounts::root_propagation(&mounts).unwrap_or(linux.rootfs_propagation);
     let is_unconfined = is_privileged || privileges.apparmor == Some(Apparmor::Disabled);
     let profile = if is_unconfined { None } else { apparmor::load()? };
+    let mut mounts = with_standard(plan, mounts).map_err(cannot("write its hosts and resolv.conf"))?;
+    targets::settle(Path::new(ROOTFS), &mut mounts)?;
     let (user, home) = resolve_user(Path::new(ROOTFS), &user, &groups)?;
     let process = Process {
         terminal: tty,
@@ -123,7 +125,7 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
         user,
         args,
         env: with_home(env, &home),
-        cwd: Path::new("/").join(dir),
+        cwd: targets::working_directory(Path::new(ROOTFS), &mounts, Path::new(&dir))?,
         capabilities: Capabilities {
             bounding: capabilities.clone(),
             permitted: capabilities.clone(),
@@ -134,7 +136,6 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
         oom_score_adj: Some(oom_score_adj).filter(|score| *score != 0),
         apparmor_profile: profile.map(str::to_owned),
     };
-    let mounts = with_standard(plan, mounts).map_err(cannot("write its hosts and resolv.conf"))?;
     Ok(Config {
         oci_version: config::VERSION,
         root: Root { path: ROOTFS, readonly: read_only },
@@ -147,7 +148,7 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
 
 /// `USER` or `USER:GROUP` by the accounts of the file system at `root`, and that user's home.
 pub fn resolve_user(root: &Path, user: &str, groups: &[String]) -> Result<(User, PathBuf), String> {
-    let accounts = Accounts::of_image(read_below(root, "/etc/passwd"), read_below(root, "/etc/group"));
+    let accounts = Accounts::of_image(read_below(root, "/etc/passwd")?, read_below(root, "/etc/group")?);
     let found = accounts.credentials(user, groups)?;
     let home = accounts.home(found.uid).filter(|home| home != Path::new("")).unwrap_or_else(|| "/".into());
     Ok((User { uid: found.uid, gid: found.gid, additional_gids: found.groups.unwrap_or_default() }, home))

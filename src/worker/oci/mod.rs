@@ -22,6 +22,8 @@
 //! | `config` | the runtime's `config.json` |
 //! | `devices` | the node's devices that a container gets |
 //! | `runtime` | chooses crun or runc |
+//! | `copy_up` | gives an empty volume the files of the image |
+//! | `targets` | follows the links in the targets of mounts, and keeps them out of the kernel's file systems |
 //! | `volumes` | named volumes, and the options of the `local` driver |
 //! | `fstab` | waits for a disk that is not mounted yet |
 //! | `mounts` | the root file system, and what is mounted into it |
@@ -34,6 +36,7 @@ pub mod apparmor;
 pub mod bundle;
 pub mod capabilities;
 mod config;
+mod copy_up;
 pub mod devices;
 pub mod exec;
 mod fstab;
@@ -44,5 +47,6 @@ pub mod paths;
 pub mod runtime;
 mod seccomp;
 mod syscalls;
+pub mod targets;
 pub mod terminal;
 pub mod volumes;

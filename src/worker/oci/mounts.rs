@@ -2,7 +2,7 @@
 //!
 //! The caller is a launcher, whose working directory is the bundle.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io;
@@ -15,9 +15,10 @@ use rustix::io::Errno;
 use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags};
 
 use super::bundle::{ANONYMOUS_VOLUMES, DATA_DIR, IMAGES_DIR, Plan, ROOTFS, WRITABLE};
+use super::copy_up::copy_up;
 use super::paths::{cannot, create_below, open_below, path_of};
 use super::volumes::{self, Volumes};
-use super::{config, fstab, runtime};
+use super::{config, fstab, runtime, targets};
 use crate::base::types::object::{BindOptions, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions};
 use crate::worker::executor::container::{is_docker_socket, tmpfs_options};
 use crate::worker::image::layer_dir;
@@ -56,7 +57,8 @@ pub fn prepare(plan: &Plan, mounts: &[Mount]) -> Result<Vec<config::Mount>, Stri
     })?;
     complete_root(plan).map_err(cannot("prepare the image's /proc, /sys and /dev"))?;
     let mut convert = |index: usize, mount: &Mount| match (&mount.kind, &plan.api_socket) {
-        (_, Some(socket)) if is_docker_socket(mount) => Ok(config::Mount::bind(socket, &mount.target, mount.read_only)),
+        // Read-only, or one container could change the socket's mode for all. Clients still connect.
+        (_, Some(socket)) if is_docker_socket(mount) => Ok(config::Mount::bind(socket, &mount.target, true)),
         (MountKind::Bind(options), _) => bind(index, mount, options, shared.remove(&index)).map_err(cannot("bind it")),
         (MountKind::Volume(options), _) => {
             Ok(config::Mount::bind(volume(index, mount, options)?, &mount.target, mount.read_only))
@@ -64,7 +66,13 @@ pub fn prepare(plan: &Plan, mounts: &[Mount]) -> Result<Vec<config::Mount>, Stri
         (MountKind::Tmpfs(options), _) => Ok(tmpfs(mount, options, mounts)),
         (MountKind::Npipe | MountKind::Cluster, _) => Err("its type is not supported".to_owned()),
     };
-    mounts.iter().enumerate().map(|(index, mount)| convert(index, mount).map_err(|why| failed(mount, why))).collect()
+    // The image's volumes come last. Through a link, one would cover another mount, or copy the same files again.
+    let mut taken = BTreeSet::new();
+    let distinct = mounts.iter().enumerate().filter(|(_, mount)| {
+        let is_anonymous = mount.source.is_empty() && matches!(mount.kind, MountKind::Volume(_));
+        taken.insert(targets::resolve(Path::new(ROOTFS), &[], Path::new(&mount.target))) || !is_anonymous
+    });
+    distinct.map(|(index, mount)| convert(index, mount).map_err(|why| failed(mount, why))).collect()
 }
 
 /// A bind mount propagates no further than the container's root does.
@@ -105,8 +113,11 @@ fn complete_root(plan: &Plan) -> io::Result<()> {
             fs::remove_file(&point).and_then(|()| fs::create_dir(&point))?;
         }
     }
-    // Few programs need the link.
     if let Ok(etc) = open_below(root, Path::new("/etc")) {
+        // A link would choose where the container's own file is mounted.
+        let files = ["hosts", "hostname", "resolv.conf"].map(|name| path_of(&etc).join(name));
+        files.iter().filter(|file| file.is_symlink()).try_for_each(fs::remove_file)?;
+        // Few programs need the link.
         let _ =
             (rustix::fs::unlinkat(&etc, "mtab", AtFlags::empty()), rustix::fs::symlinkat("/proc/mounts", &etc, "mtab"));
     }
@@ -212,8 +223,8 @@ fn volume(index: usize, mount: &Mount, wanted: &VolumeOptions) -> Result<PathBuf
     if !wanted.no_copy
         && let Ok(source) = open_below(Path::new(ROOTFS), Path::new(&mount.target))
     {
-        let copied =
-            fs::read_link(path_of(&source)).and_then(|source| volumes::copy_up(&source, &contents, staging.as_deref()));
+        let copied = fs::read_link(path_of(&source))
+            .and_then(|source| copy_up(&source, &contents, staging.as_deref(), options.is_empty()));
         copied.map_err(cannot("copy the image's files into the empty volume (volume-nocopy skips that)"))?;
     }
     Ok(contents)

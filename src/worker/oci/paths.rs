@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags, ResolveFlags};
+use rustix::fs::{FsWord, Mode, OFlags, PROC_SUPER_MAGIC, ResolveFlags};
 use rustix::io::Errno;
 
 use crate::base::sys::error::describe;
@@ -33,16 +33,20 @@ pub fn path_of(descriptor: &OwnedFd) -> PathBuf {
     format!("/proc/self/fd/{}", descriptor.as_raw_fd()).into()
 }
 
-/// The beginning of a regular file; empty if there is none.
-pub fn read_below(root: &Path, path: &str) -> String {
+/// The beginning of a regular file; empty if there is none. Refuses what could block, or show the state of the kernel.
+pub fn read_below(root: &Path, path: &str) -> Result<String, String> {
+    let Ok(found) = open_below(root, Path::new(path)) else { return Ok(String::new()) };
     let read = || {
-        let (found, mut bytes) = (open_below(root, Path::new(path))?, Vec::new());
-        if fs::metadata(path_of(&found))?.is_file() {
-            File::open(path_of(&found))?.take(MAX_TEXT_BYTES).read_to_end(&mut bytes)?;
+        let (file, mut bytes) = (fs::metadata(path_of(&found))?, Vec::new());
+        if !file.is_file() || [PROC_SUPER_MAGIC, SYSFS_MAGIC].contains(&rustix::fs::fstatfs(&found)?.f_type) {
+            return Err(io::Error::other("it is not a regular file"));
         }
-        io::Result::Ok(bytes)
+        // The container may hold a lease on it. The files of the kernel's other file systems have no length.
+        let opened = rustix::fs::open(path_of(&found), OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
+        File::from(opened).take(file.len().min(MAX_TEXT_BYTES)).read_to_end(&mut bytes)?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
     };
-    String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
+    read().map_err(cannot(&format!("read the container's {path}")))
 }
 
 /// Turns an error into `cannot ATTEMPT: why`.
@@ -50,6 +54,7 @@ pub fn cannot<E: Into<io::Error>>(attempt: &str) -> impl Fn(E) -> String {
     move |error| format!("cannot {attempt}: {}", describe(&error.into()))
 }
 
+const SYSFS_MAGIC: FsWord = 0x6265_6572;
 const MAX_TEXT_BYTES: u64 = 16 << 20;
 
 #[cfg(test)]
@@ -67,7 +72,10 @@ mod tests {
         std::os::unix::fs::symlink("../file", root.join("up")).unwrap();
         std::os::unix::fs::symlink(dir.path().join("file"), root.join("absolute")).unwrap();
         rustix::fs::mkfifoat(rustix::fs::CWD, root.join("fifo"), Mode::RWXU).unwrap();
-        assert_eq!(["/up", "/absolute", "/fifo"].map(|path| read_below(&root, path)), ["inside", "", ""]);
+        assert_eq!(["/up", "/absolute"].map(|path| read_below(&root, path).unwrap()), ["inside", ""]);
+        for (root, path) in [(root.as_path(), "/fifo"), (Path::new("/"), "/proc/version")] {
+            assert!(read_below(root, path).unwrap_err().contains("not a regular file"), "{path}");
+        }
         std::os::unix::fs::symlink("..", root.join("parent")).unwrap();
         create_below(&root, Path::new("/parent/a/b")).unwrap();
         assert!(root.join("a/b").is_dir() && !dir.path().join("a").exists());

@@ -13,7 +13,6 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use rustix::mount::MountFlags;
 use serde::{Deserialize, Serialize};
@@ -26,8 +25,7 @@ use crate::base::sys::time::wall_ms;
 use crate::base::sys::tree;
 use crate::base::types::object::VolumeOptions;
 use crate::base::types::workload::volumes::is_name;
-use crate::worker::executor::volumes::difference;
-use crate::worker::linux::programs;
+use crate::worker::executor::volumes::{check_device, difference};
 
 /// The file of a volume. A new field needs a default.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -162,19 +160,26 @@ pub fn options_of(volume: &VolumeOptions) -> Result<BTreeMap<String, String>, St
     }
     match ["type", "device"].into_iter().find(|key| !driver.options.is_empty() && !driver.options.contains_key(*key)) {
         Some(key) => Err(format!("the options of a volume need `{key}` too")),
-        None => Ok(driver.options),
+        None => check_device(&driver.options).map(|()| driver.options),
     }
 }
 
 /// Mounts the file system that a volume's options name. An error leaves out `o`, which may hold a password.
+///
+/// `target` is absolute, and this process has only one thread.
 pub fn mount(options: &BTreeMap<String, String>, target: &Path) -> Result<(), String> {
+    check_device(options)?;
     let [kind, device, words] = ["type", "device", "o"].map(|key| options.get(key).map_or("", String::as_str));
     let (flags, data) = mount_arguments(kind, device, words, |host| {
         let addresses = lookup::host(host.trim_matches(['[', ']'])).map_err(cannot(&format!("resolve {host:.80}")))?;
         addresses.first().map(ToString::to_string).ok_or_else(|| format!("{host:.80} has no address"))
     })?;
     let mount = || {
-        rustix::mount::mount(device, target, kind, flags, CString::new(data)?.as_c_str())?;
+        // Any option may be a path, and none may be relative to the bundle. An engine resolves them from `/` too.
+        let (bundle, data) = (File::open(".")?, CString::new(data)?);
+        std::env::set_current_dir("/")?;
+        let mounted = rustix::mount::mount(device, target, kind, flags, data.as_c_str());
+        rustix::process::fchdir(bundle).and(mounted)?;
         // A new bind mount ignores all other flags.
         if flags.contains(MountFlags::BIND) && !(flags - MountFlags::BIND - MountFlags::REC).is_empty() {
             rustix::mount::mount_remount(target, flags, "")?;
@@ -209,44 +214,6 @@ fn mount_arguments(
         server.filter(|host| !host.is_empty()).map(resolve).transpose()?.map(|address| format!("addr={address}")),
     );
     Ok((flags, data.join(",")))
-}
-
-/// Gives an empty volume the files, the owner and the mode of the image's directory `source`.
-///
-/// With `staging`, a path on the volume's file system, a copy that is cut short leaves the volume empty.
-pub fn copy_up(source: &Path, volume: &Path, staging: Option<&Path>) -> io::Result<()> {
-    let is_empty = |dir| fs::read_dir(dir).map(|mut entries| entries.next().is_none());
-    let (wanted, found) = (fs::metadata(source)?, fs::metadata(volume)?);
-    if !wanted.is_dir() || !is_empty(volume)? {
-        return Ok(());
-    }
-    // An NFS server may refuse even a change to the same owner.
-    if (wanted.uid(), wanted.gid(), wanted.mode()) != (found.uid(), found.gid(), found.mode()) {
-        std::os::unix::fs::chown(volume, Some(wanted.uid()), Some(wanted.gid()))?;
-        fs::set_permissions(volume, wanted.permissions())?;
-    }
-    if is_empty(source)? {
-        return Ok(());
-    }
-    let Some(staging) = staging else { return copy(source, volume) };
-    tree::remove(staging)?;
-    copy(source, staging).inspect_err(|_| drop(tree::remove(staging)))?;
-    rustix::fs::syncfs(File::open(staging)?)?;
-    // The directory itself stays, because a running container may have mounted it.
-    for entry in fs::read_dir(staging)?.collect::<io::Result<Vec<_>>>()? {
-        fs::rename(entry.path(), volume.join(entry.file_name()))?;
-    }
-    fs::remove_dir(staging)
-}
-
-fn copy(source: &Path, target: &Path) -> io::Result<()> {
-    let output = Command::new(programs::find("cp")?).arg("-a").arg(source.join(".")).arg(target).output()?;
-    let message = String::from_utf8_lossy(&output.stderr);
-    output
-        .status
-        .success()
-        .then_some(())
-        .ok_or_else(|| io::Error::other(message.lines().next().unwrap_or("`cp` was killed")))
 }
 
 pub const DATA: &str = "_data";
@@ -301,6 +268,8 @@ mod tests {
         let error = open("db", &[("type", "cifs"), ("device", "//a/b"), ("o", "password=two")]).unwrap_err();
         assert!(error.contains("o=password=***") && !error.contains("two"), "{error}");
         assert!(open("../db", &[]).is_err());
+        let error = open("db", &[("type", "none"), ("device", "."), ("o", "ro,rbind")]).unwrap_err();
+        assert!(error.contains("not an absolute path"), "{error}");
         assert_eq!(Volumes::of(dir.path()).names(), ["db"]);
     }
 }

@@ -1,0 +1,173 @@
+//! Copies a directory of an image into an empty volume.
+//!
+//! Nothing runs in the image yet, so it is read by path. Another container may change the volume meanwhile, so each write is
+//! relative to a descriptor, follows no link and replaces nothing.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs::{self, File, Metadata};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags, openat};
+use rustix::io::Errno;
+
+use super::paths::{open_below, path_of};
+use crate::base::sys::tree;
+use crate::worker::image::check_space;
+
+/// Gives an empty volume the files, the owner and the mode of the image's directory `source`.
+///
+/// With `staging`, a path on the volume's file system, a copy that is cut short leaves the volume empty.
+/// With `has_floor` the copy leaves as much free space as a pull does.
+pub fn copy_up(source: &Path, volume: &Path, staging: Option<&Path>, has_floor: bool) -> io::Result<()> {
+    let is_empty = |dir| fs::read_dir(dir).map(|mut entries| entries.next().is_none());
+    let (wanted, found) = (fs::metadata(source)?, fs::metadata(volume)?);
+    if !wanted.is_dir() || !is_empty(volume)? {
+        return Ok(());
+    }
+    // An NFS server may refuse even a change to the same owner.
+    if (wanted.uid(), wanted.gid(), wanted.mode()) != (found.uid(), found.gid(), found.mode()) {
+        std::os::unix::fs::chown(volume, Some(wanted.uid()), Some(wanted.gid()))?;
+        fs::set_permissions(volume, wanted.permissions())?;
+    }
+    if is_empty(source)? {
+        return Ok(());
+    }
+    let Some(staging) = staging else { return copy(source, volume, has_floor) };
+    tree::remove(staging)?;
+    fs::create_dir(staging)?;
+    copy(source, staging, has_floor).inspect_err(|_| drop(tree::remove(staging)))?;
+    rustix::fs::syncfs(File::open(staging)?)?;
+    // The directory itself stays, because a running container may have mounted it.
+    for entry in fs::read_dir(staging)?.collect::<io::Result<Vec<_>>>()? {
+        fs::rename(entry.path(), volume.join(entry.file_name()))?;
+    }
+    fs::remove_dir(staging)
+}
+
+fn copy(source: &Path, target: &Path, has_floor: bool) -> io::Result<()> {
+    let dir = File::open(target)?.into();
+    Copier { source, target, has_floor, linked: BTreeMap::new() }.fill(&dir, Path::new("."))
+}
+
+struct Copier<'a> {
+    source: &'a Path,
+    target: &'a Path,
+    has_floor: bool,
+    /// The first copy of each file with several names, by its device and inode.
+    linked: BTreeMap<(u64, u64), PathBuf>,
+}
+
+impl Copier<'_> {
+    /// `path` is that of `dir`, relative to both roots.
+    fn fill(&mut self, dir: &OwnedFd, path: &Path) -> io::Result<()> {
+        for entry in fs::read_dir(self.source.join(path))? {
+            let name = entry?.file_name();
+            match self.add(dir, &name, &path.join(&name)) {
+                // A replica on another node may be filling the same share.
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                added => added?,
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, dir: &OwnedFd, name: &OsStr, path: &Path) -> io::Result<()> {
+        let source = self.source.join(path);
+        let wanted = fs::symlink_metadata(&source)?;
+        if !wanted.is_dir() && wanted.nlink() > 1 {
+            let first = self.linked.entry((wanted.dev(), wanted.ino())).or_insert_with(|| path.to_owned()).as_path();
+            if let Some((parent, first_name)) = first.parent().zip(first.file_name()).filter(|_| first != path) {
+                return Ok(rustix::fs::linkat(
+                    open_below(self.target, parent)?,
+                    first_name,
+                    dir,
+                    name,
+                    AtFlags::empty(),
+                )?);
+            }
+        }
+        if self.has_floor {
+            check_space(self.target, wanted.len())?;
+        }
+        let open = |flags: OFlags| openat(dir, name, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::RWXU);
+        let created = match FileType::from_raw_mode(wanted.mode()) {
+            FileType::Directory => {
+                let below = match rustix::fs::mkdirat(dir, name, Mode::RWXU) {
+                    Ok(()) | Err(Errno::EXIST) => open(OFlags::DIRECTORY)?,
+                    Err(errno) => return Err(errno.into()),
+                };
+                self.fill(&below, path)?;
+                below
+            }
+            FileType::RegularFile => {
+                let mut file = File::from(open(OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?);
+                io::copy(&mut File::open(&source)?, &mut file)?;
+                file.into()
+            }
+            FileType::Symlink => {
+                rustix::fs::symlinkat(fs::read_link(&source)?, dir, name).and_then(|()| open(OFlags::PATH))?
+            }
+            kind => {
+                rustix::fs::mknodat(dir, name, kind, Mode::empty(), wanted.rdev()).and_then(|()| open(OFlags::PATH))?
+            }
+        };
+        set_metadata(&created, &source, &wanted)?;
+        let time = Timespec { tv_sec: wanted.mtime(), tv_nsec: wanted.mtime_nsec() as _ };
+        let times = Timestamps { last_access: time, last_modification: time };
+        Ok(rustix::fs::utimensat(dir, name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+}
+
+/// The owner comes first, because changing it clears the set-uid bit and file capabilities.
+fn set_metadata(created: &OwnedFd, source: &Path, wanted: &Metadata) -> io::Result<()> {
+    let found = rustix::fs::fstat(created)?;
+    if FileType::from_raw_mode(found.st_mode) != FileType::from_raw_mode(wanted.mode()) {
+        return Err(io::Error::other("a file was replaced during the copy"));
+    }
+    if (found.st_uid, found.st_gid) != (wanted.uid(), wanted.gid()) {
+        let (uid, gid) = (Uid::from_raw(wanted.uid()), Gid::from_raw(wanted.gid()));
+        rustix::fs::chownat(created, "", Some(uid), Some(gid), AtFlags::EMPTY_PATH)?;
+    }
+    if wanted.is_symlink() {
+        return Ok(());
+    }
+    fs::set_permissions(path_of(created), wanted.permissions())?;
+    let (mut names, mut value) = (vec![0_u8; MAX_XATTR_BYTES], vec![0_u8; MAX_XATTR_BYTES]);
+    let length = rustix::fs::llistxattr(source, &mut names[..]).unwrap_or(0);
+    for name in names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
+        // As `cp -a` does without what the file system cannot store.
+        let _ = rustix::fs::lgetxattr(source, name, &mut value[..])
+            .and_then(|length| rustix::fs::fsetxattr(created, name, &value[..length], XattrFlags::empty()));
+    }
+    Ok(())
+}
+
+/// The kernel's limit, for a value and for the list of names.
+const MAX_XATTR_BYTES: usize = 64 << 10;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_link_that_appears_in_the_volume_is_not_followed() {
+        let [image, volume, outside] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let (image, volume, outside) = (image.path(), volume.path(), outside.path());
+        fs::write(image.join("file"), "new").unwrap();
+        fs::write(image.join("control"), "new").unwrap();
+        symlink(outside.join("file"), volume.join("file")).unwrap();
+        copy(image, volume, false).unwrap();
+        assert_eq!(fs::read(volume.join("control")).unwrap(), b"new");
+        fs::create_dir_all(image.join("dir/below")).unwrap();
+        symlink(outside, volume.join("dir")).unwrap();
+        assert_eq!(copy(image, volume, false).unwrap_err().kind(), io::ErrorKind::NotADirectory);
+        assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
+    }
+}

@@ -1,0 +1,116 @@
+//! Follows the links in the paths of a container before its runtime does.
+//!
+//! A runtime confines a container by what it mounts in `/proc`, `/sys` and `/dev`, and masks files with the container's own
+//! `/dev/null`. Only the service may put a mount there. A link of the image or of a volume must not lead one there, so the
+//! runtime gets paths without links.
+
+use std::fs;
+use std::path::{Component, Path, PathBuf};
+
+use super::config::Mount;
+use crate::base::types::workload::docker_socket::clean;
+
+/// Whether a mount at this clean path would cover or change a file system of the kernel.
+pub fn is_reserved(path: &Path) -> bool {
+    let is_of_kernel = ["/proc", "/sys", "/dev"].iter().any(|dir| path.starts_with(dir));
+    path == Path::new("/") || is_of_kernel && !path.starts_with("/dev/shm")
+}
+
+/// Replaces each destination by where it leads. `mounts` are in the order in which the runtime mounts them.
+pub(super) fn settle(root: &Path, mounts: &mut [Mount]) -> Result<(), String> {
+    for index in 0..mounts.len() {
+        let named = clean(&Path::new("/").join(&mounts[index].destination).to_string_lossy());
+        mounts[index].destination = match is_reserved(&named) {
+            true => named,
+            false => unreserved(root, &mounts[..index], &named)?,
+        };
+    }
+    // The runtime reads them with its own privileges.
+    ["/etc/passwd", "/etc/group"].iter().try_for_each(|path| unreserved(root, mounts, Path::new(path)).map(drop))
+}
+
+/// A descriptor of the runtime would be a working directory outside the container (CVE-2024-21626).
+pub(super) fn working_directory(root: &Path, mounts: &[Mount], dir: &Path) -> Result<PathBuf, String> {
+    let found = resolve(root, mounts, dir)?;
+    match found.parent().is_some_and(|parent| parent.starts_with("/proc")) || found.starts_with("/dev/fd") {
+        true => Err(format!("the working directory {dir:?} leads into /proc; choose another with --workdir")),
+        false => Ok(found),
+    }
+}
+
+/// Where `path` leads in the image at `root`, once it has `mounts`. The path need not exist.
+pub(super) fn resolve(root: &Path, mounts: &[Mount], path: &Path) -> Result<PathBuf, String> {
+    let (mut found, mut rest, mut links) = (PathBuf::from("/"), path.to_owned(), 0);
+    while links <= MAX_LINKS {
+        let mut components = rest.components();
+        match components.next() {
+            None => return Ok(found),
+            Some(Component::CurDir) => {}
+            Some(Component::ParentDir) => drop(found.pop()),
+            Some(component) => found.push(component),
+        }
+        rest = components.as_path().to_owned();
+        if found.as_os_str().len() > MAX_PATH_BYTES {
+            break;
+        }
+        if let Some(target) = read_link(root, mounts, &found) {
+            found.pop();
+            (rest, links) = (target.join(rest), links + 1);
+        }
+    }
+    Err(format!("{:.200} is too long, or has too many links", format!("{path:?}")))
+}
+
+fn unreserved(root: &Path, mounts: &[Mount], path: &Path) -> Result<PathBuf, String> {
+    let found = resolve(root, mounts, path)?;
+    match is_reserved(&found) {
+        true => Err(format!("a link in the image or in a mount leads {path:?} to {found:?}, which is reserved")),
+        false => Ok(found),
+    }
+}
+
+/// No parent of `path` is a link.
+fn read_link(root: &Path, mounts: &[Mount], path: &Path) -> Option<PathBuf> {
+    let (source, point) = match mounts.iter().rfind(|mount| path.starts_with(&mount.destination)) {
+        Some(mount) if mount.kind != "bind" || mount.destination == path => return None,
+        Some(mount) => (mount.source.as_path(), mount.destination.as_path()),
+        None => (root, Path::new("/")),
+    };
+    fs::read_link(source.join(path.strip_prefix(point).ok()?)).ok()
+}
+
+/// As in the kernel.
+const MAX_LINKS: usize = 40;
+/// With its source in front, a longer path might pass the kernel's limit, and its links would go unseen.
+const MAX_PATH_BYTES: usize = 2048;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_service_itself_puts_a_mount_into_a_file_system_of_the_kernel() {
+        let (image, volume) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let links =
+            [("d", "dev"), ("up", "../.."), ("far", "no/../d/null"), ("loop", "loop"), ("v", "/data"), ("fd", "d/fd")];
+        for (name, target) in links {
+            std::os::unix::fs::symlink(target, image.path().join(name)).unwrap();
+        }
+        std::os::unix::fs::symlink("/proc/sys", volume.path().join("link")).unwrap();
+        let check = |target: &str| {
+            let mut mounts = [Mount::bind(volume.path(), "/v", false), Mount::new("tmpfs", target, "rw")];
+            settle(image.path(), &mut mounts).map(|()| mounts[1].destination.clone())
+        };
+        for (target, found) in [("/v/new", "/data/new"), ("/dev/log", "/dev/log"), ("/d/shm", "/dev/shm")] {
+            assert_eq!(check(target), Ok(found.into()));
+        }
+        for target in ["/d", "/up", "/up/sys", "/far", "/data/link/kernel"] {
+            assert!(check(target).unwrap_err().contains("is reserved"), "{target}");
+        }
+        assert!(check("/loop").unwrap_err().contains("too many links"));
+        let enter = |dir: &str| working_directory(image.path(), &[], Path::new(dir));
+        assert_eq!(enter("/up"), Ok("/".into()));
+        assert!(["/fd/7", "/proc/self/cwd"].iter().all(|dir| enter(dir).unwrap_err().contains("into /proc")));
+    }
+}
