@@ -49,6 +49,11 @@ impl Netlink {
         self.call(kind, libc::NLM_F_ACK, body, |_| {}).map(drop)
     }
 
+    /// As [`Self::change`], for an object that may not exist yet.
+    pub fn create(&self, kind: u16, body: &[u8]) -> io::Result<()> {
+        self.call(kind, libc::NLM_F_ACK | libc::NLM_F_CREATE, body, |_| {}).map(drop)
+    }
+
     /// Makes the socket receive the notices of the groups in this mask.
     pub fn subscribe(self, groups: u32) -> io::Result<Self> {
         rustix::net::bind(&self.0, &SocketAddrNetlink::new(0, groups))?;
@@ -119,8 +124,13 @@ pub fn find(mut attributes: &[u8], wanted: u16) -> Option<&[u8]> {
 
 /// Encodes an attribute that is a string.
 pub fn text_attribute(kind: u16, text: &str) -> Vec<u8> {
-    let length = 4 + text.len() + 1;
-    let mut bytes = [&(length as u16).to_ne_bytes(), &kind.to_ne_bytes(), text.as_bytes()].concat();
+    attribute(kind, &[text.as_bytes(), &[0]].concat())
+}
+
+/// Encodes an attribute.
+pub fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
+    let length = 4 + value.len();
+    let mut bytes = [&(length as u16).to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
     bytes.resize(length.next_multiple_of(4), 0);
     bytes
 }

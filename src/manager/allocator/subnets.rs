@@ -12,7 +12,7 @@ use super::links;
 use super::networks::{self, INGRESS_ID, subnet, vxlan_id};
 use crate::base::types::object::{AddressFamily, Cluster, Driver, Ipam, IpamConfig, Network};
 use crate::base::types::workload::addresses::is_relative;
-use crate::base::types::workload::network::{OVERLAY_DRIVER, VXLAN_ID_OPTION};
+use crate::base::types::workload::network::{LEAST_VXLAN_ID, OVERLAY_DRIVER, VXLAN_ID_OPTION};
 use crate::base::types::{Code, Expect, Kind, Operation, Selector, Status};
 use crate::consensus::store::State;
 
@@ -36,7 +36,7 @@ pub fn allocate_subnet(state: &State, network: &mut Network) -> Result<Vec<Opera
 /// The id of the first `ingress`, which the other networks follow. A host may also be in a Docker swarm, whose ids begin at 4096,
 /// or in another skep swarm, so each swarm begins at one of 200 places far from there.
 pub(super) fn first_vxlan_id(cluster: &Cluster) -> u32 {
-    (16 + (cluster.id.0 % 200) as u32) << 16
+    LEAST_VXLAN_ID + (((cluster.id.0 % 200) as u32) << 16)
 }
 
 /// The subnets of the swarm's default pools, in order.

@@ -21,6 +21,8 @@ pub const REMOVED_NAME_LABEL: &str = "skep.removed";
 pub(crate) const BRIDGE_NETWORK: &str = "bridge";
 /// The entry of [`Network::driver_state`] that holds the VXLAN id.
 pub const VXLAN_ID_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
+/// No overlay has a lower VXLAN id.
+pub(crate) const LEAST_VXLAN_ID: u32 = 1 << 20;
 /// The driver option that sets a network's MTU.
 pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::passage;
-use super::rules::{self, PORTS, table_name};
+use super::rules::{self, CHECKED, PORTS, table_name};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::NodeId;
 use crate::worker::linux::procfs::boot_id;
@@ -69,7 +69,7 @@ impl Host {
         let (table, is_routing) = (table_name(node), is_routing());
         if !std::mem::replace(&mut self.is_checked, true) {
             let has = |chain| system::has_chain(&table, chain);
-            self.ports.take_if(|ports| !has("forward") || !ports.is_empty() && !has(PORTS));
+            self.ports.take_if(|ports| !has("forward") || !has(CHECKED) || !ports.is_empty() && !has(PORTS));
             self.open_passage(node);
         }
         if !is_routing {

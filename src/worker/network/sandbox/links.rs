@@ -1,13 +1,17 @@
 //! Creates and removes the namespace of a container and its links.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ipnet::Ipv4Net;
 
 use super::addresses::router;
+use super::filters;
+use crate::base::sys::error::describe;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::network::overlay::names::{NAMESPACE_DIR, Names, gateway_prefix, node_tag, tag};
@@ -28,6 +32,7 @@ pub struct Veth {
 enum Peer {
     Host {
         name: String,
+        is_filtered: bool,
     },
     /// A namespace that was built again has another inode.
     Overlay {
@@ -39,12 +44,17 @@ enum Peer {
 
 impl Veth {
     pub fn to_host(node: NodeId, name: &str, address: Ipv4Addr, mtu: u32) -> Self {
-        Self::to_host_as(host_end(node, address), name, address, mtu)
+        Self {
+            name: name.to_owned(),
+            address,
+            mtu,
+            peer: Peer::Host { name: host_end(node, address), is_filtered: true },
+        }
     }
 
-    /// With another name for the host's end.
+    /// For a namespace without a container: with any name for the host's end, and without filters.
     pub fn to_host_as(host_end: String, name: &str, address: Ipv4Addr, mtu: u32) -> Self {
-        Self { name: name.to_owned(), address, mtu, peer: Peer::Host { name: host_end } }
+        Self { name: name.to_owned(), address, mtu, peer: Peer::Host { name: host_end, is_filtered: false } }
     }
 
     pub fn to_overlay(node: NodeId, index: usize, overlay: &Overlay, address: Ipv4Addr, mtu: u32) -> Self {
@@ -60,8 +70,10 @@ impl Veth {
 
     /// False if it leads to the host, and the host's end is not as it was built.
     pub fn is_intact(&self, host: &HostEnds) -> bool {
-        let Peer::Host { name } = &self.peer else { return true };
+        let Peer::Host { name, .. } = &self.peer else { return true };
+        let has_filters = |link: &Link| filters::are_attached(link.ifindex, self.address);
         host.is_intact(name, self.address)
+            && (host.links.get(name).is_some_and(has_filters) || LACKS_FILTERS.load(Ordering::Relaxed))
     }
 
     /// The alias that the container's end gets last, once the link is complete.
@@ -79,13 +91,13 @@ impl Veth {
             format!("mtu {mtu} type veth peer name {name} address {} mtu {mtu} netns {namespace}", mac(*address));
         match peer {
             Peer::Overlay { .. } => format!("link add name v{} master {BRIDGE} up {veth}\n", tag(namespace)),
-            Peer::Host { name } => format!("link add name {name} address {} {veth}\n", mac(router(*address))),
+            Peer::Host { name, .. } => format!("link add name {name} address {} {veth}\n", mac(router(*address))),
         }
     }
 
     /// For `ip` on the host. Each line leaves a link that is right as it is.
     fn host_script(&self) -> String {
-        let (Peer::Host { name }, address, router) = (&self.peer, self.address, router(self.address)) else {
+        let (Peer::Host { name, .. }, address, router) = (&self.peer, self.address, router(self.address)) else {
             return String::new();
         };
         format!(
@@ -173,8 +185,11 @@ pub fn build(name: &str, links: &[Veth]) -> Result<(), String> {
         let create = if missing.contains(link) { link.outer_script(name) } else { String::new() };
         match &link.peer {
             Peer::Overlay { namespace, .. } => in_namespace(namespace, || ip(&create))?,
-            Peer::Host { name } => {
+            Peer::Host { name, is_filtered } => {
                 ip(&(create + &link.host_script()))?;
+                if *is_filtered {
+                    attach_filters(name, link.address)?;
+                }
                 system::set_sysctls(&[(&format!("ipv6/conf/{name}/disable_ipv6"), "1")])?;
                 for setting in HOST_END_SETTINGS {
                     system::set_sysctls(&[(&format!("ipv4/conf/{name}/{setting}"), "1")])?;
@@ -192,6 +207,25 @@ pub fn build(name: &str, links: &[Veth]) -> Result<(), String> {
         }
         ip(&missing.iter().fold("link set dev lo up\n".to_owned(), |script, link| script + &link.inner_script()))
     })
+}
+
+/// A kernel without filters still runs containers, which only the table isolates then.
+fn attach_filters(name: &str, container: Ipv4Addr) -> Result<(), String> {
+    let attach = || {
+        let index = rustix::net::netdevice::name_to_index(std::os::unix::net::UnixDatagram::unbound()?, name)?;
+        filters::attach(index, container)
+    };
+    match attach() {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::Unsupported) => {
+            if !LACKS_FILTERS.swap(true, Ordering::Relaxed) {
+                warn!(
+                    "a flush of the firewall interrupts the isolation of containers: the kernel lacks sch_ingress or cls_bpf"
+                );
+            }
+            Ok(())
+        }
+        result => result.map_err(|error| format!("cannot filter the link {name}: {}", describe(&error))),
+    }
 }
 
 /// The kernel removes the links when it frees the namespace, which is much faster than deleting each.
@@ -222,5 +256,7 @@ pub fn namespace(node: NodeId, task: impl std::fmt::Display) -> String {
     format!("skep-{}-task-{task}", node_tag(node))
 }
 
-/// They must be 1. `route_localnet` lets a port be published on the loopback. `rules` keeps the container away from there.
+/// The kernel has no filters, so a link without them needs no repair.
+static LACKS_FILTERS: AtomicBool = AtomicBool::new(false);
+/// They must be 1. `route_localnet` lets a port be published on the loopback. `filters` keep the container away from there.
 const HOST_END_SETTINGS: [&str; 2] = ["forwarding", "route_localnet"];

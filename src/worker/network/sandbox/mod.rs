@@ -10,7 +10,7 @@
 //! Not here: names (`dns`), and the overlays themselves (`overlay`).
 //!
 //! Invariants: all state is in the kernel, and a new [`Sandboxes`] adopts it without disturbing traffic. The host's rules
-//! exist before the first link does.
+//! exist before the first link does. Without those rules, the `filters` of a link keep its container isolated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -24,6 +24,7 @@ use crate::base::types::ObjectId;
 use crate::base::types::object::Protocol;
 
 pub mod addresses;
+mod filters;
 mod host;
 mod links;
 pub mod passage;

@@ -44,6 +44,12 @@ pub fn base(node: NodeId, unrouted: (&[String], &[String])) -> String {
         Chain { name: "output", hook: "nat hook output priority -100", rules: vec![local] },
         Chain { name: "forward", hook: "filter hook forward priority -5", rules: forward },
         Chain { name: "postrouting", hook: "nat hook postrouting priority 100", rules: masquerade },
+        // Last, so that no other table reads or changes the mark.
+        Chain {
+            name: CHECKED,
+            hook: "filter hook postrouting priority 2000000000",
+            rules: vec![format!("{to} meta mark set {CHECKED_MARK}")],
+        },
     ];
     format!("add table {name}\nadd chain {name} {PORTS}\n{}", table(&name, &chains))
 }
@@ -65,3 +71,7 @@ pub fn port(Binding { protocol, ip, port, target, .. }: &Binding, container: Ipv
 
 /// The chain that translates published ports.
 pub const PORTS: &str = "ports";
+/// The chain that sets [`CHECKED_MARK`].
+pub const CHECKED: &str = "checked";
+/// Tells a container's filter that a packet has passed this table. The kernel clears a mark between namespaces.
+pub const CHECKED_MARK: u32 = u32::from_be_bytes(*b"skep");
