@@ -196,6 +196,46 @@ impl Client {
         }
         Ok(logs)
     }
+
+    /// The nodes whose daemons do not answer an empty read now. The managers declare a node down only much later.
+    pub(crate) fn silent_nodes(&mut self, nodes: &[NodeId], timeout: Duration) -> Result<Vec<NodeId>, ClientError> {
+        let mut silent = Vec::new();
+        for nodes in nodes.chunks(NODES_AT_ONCE) {
+            let answers = self.ask_nodes(nodes.iter().map(|node| (*node, Vec::new())).collect(), timeout);
+            let answers = answers.inspect_err(|_| self.connection = None)?;
+            silent.extend(answers.into_iter().filter(|(_, answer)| answer.is_err()).map(|(node, _)| node));
+        }
+        Ok(silent)
+    }
+
+    fn ask_nodes(
+        &mut self,
+        by_node: BTreeMap<NodeId, Vec<(ObjectId, LogPosition)>>,
+        timeout: Duration,
+    ) -> Result<Vec<NodeAnswer>, ClientError> {
+        let timeout = timeout.min(NODE_TIMEOUT);
+        let (deadline, deadline_ms) = (monotonic() + timeout + GRACE, (timeout.as_millis() as u32).max(1));
+        let connection = self.connection(deadline)?;
+        let mut open = BTreeMap::new();
+        for (node, tasks) in by_node {
+            let body = envelope::encode_v2(&WorkloadQuery::Logs { node, tasks, relayed: false });
+            open.insert(connection.open(&request::encode(Call::Query, deadline_ms, None, &body), deadline)?, node);
+        }
+        let mut answers = Vec::new();
+        while !open.is_empty() {
+            let (header, body) = connection.receive(Some(deadline))?;
+            let answer = match header.kind {
+                FrameKind::Answer => match envelope::decode_v2(&body).map_err(ClientError::undecodable)? {
+                    WorkloadAnswer::Logs(pages) => Ok(log_details::detach(pages)),
+                    _ => return Err(ClientError::garbled("an answer that holds no logs")),
+                },
+                FrameKind::Error => Err(ClientError::refusal(&body).into_status()),
+                _ => continue,
+            };
+            answers.extend(open.remove(&header.stream).map(|node| (node, answer)));
+        }
+        Ok(answers)
+    }
 }
 
 impl Iterator for Logs {
@@ -324,7 +364,7 @@ impl Logs {
                 }
             }
         }
-        let answers = self.ask_nodes(by_node);
+        let answers = self.client.ask_nodes(by_node, self.timeout);
         if answers.is_err() {
             self.client.connection = None;
         }
@@ -336,34 +376,6 @@ impl Logs {
             }
         }
         Ok(())
-    }
-
-    fn ask_nodes(
-        &mut self,
-        by_node: BTreeMap<NodeId, Vec<(ObjectId, LogPosition)>>,
-    ) -> Result<Vec<NodeAnswer>, ClientError> {
-        let timeout = self.timeout.min(NODE_TIMEOUT);
-        let (deadline, deadline_ms) = (monotonic() + timeout + GRACE, (timeout.as_millis() as u32).max(1));
-        let connection = self.client.connection(deadline)?;
-        let mut open = BTreeMap::new();
-        for (node, tasks) in by_node {
-            let body = envelope::encode_v2(&WorkloadQuery::Logs { node, tasks, relayed: false });
-            open.insert(connection.open(&request::encode(Call::Query, deadline_ms, None, &body), deadline)?, node);
-        }
-        let mut answers = Vec::new();
-        while !open.is_empty() {
-            let (header, body) = connection.receive(Some(deadline))?;
-            let answer = match header.kind {
-                FrameKind::Answer => match envelope::decode_v2(&body).map_err(ClientError::undecodable)? {
-                    WorkloadAnswer::Logs(pages) => Ok(log_details::detach(pages)),
-                    _ => return Err(ClientError::garbled("an answer that holds no logs")),
-                },
-                FrameKind::Error => Err(ClientError::refusal(&body).into_status()),
-                _ => continue,
-            };
-            answers.extend(open.remove(&header.stream).map(|node| (node, answer)));
-        }
-        Ok(answers)
     }
 
     fn take_pages(&mut self, node: NodeId, pages: LogPages) {

@@ -3,16 +3,17 @@
 //! Turning it on or off takes two writes. Between them every node has a tunnel and still takes plain traffic, so the nodes need
 //! not switch at one instant.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{Node, NodeState};
 use crate::base::types::workload::tunnel::{Encryption, Settings};
 use crate::base::types::workload::wire::{EncryptionChange, WorkloadWrite};
-use crate::base::types::{Code, Kind, Object, Revision};
+use crate::base::types::{Code, Kind, NodeId, Object, Revision};
 use crate::front::cli::common::args::boolean;
 use crate::front::cli::common::context::CommandContext;
 use crate::front::cli::common::escape::clean;
@@ -23,12 +24,13 @@ use crate::transport::client::Written;
 
 #[derive(Clone, Debug, Args)]
 #[group(skip)]
+#[command(group = ArgGroup::new("forcible").args(["encrypt_traffic", "rotate_traffic_keys"]).multiple(true))]
 pub struct EncryptionArgs {
     /// Encrypt all overlays, and published ports between nodes, with WireGuard; `--encrypt-traffic=false` turns this off
     #[arg(long, value_name = "BOOL", value_parser = boolean(), ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", group = "settings")]
     encrypt_traffic: Option<bool>,
-    /// Encrypt traffic although some nodes cannot reach each other in the tunnel
-    #[arg(long, requires = "encrypt_traffic")]
+    /// Encrypt traffic although some nodes cannot reach each other in the tunnel, or rotate the keys although a node does not answer
+    #[arg(long, requires = "forcible")]
     force: bool,
     /// Make each node replace its key for encrypted traffic, which pauses that traffic for a few seconds
     #[arg(long, group = "settings")]
@@ -47,6 +49,8 @@ impl EncryptionArgs {
 struct Rollout<'a> {
     context: &'a mut CommandContext,
     deadline: Instant,
+    /// Nodes that a forced rotation does not wait for.
+    cut_off: Vec<NodeId>,
 }
 
 /// Returns the last write, once every node that is up follows it.
@@ -56,7 +60,10 @@ pub fn change(
     if_version: Option<Revision>,
 ) -> Result<Written, Failure> {
     let deadline = monotonic() + if context.is_limited { context.timeout } else { PATIENCE };
-    let mut rollout = Rollout { context, deadline };
+    let mut rollout = Rollout { context, deadline, cut_off: Vec::new() };
+    if args.rotate_traffic_keys {
+        rollout.check_key_holders(args.force)?;
+    }
     let before = rollout.settings()?.encryption;
     let wanted = args.encrypt_traffic.map(|is_on| if is_on { Encryption::On } else { Encryption::Off });
     let first = wanted.filter(|wanted| *wanted != before).map(|_| Encryption::Preparing);
@@ -105,6 +112,31 @@ fn with_outcome(mut failure: Failure, outcome: &str) -> Failure {
 }
 
 impl Rollout<'_> {
+    /// Only its daemon can tell a node's shim the new keys of its peers.
+    fn check_key_holders(&mut self, is_forced: bool) -> Result<(), Failure> {
+        let holders = BTreeMap::from_iter(self.nodes()?.iter().filter_map(|node| Some((node.id, peer(node)?.name))));
+        let mut silent = Vec::from_iter(holders.keys().copied());
+        let deadline = self.deadline.min(monotonic() + PATIENCE_FOR_SESSIONS);
+        loop {
+            silent = self.context.client.silent_nodes(&silent, self.context.timeout)?;
+            if silent.is_empty() {
+                return Ok(());
+            } else if is_forced || monotonic() >= deadline {
+                break;
+            }
+            std::thread::sleep(POLL);
+        }
+        let names = Vec::from_iter(silent.iter().take(MAX_WARNINGS).map(|node| holders[node].as_str())).join(", ");
+        let text = format!("new keys cut off the encrypted traffic of nodes whose daemons do not answer: {names}");
+        if is_forced {
+            self.warn(&text);
+            self.cut_off = silent;
+            return Ok(());
+        }
+        Err(Failure::refused(Code::FailedPrecondition, format!("{text}; no key was changed"))
+            .with_hint("start each daemon, or remove its node with `skep node rm`; --force rotates all the same"))
+    }
+
     fn await_preparation(&mut self, is_forced: bool) -> Result<(), Failure> {
         let faults = faults(self.await_nodes(true)?.iter(), |_, _| true);
         let Some((text, hint)) = faults.first().filter(|_| !is_forced) else { return Ok(()) };
@@ -128,7 +160,8 @@ impl Rollout<'_> {
                 let has_nothing_to_do = encryption == Encryption::Off && report.end.is_none()
                     || stays_unprepared && report.follows.is_none();
                 let is_able = node.status.state != NodeState::Down && obstacle(node).is_none();
-                is_able && !has_nothing_to_do && report.follows != Some((encryption, key_generation))
+                let is_cut_off = !needs_all && self.cut_off.contains(&node.id);
+                is_able && !is_cut_off && !has_nothing_to_do && report.follows != Some((encryption, key_generation))
             };
             let awaited =
                 Vec::from_iter(nodes.iter().filter(is_awaited).map(|node| node.description.hostname.as_str()));
@@ -183,5 +216,7 @@ impl Rollout<'_> {
 
 const PATIENCE: Duration = Duration::from_secs(90);
 const PATIENCE_FOR_OFF: Duration = Duration::from_secs(20);
+/// For a daemon that has just started, or is changing its manager.
+const PATIENCE_FOR_SESSIONS: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(250);
 const MAX_WARNINGS: usize = 10;
