@@ -17,6 +17,7 @@ pub(crate) mod capabilities;
 pub(crate) mod change;
 pub(crate) mod devices;
 pub(crate) mod docker_socket;
+pub(crate) mod drain;
 pub(crate) mod image;
 pub(crate) mod instance;
 pub(crate) mod log_details;

@@ -7,9 +7,12 @@ use crate::base::types::workload::{Backend, Route};
 use crate::consensus::store::State;
 use crate::manager::allocator::TaskPorts;
 use crate::manager::constraint::host;
-use crate::manager::settings::Settings;
+use crate::manager::settings::proxy_protocol;
 
 /// A route for each ingress port. Its backends are the tasks that run, are healthy, and are meant to go on.
+///
+/// A route has one version of the PROXY protocol, because a proxy sends the header before the node at the other end of a tunnel
+/// chooses the task. While an update changes the version, the route has the larger group of tasks.
 pub fn routes_of(state: &State, service: &Service) -> Vec<Route> {
     let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let ports: Vec<&PortConfig> = ports.filter(|port| port.publish_mode == PublishMode::Ingress).collect();
@@ -18,8 +21,13 @@ pub fn routes_of(state: &State, service: &Service) -> Vec<Route> {
     }
     let serving = state.tasks(Selector::Service(service.id)).filter(|it| it.is_wanted() && it.is_serving());
     let placed = serving.filter_map(|task| Some((task, state.node(task.node_id?)?)));
-    let reachable: Vec<(&Task, &Node)> = placed.filter(|(_, node)| node.takes_traffic()).collect();
-    let proxy_protocol = Settings::of(&service.spec).proxy_protocol;
+    let mut reachable: Vec<(&Task, &Node)> = placed.filter(|(_, node)| node.takes_traffic()).collect();
+    let wanted = proxy_protocol::of_spec(&service.spec);
+    let expects = |task: &Task, version| proxy_protocol::of_task(task, service) == version;
+    let rank =
+        |version: &Option<u8>| (reachable.iter().filter(|it| expects(it.0, *version)).count(), *version == wanted);
+    let proxy_protocol = [None, Some(1), Some(2)].into_iter().max_by_key(rank).flatten();
+    reachable.retain(|(task, _)| expects(task, proxy_protocol));
     let task_ports = TaskPorts::of(state);
     let route = |port: &PortConfig| Route {
         service: service.id,

@@ -10,7 +10,7 @@ use crate::base::types::object::{
 use crate::base::types::workload::change::TaskEdit;
 use crate::base::types::{Expect, Kind, NodeId, Operation, Timestamp};
 use crate::manager::controller::Batch;
-use crate::manager::settings::TASK_LABELS;
+use crate::manager::settings::{TASK_LABELS, proxy_protocol};
 use crate::manager::volumes;
 
 /// The operations of one pass over one service. They are committed only if the service has not changed meanwhile.
@@ -91,7 +91,7 @@ impl<'p, 'a> Plan<'p, 'a> {
             slot: number,
             node_id,
             annotations: Annotations { labels: record.labels(), ..Annotations::default() },
-            service_annotations: service_annotations(service, model),
+            service_annotations: service_annotations(service, model, self.view.state.feature_level()),
             status: TaskStatus {
                 timestamp: now,
                 state: TaskState::Pending,
@@ -226,12 +226,13 @@ fn stays(slot: &Slot<'_>, next: &Record) -> bool {
 const REJECTIONS: u64 = 5;
 
 /// A copy of `model` keeps the labels that are part of a task.
-fn service_annotations(service: &Service, model: Option<&Task>) -> Annotations {
+fn service_annotations(service: &Service, model: Option<&Task>, feature_level: u32) -> Annotations {
     let mut annotations = Annotations { indices: Default::default(), ..service.spec.annotations.clone() };
     for (model, key) in model.into_iter().flat_map(|model| TASK_LABELS.map(|key| (model, key))) {
         annotations.labels.remove(key);
         annotations.labels.extend(model.service_annotations.labels.get(key).map(|it| (key.to_owned(), it.clone())));
     }
+    annotations.labels.extend(proxy_protocol::note(service, model, feature_level));
     annotations
 }
 

@@ -254,7 +254,7 @@ impl<'a> View<'a> {
 
     /// Whether the task runs what the service's spec says, in effect.
     pub fn has_template(&self, task: &Task) -> bool {
-        if let Some(runs) = self.template.is_pinning_of(task) {
+        if let Some(runs) = self.template.is_pinning_of(task, self.service) {
             return runs || task.spec_version == self.service.spec_version;
         }
         task.spec_version == self.service.spec_version
@@ -262,7 +262,7 @@ impl<'a> View<'a> {
                 .same_template
                 .borrow_mut()
                 .entry(task.spec_version)
-                .or_insert_with(|| TaskTemplate::of_task(task) == self.template)
+                .or_insert_with(|| TaskTemplate::of_task(task, self.service) == self.template)
     }
 
     /// Whether an update has no reason to replace the task. A changed placement is one only where the task breaks it, or

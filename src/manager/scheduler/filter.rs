@@ -10,7 +10,7 @@ use crate::base::types::object::{
 use crate::base::types::workload::capabilities::ExecutorState;
 use crate::base::types::workload::devices::{self, HostAccess};
 use crate::base::types::workload::volumes::{self as volume_types, Claim};
-use crate::base::types::workload::{docker_socket, stream};
+use crate::base::types::workload::{docker_socket, drain, stream};
 use crate::consensus::store::State;
 use crate::manager::allocator::port_name;
 use crate::manager::constraint::{Constraint, has_platform};
@@ -160,6 +160,7 @@ impl<'a> Needs<'a> {
                 devices::LEVEL,
                 "devices, privileges, --shm-size and the addresses of ports",
             ),
+            (labels.contains_key(drain::LABEL), drain::LEVEL, drain::LABEL),
             (has_process_volume, volume_types::LEVEL, "the volumes of a process"),
         ];
         let mut needed = features.into_iter().filter(|(is_needed, ..)| *is_needed);

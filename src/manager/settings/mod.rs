@@ -145,6 +145,7 @@ fn is_duration_label(key: &str) -> bool {
 const LABEL_LEVELS: &[(&str, u32)] = &[
     (docker_socket::LABEL, docker_socket::LEVEL),
     (volumes::LABEL, volumes::LEVEL),
+    (drain::LABEL, drain::LEVEL),
     (TIME_ZONE_LABEL, 5),
     (RUN_AT_CREATION_LABEL, 5),
 ];

@@ -19,6 +19,7 @@ mod networks;
 mod nodes;
 mod overview;
 mod placement;
+mod port_labels;
 mod pulls;
 mod reboots;
 mod restarts;

@@ -10,7 +10,7 @@ use super::{host_cidr, nodes, services};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{self as stored, NetworkAttachment, PublishMode};
 use crate::base::types::workload::{PROCESS_EXECUTOR, TaskFilter};
-use crate::base::types::{Kind, NodeId, ObjectId, Revision};
+use crate::base::types::{Kind, NodeId, ObjectId};
 use crate::manager::constraint;
 use crate::manager::settings::TaskTemplate;
 
@@ -63,14 +63,17 @@ const UP_TO_DATE: &str = "_up-to-date";
 
 /// What the tasks of a service should be made from now.
 struct CurrentSpec {
-    version: Option<Revision>,
+    service: Box<stored::Service>,
     template: TaskTemplate,
 }
 
 impl CurrentSpec {
     fn is_of(&self, task: &stored::Task) -> bool {
-        task.spec_version == self.version
-            || self.template.is_pinning_of(task).unwrap_or_else(|| TaskTemplate::of_task(task) == self.template)
+        let Self { service, template } = self;
+        task.spec_version == service.spec_version
+            || template
+                .is_pinning_of(task, service)
+                .unwrap_or_else(|| TaskTemplate::of_task(task, service) == *template)
     }
 }
 
@@ -79,7 +82,7 @@ fn current_specs(call: &mut Call<'_>, ids: BTreeSet<ObjectId>) -> Result<BTreeMa
     let Some(filter) = by_ids(&ids) else { return Ok(BTreeMap::new()) };
     let current = |object| match object {
         stored::Object::Service(service) => {
-            Some((service.id, CurrentSpec { version: service.spec_version, template: TaskTemplate::of(&service.spec) }))
+            Some((service.id, CurrentSpec { template: TaskTemplate::of(&service.spec), service }))
         }
         _ => None,
     };

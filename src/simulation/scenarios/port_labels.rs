@@ -1,0 +1,83 @@
+//! The labels that change how connections reach a task, and how they leave it.
+
+use super::*;
+use crate::base::types::Operation;
+use crate::base::types::workload::drain;
+use crate::manager::settings::proxy_protocol::LABEL;
+
+fn published() -> Spec {
+    Spec::replicated("a", 3).publish(PublishMode::Ingress, 80).updates(UpdateOrder::StartFirst, 1, FailureAction::Pause)
+}
+
+fn set_level(world: &mut World, feature_level: u32) {
+    let cluster = Cluster { feature_level, ..world.state().cluster().unwrap().clone() };
+    world.commit(vec![Operation::Update(cluster.into())]);
+}
+
+/// The change replaces all tasks. Throughout, the port leads to most of them, and each gets the header of its own version.
+#[track_caller]
+fn check(world: &mut World, [before, after]: [Option<u8>; 2], spec: &Spec) {
+    let old = world.serving("a");
+    world.update(spec);
+    world.settle_watching(|world| {
+        let route = &world.nodes[0].routes[0];
+        assert!(route.backends.len() >= 2, "{route:?}");
+        for backend in &route.backends {
+            assert_eq!(route.proxy_protocol, if old.contains(&backend.task) { before } else { after });
+        }
+    });
+    assert!(world.serving("a").is_disjoint(&old));
+    assert_eq!(world.nodes[0].routes[0].backends.len(), 3);
+}
+
+#[test]
+fn the_proxy_protocol_changes_with_each_task() {
+    let mut world = settled(2, &published());
+    check(&mut world, [None, Some(1)], &published().label(LABEL, "v1"));
+    check(&mut world, [Some(1), Some(2)], &published().label(LABEL, "v2"));
+    check(&mut world, [Some(2), None], &published());
+}
+
+#[test]
+fn a_task_that_restarts_in_a_paused_update_keeps_its_proxy_protocol() {
+    let mut world = settled(1, &published().label(LABEL, "v1"));
+    world.update(&published().runs(CRASH));
+    world.run(10_000);
+    assert_eq!(update_status(&world).state, UpdateState::Paused);
+    let victims = world.nodes[0].routes[0].backends.iter().map(|it| it.task).collect::<Vec<_>>();
+    victims.iter().for_each(|task| world.node(1).kill(*task));
+    world.run(20_000);
+    let route = &world.nodes[0].routes[0];
+    assert!(route.proxy_protocol == Some(1) && route.backends.len() >= 2, "{route:?}");
+}
+
+#[test]
+fn tasks_that_got_the_proxy_protocol_while_they_ran_keep_it_after_an_upgrade() {
+    let mut world = World::new(1, 2);
+    set_level(&mut world, 4);
+    world.create(&published());
+    world.settle();
+    let (tasks, mut service) = (world.serving("a"), world.summary("a").service);
+    service.spec.annotations.labels.insert(LABEL.to_owned(), "v2".to_owned());
+    world.commit(vec![Operation::Update(service.into())]);
+    set_level(&mut world, 5);
+    world.change_leader(0);
+    world.settle();
+    assert_eq!((world.serving("a"), world.nodes[0].routes[0].proxy_protocol), (tasks, Some(2)));
+    check(&mut world, [Some(2), None], &published());
+}
+
+#[test]
+fn a_drain_limit_needs_managers_and_a_node_that_know_it_and_a_new_one_replaces_the_tasks() {
+    let with = |limit| published().label(drain::LABEL, limit);
+    let mut world = settled(1, &with("30s"));
+    assert!(world.why("a").concat().contains("too old for skep.drain"), "{:?}", world.why("a"));
+    world.change_node(1, |node| node.description.state_feature_level());
+    world.settle();
+    check(&mut world, [None; 2], &with("1h"));
+    for limit in ["61m", "never", "30"] {
+        assert!(world.try_update(&with(limit)).unwrap_err().message.contains("at most 1h"));
+    }
+    set_level(&mut world, 4);
+    assert!(world.try_update(&with("5s")).unwrap_err().message.contains("needs feature level 5"));
+}
