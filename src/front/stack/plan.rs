@@ -21,6 +21,7 @@ use crate::base::types::workload::image;
 use crate::base::types::workload::volumes::Claim;
 use crate::base::types::{Code, Kind, NodeId, ObjectId, Status};
 use crate::manager::allocator::networks::check_isolation;
+use crate::manager::control::workload::login;
 use crate::manager::settings::TaskTemplate;
 
 /// What the swarm has, of all stacks and none.
@@ -357,6 +358,9 @@ impl<'a> Planner<'a> {
             return Err(location.error(why).with_hint(hint));
         }
         carry_over(&old.spec, &mut new.spec);
+        if let Some(warning) = login::warning(&old.spec, &new.spec) {
+            warnings.push(warning);
+        }
         // As with `docker compose up`. What depends on it would never be deployed otherwise.
         new.spec.task.force_update +=
             u64::from(definition.reruns_after_failure && self.existing.failed.contains(&old.id));

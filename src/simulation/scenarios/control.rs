@@ -83,6 +83,18 @@ fn registry_credentials_are_never_read_and_survive_an_update_without_them() {
 }
 
 #[test]
+fn a_login_stays_with_the_registry_that_it_was_stored_for() {
+    let of = |image: &str| Spec::replicated("a", 0).container(|it| it.image = image.to_owned());
+    let mut world = settled(1, &of("one.test/a").container(|it| it.registry_auth = Sensitive(b"hunter2".to_vec())));
+    let steps = [("ONE.test:443/b:2", true), ("two.test/a", false), ("one.test/a", true), ("one.test:5000/a", false)];
+    for (image, has_login) in steps {
+        world.update(&of(image));
+        let spec = world.summary("a").service.spec;
+        assert_eq!(spec.task.container().unwrap().registry_auth.0 == b"hunter2", has_login, "{image}");
+    }
+}
+
+#[test]
 fn tasks_are_filtered_by_service_node_and_state() {
     let mut world = settled(2, &Spec::replicated("a", 4));
     world.create(&Spec::replicated("b", 1).memory(8 * GIB));

@@ -55,3 +55,24 @@ fn the_overview_of_a_large_swarm_aggregates_and_lists_the_nodes_in_trouble() {
     assert!(shown.nodes.iter().any(|node| node.availability == Availability::Drain));
     assert_eq!((shown.unassigned.counts.pending, shown.unassigned.tiles.len()), (130, 0));
 }
+
+#[test]
+fn no_text_of_a_task_reaches_the_overview_or_the_gauges_in_any_state() {
+    use crate::base::types::Operation;
+    use crate::base::types::object::TaskState::{Assigned, Failed, Orphaned, Preparing, Rejected, Running, Starting};
+    for state in [Assigned, Preparing, Starting, Running, Failed, Rejected, Orphaned] {
+        let mut world = World::new(1, 1);
+        world.create(&Spec::replicated("a", 1));
+        world.settle();
+        let mut task = world.tasks("a").remove(0);
+        (task.id, task.status.state) = (crate::base::types::ObjectId(1), state);
+        (task.status.message, task.status.error) = ("hunter2".to_owned(), "hunter2".to_owned());
+        task.slot = 2;
+        world.scale("a", 2);
+        world.commit(vec![Operation::Create(task.into())]);
+        assert!(world.why("a").concat().contains("hunter2"), "{state:?}");
+        let shown = overview(&world);
+        assert_eq!(shown.services[0].reasons.len(), 1, "{state:?}");
+        assert!(!format!("{shown:?}{}", gauges(&world.state(), 0)).contains("hunter2"), "{shown:?}");
+    }
+}

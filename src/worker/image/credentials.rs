@@ -58,21 +58,32 @@ pub fn entries_for<'a>(table: &'a Value, host: &str, repository: &str) -> Vec<(&
     entries
 }
 
+/// Whether two hosts or URLs name one registry.
+pub fn is_same_registry(left: &str, right: &str) -> bool {
+    let [left, right] = [left, right].map(|it| normal_host(normal_host(it).trim_end_matches(":443")));
+    left.eq_ignore_ascii_case(right)
+}
+
+/// False if a spec's `registry_auth` names another registry. Managers before 0.4.0 kept it when the image changed.
+pub fn is_for_registry(credentials: &Sensitive, registry: &str) -> bool {
+    let fields = decode(credentials).unwrap_or_default();
+    let address = field(&fields, "serveraddress");
+    address.is_empty() || is_same_registry(address, registry)
+}
+
+/// Docker's client also sends a `registry_auth` when it has no login.
+pub fn holds_login(credentials: &Sensitive) -> bool {
+    decode(credentials).and_then(|fields| Login::from_fields(&fields)?.if_set()).is_some()
+}
+
 impl Login {
     /// Reads the Engine API's `X-Registry-Auth`: JSON in base64 of either alphabet. `None` if it holds no login, or one for
     /// another host than `registry`, as it does after a service has got an image from elsewhere.
     pub fn from_spec(credentials: &Sensitive, registry: &str) -> Result<Option<Self>, PullError> {
-        let text = String::from_utf8_lossy(credentials.0.trim_ascii()).replace('-', "+").replace('_', "/");
-        if text.is_empty() {
+        if credentials.0.trim_ascii().is_empty() || !is_for_registry(credentials, registry) {
             return Ok(None);
         }
-        let fields: Option<Value> = base64::decode(&text).and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let address = fields.as_ref().map(|fields| field(fields, "serveraddress")).unwrap_or_default();
-        let [own, asked] = [address, registry].map(|it| normal_host(it).trim_end_matches(":443"));
-        if !own.is_empty() && !own.eq_ignore_ascii_case(asked) {
-            return Ok(None);
-        }
-        let login = fields.and_then(|fields| Self::from_fields(&fields));
+        let login = decode(credentials).and_then(|fields| Self::from_fields(&fields));
         let why = "the registry credentials are malformed; send them again with `--with-registry-auth`";
         login.map(Self::if_set).ok_or_else(|| PullError::Invalid(why.to_owned()))
     }
@@ -156,6 +167,11 @@ impl Login {
     fn if_set(self) -> Option<Self> {
         [&self.password, &self.identity_token, &self.registry_token].iter().any(|it| !it.is_empty()).then_some(self)
     }
+}
+
+fn decode(credentials: &Sensitive) -> Option<Value> {
+    let text = String::from_utf8_lossy(credentials.0.trim_ascii()).replace('-', "+").replace('_', "/");
+    serde_json::from_slice(&base64::decode(&text)?).ok()
 }
 
 /// Empty if it is missing. Like Go, it ignores the case of the key.

@@ -74,7 +74,7 @@ mod tls;
 mod transport;
 
 pub use config::ImageConfig;
-pub use credentials::{entries_for, stored_registry_auth};
+pub use credentials::{entries_for, holds_login, is_for_registry, is_same_registry, stored_registry_auth};
 pub use digest::{Digest, Hasher};
 pub use error::PullError;
 pub use job::{LayerJob, Layers, run_job};

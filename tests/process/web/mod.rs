@@ -58,7 +58,7 @@ fn a_browser_sees_tasks_an_election_and_the_end_of_the_swarm() {
     browser.await_text("#services .count", "7 / 7");
     cluster.run("service create -d --name db --replicas 2 --constraint node.labels.disk==ssd host sleep 1000").ok();
     browser.await_count("#nodes .task.pending", 2);
-    browser.await_text("#services .reasons", "3 lack a label");
+    browser.await_text("#services .reasons", "constraints not satisfied on 3 nodes");
 
     let watch = "window.flown = ''; new MutationObserver((changes) => changes.forEach((change) =>
         change.addedNodes.forEach((dot) => (window.flown += dot.getAttribute('class'))))
@@ -121,7 +121,7 @@ fn the_page_needs_its_flag_and_shows_nothing_private() {
     eventually("both failures are explained", || {
         let (_, body) = get(&http, "/ui/swarm.json");
         assert!(!body.contains("hunter2"), "{body}");
-        (body.contains("unhealthy") && body.contains("cannot run")).then_some(())
+        (body.contains("unhealthy") && body.contains("could not start")).then_some(())
     });
     assert_eq!([get(&http, "/").0, get(&http, "/ui/../node.json").0, get(&http, "/healthz").0], [200, 404, 200]);
 }

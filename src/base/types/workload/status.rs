@@ -49,6 +49,10 @@ impl TaskStatus {
         lists.flat_map(|list| list.split(", ")).any(|limit| ["memory", "limit-memory"].contains(&limit))
     }
 
+    pub(crate) fn was_unhealthy(&self) -> bool {
+        self.error.starts_with("unhealthy")
+    }
+
     pub(crate) fn was_out_of_memory(&self) -> bool {
         self.state == TaskState::Failed && self.error.starts_with(OUT_OF_MEMORY)
     }

@@ -108,8 +108,25 @@ impl Node {
         }
     }
 
-    /// What a read-only connection sees.
+    /// What a read-only connection sees. The message and the plugins quote errors of the node and of its engine.
     pub fn read_only(self) -> Self {
-        Self { description: Description { tls: None, ..self.description }, ..self }
+        let engine = self.description.engine.map(|engine| EngineDescription { plugins: Vec::new(), ..engine });
+        let status = NodeStatus { message: String::new(), ..self.status };
+        Self { description: Description { tls: None, engine, ..self.description }, status, ..self }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_only_connection_sees_no_error_of_a_node() {
+        let mut node = stored::Node::new(crate::base::types::NodeId(1), Role::Worker);
+        node.status.message = "hunter2".to_owned();
+        node.description.plugins.push(("ExecutorUnavailable".to_owned(), "hunter2".to_owned()));
+        let node = Node::new(node, &[], &TrustRoots::new(&stored::RootCa::default()));
+        assert_eq!(json!(node).to_string().matches("hunter2").count(), 2);
+        assert!(!json!(node.read_only()).to_string().contains("hunter2"));
     }
 }

@@ -4,12 +4,14 @@
 //! look at every task, so the node answers it from a snapshot on another thread.
 
 pub(crate) mod attachments;
+mod causes;
 mod census;
 mod devices;
 mod docker_socket;
 mod explain;
 mod gauges;
 pub(crate) mod leave;
+pub(crate) mod login;
 mod networks;
 mod overview;
 mod read;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::causes;
 use super::census::Census;
-use super::explain;
 use crate::base::types::NodeId;
 use crate::base::types::object::{Availability, Node, NodeState, Service, Task};
 use crate::base::types::workload::overview::{
@@ -92,8 +92,8 @@ fn services(state: &State, now_ms: u64, census: &Census<'_>) -> Vec<ServiceRow> 
     rows.sort_by(|(left, _), (right, _)| (left.health, &left.name).cmp(&(right.health, &right.name)));
     rows.truncate(MAX_SERVICES);
     for (row, service) in rows.iter_mut().take(MAX_EXPLAINED).filter(|(row, _)| row.health != Health::Converged) {
-        let reasons = explain::service(state, now_ms, service).reasons.into_iter().take(MAX_REASONS);
-        row.reasons = reasons.map(|reason| (reason.count, public_text(&reason.text))).collect();
+        let reasons = causes::of(state, now_ms, service).into_iter().take(MAX_REASONS);
+        row.reasons = reasons.map(|(count, cause)| (count, cause.to_string())).collect();
     }
     rows.sort_by(|(left, _), (right, _)| left.name.cmp(&right.name));
     rows.into_iter().map(|(row, _)| row).collect()
@@ -122,38 +122,9 @@ fn service_row(state: &State, now_ms: u64, census: &Census<'_>, service: &Servic
     }
 }
 
-/// An error without what it may repeat of a task: the output of a health check, the text of a template, the labels of
-/// constraints, and anything in quotes, such as a command or a path.
-fn public_text(text: &str) -> String {
-    let cut = |text: String, (marker, instead): &(&str, &str)| match text.split_once(marker) {
-        Some((before, _)) => format!("{before}{instead}"),
-        None => text,
-    };
-    let text = PRIVATE_ENDINGS.iter().fold(without_labels(text), cut);
-    match (text.find('"'), text.rfind('"')) {
-        (Some(first), Some(last)) if first < last => shortened(&format!("{}…{}", &text[..first], &text[last + 1..])),
-        (Some(first), _) => shortened(&format!("{}…", &text[..first])),
-        _ => shortened(&text),
-    }
-}
-
-/// A constraint ends where the next count of nodes begins: `3 lack node.labels.disk==ssd, 2 are drained`.
-fn without_labels(text: &str) -> String {
-    let Some(start) = ["node.labels.", "engine.labels."].iter().filter_map(|key| text.find(key)).min() else {
-        return text.to_owned();
-    };
-    let rest = &text[start..];
-    let next = rest.match_indices(", ").find(|(at, _)| rest[at + 2..].starts_with(|c: char| c.is_ascii_digit()));
-    format!("{}a label{}", &text[..start], next.map_or(String::new(), |(at, _)| without_labels(&rest[at..])))
-}
-
 fn shortened(text: &str) -> String {
     text.char_indices().nth(MAX_TEXT_CHARS).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
-
-/// Where the private part of an error begins, and what replaces it.
-const PRIVATE_ENDINGS: [(&str, &str); 2] =
-    [("unhealthy: ", "unhealthy"), ("the template ", "a template cannot be expanded")];
 
 const MAX_SERVICES: usize = 200;
 const MAX_NODES: usize = 200;
@@ -164,26 +135,3 @@ const MAX_EXPLAINED: usize = 20;
 const MAX_REASONS: usize = 3;
 const MAX_PORTS: usize = 8;
 const MAX_TEXT_CHARS: usize = 240;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn errors_lose_what_they_repeat_of_a_task() {
-        for (text, expected) in [
-            ("failed: exited with code 3", "failed: exited with code 3"),
-            ("failed: unhealthy: password=x; its 3 restarts are used up", "failed: unhealthy"),
-            (r#"cannot run "/a\"b": command not found in PATH"#, "cannot run …: command not found in PATH"),
-            (
-                "3 lack node.labels.a==b c, 2 are drained, 1 lacks engine.labels.k!=v",
-                "3 lack a label, 2 are drained, 1 lacks a label",
-            ),
-            (r#"exec: "cut off"#, "exec: …"),
-            ("could not start: the template in env KEY: oops", "could not start: a template cannot be expanded"),
-        ] {
-            assert_eq!(public_text(text), expected);
-        }
-        assert_eq!(public_text(&"ä".repeat(1000)).chars().count(), MAX_TEXT_CHARS + 1);
-    }
-}

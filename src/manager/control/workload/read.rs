@@ -205,6 +205,7 @@ fn moves(state: &State, now_ms: u64, service: &Service) -> Result<Vec<TaskMove>,
 fn service_summary(state: &State, now_ms: u64, service: &Service) -> ServiceSummary {
     let mut summary = progress::summary(now_ms, state, service);
     let Service { spec, previous_spec, .. } = &mut summary.service;
+    super::login::name_registry(spec);
     std::iter::once(spec).chain(previous_spec.as_deref_mut()).for_each(|spec| redact_task_spec(&mut spec.task));
     summary
 }

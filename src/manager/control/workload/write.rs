@@ -2,7 +2,7 @@
 
 use super::super::write::{Reject, attempt_id, cluster_id, expect_version, object_id, resolve};
 use super::super::{encode, refusal, validate as validate_data};
-use super::{networks, validate};
+use super::{login, networks, validate};
 use crate::base::codec::envelope;
 use crate::base::template;
 use crate::base::types::api::Answer;
@@ -246,12 +246,7 @@ fn updated_spec(state: &State, old: &Service, spec: &ServiceSpec) -> Result<Serv
     if std::mem::discriminant(&spec.mode) != std::mem::discriminant(&old.spec.mode) {
         return unchangeable("mode");
     }
-    // Reads do not show the credentials, so a spec that was read and edited has none.
-    if let (Runtime::Container(new), Some(old)) = (&mut spec.task.runtime, old.spec.task.container())
-        && new.registry_auth.0.is_empty()
-    {
-        new.registry_auth = old.registry_auth.clone();
-    }
+    login::carry_over(old, &mut spec);
     Ok(spec)
 }
 

@@ -16,6 +16,7 @@ use crate::front::cli::common::escape::clean;
 use crate::front::cli::common::exit::Failure;
 use crate::front::cli::common::output::{tell, warn};
 use crate::front::cli::daemon::install::firewall::warn_of_closed_ports;
+use crate::manager::control::workload::login;
 use crate::transport::client::Written;
 
 pub fn create(
@@ -59,7 +60,9 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
     loop {
         let mut service = context.client.service(&args.service.service, false, context.timeout)?.service;
         let stored_image = service.spec.task.container().map(|container| container.image.clone()).unwrap_or_default();
+        let read = service.spec.clone();
         let mut warnings = edit.apply(&mut service.spec)?;
+        warnings.extend(login::warning(&read, &service.spec));
         if args.flags.image.is_some() && !args.flags.settings.container.no_resolve_image {
             warnings.extend(pin::pin_or_keep(context, &mut service.spec, stored_image)?);
         }

@@ -1,0 +1,166 @@
+//! Why a service has not converged, for readers without a login.
+//!
+//! The error of a task or a node may repeat a command, a path or the output of a health check. A [`Cause`] is `Copy` and has no
+//! lifetime, so it can hold only numbers and skep's own words. `explain` has the full text, for `service why`.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use crate::base::types::Selector;
+use crate::base::types::object::{NodeState, Service, Task, TaskState, UpdateState};
+use crate::base::types::workload::Convergence;
+use crate::consensus::store::State;
+use crate::manager::allocator::{networks, port_name};
+use crate::manager::orchestrator::progress::{self, Holdup};
+use crate::manager::orchestrator::record::Record;
+use crate::manager::scheduler::{Loads, Needs};
+use crate::manager::{encryption, volumes};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cause {
+    UpdatePaused,
+    RolledBack,
+    PortUnavailable,
+    NoAddress,
+    TunnelFault,
+    GivenUp(Ending),
+    /// Without an ending if the history no longer has the task.
+    Restarted(Option<Ending>),
+    NoNode {
+        obstacle: &'static str,
+        nodes: usize,
+    },
+    NodeDown,
+    Unhealthy,
+    InState(TaskState),
+    Leaving,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Ending {
+    Exited(i32),
+    Unhealthy,
+    OutOfMemory,
+    Failed,
+    Rejected,
+    Lost,
+    Stopped,
+}
+
+/// Each cause with its number of tasks. Those of the whole service have none and come first; the most frequent follow.
+pub(super) fn of(state: &State, now_ms: u64, service: &Service) -> Vec<(u64, Cause)> {
+    let mut counts = BTreeMap::<Cause, u64>::new();
+    of_tasks(state, now_ms, service).into_iter().for_each(|cause| *counts.entry(cause).or_default() += 1);
+    let mut counted = Vec::from_iter(counts.into_iter().map(|(cause, count)| (count, cause)));
+    counted.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
+    of_service(state, now_ms, service).into_iter().map(|cause| (0, cause)).chain(counted).collect()
+}
+
+fn of_service(state: &State, now_ms: u64, service: &Service) -> Vec<Cause> {
+    let has_failed = matches!(progress::summary(now_ms, state, service).update, Convergence::Failed { .. });
+    let is_back = service.update_status.as_ref().is_some_and(|it| it.state == UpdateState::RollbackCompleted);
+    let mut ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(port_name);
+    let ready = || state.nodes().filter(|node| node.status.state == NodeState::Ready);
+    let causes = [
+        (has_failed, if is_back { Cause::RolledBack } else { Cause::UpdatePaused }),
+        (ports.any(|port| ready().any(|it| it.description.port_error(&port).is_some())), Cause::PortUnavailable),
+        (networks::without_virtual_ip(service).any(|id| state.network(id).is_some()), Cause::NoAddress),
+        (!encryption::explain(state, service).is_empty(), Cause::TunnelFault),
+    ];
+    causes.into_iter().filter_map(|(holds, cause)| holds.then_some(cause)).collect()
+}
+
+fn of_tasks(state: &State, now_ms: u64, service: &Service) -> Vec<Cause> {
+    let mut ended =
+        Vec::from_iter(state.tasks(Selector::Service(service.id)).filter(|it| it.status.state.is_terminal()));
+    ended.sort_by_cached_key(|task| Record::of(task).sequence);
+    let last_endings = BTreeMap::from_iter(ended.into_iter().map(|task| (task.slot_name(), Ending::of(task))));
+    let restarted = |task: &Task| Cause::Restarted(last_endings.get(&task.slot_name()).copied());
+    let (loads, mut placements) = (LazyCell::new(|| Loads::of_state(state)), BTreeMap::new());
+    let mut causes = BTreeSet::new();
+    for (task, holdup) in progress::holdups(now_ms, state, service) {
+        let node = task.node_id.and_then(|id| state.node(id));
+        let cause = match holdup {
+            Holdup::Unplaced => {
+                // Tasks with one spec have the same obstacles, unless a node or a volume ties them.
+                let key = (task.spec_version, task.node_id, (!volumes::names(task).is_empty()).then_some(task.id));
+                let found = placements.entry(key).or_insert_with(|| obstacles(state, &loads, task));
+                causes.extend(found.iter().map(|cause| (task.id, *cause)));
+                continue;
+            }
+            Holdup::Failed(_) => Cause::GivenUp(Ending::of(task)),
+            _ if node.is_some_and(|node| node.status.state == NodeState::Down) => Cause::NodeDown,
+            _ if task.status.state.is_terminal() => restarted(task),
+            _ if task.status.was_unhealthy() => Cause::Unhealthy,
+            _ if task.status.state == TaskState::Running || !task.is_wanted() => Cause::Leaving,
+            _ if task.desired_state == TaskState::Ready && Record::of(task).restarts.count > 0 => restarted(task),
+            _ => Cause::InState(task.status.state),
+        };
+        causes.insert((task.id, cause));
+    }
+    causes.extend(progress::crash_loops(now_ms, state, service).iter().map(|it| (it.task.id, restarted(it.task))));
+    causes.into_iter().map(|(_, cause)| cause).collect()
+}
+
+fn obstacles(state: &State, loads: &Loads, task: &Task) -> Vec<Cause> {
+    let (needs, mut counts) = (Needs::of(state, task), BTreeMap::<_, usize>::new());
+    for node in needs.nodes(state) {
+        *counts.entry(needs.obstacle(node, loads.of(node.id)).map(|it| it.kind())).or_default() += 1;
+    }
+    let causes: Option<Vec<_>> =
+        counts.into_iter().map(|(obstacle, nodes)| Some(Cause::NoNode { obstacle: obstacle?, nodes })).collect();
+    causes.filter(|it| !it.is_empty()).unwrap_or_else(|| vec![Cause::InState(TaskState::Pending)])
+}
+
+impl Ending {
+    fn of(Task { status, .. }: &Task) -> Self {
+        let code = status.container.as_ref().map(|it| it.exit_code).filter(|code| *code > 0);
+        match status.state {
+            _ if status.was_lost_with_node() || status.ended_unobserved() => Self::Lost,
+            _ if status.was_unhealthy() => Self::Unhealthy,
+            _ if status.was_out_of_memory() => Self::OutOfMemory,
+            TaskState::Complete => Self::Exited(0),
+            TaskState::Failed => code.map_or(Self::Failed, Self::Exited),
+            TaskState::Rejected => Self::Rejected,
+            TaskState::Shutdown => Self::Stopped,
+            _ => Self::Lost,
+        }
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::UpdatePaused => f.write_str("the update is paused after a failure"),
+            Self::RolledBack => f.write_str("the update was rolled back after a failure"),
+            Self::PortUnavailable => f.write_str("a node cannot serve a published port"),
+            Self::NoAddress => f.write_str("the service waits for a free address"),
+            Self::TunnelFault => f.write_str("a node has a fault in its encrypted traffic"),
+            Self::GivenUp(ending) => write!(f, "{ending}, and is not restarted"),
+            Self::Restarted(Some(ending)) => write!(f, "{ending}, and is restarted"),
+            Self::Restarted(None) => f.write_str("is restarted"),
+            Self::NoNode { obstacle, nodes: 1 } => write!(f, "{obstacle} on 1 node"),
+            Self::NoNode { obstacle, nodes } => write!(f, "{obstacle} on {nodes} nodes"),
+            Self::NodeDown => f.write_str("is on a node that is down"),
+            Self::Unhealthy => f.write_str("is unhealthy"),
+            Self::InState(TaskState::Starting) => f.write_str("is starting, or waits for its health check"),
+            Self::InState(state) => write!(f, "is {}", state.name()),
+            Self::Leaving => f.write_str("is being stopped or replaced"),
+        }
+    }
+}
+
+impl fmt::Display for Ending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Exited(code) => return write!(f, "exited with code {code}"),
+            Self::Unhealthy => "was unhealthy",
+            Self::OutOfMemory => "ran out of memory",
+            Self::Failed => "failed",
+            Self::Rejected => "could not start",
+            Self::Lost => "was lost",
+            Self::Stopped => "was stopped",
+        })
+    }
+}
