@@ -41,7 +41,13 @@ pub struct Fetch {
 pub enum Progress {
     /// With a message for the task's status.
     Pulling(String),
-    Done(Result<Arc<Lease>, String>),
+    Done(Result<Arc<Fetched>, String>),
+}
+
+pub struct Fetched {
+    pub image: Lease,
+    /// For the task's status, if the registry has refused the pull.
+    pub warning: Option<String>,
 }
 
 impl Images {
@@ -70,7 +76,7 @@ impl Images {
         if (image::is_restart(task) || image::is_pinned(&spec.image))
             && let Some(image) = self.store.find(&spec.image)
         {
-            return new(Progress::Done(Ok(Arc::new(image))));
+            return new(Progress::Done(Ok(Arc::new(Fetched { image, warning: None }))));
         }
         let mut fetches = lock(&self.fetches);
         fetches.retain(|fetch| fetch.upgrade().is_some_and(|fetch| matches!(fetch.progress(), Progress::Pulling(_))));
@@ -112,6 +118,8 @@ impl Images {
             None => self.store.pull(&name, &credentials, &progress),
         };
         self.lacks_space.fetch_or(pulled.as_ref().is_err_and(|error| error.is_out_of_space()), Ordering::Relaxed);
+        let refusal = pulled.as_ref().err().filter(|error| !matches!(error, PullError::Unreachable(_)));
+        let warning = refusal.map(|error| image::own_copy_warning(&error.to_string()));
         // The node's copy of a tag serves while the registry does not.
         let pulled = pulled.or_else(|error| match error {
             _ if pushed.is_some() => Err(error),
@@ -119,7 +127,9 @@ impl Images {
             _ => self.store.find(&name).ok_or(error),
         });
         publish(Progress::Done(
-            pulled.map(Arc::new).map_err(|error| format!("cannot pull {}: {error}", without_digest(&name))),
+            pulled
+                .map(|image| Arc::new(Fetched { image, warning }))
+                .map_err(|error| format!("cannot pull {}: {error}", without_digest(&name))),
         ));
     }
 }

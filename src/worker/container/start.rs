@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::images::Fetched;
 use super::table::{Shared, Stage};
 use super::{defaults, networks};
 use crate::base::sys::time::wall_ms;
@@ -22,7 +23,6 @@ use crate::worker::executor::spec::FileSpec;
 use crate::worker::executor::stop::{OVERLAY_DRAIN, SHORTEST_DRAIN};
 use crate::worker::executor::volumes::STACK_LABEL;
 use crate::worker::executor::{Launch, read_only_socket};
-use crate::worker::image::Image;
 use crate::worker::oci::bundle::Plan;
 use crate::worker::oci::job::Job;
 use crate::worker::oci::volumes::{self, Volumes};
@@ -43,7 +43,7 @@ pub fn check(task: &Task) -> Result<&ContainerSpec, String> {
 }
 
 /// Returns when the container has started or failed, so that the pool bounds the runtimes that run at once.
-pub fn run(shared: &Shared, launch: &Launch, image: &Image) {
+pub fn run(shared: &Shared, launch: &Launch, image: &Fetched) {
     let id = launch.task.id;
     let is_wanted = shared.table().entries.get(&id).is_some_and(|entry| !entry.must_stop);
     let prepared = is_wanted.then(|| prepare(shared, launch, image));
@@ -64,14 +64,18 @@ pub fn run(shared: &Shared, launch: &Launch, image: &Image) {
     });
 }
 
-fn prepare(shared: &Shared, launch: &Launch, image: &Image) -> Result<shim::ContainerSpec, String> {
+fn prepare(
+    shared: &Shared,
+    launch: &Launch,
+    Fetched { image, warning }: &Fetched,
+) -> Result<shim::ContainerSpec, String> {
     let (task, node, spec) = (&launch.task, &shared.node, check(&launch.task)?);
     let (runtime, health_check) = (runtime(shared)?, image.config.health_check(spec)?);
+    let health_check = health_check.map(|check| defaults::paced(check, spec));
     let has_overlays = overlays_of(task).next().is_some();
     let is_on_host = !has_overlays && !task.networks.is_empty();
     let mut ignored = ignored(task, spec, Ignored::of(task, spec, node, is_on_host, health_check.is_some()));
     let all_volumes = Volumes::of(&node.data_dir);
-    let health_check = health_check.map(|check| defaults::paced(check, spec));
     check_not_vanished(task, |name| all_volumes.is_whole(name))?;
     let drivers = inspect_volumes(&all_volumes, spec, &mut ignored)?;
     let sockets = [layout::api_socket(&node.data_dir, false)];
@@ -108,6 +112,7 @@ fn prepare(shared: &Shared, launch: &Launch, image: &Image) -> Result<shim::Cont
         api_socket: reservation.api.map(|api| layout::api_socket(&node.data_dir, api.is_read_only)),
         network,
     };
+    ignored.0.extend(warning.clone());
     let warnings = note(&spec.image, image.names.iter().map(String::as_str)).into_iter().chain(ignored.0).collect();
     Ok(shim::ContainerSpec { plan, ports, rotation, drain_ms: drain.as_millis() as u64, warnings })
 }

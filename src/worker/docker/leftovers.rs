@@ -1,9 +1,10 @@
-//! The networks and volumes that a data directory's node has created in an engine, for `skep uninstall`.
+//! The networks, images and volumes that a data directory's node has created in an engine, for `skep uninstall`.
 
 use std::path::Path;
 
 use serde_json::{Value, json};
 
+use super::collect;
 use super::discovery::Discovery;
 use super::engine::{Engine, EngineError, if_found, text};
 use super::networks::NETWORK_DATA_DIR_LABEL;
@@ -50,6 +51,15 @@ impl Leftovers {
             let error: EngineError = if_found(self.engine.as_ref()?.call("DELETE", &path, None)).err()?;
             Some(format!("the {kind} {name} stays: {error}"))
         };
-        networks.chain(volumes).filter_map(remove).collect()
+        networks.chain(volumes).filter_map(remove).chain(self.remove_images()).collect()
+    }
+
+    fn remove_images(&self) -> Vec<String> {
+        let Some(engine) = &self.engine else { return Vec::new() };
+        let remove = |tag: String| Some(format!("the image {tag} stays: {}", collect::remove(engine, &tag).err()?));
+        match collect::unused_tags(engine) {
+            Ok(tags) => tags.into_iter().filter_map(remove).collect(),
+            Err(error) => vec![format!("pushed images stay in the engine: {error}")],
+        }
     }
 }

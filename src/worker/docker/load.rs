@@ -25,6 +25,12 @@ pub fn tag(task: &Task) -> Option<String> {
     Some(format!("{PREFIX}{}:{}", repository.rsplit('/').next()?, digest.hex()))
 }
 
+/// Whether [`tag`] has made this name.
+pub fn is_tag(name: &str) -> bool {
+    let parts = name.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':'));
+    parts.is_some_and(|(repository, hex)| !repository.contains('/') && Digest::from_hex(hex).is_some())
+}
+
 /// `progress` gets a text such as `20 of 75 MiB`, and returns whether to go on.
 pub fn load(
     engine: &Engine,

@@ -25,6 +25,7 @@
 
 mod attachment;
 mod boot;
+mod collect;
 mod create;
 mod discovery;
 mod ending;

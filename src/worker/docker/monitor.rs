@@ -10,13 +10,13 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::discovery::Discovery;
-use super::ending;
 use super::engine::{Engine, EngineError, PING_TIMEOUT, Stream, text};
 use super::start::api_inodes;
 use super::table::{Entry, Shared};
 use super::task::{Order, Task};
+use super::{collect, ending};
 use crate::base::http::{Query, Request};
-use crate::base::sys::time::monotonic;
+use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
 use crate::worker::executor::container::{DATA_DIR_LABEL, NODE_ID_LABEL, TASK_ID_LABEL};
@@ -31,6 +31,8 @@ pub struct Monitor {
     unfinished: Vec<Task>,
     /// The reason that was last reported.
     reported: Option<String>,
+    /// When unused images were last looked for.
+    collected: Instant,
 }
 
 impl Monitor {
@@ -52,7 +54,7 @@ impl Monitor {
                 }
             }
         }
-        Self { shared, discovery, is_required, unfinished, reported: None }
+        Self { shared, discovery, is_required, unfinished, reported: None, collected: monotonic() }
     }
 
     pub fn run(mut self) {
@@ -101,8 +103,22 @@ impl Monitor {
                 self.shared.networks.delete_unused_resolvers(engine)?;
                 compared = monotonic();
             }
+            if monotonic().since(self.collected) >= collect::INTERVAL {
+                self.collect(engine);
+            }
         }
         Ok(())
+    }
+
+    /// Deleting an image takes too long for this thread.
+    fn collect(&mut self, engine: &Engine) {
+        self.collected = monotonic();
+        let (shared, engine) = (self.shared.clone(), engine.clone());
+        self.shared.pulls.pool.submit("unused images", move || {
+            if let Err(error) = shared.collector.collect(&engine, monotonic()) {
+                warn!("cannot delete unused images: {error}");
+            }
+        });
     }
 
     fn recover(&mut self, engine: &Engine) -> Result<(), EngineError> {

@@ -18,7 +18,7 @@ use crate::base::types::workload::{image, pushed};
 use crate::base::types::{ObjectId, base64};
 use crate::worker::executor::access::ManagerSlot;
 use crate::worker::executor::pool::{Limits, Pool, await_pull, lock};
-use crate::worker::image::Pushed;
+use crate::worker::image::{Pushed, Reference, is_for_registry};
 
 pub struct Pulls {
     pub pool: Pool,
@@ -94,6 +94,10 @@ impl Pull {
         let (name, tag) = split_reference(&self.image);
         let query = Query::default().with("fromImage", name).with("tag", tag);
         let request = Request::new("POST", format!("/images/create?{query}"));
+        // The engine sends a login to any registry.
+        if Reference::parse(&self.image).is_ok_and(|it| !is_for_registry(&self.credentials, &it.registry)) {
+            return Ok(request);
+        }
         match str::from_utf8(self.credentials.0.trim_ascii()) {
             Ok("") => Ok(request),
             Ok(header) if header.bytes().all(|byte| byte.is_ascii_graphic()) => {
@@ -113,6 +117,7 @@ pub fn ahead(
     progress: &dyn Fn(String) -> bool,
 ) -> Result<(), String> {
     let name = load::name(task, spec);
+    shared.collector.keep(&name);
     let path = format!("/images/{}/json", encode_path(&name));
     let has_image = || if_found(engine.call("GET", &path, None)).is_ok_and(|found| found.is_some());
     if (image::is_pinned(&spec.image) || name != spec.image) && has_image() {
@@ -253,6 +258,18 @@ mod tests {
         ] {
             assert_eq!(split_reference(image), expected);
         }
+    }
+
+    #[test]
+    fn the_engine_gets_a_login_only_for_its_own_registry() {
+        let login = base64::encode(br#"{"password":"hunter2","serveraddress":"https://index.docker.io/v1/"}"#);
+        let has_login = |image: &str| {
+            let (image, credentials) = (image.to_owned(), Sensitive(login.clone().into_bytes()));
+            let pull =
+                Pull { image, credentials, pushed: None, progress: Progress::Done.into(), tasks: Mutex::default() };
+            pull.request().map(|request| request.headers.get("X-Registry-Auth").is_some())
+        };
+        assert_eq!(["team/app", "other.test/team/app"].map(has_login), [Ok(true), Ok(false)]);
     }
 
     #[test]

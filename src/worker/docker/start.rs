@@ -114,6 +114,11 @@ impl Task {
     fn create_container(&mut self, step: &Step<'_>, launch: &Launch, spec: &ContainerSpec) -> Result<(), Obstacle> {
         spec::check(spec, &step.engine).map_err(Obstacle::Reject)?;
         let image = self.image(step, &launch.task, spec)?;
+        // An image without a digest was built on the node, so no registry is expected to have it.
+        let failed_pull = match self.pull.as_ref().map(|pull| pull.progress()) {
+            Some(Progress::Failed(error)) if image["RepoDigests"][0].is_string() => Some(error),
+            _ => None,
+        };
         match pushed::digest_of(&launch.task) {
             Some(digest) => {
                 self.note_image(&spec.image, &json!({ "RepoDigests": [format!("{}@{digest}", spec.image)] }))
@@ -159,6 +164,7 @@ impl Task {
         ContainerKind::Engine.save(&step.shared.node.data_dir);
         self.record.container = created.id;
         warnings.extend(created.warnings);
+        warnings.extend(failed_pull.as_deref().map(image::own_copy_warning));
         warnings.iter().for_each(|warning| warn!("task {name}: {warning}"));
         self.record.warnings = warnings.iter().flat_map(|warning| ["; ", warning.as_str()]).collect();
         step.shared.networks.connect(&step.engine, &self.record.member, spec, &plan, &self.record.container)
@@ -185,6 +191,7 @@ impl Task {
     /// pull fails.
     fn image(&mut self, step: &Step<'_>, task: &object::Task, spec: &ContainerSpec) -> Result<Value, Obstacle> {
         let name = load::name(task, spec);
+        step.shared.collector.keep(&name);
         let inspect = || if_found(step.engine.call("GET", &format!("/images/{}/json", encode_path(&name)), None));
         if self.pull.is_none()
             && (image::is_restart(task) || image::is_pinned(&spec.image) || name != spec.image)

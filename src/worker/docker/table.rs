@@ -6,6 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::boot::Boot;
+use super::collect::Collector;
 use super::engine::{Engine, EngineError};
 use super::health::HealthEvents;
 use super::log_limits::LogLimits;
@@ -33,6 +34,7 @@ pub struct Shared {
     pub log_limits: LogLimits,
     pub health_events: HealthEvents,
     pub pulls: Pulls,
+    pub collector: Collector,
     pub probes: Pool,
     starts: Pool,
     steps: Pool,
@@ -79,6 +81,7 @@ impl Shared {
             log_limits: LogLimits::default(),
             health_events: HealthEvents::default(),
             pulls: Pulls::new(PULLS),
+            collector: Collector::default(),
             probes: Pool::new("health-check", PROBES),
             starts: Pool::new("container-start", STARTS),
             steps: Pool::new("container", STEPS),

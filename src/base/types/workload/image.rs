@@ -38,6 +38,11 @@ pub fn note<'a>(image: &str, repo_digests: impl IntoIterator<Item = &'a str>) ->
     (!is_pinned(image) && !digests.is_empty()).then(|| format!("{NOTE}{}", digests.join(" ")))
 }
 
+/// The warning of a task that starts although its pull has failed.
+pub fn own_copy_warning(error: &str) -> String {
+    format!("its image is the node's own copy, because the pull failed: {error:.300}")
+}
+
 /// Whether a task runs the image with this digest. `None` if its node has not said which it runs.
 pub fn runs(task: &Task, digest: &str) -> Option<bool> {
     let noted = task.status.message.split("; ").find_map(|part| part.strip_prefix(NOTE))?;

@@ -25,6 +25,9 @@ pub struct State {
     /// `pull`, or the last word of the path, in order of arrival.
     pub calls: Vec<String>,
     pub has_image: bool,
+    pub repo_digests: Vec<&'static str>,
+    /// The listed images: the id for each tag. Every container has the image `sha256:used`.
+    pub images: BTreeMap<String, &'static str>,
     /// The lines that a pull answers with.
     pub pull: Vec<Value>,
     /// Calls with this name wait.
@@ -148,9 +151,14 @@ impl State {
             ["images", "create"] => {
                 return Some(self.pull.iter().flat_map(|it| format!("{it}\n").into_bytes()).collect());
             }
-            ["images", ..] => self.has_image.then(|| json!({}))?,
+            ["images", "json"] => self.images.iter().map(|(tag, id)| json!({ "Id": id, "RepoTags": [tag] })).collect(),
+            ["images", name @ ..] if request.method == "DELETE" => {
+                let name = name.join("/");
+                json!(self.images.remove(&*percent_encoding::percent_decode_str(&name).decode_utf8_lossy())?)
+            }
+            ["images", ..] => self.has_image.then(|| json!({ "RepoDigests": self.repo_digests }))?,
             ["containers", "json"] => {
-                let listed = |(id, it): (&String, &MockContainer)| json!({ "Id": id, "Names": [format!("/{id}")], "State": it.status, "Labels": it.labels });
+                let listed = |(id, it): (&String, &MockContainer)| json!({ "Id": id, "Names": [format!("/{id}")], "ImageID": "sha256:used", "State": it.status, "Labels": it.labels });
                 self.containers.iter().map(listed).collect()
             }
             ["containers", "create"] => {

@@ -4,6 +4,7 @@
 
 mod accidents;
 mod create;
+mod images;
 mod logs;
 mod mock;
 mod spec;
