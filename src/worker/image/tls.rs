@@ -1,6 +1,7 @@
 //! TLS to registries, which accepts the certificates that Docker does. ureq's own has no room for such rules.
 
-use std::io::{Read as _, Write as _};
+use std::collections::BTreeSet;
+use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -22,19 +23,47 @@ use zeroize::Zeroizing;
 
 use super::dial::time_left;
 use super::error::{PullError, cannot};
+use super::reference::bare_host;
 use super::settings::Settings;
 
 /// Wraps a connection in TLS, if its URL asks for that.
 #[derive(Debug)]
-pub struct Tls(Arc<ClientConfig>);
+pub struct Tls {
+    settings: Arc<Settings>,
+    /// `HOST[:PORT]`.
+    registry: String,
+    is_insecure: bool,
+    config: Arc<ClientConfig>,
+}
 
 impl Tls {
-    pub fn new(settings: &Settings, host: &str, is_insecure: bool) -> Result<Self, PullError> {
+    pub fn new(settings: &Arc<Settings>, registry: &str, is_insecure: bool) -> Result<Self, PullError> {
+        let config = Self::config(settings, registry, registry, is_insecure)?;
+        Ok(Self { settings: settings.clone(), registry: registry.to_owned(), is_insecure, config })
+    }
+
+    /// An insecure registry's token server gets the password, so on another host it is checked unless it is listed too.
+    fn config_for(&self, host: &str) -> Result<Arc<ClientConfig>, PullError> {
+        let is_own = bare_host(host).eq_ignore_ascii_case(bare_host(&self.registry));
+        match self.is_insecure && !is_own && !self.settings.is_insecure(host) {
+            true => Self::config(&self.settings, &self.registry, host, false),
+            false => Ok(self.config.clone()),
+        }
+    }
+
+    fn config(
+        settings: &Settings,
+        registry: &str,
+        host: &str,
+        is_insecure: bool,
+    ) -> Result<Arc<ClientConfig>, PullError> {
         let algorithms = provider().signature_verification_algorithms;
         let mut verifier = Verifier { is_insecure, roots: RootCertStore::empty(), trusted: Vec::new(), algorithms };
         if !is_insecure {
             verifier.trusted = rustls_native_certs::load_native_certs().certs;
-            for path in settings.certificate_files(host, "crt") {
+            for path in
+                BTreeSet::from([registry, host]).into_iter().flat_map(|it| settings.certificate_files(it, "crt"))
+            {
                 verifier.trusted.extend(certificates(&path)?);
             }
             verifier.roots.add_parsable_certificates(verifier.trusted.iter().cloned());
@@ -42,10 +71,10 @@ impl Tls {
         let builder = ClientConfig::builder_with_provider(provider().into()).with_safe_default_protocol_versions();
         let builder = builder.expect("ring has cipher suites for each version");
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-        Ok(Self(Arc::new(match settings.certificate_files(host, "cert").first() {
+        Ok(Arc::new(match settings.certificate_files(registry, "cert").first() {
             Some(path) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(client_key(path)?))),
             None => builder.with_no_client_auth(),
-        })))
+        }))
     }
 }
 
@@ -59,7 +88,9 @@ impl Connector<Box<dyn Transport>> for Tls {
         };
         let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let name = ServerName::try_from(host).map_err(|_| ureq::Error::Tls("its name is not valid"))?;
-        let mut connection = ClientConnection::new(self.0.clone(), name)?;
+        let authority = details.uri.authority().map_or("", |it| it.as_str());
+        let config = self.config_for(authority).map_err(io::Error::other)?;
+        let mut connection = ClientConnection::new(config, name)?;
         let mut socket = TransportAdapter::new(plain, details.current_time.clone());
         socket.set_timeout(time_left(details));
         connection.complete_io(&mut socket)?;

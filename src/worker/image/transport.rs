@@ -1,6 +1,7 @@
 //! HTTP to one registry and the servers that it points to: redirects, timeouts, and errors in words.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::{AlertDescription, CertificateError};
@@ -27,7 +28,7 @@ pub struct Transport {
 }
 
 impl Transport {
-    pub fn new(settings: &Settings, endpoint: &Endpoint, deadline: Option<Instant>) -> Result<Self, PullError> {
+    pub fn new(settings: &Arc<Settings>, endpoint: &Endpoint, deadline: Option<Instant>) -> Result<Self, PullError> {
         let is_insecure = settings.is_insecure(&endpoint.host);
         let config = Agent::config_builder()
             .user_agent(concat!("skep/", env!("CARGO_PKG_VERSION")))

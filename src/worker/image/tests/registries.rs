@@ -183,6 +183,34 @@ fn a_private_ca_and_a_client_certificate_come_from_certs_d() {
 }
 
 #[test]
+fn the_token_server_of_an_insecure_registry_must_have_a_good_certificate() {
+    let key = KeyPair::generate().unwrap();
+    let sign = |key: &KeyPair| CertificateParams::new(["localhost".to_owned()]).unwrap().self_signed(key).unwrap();
+    let (own, other) = (sign(&key), sign(&KeyPair::generate().unwrap()));
+    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(provider())).with_safe_default_protocol_versions();
+    let tls = tls.unwrap().with_no_client_auth();
+    let tls = tls.with_single_cert(vec![own.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into())).unwrap();
+    let tokens = Mock::with_tls(Some(tls), |_, _| Reply::new(200, json!({ "token": "t" })));
+    let host = tokens.host.replace("127.0.0.1", "localhost");
+    let challenge = format!("Bearer realm=\"https://{host}/token\"");
+    let registry = Mock::new(move |request, reply| match request.header("authorization") {
+        "Bearer t" => reply,
+        _ => Reply::new(401, "").with("WWW-Authenticate", &challenge),
+    });
+    let (name, node) = (registry.push("1", &[]), Node::new());
+    let pull = || node.pull_as(&name, json!({ "username": "me", "password": "hunter2" }));
+    // With a CA, a host on the loopback is no longer insecure.
+    node.configure(&format!("certs.d/{host}/ca.crt"), other.pem());
+    assert_fails(pull(), &[&format!("cannot reach {host}"), "certificate"]);
+    assert!(tokens.requests("").is_empty());
+    node.configure(&format!("certs.d/{host}/ca.crt"), own.pem());
+    pull().unwrap();
+    node.configure(&format!("certs.d/{host}/ca.crt"), other.pem());
+    node.configure("daemon.json", json!({ "insecure-registries": [host] }));
+    pull().unwrap();
+}
+
+#[test]
 fn the_settings_of_docker_are_read() {
     let node = Node::new();
     let file = json!({ "registry-mirrors": ["https://m.test/hub/"], "insecure-registries": ["192.0.2.0/24"] });
