@@ -152,7 +152,7 @@ fn the_docker_command_creates_updates_and_removes_a_service() {
 
     let logs = docker.follow("service logs -f web");
     logs.await_text("@w1    | one hunter2");
-    // The command may return before the swarm notes the end of an update. That write would put the next one out of sequence.
+    // The command may return before the swarm notes the end of an update.
     let await_state = |state: &str| {
         eventually(state, || (docker.get("/services/web")["UpdateStatus"]["State"] == state).then_some(()));
     };

@@ -118,7 +118,7 @@ impl Call<'_> {
 
     /// The parameter `version` of an update, which must be the object's `current` one.
     pub fn expect_version(&self, current: Revision) -> Result<Revision> {
-        match self.query.get("version").and_then(|text| text.parse().ok()).map(Revision) {
+        match self.version() {
             None => {
                 Err(ApiError::invalid("invalid version: an update needs ?version= with the object's Version.Index"))
             }
@@ -128,6 +128,10 @@ impl Call<'_> {
                 format!("update out of sequence: the object is at version {current}, not {given}"),
             )),
         }
+    }
+
+    pub fn version(&self) -> Option<Revision> {
+        self.query.get("version")?.parse().ok().map(Revision)
     }
 
     /// A parameter of the form `SECONDS[.FRACTION]`, in nanoseconds since 1970. Zero means absent.

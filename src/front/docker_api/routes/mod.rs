@@ -11,6 +11,7 @@ mod networks;
 mod nodes;
 mod prune;
 pub mod remote;
+mod sequence;
 mod services;
 mod standalone;
 mod stats;

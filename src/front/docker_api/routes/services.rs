@@ -7,13 +7,14 @@ use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::filters::Filters;
 use super::super::model::service::{Service, ServiceSpec, ServiceStatus};
 use super::super::model::task::{CONTAINER_RUNTIME, runtime_name};
-use super::{bridge, host_cidr};
+use super::{bridge, host_cidr, sequence};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{self as stored, PublishMode, Runtime, Sensitive, VirtualIp};
 use crate::base::types::workload::{DOCKER_EXECUTOR, ServiceSummary};
 use crate::front::stack::keep_digest;
 use crate::manager::constraint;
+use crate::manager::control::workload::login;
 use crate::manager::orchestrator::update::was_left_unchanged;
 use crate::manager::settings;
 
@@ -66,7 +67,7 @@ pub fn create(call: &mut Call<'_>) -> Result<Reply> {
 
 pub fn update(call: &mut Call<'_>) -> Result<Reply> {
     let current = find(call)?.service;
-    let (id, version) = (current.id.to_string(), call.expect_version(current.meta.version)?);
+    let (id, version) = (current.id.to_string(), sequence::check(call, &current)?);
     let mut warnings = None;
     match call.query.get("rollback").unwrap_or_default() {
         // `PreviousSpec` shows the present spec, and a client expects to get what it was shown.
@@ -90,7 +91,10 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
             }
             // `docker stack deploy` sends the bare tag if its look-up of the digest has failed.
             keep_digest(&current.spec, &mut spec);
-            call.manager()?.update_service(&id, spec, Some(version), TIMEOUT)?
+            if let Some(warning) = login::warning(&current.spec, &spec) {
+                warnings.get_or_insert_default().push(warning);
+            }
+            sequence::write(call, &id, &spec, version)?
         }
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other:.80}: use previous"))),
     };
