@@ -10,7 +10,7 @@ use crate::node::common::task_host::TaskHost;
 use crate::node::datadir::DataDir;
 use crate::node::datadir::keys::Keys;
 use crate::node::own_address::OwnAddress;
-use crate::transport::net::Pages;
+use crate::transport::net::Site;
 use crate::worker::agent::SharedIdentity;
 
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub struct NodeContext {
     pub tasks: TaskHost,
     pub dir: Arc<DataDir>,
     pub sockets: Sockets,
-    pub pages: Option<Pages>,
+    pub site: Site,
     pub metrics: Metrics,
     pub own: SharedIdentity,
     /// The keys as read at startup. The current certificate is in `own`.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::exposure::TaskPortClients;
 use crate::base::types::object::GenericResource;
-use crate::transport::net::Pages;
+use crate::transport::net::Site;
 use crate::worker::executor::Executor;
 use crate::worker::tasks::StreamOptions;
 
@@ -28,8 +28,8 @@ pub struct Options {
     pub(crate) task_ports: Option<RangeInclusive<u16>>,
     pub(crate) tunnel_port: Option<u16>,
     pub(crate) streams: StreamOptions,
-    /// Answers the requests for the status page.
-    pub(crate) pages: Option<Pages>,
+    /// The status page, and the host names of the HTTP listener.
+    pub(crate) site: Site,
     /// The advertise address was detected rather than configured. A worker then lets the managers choose its address.
     pub(crate) is_advertise_guessed: bool,
 }

@@ -58,9 +58,9 @@ pub trait StartupHandler: Send + 'static {
     fn refusal(&self) -> Status;
     /// Answers an HTTP probe with status code, content type and body.
     fn http(&self, path: &str) -> (u16, &'static str, String);
-    /// The handler of the status page, if any.
-    fn pages(&self) -> Option<net::Pages> {
-        None
+    /// The status page, and the host names of the HTTP listener.
+    fn site(&self) -> net::Site {
+        net::Site::default()
     }
 }
 
@@ -137,7 +137,7 @@ impl StartupServer {
     ) -> std::io::Result<Self> {
         let metrics = Metrics::default();
         let (handle, mut inbox) = net::channel(1, &metrics)?;
-        inbox.pages = handler.pages();
+        inbox.site = handler.site();
         let (node_id, cluster_id) = handler.identity();
         let config = net::Config {
             listen: None,

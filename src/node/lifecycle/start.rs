@@ -145,7 +145,7 @@ pub fn start(
     let clock_unset = correct_unset_clock(&own, managers::remembered_ms(&dir));
     let listen = sockets.listen.take();
     let metrics = Metrics::default();
-    let pages = options.pages.clone();
+    let site = options.site.clone();
     let advertised = config.advertise.as_deref().filter(|_| !options.is_advertise_guessed);
     let worker_host = reachable_host(advertised.unwrap_or(&config.listen));
     let address = OwnAddress::new(&config, options.is_advertise_guessed);
@@ -156,7 +156,7 @@ pub fn start(
         tasks,
         dir: Arc::new(dir),
         sockets,
-        pages,
+        site,
         metrics,
         own,
         keys: opened.keys.clone(),

@@ -36,7 +36,7 @@ use crate::node::datadir::managers::{all_remembered, remember, remembered_lineag
 use crate::node::datadir::{DataDir, NodeFile, Phase};
 use crate::node::own_address::OwnAddress;
 use crate::transport::client::{Client, ClientError};
-use crate::transport::net::Pages;
+use crate::transport::net::Site;
 use crate::transport::net::handler::Incoming;
 use crate::transport::net::routes;
 use crate::worker::agent::duplicate::Duplicate;
@@ -93,7 +93,7 @@ impl Worker {
             in_doubt: Arc::new(Mutex::new(in_doubt)),
             address: context.address.clone(),
             blocked_reason: context.blocked_reason.clone(),
-            pages: context.pages.clone(),
+            site: context.site.clone(),
             metrics: context.tasks.runs_tasks().then(|| context.metrics.clone()),
             relay: AttachmentRelay::new(context.tasks.clone()),
             tasks: context.tasks.clone(),
@@ -269,7 +269,7 @@ struct WorkerHandler {
     tasks: TaskHost,
     dir: Arc<DataDir>,
     end: Arc<StopCell<WorkerEnd>>,
-    pages: Option<Pages>,
+    site: Site,
     /// `None` on a worker without executors, which has nothing to count.
     metrics: Option<Metrics>,
 }
@@ -369,8 +369,8 @@ impl StartupHandler for WorkerHandler {
         }
     }
 
-    fn pages(&self) -> Option<Pages> {
-        self.pages.clone()
+    fn site(&self) -> Site {
+        self.site.clone()
     }
 }
 

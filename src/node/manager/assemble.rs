@@ -111,7 +111,7 @@ impl<'a> Starter<'a> {
             StartError::new(StartFailure::Damaged, "cannot use the node's certificate", &error, error.hint())
         })?;
         let (net, mut net_inbox) = net::channel(NET_QUEUE, &metrics).map_err(internal)?;
-        net_inbox.pages.clone_from(&context.pages);
+        net_inbox.site.clone_from(&context.site);
         let (streams, handovers) = bounded(STREAM_QUEUE, metrics.queue("streams"));
         let scrapes = context.sockets.http.as_ref().map(|_| bounded(SCRAPE_QUEUE, Gauge::default())).unzip();
         (net_inbox.streams, net_inbox.scrapes) = (Some(streams), scrapes.0);

@@ -15,6 +15,7 @@ use super::http::{Exchange, Pages, Parsed, Step, is_page, reason};
 use super::link::{Link, Socket};
 use super::meters::{Class, Malformed};
 use super::run::{HTTP, LISTEN, Net, Timer, UNIX};
+use super::site::UNKNOWN_HOST;
 use crate::base::sys::limits::{allow_open_files, is_kept_back};
 use crate::base::sys::time::Instant;
 use crate::base::types::error::{Code, Status};
@@ -325,9 +326,13 @@ impl<H: Handler> Net<H> {
             Step::Done => return self.close_http(id),
             Step::Answer(parsed) => parsed,
         };
+        let host = exchange.host();
         let (status, content_type, body) = match parsed {
-            Parsed::Get(path) if self.inbox.pages.is_some() && is_page(&path) => {
-                return self.hand_over(id, self.inbox.pages.clone(), path, String::new());
+            Parsed::Get(path) if !self.inbox.site.admits(&path, host.as_deref()) => {
+                (403, "text/plain", UNKNOWN_HOST.to_owned())
+            }
+            Parsed::Get(path) if self.inbox.site.pages.is_some() && is_page(&path) => {
+                return self.hand_over(id, self.inbox.site.pages.clone(), path, String::new());
             }
             Parsed::Get(path) => match (self.handler.http(&path), &self.inbox.scrapes) {
                 // With that queue full, the handler's part is the whole answer.

@@ -135,6 +135,15 @@ impl Exchange {
         PageRequest { wants_body: self.wants_body(), socket: self.socket.into(), path, text }
     }
 
+    /// The `Host` of a complete request.
+    pub(super) fn host(&self) -> Option<String> {
+        let mut lines = [httparse::EMPTY_HEADER; LINES];
+        let mut request = httparse::Request::new(&mut lines);
+        request.parse(&self.head).ok()?;
+        let line = request.headers.iter().find(|line| line.name.eq_ignore_ascii_case("host"))?;
+        Some(String::from_utf8_lossy(line.value).into_owned())
+    }
+
     fn wants_body(&self) -> bool {
         !self.head.trim_ascii_start().starts_with(b"HEAD ")
     }
@@ -217,6 +226,7 @@ pub(super) const fn reason(status: u16) -> &'static str {
     match status {
         200 => "OK",
         400 => "Bad Request",
+        403 => "Forbidden",
         404 => "Not Found",
         405 => "Method Not Allowed",
         431 => "Request Header Fields Too Large",

@@ -117,6 +117,7 @@ pub mod requests;
 pub mod routes;
 pub mod run;
 mod session;
+mod site;
 mod wire;
 
 #[cfg(test)]
@@ -125,3 +126,4 @@ mod tests;
 pub(crate) use http::{PageRequest, Pages};
 pub use run::{Config, Credentials, Limits, NetHandle, NetInbox, channel, spawn};
 pub(crate) use session::{Handover, Handovers};
+pub(crate) use site::Site;

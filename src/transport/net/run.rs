@@ -273,8 +273,7 @@ impl<C> NetHandle<C> {
 #[derive(Debug)]
 pub struct NetInbox<C> {
     pub(super) poll: Poll,
-    /// The queue of the status page's thread, if the node has one.
-    pub(crate) pages: Option<super::Pages>,
+    pub(crate) site: super::Site,
     /// The queue of the thread that completes `/metrics` with what takes too long for this one.
     pub(crate) scrapes: Option<super::Pages>,
     /// The queue of the thread that serves streams, if the node has one.
@@ -298,7 +297,7 @@ pub fn channel<C>(capacity: usize, metrics: &Metrics) -> io::Result<(NetHandle<C
     let append_bytes = Arc::new(AtomicUsize::new(0));
     let inbox = NetInbox {
         poll,
-        pages: None,
+        site: super::Site::default(),
         scrapes: None,
         streams: None,
         completions: completions_in,

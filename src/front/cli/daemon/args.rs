@@ -44,6 +44,9 @@ pub struct RunArgs {
     /// Also serve a read-only status page at --http, without authentication
     #[arg(long, requires = "http")]
     pub ui: bool,
+    /// A name under which --http serves the status page and /metrics; may be repeated
+    #[arg(long, value_name = "NAME", value_parser = host_name)]
+    pub http_host: Vec<String>,
     /// Timeouts for the network and disk; only the swarm's first manager sets them
     #[arg(long, value_name = "PROFILE", ignore_case = true, default_value = "lan")]
     pub profile: ProfileArg,
@@ -107,4 +110,9 @@ impl From<LevelArg> for log::LevelFilter {
             LevelArg::Trace => Self::Trace,
         }
     }
+}
+
+fn host_name(text: &str) -> Result<String, &'static str> {
+    let is_name = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    (is_name || text == "*").then(|| text.to_owned()).ok_or("give one host name without a port, or `*` for any")
 }

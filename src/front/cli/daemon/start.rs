@@ -12,6 +12,7 @@ use crate::front::cli::common::exit::{Ended, Failure};
 use crate::front::cli::common::output::warn;
 use crate::front::docker_api::Containers;
 use crate::node;
+use crate::transport::net::{Pages, Site};
 use crate::worker::container::{self, ContainerExecutor};
 use crate::worker::executor::choice::{self, ContainerKind};
 use crate::worker::linux::procfs;
@@ -40,7 +41,7 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
         if !choice.process && (!choice.docker || shim::layout::has_processes(&data_dir)) {
             stop_earlier_processes(&program, &data_dir, choice.docker)?;
         }
-        let pages = args.ui.then(|| status_page(&options)).transpose()?;
+        let site = site(args, &options)?;
         let is_advertise_guessed = args.advertise.is_none();
         let containers = match (&builtin, &discovery) {
             (Some(executor), _) => Containers::Builtin(executor.handle()),
@@ -48,7 +49,7 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
             (None, None) => Containers::None,
         };
         let tasks =
-            node::Options { pages, is_advertise_guessed, ..flags.options(processes, builtin, discovery, api.path()) };
+            node::Options { site, is_advertise_guessed, ..flags.options(processes, builtin, discovery, api.path()) };
         let daemon = api.start_node(options, tasks, containers, while_waiting)?;
         if !choice.docker && shim::layout::has_containers(&data_dir) {
             shim.notify(shim::Call::Retain(BTreeSet::new()));
@@ -66,7 +67,14 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
     })
 }
 
-fn status_page(options: &super::lifecycle::Options) -> Result<crate::transport::net::Pages, Failure> {
+fn site(args: &RunArgs, options: &super::lifecycle::Options) -> Result<Site, Failure> {
+    let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let given = [&options.name, &options.advertise, &options.http].into_iter().flatten().cloned();
+    let pages = args.ui.then(|| status_page(options)).transpose()?;
+    Ok(Site { pages, own_hosts: given.chain([hostname]).collect(), listed_hosts: args.http_host.clone() })
+}
+
+fn status_page(options: &super::lifecycle::Options) -> Result<Pages, Failure> {
     let socket = options.socket.clone().unwrap_or_else(|| options.data_dir.join("skep.sock"));
     crate::front::web::start(&socket)
         .map_err(|error| Failure::internal(format!("cannot start the status page: {error}")))
