@@ -43,7 +43,9 @@ pub fn of_network(spec: &NetworkSpec) -> Vec<String> {
     let of_ipam = spec.ipam.iter().flat_map(|ipam| ipam.driver.options.keys());
     let is_turned_off = spec.driver.iter().any(|it| it.options.contains_key(tunnel::OPTION)) && !spec.is_encrypted();
     let plain = "option encrypted=false leaves the network plain, whereas Docker encrypts with any value";
+    let open = "the network is attachable, so root on any node can join it although it is encrypted";
     unknown
+        .chain((spec.attachable && spec.is_encrypted()).then(|| open.to_owned()))
         .chain(is_turned_off.then(|| plain.to_owned()))
         .chain(of_ipam.map(|key| format!("ipam-opt {key:.80} has no effect: the IPAM driver has none")))
         .collect()

@@ -176,13 +176,14 @@ pub const NETWORK: Fields<'_> = Fields {
         ("IPv4", "IPV4"),
         ("IPv6", "IPV6"),
         ("Internal", "INTERNAL"),
+        ("Encrypted", "ENCRYPTED"),
         ("Labels", "LABELS"),
         ("CreatedAt", "CREATED AT"),
     ],
     table: "{{.ID}}\t{{.Name}}\t{{.Driver}}\t{{.Scope}}",
 };
 
-pub fn network(network: &Network, is_whole: bool) -> Row {
+pub fn network(network: &Network, is_encrypted: bool, is_whole: bool) -> Row {
     let labels = network.spec.annotations.labels.clone();
     let fields = json!({
         "ID": id(network.id, is_whole),
@@ -192,6 +193,7 @@ pub fn network(network: &Network, is_whole: bool) -> Row {
         "IPv4": "true",
         "IPv6": network.spec.ipv6.to_string(),
         "Internal": network.spec.internal.to_string(),
+        "Encrypted": is_encrypted.to_string(),
         "Labels": joined(&labels),
         "CreatedAt": go_time(&network.meta.created_at.to_string()),
     });

@@ -9,10 +9,12 @@ use args::{CreateArgs, ListArgs, NetworkFilter};
 use serde_json::{Value, json};
 
 use super::service::cannot;
-use crate::base::types::Code;
+use crate::base::types::api::Filter;
 use crate::base::types::object::{Annotations, Driver, Ipam, IpamConfig, Network, NetworkSpec};
 use crate::base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
+use crate::base::types::workload::tunnel::{Encryption, Settings};
 use crate::base::types::workload::wire::WorkloadWrite;
+use crate::base::types::{Code, Kind, Object};
 use crate::front::cli::common::args::WriteArgs;
 use crate::front::cli::common::context::CommandContext;
 use crate::front::cli::common::exit::{DONE, Ended, Failure};
@@ -79,22 +81,31 @@ fn list(context: &mut CommandContext, args: &ListArgs) -> Ended {
     let mut networks = listed.map_err(cannot("list", "networks"))?;
     networks.retain(|network| drivers.is_empty() || drivers.contains(&driver(network)));
     networks.sort_by(|a, b| a.name().cmp(b.name()));
+    let encrypts_all = encrypts_all(context)?;
+    let is_encrypted = |network: &Network| !network.is_host() && (encrypts_all || network.spec.is_encrypted());
     if let Some(format) = args.format.get(args.quiet) {
         return format.print(
             &mut context.out,
             &rows::NETWORK,
-            networks.iter().map(|it| rows::network(it, args.no_trunc)),
+            networks.iter().map(|it| rows::network(it, is_encrypted(it), args.no_trunc)),
         );
     }
     if args.quiet && !context.out.json {
         return ids(context, networks.iter().map(|network| network.id));
     }
     let is_whole = args.no_trunc || context.out.json;
-    context.out.rows(&COLUMNS, &networks.iter().map(|network| row(network, is_whole)).collect::<Vec<_>>())?;
+    context.out.rows(&COLUMNS, &networks.iter().map(|it| row(it, is_encrypted(it), is_whole)).collect::<Vec<_>>())?;
     DONE
 }
 
-fn row(network: &Network, is_whole: bool) -> Value {
+/// Whether `--encrypt-traffic` is in effect.
+fn encrypts_all(context: &mut CommandContext) -> Result<bool, Failure> {
+    let listed = context.client.list(Kind::Cluster, &Filter::default(), context.stale, context.timeout);
+    let is_on = |it: &Object| matches!(it, Object::Cluster(it) if Settings::of(it).encryption == Encryption::On);
+    Ok(listed.map_err(cannot("list", "networks"))?.iter().any(is_on))
+}
+
+fn row(network: &Network, is_encrypted: bool, is_whole: bool) -> Value {
     let id = network.id.to_string();
     let config = network.ipam.as_ref().and_then(|ipam| ipam.configs.first());
     json!({
@@ -104,6 +115,7 @@ fn row(network: &Network, is_whole: bool) -> Value {
         "subnet": config.map(|config| &config.subnet),
         "attachable": network.spec.attachable,
         "internal": network.spec.internal,
+        "encrypted": is_encrypted,
         "ingress": network.spec.ingress,
         "labels": network.spec.annotations.labels,
     })
@@ -122,11 +134,12 @@ fn remove(context: &mut CommandContext, networks: &[String], force: bool, args: 
     })
 }
 
-const COLUMNS: [(&str, &str); 6] = [
+const COLUMNS: [(&str, &str); 7] = [
     ("ID", "id"),
     ("NAME", "name"),
     ("DRIVER", "driver"),
     ("SUBNET", "subnet"),
     ("ATTACHABLE", "attachable"),
     ("INTERNAL", "internal"),
+    ("ENCRYPTED", "encrypted"),
 ];
