@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::addresses::AddressFacts;
+use super::runtimes::{self, Flaw};
 use crate::base::pki::{self, Identity};
 use crate::base::sys::files::RealDisk;
 use crate::base::sys::time::wall_ms;
@@ -113,6 +114,7 @@ pub struct ContainerSupport {
     /// Neither Docker nor Podman is installed, and root runs the command.
     pub lacks_engine: bool,
     pub has_runtime: bool,
+    pub runtime_flaws: Vec<Flaw>,
     /// Version 0.1.0 has created the data directory.
     pub has_old_defaults: bool,
     pub lacks_init: bool,
@@ -125,6 +127,7 @@ impl ContainerSupport {
         Self {
             lacks_engine: !Discovery::is_engine_installed() && rustix::process::geteuid().is_root(),
             has_runtime: runtime::installed().is_some(),
+            runtime_flaws: runtimes::flaws(),
             has_old_defaults: !crate::node::has_current_defaults(data_dir),
             lacks_init: runtime::init_program().is_err(),
             lacks_apparmor_parser: apparmor::lacks_parser(),
