@@ -213,6 +213,7 @@ tests! {
     backup
     docker_http docker_spec
     image_text image_json image_tar image_saved
+    dns
 }
 
 /// Nothing here builds the program for cargo-fuzz, which needs another compiler.

@@ -1,4 +1,4 @@
-//! For `tests/fuzz`: what reads words of the command line, requests to the Docker API, images and streams.
+//! For `tests/fuzz`: what reads words of the command line, requests to the Docker API, images, streams and DNS messages.
 
 use clap::Parser as _;
 
@@ -7,6 +7,7 @@ pub use super::common::exit::show_write_id;
 pub use super::common::parse::*;
 pub use crate::front::docker_api::fuzz as docker_api;
 pub use crate::worker::image::fuzz as image;
+pub use crate::worker::network::dns::fuzz as dns;
 
 /// Whether these words, the program's name first, are a command line.
 pub fn command_line(words: &[&str]) -> bool {

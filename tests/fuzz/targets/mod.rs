@@ -6,6 +6,7 @@
 
 mod authority;
 mod backups;
+mod dns;
 mod docker;
 mod images;
 mod log;
@@ -67,6 +68,7 @@ pub fn all() -> Vec<Target> {
         backups::targets(),
         docker::targets(),
         images::targets(),
+        dns::targets(),
     ]
     .into_iter()
     .flatten()

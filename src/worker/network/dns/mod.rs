@@ -24,6 +24,7 @@ use crate::base::types::ObjectId;
 use crate::worker::linux::budget::Budget;
 
 mod forward;
+pub mod fuzz;
 mod handover;
 mod lookup;
 mod message;

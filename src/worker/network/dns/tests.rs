@@ -7,68 +7,14 @@ use proptest::prelude::*;
 use simple_dns::rdata::{OPT, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 
+use super::fuzz::{ON_BACK, ON_BOTH, ON_FRONT, place, state, zone};
 use super::message::{Decision, Transport, decide, failure};
 use super::upstream::{Upstream, read_message, write_message};
 use super::zone::Forwarding;
 use super::*;
-use crate::base::types::NodeId;
-use crate::base::types::workload::network::{EndpointState, Overlay, OverlayEndpoint, OverlayNode, OverlayService};
+use crate::base::types::workload::network::OverlayEndpoint;
 use crate::worker::network::resolv_conf::ResolvConf;
 use crate::worker::network::state::{Container, NetworkState, Resolver};
-
-const NODE: NodeId = NodeId(1);
-/// Tasks are numbered as the last byte of their addresses.
-const ON_FRONT: (u8, u8) = (1, 10);
-const ON_BOTH: (u8, u8) = (1, 20);
-const ON_BACK: (u8, u8) = (2, 30);
-
-/// Network 1 is `front` and network 2 the internal `back`. `web` is on both and `db` on `back`.
-fn state() -> NetworkState {
-    let overlay = |number: u8, name: &str, services, tasks: &[(u8, u128, EndpointState)]| Overlay {
-        id: ObjectId(number.into()),
-        name: name.to_owned(),
-        subnet: [127, 0, number, 0].into(),
-        prefix_len: 24,
-        vxlan_id: 4096 + u32::from(number),
-        encryption: Default::default(),
-        tunnel_mtu: None,
-        mtu: None,
-        internal: number == 2,
-        nodes: vec![OverlayNode { id: NODE, host: String::new(), address: [127, 0, number, 254].into() }],
-        services,
-        endpoints: Vec::from_iter(tasks.iter().map(|&(task, service, state)| OverlayEndpoint {
-            task: ObjectId(task.into()),
-            service: Some(ObjectId(service)),
-            node: NODE,
-            address: [127, 0, number, task].into(),
-            names: vec![format!("task.{task}")],
-            state,
-        })),
-    };
-    let service = |id, names: &[&str], virtual_ip: Option<[u8; 4]>| OverlayService {
-        id: ObjectId(id),
-        names: names.iter().map(|name| (*name).to_owned()).collect(),
-        virtual_ip: virtual_ip.map(Ipv4Addr::from),
-        lists_unready: false,
-        process_hosts: Vec::new(),
-    };
-    use EndpointState::{Ready, Starting, Stopping};
-    let front = vec![service(1, &["App_web", "web"], Some([127, 0, 1, 2])), service(3, &["idle"], None)];
-    let back = vec![service(1, &["web"], Some([127, 0, 2, 2])), service(2, &["db"], None)];
-    let overlays = vec![
-        overlay(1, "front", front, &[(10, 9, Ready), (20, 1, Ready), (21, 1, Starting), (22, 1, Stopping)]),
-        overlay(2, "back", back, &[(20, 1, Ready), (30, 2, Ready), (31, 2, Ready)]),
-    ];
-    NetworkState { node: NODE, overlays, ..NetworkState::default() }
-}
-
-fn zone(state: &NetworkState) -> Zone {
-    Zone::new(state, &[("worker".to_owned(), IpAddr::from([192, 0, 2, 7]))].into())
-}
-
-fn place(network: u8) -> Place {
-    Place::Overlay { network: ObjectId(network.into()), namespace: PathBuf::new(), address: Ipv4Addr::UNSPECIFIED }
-}
 
 fn query(name: &str, kind: TYPE) -> Packet<'_> {
     let mut packet = Packet::new_query(7);
