@@ -12,11 +12,14 @@ mod frame;
 #[path = "../process/needs.rs"]
 mod needs;
 
+mod disclosure;
 mod guests;
 mod install;
+mod isolation;
 mod names;
 mod networks;
 mod nodes;
 mod registries;
 mod runtimes;
 mod upgrade;
+mod versions;
