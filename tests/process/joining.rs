@@ -143,8 +143,9 @@ fn a_snapshot_whose_connection_breaks_goes_on_where_it_was() {
     founder.skep(&["raft", "snapshot"]).ok();
     // The newcomer does not know where the founder listens before it has the snapshot: it fetches over the connection that
     // the founder made.
-    let listen = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let relay = Relay::at("127.0.0.1:0", &listen, Some(1 << 20));
+    let listen = free_addr();
+    // The break loses what the newcomer has not read yet, which flow control limits to 1 MiB.
+    let relay = Relay::at("127.0.0.1:0", &listen, Some(5 << 19));
     let place = swarm.join(|manager| {
         manager.addr = listen;
         manager.arguments.extend(["--advertise".to_owned(), relay.addr.clone()]);
@@ -154,6 +155,6 @@ fn a_snapshot_whose_connection_breaks_goes_on_where_it_was() {
     assert!(relay.broken.load(Ordering::SeqCst), "nothing was broken: {said}");
     let after = said.split("resuming the snapshot after byte ").nth(1).unwrap_or_else(|| panic!("{said}"));
     let after: u64 = after.split_whitespace().next().unwrap().parse().unwrap();
-    assert!(after > 256 << 10, "it began almost anew, at byte {after}");
+    assert!(after > 1 << 20, "it began almost anew, at byte {after}");
     assert!(said.contains("fetched a snapshot"), "{said}");
 }
