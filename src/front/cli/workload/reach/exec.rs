@@ -18,8 +18,9 @@ use crate::base::sys::metrics::Gauge;
 use crate::base::sys::queue::bounded;
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::Code;
+use crate::base::types::object::Task;
 use crate::base::types::workload::stream::{ExecSpec, Message, TaskAction, exit_code_of_failed_start};
+use crate::base::types::{Code, Status};
 use crate::front::cli::common::args::{Common, boolean};
 use crate::front::cli::common::context::CommandContext;
 use crate::front::cli::common::exit::Failure;
@@ -68,9 +69,6 @@ pub fn run(common: &Common, args: &ExecArgs, out: Output) -> Result<u8, (Failure
         guess(args, terminal::is_interactive() && stderr().is_terminal(), stdin().is_terminal());
     let mut context = CommandContext::open(common, out).map_err(failed)?;
     let target = Target::find(&mut context, word).map_err(failed)?;
-    if target.is_chosen && !common.json {
-        tell(&format!("skep: using task {}", target.describe()));
-    }
     let inherited = |entry: &String| match entry.contains('=') {
         true => Some(entry.clone()),
         false => Some(format!("{entry}={}", String::from_utf8_lossy(std::env::var_os(entry)?.as_bytes()))),
@@ -82,11 +80,33 @@ pub fn run(common: &Common, args: &ExecArgs, out: Output) -> Result<u8, (Failure
         dir: args.workdir.clone().unwrap_or_default(),
         terminal: has_terminal.then(terminal::size),
     };
-    let stream = context.client.dialer().reach(&target.task.task, TaskAction::Exec(spec), context.timeout);
+    let (dialer, timeout) = (context.client.dialer(), context.timeout);
     drop(context);
-    match stream.map_err(Failure::from).and_then(|stream| attach(&stream, has_input, has_terminal)).map_err(failed)? {
+    let request = |task: &Task| dialer.reach(task, TaskAction::Exec(spec.clone()), timeout);
+    let (stream, first) = start(target, request, common.json).map_err(failed)?;
+    match attach(&stream, first, has_input, has_terminal).map_err(failed)? {
         Ok(code) => Ok(code),
         Err(why) => Err((failed(Failure::refused(Code::FailedPrecondition, &why)).0, exit_code_of_failed_start(&why))),
+    }
+}
+
+/// Returns the stream with its first message. Passes over nodes with `--no-exec`, which refuse before they start anything.
+fn start(
+    mut target: Target,
+    request: impl Fn(&Task) -> Result<Stream, Status>,
+    is_quiet: bool,
+) -> Result<(Stream, Message), Failure> {
+    loop {
+        let stream = request(&target.task.task)?;
+        match stream.receive().map_err(of_manager) {
+            Err(status) if status.code == Code::PermissionDenied => target = target.on_another_node().ok_or(status)?,
+            first => {
+                if target.is_chosen && !is_quiet {
+                    tell(&format!("skep: using task {}", target.describe()));
+                }
+                return Ok((stream, first?));
+            }
+        }
     }
 }
 
@@ -102,13 +122,18 @@ fn guess(args: &ExecArgs, is_interactive: bool, input_is_terminal: bool) -> (boo
 }
 
 /// The inner error says why the program did not start.
-fn attach(stream: &Stream, has_input: bool, has_terminal: bool) -> Result<Result<u8, String>, Failure> {
+fn attach(
+    stream: &Stream,
+    mut message: Message,
+    has_input: bool,
+    has_terminal: bool,
+) -> Result<Result<u8, String>, Failure> {
     let local =
         |what: &'static str| move |error: io::Error| Failure::internal(format!("cannot {what}: {}", describe(&error)));
     let (out, err) = (unbuffered(stdout()).map_err(local(WRITE))?, unbuffered(stderr()).map_err(local(WRITE))?);
     let mut _raw_mode = None;
     loop {
-        let written = match stream.receive().map_err(of_manager)? {
+        let written = match message {
             Message::Started { .. } => {
                 _raw_mode = (has_input && has_terminal).then(RawMode::enter).flatten();
                 forward_signals(stream, has_terminal, _raw_mode.clone()).map_err(local("handle signals"))?;
@@ -125,6 +150,7 @@ fn attach(stream: &Stream, has_input: bool, has_terminal: bool) -> Result<Result
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Ok(killed_by(SIGPIPE))),
             written => written.map_err(local(WRITE))?,
         }
+        message = stream.receive().map_err(of_manager)?;
     }
 }
 

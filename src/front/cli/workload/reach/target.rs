@@ -11,6 +11,8 @@ pub struct Target {
     pub task: TaskSummary,
     /// The word named a service, so the user does not know which task it is.
     pub is_chosen: bool,
+    /// The other tasks of that service, the best first.
+    others: Vec<TaskSummary>,
 }
 
 impl Target {
@@ -44,17 +46,27 @@ impl Target {
             }
         };
         let rank = |it: &TaskSummary| (!it.task.is_wanted(), !it.task.is_serving(), it.task.slot, it.node_name.clone());
-        match tasks.into_iter().filter(is_meant).min_by_key(rank) {
-            Some(task) => Ok(Self { task, is_chosen: parts.len() == 1 }),
+        let mut tasks = Vec::from_iter(tasks.into_iter().filter(is_meant));
+        tasks.sort_by_cached_key(rank);
+        let mut tasks = tasks.into_iter();
+        match tasks.next() {
+            Some(task) if parts.len() > 1 => Self::named(task),
+            Some(task) => Ok(Self { task, is_chosen: true, others: tasks.collect() }),
             None if parts.len() > 1 => Self::named(context.client.task(word, stale, timeout)?),
             None => Err(Failure::refused(Code::FailedPrecondition, "none of its tasks is running")
                 .with_hint(format!("`skep service why {}` says why", clean(word)))),
         }
     }
 
+    /// The next best task on another node, if the choice is skep's.
+    pub fn on_another_node(self) -> Option<Self> {
+        let mut others = self.others.into_iter().filter(|other| other.task.node_id != self.task.task.node_id);
+        Some(Self { task: others.next()?, is_chosen: true, others: others.collect() })
+    }
+
     fn named(task: TaskSummary) -> Result<Self, Failure> {
         match task.task.status.state {
-            TaskState::Starting | TaskState::Running => Ok(Self { task, is_chosen: false }),
+            TaskState::Starting | TaskState::Running => Ok(Self { task, is_chosen: false, others: Vec::new() }),
             state => Err(Failure::refused(
                 Code::FailedPrecondition,
                 format!("the task is not running, but {}", state.name()),
