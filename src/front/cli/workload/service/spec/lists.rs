@@ -48,6 +48,29 @@ impl<const UPDATE: bool> Additions<UPDATE> {
         Ok(())
     }
 
+    /// Names the addresses that stay beside those of `--host-add`.
+    pub(super) fn host_warnings(&self, container: &ContainerSpec) -> Vec<String> {
+        let warning = |(name, line): (&str, &String)| {
+            let old = line.split_whitespace().next().unwrap_or_default();
+            format!(
+                "--host-add: {name} keeps the address {old}, after the new one; `--host-rm {name}:{old}` removes it"
+            )
+        };
+        self.other_addresses(container).map(warning).collect()
+    }
+
+    /// Each added host name, with each stored line that gives it another address of the same IP version.
+    fn other_addresses<'a>(&'a self, container: &'a ContainerSpec) -> impl Iterator<Item = (&'a str, &'a String)> {
+        container.hosts.iter().filter(|line| !self.host.contains(line)).filter_map(|line| {
+            let words = Vec::from_iter(line.split_whitespace());
+            let (old, names) = words.split_first()?;
+            let is_rival = |(new, name): &(&str, &str)| {
+                new != old && new.contains(':') == old.contains(':') && names.contains(name)
+            };
+            self.host.iter().filter_map(|added| added.split_once(' ')).find(is_rival).map(|(_, name)| (name, line))
+        })
+    }
+
     /// References have the id 0: the leader finds the secret or config by its name.
     fn apply_files(&self, container: &mut ContainerSpec) {
         let secret = |FileReference { source, target }| SecretReference {
@@ -74,6 +97,9 @@ impl<const UPDATE: bool> Additions<UPDATE> {
         merge(&mut container.ulimits, &self.ulimit, |ulimit| ulimit.name.clone());
         merge(&mut container.groups, &self.group, String::clone);
         merge(&mut container.hosts, &self.host, String::clone);
+        // Most programs use the first line that has the name.
+        let outdated = Vec::from_iter(self.other_addresses(container).map(|(_, line)| line.clone()));
+        container.hosts.sort_by_key(|line| outdated.contains(line));
         edit(&mut container.dns, DnsConfig::default(), |dns| {
             let servers: Vec<String> = self.dns.iter().map(ToString::to_string).collect();
             merge(&mut dns.nameservers, &servers, String::clone);

@@ -74,7 +74,8 @@ impl<'a> Edit<'a> {
         let unmatched = flags.removals.apply(spec)?;
         flags.additions.apply(spec, &self.variables)?;
         limits::check(spec)?;
-        Ok([self.warnings.clone(), unmatched, warnings::of(&flags.settings, &flags.additions, spec)].concat())
+        let hosts = flags.additions.host_warnings(container_of(spec)?);
+        Ok([self.warnings.clone(), unmatched, hosts, warnings::of(&flags.settings, &flags.additions, spec)].concat())
     }
 }
 

@@ -255,3 +255,16 @@ fn flags_that_have_an_effect_are_not_reported() {
         assert_eq!(warnings_of(line), [""; 0], "{line}");
     }
 }
+
+#[test]
+fn a_new_address_of_a_known_host_comes_first_and_the_old_one_is_named() {
+    let check = |line: &str, hosts: &[&str], warns: bool| {
+        let (spec, warnings) = updated("--host db:10.0.0.1", line);
+        assert_eq!(spec.task.container().unwrap().hosts, hosts, "{line}");
+        assert_eq!(warnings.iter().any(|it| it.contains("`--host-rm db:10.0.0.1`")), warns, "{warnings:?}");
+    };
+    check("--host-add db:10.0.0.2", &["10.0.0.2 db", "10.0.0.1 db"], true);
+    check("--host-add db:10.0.0.2 --host-rm db", &["10.0.0.2 db"], false);
+    check("--host-add db:10.0.0.1 --host-add db:10.0.0.2", &["10.0.0.1 db", "10.0.0.2 db"], false);
+    check("--host-add db:fd00::1 --host-add web:10.0.0.2", &["10.0.0.1 db", "fd00::1 db", "10.0.0.2 web"], false);
+}
