@@ -68,16 +68,14 @@ fn a_machine_that_does_not_answer_is_replaced_and_stops_its_tasks_when_it_is_bac
     // For the manager this is a power cut: the connections stay open and silent.
     w.sh("kill -s STOP $(cat daemon.pid)").ok();
     start_copy(&next, &w);
-    next.until(FIND_TASK);
+    let pid = next.until(FIND_TASK);
     await_address(&m, "w", "10.90.0.3");
     assert!(!m.log("node").contains("is down"), "the takeover has waited for the node to go down");
 
     w.sh("kill -s CONT $(cat daemon.pid)").ok();
     await_text(&w, "status", "so this machine stops its tasks");
     w.until(&format!("! {FIND_TASK}"));
-    // The successor's task may be replaced once, because the managers still take a status from the machine that has returned.
-    next.until(FIND_TASK);
-    await_address(&m, "w", "10.90.0.3");
+    assert_eq!(next.sh(FIND_TASK).ok(), pid);
 }
 
 /// A second card, which the default route does not use.
@@ -160,4 +158,25 @@ fn a_follower_gets_what_tasks_print_as_they_are_removed() {
         assert_eq!(m.log(name).matches("goodbye").count(), 4, "{}", m.log(name));
     }
     m.until("[ -z \"$(ls data/shim/tasks)\" ]");
+}
+
+#[test]
+fn exec_passes_over_a_node_that_refuses_it_also_from_outside_the_pid_namespace() {
+    let Some(lan) = Lan::start() else { return };
+    let (m, w) = (lan.host("m"), lan.host("w"));
+    m.start_node(&format!("{FLAGS} --no-exec"));
+    w.join(&m, "worker", FLAGS);
+    m.skep("service create -q --name each --mode global host sleep 1000").ok();
+    let exec =
+        |target: &str| lan.outside.skep(&format!("--data-dir {}/data exec {target} hostname", m.path().display()));
+    let chosen = exec("each");
+    assert_eq!((chosen.stdout.as_str(), chosen.stderr.as_str()), ("w\n", "skep: using task each on node w\n"));
+
+    let check_refusal = |target| {
+        let ended = exec(target);
+        assert!(ended.code == Some(125) && ended.stderr.contains("runs with --no-exec"), "{ended:?}");
+    };
+    check_refusal("each.m");
+    m.skep("service create -q --name one --constraint node.hostname==m host sleep 1000").ok();
+    check_refusal("one");
 }

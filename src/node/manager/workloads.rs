@@ -13,6 +13,7 @@ use crate::base::codec::envelope;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::api::Call;
 use crate::base::types::workload::WORKLOAD_LEVEL;
+use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::{NodeCall, NodeReport, WorkloadQuery};
 use crate::base::types::{Code, NodeId, ObjectId, Outcome, Status};
 use crate::consensus::store::Store;
@@ -136,24 +137,34 @@ impl Workloads {
                     }
                     // Run a ReadIndex round first. A lagging manager would omit a new task from the assignments, and
                     // the node would stop that task.
-                    NodeCall::Assignments | NodeCall::Confirm { .. } if !confirmed => Step::Barrier,
+                    NodeCall::Assignments | NodeCall::AssignmentsOf(_) | NodeCall::Confirm { .. } if !confirmed => {
+                        Step::Barrier
+                    }
                     NodeCall::Confirm { request: number } => {
                         let is_callers = |stream: StreamId| stream.connection == request.stream.connection;
                         self.assignments().confirm(node()?, is_callers, number, store);
                         Step::Answer(Bytes::new())
                     }
-                    NodeCall::Assignments => {
-                        let (node, stream) = (node()?, request.stream);
-                        // A worker opens this stream only while it has a session, so it is the holder.
-                        let holder = store.view(|state| state.node(node)?.description.instance());
-                        let tenure = Tenure::new(&request.caller, holder);
-                        self.assignments().open(stream, node, store);
-                        Step::Stream(AssignmentFeed { assignments: self.assignments.clone(), stream, tenure })
-                    }
+                    NodeCall::AssignmentsOf(instance) => self.open_feed(store, request, node()?, Some(instance))?,
+                    NodeCall::Assignments => self.open_feed(store, request, node()?, None)?,
                 }
             }
             _ => return Err(unreadable("this call has no version 2")),
         })
+    }
+
+    /// A worker that was replaced while it was frozen may ask before its session has told it so.
+    fn open_feed(
+        &self,
+        store: &Store,
+        request: &Incoming,
+        node: NodeId,
+        instance: Option<Instance>,
+    ) -> Result<Step<AssignmentFeed>, Status> {
+        let (stream, tenure) = (request.stream, Tenure::new(&request.caller, instance));
+        tenure.iter().try_for_each(|tenure| store.view(|state| tenure.check(state)))?;
+        self.assignments().open(stream, node, store);
+        Ok(Step::Stream(AssignmentFeed { assignments: self.assignments.clone(), stream, tenure }))
     }
 
     /// Maps the outcome of a write's change to its answer.

@@ -11,6 +11,7 @@ use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
 use crate::base::codec::{envelope, request};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::api::Call;
+use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::{Assignment, NodeCall, NodeReport, StatusBatch};
 use crate::base::types::{Code, Status};
 
@@ -35,11 +36,14 @@ pub struct AssignmentStream {
 }
 
 impl AssignmentStream {
-    pub fn open(mut client: Client) -> Result<Self, ClientError> {
+    /// `instance` is the one that the node states in its description.
+    pub(crate) fn open(mut client: Client, instance: Option<Instance>) -> Result<Self, ClientError> {
         let deadline = monotonic() + SEND_TIMEOUT;
         client.connection(deadline)?;
         let mut connection = client.connection.take().expect("it was just made");
-        let body = request::encode(Call::Session, 0, None, &envelope::encode_v2(&NodeCall::Assignments));
+        let instance = instance.filter(|_| client.hello().feature_level >= INSTANCE_LEVEL);
+        let call = instance.map_or(NodeCall::Assignments, NodeCall::AssignmentsOf);
+        let body = request::encode(Call::Session, 0, None, &envelope::encode_v2(&call));
         let stream = connection.open(&body, deadline)?;
         Ok(Self {
             connection,
@@ -161,6 +165,7 @@ impl AssignmentStream {
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 const CALL_DEADLINE_MS: u32 = 2000;
 const CONFIRM_LEVEL: u32 = 4;
+const INSTANCE_LEVEL: u32 = 5;
 const MAX_OPEN_REPORTS: usize = 8;
 /// Large enough for the routes of a service with the maximum number of ports and backends.
 const MAX_RECORD_BYTES: usize = 64 << 20;

@@ -427,7 +427,7 @@ impl Runner {
         };
         let open = |client: Client| {
             self.streams.set_manager(client.dialer());
-            AssignmentStream::open(client).map_err(ClientError::into_status)
+            AssignmentStream::open(client, Some(self.connector.instance())).map_err(ClientError::into_status)
         };
         match self.connector.connect().and_then(open) {
             Ok(stream) => {

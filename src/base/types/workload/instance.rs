@@ -1,5 +1,7 @@
 //! Tells apart the machines that have one node's certificate.
 
+use serde::{Deserialize, Serialize};
+
 use super::LogPosition;
 use crate::base::types::ObjectId;
 use crate::base::types::object::NodeDescription;
@@ -10,7 +12,7 @@ const INSTANCE: &str = "Instance";
 ///
 /// The directory has a lock, so two daemons of one instance never run at once. A daemon that is restarted keeps its instance.
 /// A reboot and a copy of the directory both make a new one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Instance(u128);
 
 impl Instance {

@@ -229,6 +229,8 @@ pub(crate) enum NodeCall {
     Shutdown { begins: bool },
     /// The answer to [`Assignment::ReadUsage`].
     Usage { request: u64, result: Result<Vec<TaskUsage>, String> },
+    /// As [`Self::Assignments`], unless another instance holds the node. Needs a manager of feature level 5.
+    AssignmentsOf(super::instance::Instance),
 }
 
 /// How far a node is with stopping its tasks for a shutdown.

@@ -68,7 +68,7 @@ impl Dialer {
             self.has_reported = true;
         }
         let session = Session::begin(client, &SessionRequest { description, issuer }, TIMEOUT)?;
-        Ok(Link { session, assignments: AssignmentStream::open(connect(addr, certificate.config.clone())?)? })
+        Ok(Link { session, assignments: AssignmentStream::open(connect(addr, certificate.config.clone())?, None)? })
     }
 }
 
