@@ -11,6 +11,7 @@ use super::{defaults, networks};
 use crate::base::sys::time::wall_ms;
 use crate::base::types::object::{ContainerSpec, Driver, MountKind, PublishMode, Task};
 use crate::base::types::workload::docker_socket;
+use crate::base::types::workload::drain;
 use crate::base::types::workload::image::note;
 use crate::base::types::workload::network::overlays_of;
 use crate::base::types::workload::process::check_ulimits;
@@ -114,7 +115,8 @@ fn prepare(
     };
     ignored.0.extend(warning.clone());
     let warnings = note(&spec.image, image.names.iter().map(String::as_str)).into_iter().chain(ignored.0).collect();
-    Ok(shim::ContainerSpec { plan, ports, rotation, drain_ms: drain.as_millis() as u64, warnings })
+    let drain_limit_ms = drain::limit_ms(&task.service_annotations.labels);
+    Ok(shim::ContainerSpec { plan, ports, rotation, drain_ms: drain.as_millis() as u64, drain_limit_ms, warnings })
 }
 
 /// Chosen again after its package was removed.

@@ -50,6 +50,9 @@ pub struct Record {
     pub stop_grace_ms: u64,
     /// The shortest time between the order to stop and the stop signal. Zero if the task is behind no balancer.
     pub drain_ms: u64,
+    /// The longest wait for its connections, if the service sets one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drain_limit_ms: Option<u64>,
     /// The inode of the shim's socket, if the container mounts it.
     pub api_inode: Option<u64>,
     /// Set once the task is being stopped: its error, which is empty if the stop was requested.

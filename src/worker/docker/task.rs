@@ -19,7 +19,7 @@ use crate::base::types::workload::status::{ENDED_BY_REBOOT, ENDED_WITHOUT_ENGINE
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::Launch;
 use crate::worker::executor::health::{Health, WAITING_FOR_HEALTH};
-use crate::worker::executor::stop::{DEFAULT_STOP_GRACE_MS, LONGEST_DRAIN};
+use crate::worker::executor::stop::{DEFAULT_DRAIN_LIMIT, DEFAULT_STOP_GRACE_MS, drain_limit, drain_pause};
 use crate::worker::shim::{Answer, Call, ContainerProcess, Reservation};
 
 pub struct Task {
@@ -90,6 +90,9 @@ impl Task {
     }
 
     pub fn recover(id: ObjectId, record: Record) -> Self {
+        // A drain that an earlier daemon has not finished begins again.
+        let awaits_signal = record.stop_error.is_some() && record.signalled_ms.is_none();
+        let is_draining = awaits_signal && record.drain_ms > 0 && record.status.state == TaskState::Running;
         Self {
             id,
             record,
@@ -102,7 +105,7 @@ impl Task {
             container: Container::default(),
             health: None,
             probe: None,
-            draining_since: None,
+            draining_since: is_draining.then(monotonic),
             exit_report_at: None,
         }
     }
@@ -424,16 +427,18 @@ impl Task {
     /// When to look again; `None` once the task may get its stop signal.
     fn drain(&mut self, step: &Step<'_>) -> Option<Instant> {
         let since = self.draining_since.take().filter(|_| !step.is_hurried)?;
-        let (now, earliest, latest) =
-            (monotonic(), since + Duration::from_millis(self.record.drain_ms), since + LONGEST_DRAIN);
+        let (now, earliest) = (monotonic(), since + Duration::from_millis(self.record.drain_ms));
+        let is_requested = self.record.stop_error.as_deref() == Some("");
+        let latest = earliest.max(since + drain_limit(self.record.drain_limit_ms, is_requested));
+        let patience = latest.since(now).min(DEFAULT_DRAIN_LIMIT);
         let process = ContainerProcess { container_id: self.container.id.clone(), pid: self.container.pid };
         let next = match now {
             _ if now >= latest => return None,
             _ if now < earliest => earliest,
-            _ => match step.shared.shim.call(Call::CheckDrained(self.id, process), latest.since(now)) {
+            _ => match step.shared.shim.call(Call::CheckDrained(self.id, process), patience) {
                 Ok(Answer::Drained(true)) => return None,
-                Ok(_) => now + DRAIN_POLL,
-                Err(_) => latest,
+                Ok(_) => now + drain_pause(now.since(since)),
+                Err(_) => now + patience,
             },
         };
         self.draining_since = Some(since);
@@ -490,7 +495,6 @@ const STOPPED_FROM_OUTSIDE: &str = "its container was stopped from outside";
 /// At a shutdown, systemd signals Podman's containers and this daemon at the same time, and Podman has no event for that. The
 /// wait leaves the verdict to the next boot. Podman's `stop` may also come after its `die`.
 const PODMAN_EXIT_DELAY: Duration = Duration::from_secs(1);
-const DRAIN_POLL: Duration = Duration::from_millis(20);
 /// In case the event of a container's end is lost.
 const STOP_POLL: Duration = Duration::from_secs(2);
 const PROBE_RETRY_PAUSE: Duration = Duration::from_secs(1);

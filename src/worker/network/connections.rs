@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +56,8 @@ impl ConnectionScanner {
             let result = Latest::default();
             let (sender, namespace) = (result.clone(), self.namespace.clone());
             let scan = move || {
-                let ports = namespace.map_or_else(|| ports_in(OPEN_STATES), |namespace| served_ports(&namespace));
+                let ports =
+                    namespace.map_or_else(|| ports_in(OPEN_STATES, |_| true), |namespace| served_ports(&namespace));
                 sender.put(ports.inspect_err(|error| debug!("cannot list connections: {error}")).ok());
             };
             self.running = thread::spawn("connections", scan).ok().map(|_| result);
@@ -68,18 +70,29 @@ impl ConnectionScanner {
 /// The ports of a network namespace that listen and have a connection. The calling thread stays in that namespace.
 fn served_ports(namespace: &File) -> io::Result<BTreeSet<u16>> {
     move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-    Ok(&ports_in(LISTEN_STATE)? & &ports_in(OPEN_STATES)?)
+    // The programs of a container may stay connected to each other for ever.
+    Ok(&ports_in(LISTEN_STATE, |_| true)? & &ports_in(OPEN_STATES, |ip| !ip.is_loopback())?)
 }
 
-/// The local TCP ports with a socket in one of `states`.
-fn ports_in(states: u32) -> io::Result<BTreeSet<u16>> {
-    let mut ports = dump(libc::AF_INET as u8, states)?;
+/// The local TCP ports with a socket in one of `states`, at an address that `counts`.
+fn ports_in(states: u32, counts: fn(IpAddr) -> bool) -> io::Result<BTreeSet<u16>> {
+    let mut sockets = dump(libc::AF_INET as u8, states)?;
     // The kernel may have no IPv6.
-    ports.extend(dump(libc::AF_INET6 as u8, states).unwrap_or_default());
-    Ok(ports)
+    sockets.extend(dump(libc::AF_INET6 as u8, states).unwrap_or_default());
+    Ok(sockets.iter().filter(|local| counts(local.ip())).map(SocketAddr::port).collect())
 }
 
-fn dump(family: u8, states: u32) -> io::Result<BTreeSet<u16>> {
+/// That of an `inet_diag_msg`.
+fn local_address(message: &[u8]) -> Option<SocketAddr> {
+    let (&[family, _, _, _, high, low, _, _], rest) = message.split_first_chunk()?;
+    let ip = match i32::from(family) {
+        libc::AF_INET => IpAddr::from(*rest.first_chunk::<4>()?),
+        _ => IpAddr::from(*rest.first_chunk::<16>()?).to_canonical(),
+    };
+    Some((ip, u16::from_be_bytes([high, low])).into())
+}
+
+fn dump(family: u8, states: u32) -> io::Result<BTreeSet<SocketAddr>> {
     let socket = rustix::net::socket_with(
         AddressFamily::NETLINK,
         SocketType::DGRAM,
@@ -94,16 +107,15 @@ fn dump(family: u8, states: u32) -> io::Result<BTreeSet<u16>> {
     request[16..18].copy_from_slice(&[family, libc::IPPROTO_TCP as u8]);
     request[20..24].copy_from_slice(&states.to_ne_bytes());
     rustix::net::send(&socket, &request, SendFlags::empty())?;
-    let (mut ports, mut buffer) = (BTreeSet::new(), vec![0; 32 << 10]);
+    let (mut sockets, mut buffer) = (BTreeSet::new(), vec![0; 32 << 10]);
     loop {
         let (count, _) = rustix::io::retry_on_intr(|| rustix::net::recv(&socket, &mut buffer[..], RecvFlags::empty()))?;
         let mut rest = &buffer[..count];
         while let Some((&[l0, l1, l2, l3, t0, t1, ..], body)) = rest.split_first_chunk::<HEADER_BYTES>() {
             match (u16::from_ne_bytes([t0, t1]), body) {
-                // `inet_diag_msg` has the local port after four bytes.
-                (SOCK_DIAG_BY_FAMILY, &[_, _, _, _, high, low, ..]) => ports.insert(u16::from_be_bytes([high, low])),
+                (SOCK_DIAG_BY_FAMILY, _) => sockets.extend(local_address(body)),
                 // The last message carries an error number.
-                (NLMSG_DONE, [0, 0, 0, 0, ..]) => return Ok(ports),
+                (NLMSG_DONE, [0, 0, 0, 0, ..]) => return Ok(sockets),
                 _ => return Err(io::Error::other("the kernel does not list TCP sockets")),
             };
             let length = (u32::from_ne_bytes([l0, l1, l2, l3]) as usize).max(HEADER_BYTES);
@@ -118,8 +130,9 @@ const REQUEST_BYTES: usize = HEADER_BYTES + 56;
 const NLMSG_DONE: u16 = 3;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const LISTEN_STATE: u32 = 1 << 10;
-/// `ESTABLISHED`, `SYN_RECV` and `CLOSE_WAIT`: the local side has not closed.
-const OPEN_STATES: u32 = (1 << 1) | (1 << 3) | (1 << 8);
+/// `ESTABLISHED`, `SYN_RECV` and `CLOSE_WAIT`, in which the local side has not closed. Also `FIN_WAIT1`, `LAST_ACK` and `CLOSING`,
+/// in which the kernel may still hold megabytes of an answer, which would be lost with a container's network.
+const OPEN_STATES: u32 = (1 << 1) | (1 << 3) | (1 << 8) | (1 << 4) | (1 << 9) | (1 << 11);
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

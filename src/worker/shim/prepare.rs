@@ -34,6 +34,7 @@ pub fn start(
         Directories::choose(spec.has_files(), spec.volumes.iter().map(|it| it.source.clone()).collect())?;
     record.status.ports = ports.assign(&spec.ports, &settings.task_ports, monotonic())?;
     (record.cgroup, record.limits_warning) = Cgroup::create(spec.id, &spec.limits);
+    record.drain_limit_ms = spec.drain_limit_ms;
     (record.stop_signal, record.stop_grace_ms, record.rotation) = (spec.stop_signal, spec.stop_grace_ms, spec.rotation);
     let environment = environment(ready, record);
     record.health_check = spec.health_check.clone().map(|check| (check, environment.clone()));

@@ -35,6 +35,9 @@ pub struct Record {
     pub process: Option<ProcessId>,
     pub stop_signal: i32,
     pub stop_grace_ms: u64,
+    /// The longest wait for its connections, if the service sets one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drain_limit_ms: Option<u64>,
     pub rotation: Option<Rotation>,
     pub health_check: Option<(HealthCheck, Environment)>,
     pub directories: Directories,

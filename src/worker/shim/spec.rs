@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::types::ObjectId;
 use crate::base::types::object::{Mount, PortConfig, PublishMode, Task, Ulimit};
+use crate::base::types::workload::drain;
 use crate::base::types::workload::process::{Rotation, signal_number};
 use crate::base::types::workload::volumes::check_not_vanished;
 use crate::worker::executor::health::HealthCheck;
@@ -33,6 +34,9 @@ pub struct ProcessSpec {
     pub limits: Limits,
     pub stop_signal: i32,
     pub stop_grace_ms: u64,
+    /// The longest wait for its connections, if the service sets one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain_limit_ms: Option<u64>,
     /// `None` keeps no log.
     pub rotation: Option<Rotation>,
     pub health_check: Option<HealthCheck>,
@@ -52,6 +56,9 @@ pub struct ContainerSpec {
     pub rotation: Option<Rotation>,
     /// The shortest time between the order to stop and the stop signal. Zero if the task is behind no balancer.
     pub drain_ms: u64,
+    /// The longest wait for its connections, if the service sets one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain_limit_ms: Option<u64>,
     /// For its status message: the digest of an image that is not pinned, and the settings that have no effect.
     pub warnings: Vec<String>,
 }
@@ -82,6 +89,7 @@ impl ProcessSpec {
             limits: Limits::new(task.spec.resources.as_ref(), container.pids_limit),
             stop_signal: signal_number(&container.stop_signal)?,
             stop_grace_ms: container.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS),
+            drain_limit_ms: drain::limit_ms(&task.service_annotations.labels),
             rotation: Rotation::of(task.log_driver.as_ref().or(task.spec.log_driver.as_ref()))?,
             health_check: container.healthcheck.as_ref().map(HealthCheck::new).transpose()?.flatten(),
             ports: task.endpoint.as_ref().map(|endpoint| endpoint.spec.ports.clone()).unwrap_or_default(),

@@ -66,6 +66,8 @@ struct Search {
     client: SocketAddr,
     /// The backend that is being connected to; `None` during a pause.
     backend: Option<SocketAddr>,
+    /// What that backend expects. The port may change to other tasks before it has accepted.
+    proxy_protocol: Option<u8>,
     timer: Instant,
     connect_timeout: Duration,
     give_up: Instant,
@@ -112,6 +114,7 @@ impl Connections {
             port,
             client: address,
             backend: None,
+            proxy_protocol: None,
             timer: now,
             connect_timeout: FIRST_CONNECT_TIMEOUT,
             give_up: now + SEARCH_TIMEOUT,
@@ -187,9 +190,9 @@ impl Connections {
             let Ok(backend) = stream.peer_addr() else { return };
             if let Some(balancer) = balancers.get_mut(&search.port) {
                 balancer.on_success(backend);
-                if let Some(local) = balancer.proxy_protocol.and_then(|_| connection.client.local_addr().ok()) {
+                if let Some(local) = search.proxy_protocol.and_then(|_| connection.client.local_addr().ok()) {
                     connection.upstream.prepend(header::encode(
-                        balancer.proxy_protocol,
+                        search.proxy_protocol,
                         Protocol::Tcp,
                         search.client,
                         local,
@@ -271,7 +274,7 @@ impl Connections {
             next = balancer.pick(now);
         }
         self.timers.remove(&(search.timer, id));
-        search.backend = next;
+        (search.backend, search.proxy_protocol) = (next, balancer.proxy_protocol);
         search.timer = now + if next.is_some() { search.connect_timeout } else { RETRY_PAUSE };
         self.timers.insert((search.timer, id));
     }

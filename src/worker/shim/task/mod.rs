@@ -19,7 +19,7 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{ContainerStatus, Protocol, PublishMode, TaskState};
 use crate::worker::executor::health::{Health, HealthCheck, WAITING_FOR_HEALTH};
-use crate::worker::executor::stop::{LONGEST_DRAIN, SHORTEST_DRAIN};
+use crate::worker::executor::stop::{SHORTEST_DRAIN, drain_limit, drain_pause};
 use crate::worker::linux::budget::{Claim, Pool};
 use crate::worker::linux::guard::Guard;
 use crate::worker::linux::pid_file::{self, Role};
@@ -254,7 +254,7 @@ impl Task {
         self.claim = Some(context.descriptors.force(count + usize::from(self.adoption.is_some())));
         self.activate(context);
         if self.record.stop_cause.is_some() {
-            self.send_stop_signal(monotonic());
+            self.begin_drain(monotonic());
         }
         self.stop_if_socket_is_lost(context);
     }
@@ -362,11 +362,12 @@ impl Task {
             Phase::Launching { launcher, kill_at } => self.watch_launcher(launcher, kill_at, now, context),
             Phase::Active => self.check_health(now, context),
             Phase::Draining { since, check_at } if now >= check_at => {
-                let until = since + LONGEST_DRAIN;
+                let is_requested = self.record.stop_cause == Some(StopCause::Requested);
+                let until = since + drain_limit(self.record.drain_limit_ms, is_requested);
                 if now >= until || self.is_drained(since + SHORTEST_DRAIN, now, context) {
                     self.send_stop_signal(now);
                 } else {
-                    self.phase = Phase::Draining { since, check_at: until.min(now + DRAIN_POLL) };
+                    self.phase = Phase::Draining { since, check_at: until.min(now + drain_pause(now.since(since))) };
                 }
             }
             Phase::Stopping { kill_at: Some(kill_at) } if now >= kill_at => {
@@ -384,6 +385,10 @@ impl Task {
             (*kill_at, self.record.stop_cause) = (now + container::LAUNCH_STOP_TIMEOUT, Some(cause));
             return self.save();
         }
+        if cause == StopCause::ShimStopped {
+            // Shortens a drain that has begun. The service manager would kill the task before its stop signal.
+            self.record.drain_limit_ms = None;
+        }
         if self.phase != Phase::Active {
             return;
         }
@@ -393,15 +398,22 @@ impl Task {
         }
         self.record.stop_cause = Some(cause);
         self.cancel_probe(context);
+        self.begin_drain(now);
+        if matches!(self.phase, Phase::Draining { .. }) {
+            self.save();
+        }
+    }
+
+    /// A drain that an earlier shim has not finished begins again.
+    fn begin_drain(&mut self, now: Instant) {
         let status = &self.record.status;
         let drain = match &self.record.container {
             Some(container) => Duration::from_millis(container.drain_ms),
             None if status.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress) => SHORTEST_DRAIN,
             None => Duration::ZERO,
         };
-        if status.state == TaskState::Running && !drain.is_zero() {
+        if status.state == TaskState::Running && !drain.is_zero() && self.record.signalled_ms.is_none() {
             (self.phase, self.scanner) = (Phase::Draining { since: now, check_at: now + drain }, self.own_scanner());
-            self.save();
         } else {
             self.send_stop_signal(now);
         }
@@ -570,7 +582,6 @@ fn descriptors(has_log: bool, has_files: bool, has_health_check: bool) -> usize 
     3 * usize::from(has_log) + 1 + usize::from(has_files) + 2 * usize::from(has_health_check)
 }
 
-const DRAIN_POLL: Duration = Duration::from_millis(10);
 /// The least time between two probes of a process. The fork counts against no limit of the task.
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
 const ADOPTION_POLL: Duration = Duration::from_millis(250);
