@@ -13,6 +13,8 @@ mod frame;
 mod needs;
 
 mod disclosure;
+mod draining;
+mod flushed_firewall;
 mod guests;
 mod install;
 mod isolation;
@@ -21,5 +23,6 @@ mod networks;
 mod nodes;
 mod registries;
 mod runtimes;
+mod traffic_keys;
 mod upgrade;
 mod versions;
