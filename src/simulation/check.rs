@@ -30,7 +30,8 @@ pub struct Checker {
     started: BTreeSet<ObjectId>,
     /// Services that have ever had the order start-first.
     may_overlap: BTreeSet<ObjectId>,
-    completed: BTreeSet<(SlotId, u64)>,
+    /// With the successors that the slot had by then. The start of one may be under way.
+    completed: BTreeMap<(SlotId, u64), BTreeSet<ObjectId>>,
     pub endings: endings::Endings,
     routes: routes::Routes,
     pub specs: specs::Specs,
@@ -95,9 +96,10 @@ impl Checker {
             *count += usize::from(task.is_wanted());
             let allowed = 1 + usize::from(task.service_id.is_some_and(|id| self.may_overlap.contains(&id)));
             assert!(*count <= allowed, "promise 2: slot {} has {count} wanted tasks", task.full_name());
-            self.completed.extend(
-                task.job_iteration.filter(|_| task.status.state == TaskState::Complete).map(|it| (slot(task), it)),
-            );
+            if let Some(iteration) = task.job_iteration.filter(|_| task.status.state == TaskState::Complete) {
+                let successors = || siblings(state, task).filter(|it| it.is_wanted()).map(|it| it.id).collect();
+                self.completed.entry((slot(task), iteration)).or_insert_with(successors);
+            }
             let secrets = task.spec.container().into_iter().flat_map(|container| &container.secrets);
             self.entitled.extend(secrets.filter_map(|secret| Some((task.node_id?, secret.secret_id))));
         }
@@ -121,7 +123,8 @@ impl Checker {
     pub fn started(&mut self, task: &Task, state: &State, nodes: &[SimNode]) {
         assert!(self.started.insert(task.id), "promise 1: task {} is started a second time", task.full_name());
         self.specs.started(task);
-        let is_done = task.job_iteration.is_some_and(|iteration| self.completed.contains(&(slot(task), iteration)));
+        let successors = task.job_iteration.and_then(|iteration| self.completed.get(&(slot(task), iteration)));
+        let is_done = successors.is_some_and(|successors| !successors.contains(&task.id));
         assert!(!is_done, "promise 7: {} runs after its slot has completed", task.full_name());
         let others =
             nodes.iter().flat_map(SimNode::live).filter(|other| other.task.id != task.id && !other.was_given_up);

@@ -9,7 +9,7 @@ use crate::base::template::NodeFields;
 use crate::base::types::object::{PortConfig, Task, TaskState, TaskStatus};
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::pull::PullState;
-use crate::base::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
+use crate::base::types::workload::status::{ENDED_BY_REBOOT, FINISHED, OUT_OF_MEMORY};
 use crate::base::types::workload::wire::Assignment;
 use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR, Route};
 use crate::base::types::{NodeId, ObjectId, Timestamp};
@@ -190,6 +190,7 @@ impl SimNode {
                     process.is_removed = true;
                     process.stop(now_ms);
                 }),
+                Effect::Permit(..) => unreachable!("these executors start a task at once"),
                 Effect::Publish(routes) => self.routes = routes,
                 Effect::Peers(hosts) => self.peers = hosts,
                 Effect::Tunnel(state) => self.tunnel = state,
@@ -241,7 +242,9 @@ impl Process {
         self.has_finished = state == TaskState::Complete && !self.is_stopping;
         let has_degraded = state == TaskState::Running && self.status.state == state;
         let error = if state >= TaskState::Failed || has_degraded { "it is broken" } else { "" }.to_owned();
-        self.status = TaskStatus { timestamp: Timestamp(now_ms), state, error, ports, ..TaskStatus::default() };
+        let message = if self.has_finished { FINISHED } else { "" }.to_owned();
+        self.status =
+            TaskStatus { timestamp: Timestamp(now_ms), state, message, error, ports, ..TaskStatus::default() };
         self.next = match (state, Program::of(&self.task)) {
             (TaskState::Running, Program::Exit { after_ms, code: 0 }) => Some((now_ms + after_ms, TaskState::Complete)),
             (TaskState::Running, Program::Exit { after_ms, .. }) => Some((now_ms + after_ms, TaskState::Failed)),

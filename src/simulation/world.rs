@@ -145,6 +145,12 @@ impl World {
         }
     }
 
+    pub fn change_cluster(&mut self, change: impl FnOnce(&mut Cluster)) {
+        let mut cluster = self.state().cluster().unwrap().clone();
+        change(&mut cluster);
+        self.commit(vec![Operation::Update(cluster.into())]);
+    }
+
     pub fn remove_node(&mut self, number: usize) {
         self.cut(number);
         self.node(number).processes.clear();

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::base::sys::metrics::Gauge;
 use crate::base::types::object::{TaskState, TaskStatus};
-use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::workload::change::{FINISHED_LEVEL, TaskEdit};
 use crate::base::types::workload::status::bounded;
 use crate::base::types::workload::wire::StatusBatch;
 use crate::base::types::{Code, NodeId, ObjectId, Status};
@@ -93,7 +93,10 @@ impl Controller for StatusWriter {
             let (Some(status), Some(task)) = (waiting.remove(&id), state.task(id)) else { continue };
             let is_known = (task.status.state, task.status.timestamp) == (status.state, status.timestamp);
             if !is_known && status.state >= task.status.state && !task.status.state.is_terminal() {
-                batch.edit(task, TaskEdit::SetStatus(status.into()));
+                let finishes_job =
+                    task.job_iteration.is_some() && status.has_finished() && state.feature_level() >= FINISHED_LEVEL;
+                let edit = if finishes_job { TaskEdit::SetFinished } else { TaskEdit::SetStatus };
+                batch.edit(task, edit(status.into()));
             }
         }
         self.inbox.depth.set(waiting.len() as u64);

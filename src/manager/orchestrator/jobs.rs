@@ -1,15 +1,16 @@
 //! Jobs: slots that run until one task of the present iteration has completed.
 //!
-//! The completed task is the newest of its slot and stays so, because no successor is made for it. It is never reaped, and is
-//! the record that the slot is finished.
+//! The completed task is never reaped, and is the record that the slot is finished. It may be one that was given up with its
+//! node. A successor that has not started is then withdrawn. One that has started runs to its end, because to stop a job
+//! halfway does more harm than to repeat it.
 
 use super::index::{SlotIndex, Tag};
 use super::plan::Plan;
 use super::record::Record;
 use super::view::{Entry, Slot, SlotKey, View};
 use super::{global, restart, schedule};
-use crate::base::types::Timestamp;
-use crate::base::types::object::{JobStatus, ServiceMode, TaskState};
+use crate::base::types::object::{JobStatus, ServiceMode, Task, TaskState};
+use crate::base::types::{Expect, Kind, Operation, Timestamp};
 
 /// How far a slot is in the present iteration.
 #[derive(Clone, Copy, Debug)]
@@ -80,12 +81,24 @@ pub(super) fn phase<'s, 'a>(view: &View<'_>, slot: &'s Slot<'a>) -> Phase<'s, 'a
     };
     let state = newest.task.status.state;
     match restart::successor(view, newest) {
-        _ if state == TaskState::Complete => Phase::Completed,
         _ if newest.task.is_wanted() && !state.is_terminal() || view.is_stopping(newest.task) => Phase::Active(newest),
-        Err(why) if restart::ended_by_itself(newest) || view.is_open(slot) => Phase::Failed(newest, why),
+        _ if is_completed(view, slot) => Phase::Completed,
+        Err(why) if restart::ended_by_itself(newest) || view.is_open(slot) || has_unknown_outcome(newest.task) => {
+            Phase::Failed(newest, why)
+        }
         Ok(_) if view.is_open(slot) => Phase::Active(newest),
         _ => Phase::Skipped,
     }
+}
+
+fn is_completed(view: &View<'_>, slot: &Slot<'_>) -> bool {
+    let iteration = view.service.job_status.map(|job| job.iteration);
+    slot.entries.iter().any(|entry| entry.task.completes(iteration))
+}
+
+/// Whether a task that was given up may have done its work, or a part of it.
+fn has_unknown_outcome(Task { status, .. }: &Task) -> bool {
+    !status.state.is_terminal() || status.state == TaskState::Orphaned || status.was_lost_with_node()
 }
 
 /// The numbered slots, and how many slots may be active at once.
@@ -101,8 +114,16 @@ pub(super) fn limits(view: &View<'_>) -> (u64, usize) {
 fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) {
     let (view, task) = (plan.view, entry.task);
     if !task.is_wanted() {
-        // Only now: once the task is unwanted, a late report can no longer complete it.
-        if let Some(record) = restart::successor(view, entry).ok().filter(|_| view.is_open(slot)) {
+        let is_needed = view.is_open(slot) && !is_completed(view, slot);
+        if let Some(record) = restart::successor(view, entry).ok().filter(|_| is_needed) {
+            // A report that completes the slot may be committed first.
+            let unended = slot.entries.iter().map(|it| it.task).filter(|it| !it.status.state.is_terminal());
+            let unchanged = |it: &Task| Operation::Require {
+                kind: Kind::Task,
+                id: it.id,
+                expect: Expect::Version(it.meta.version),
+            };
+            plan.require(unended.map(unchanged).collect());
             plan.create(slot, None, record, false);
         }
         return;
@@ -110,7 +131,8 @@ fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) {
     let must_leave = view.is_lost(task) || view.is_drained(task) || view.is_misplaced(task);
     let has_old_placement = task.status.state < TaskState::Assigned && !view.is_current(task);
     let is_over = task.status.state.is_terminal() && !view.awaits_node(task);
-    if is_over || must_leave || has_old_placement || global::is_evicted(view, slot, task) {
+    let is_needless = task.status.state < TaskState::Starting && is_completed(view, slot);
+    if is_over || is_needless || must_leave || has_old_placement || global::is_evicted(view, slot, task) {
         plan.give_up(entry);
     } else {
         plan.start_if_due(slot, entry);

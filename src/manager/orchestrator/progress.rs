@@ -9,7 +9,7 @@ use crate::base::types::duration::short_duration;
 use crate::base::types::object::{Service, ServiceMode, Task, TaskState, UpdateState};
 use crate::base::types::workload::{Convergence, ServiceSummary};
 use crate::consensus::store::State;
-use crate::manager::volumes;
+use crate::manager::{scheduler, volumes};
 
 /// Why a slot has no running task, or why its task is about to be replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -187,6 +187,9 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
             None => "waits for its restart delay".to_owned(),
         },
         _ if status.state == TaskState::Running => format!("is stopping: {}", status.error),
+        _ if status.state == TaskState::Pending && scheduler::may_be_needless(view.state, task) => {
+            "waits for the outcome of the task before it".to_owned()
+        }
         _ if status.state == TaskState::Pending => return Holdup::Unplaced,
         _ if status.state == TaskState::Assigned && !status.error.is_empty() => {
             format!("is {}: {}", status.message, status.error)

@@ -1,14 +1,15 @@
 //! Deletes ended tasks: those that are to be removed, and the history of a slot beyond the swarm's limit.
 //!
 //! A task that may still run is never deleted, and neither is the newest task of a slot, which holds the slot's records.
+//! The task that has completed a job's slot counts as its newest. The task whose room an update holds stays meanwhile.
 
 use super::record::Record;
-use crate::base::types::ObjectId;
 use crate::base::types::object::{Task, TaskState};
 use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::{ObjectId, Selector};
 use crate::consensus::store::State;
 use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
-use crate::manager::scheduler::slot_tasks;
+use crate::manager::scheduler::{holds_resources, is_updating, room_holder, slot_tasks};
 
 #[derive(Debug, Default)]
 pub(super) struct Reaper {
@@ -28,6 +29,15 @@ impl Controller for Reaper {
             // A task that becomes its slot's newest turns the one before it into history.
             Changed::Task { old, new: Some(new) } if is_over(new) || sequence(new) > old.map_or(0, sequence) => {
                 self.dirty.mark(new.id);
+            }
+            // These two end the hold on a slot's room.
+            Changed::Task { old: Some(old), new: Some(new) }
+                if holds_resources(new) && !holds_resources(old) && sequence(new) > 0 =>
+            {
+                self.dirty.mark(new.id)
+            }
+            Changed::Service { old: Some(old), new: Some(new) } if is_updating(old) && !is_updating(new) => {
+                self.dirty.extend(state.tasks(Selector::Service(new.id)).filter(|it| is_over(it)).map(|it| it.id));
             }
             Changed::Cluster if history_limit(state) != self.limit => self.rebuild(state),
             _ => {}
@@ -66,8 +76,12 @@ fn surplus<'a>(state: &'a State, task: &'a Task, limit: Option<usize>) -> Vec<&'
     }
     let Some(limit) = limit else { return Vec::new() };
     let mut history: Vec<&Task> = slot_tasks(state, task).filter(|it| it.desired_state != TaskState::Remove).collect();
-    history.sort_by_cached_key(|it| std::cmp::Reverse(sequence(it)));
+    history
+        .sort_by_cached_key(|it| std::cmp::Reverse((it.job_iteration, it.completes(it.job_iteration), sequence(it))));
     let mut surplus: Vec<&Task> = history.into_iter().skip(limit.max(1)).filter(|it| is_over(it)).collect();
+    if let Some(holder) = surplus.first().and_then(|it| room_holder(state, it)) {
+        surplus.retain(|it| it.id != holder.id);
+    }
     surplus.sort_by_key(|it| it.id == task.id);
     surplus
 }

@@ -2,14 +2,14 @@
 //!
 //! A pending task of another service would otherwise take it between the old task's end and the new task's start, and leave
 //! room neither for the update nor for its rollback. Services that hold room may take each other's, so that two can swap nodes.
-//! It is not stored: a new leader holds only what is freed from then on.
+//! A new leader finds it again from the ended tasks; see [`room_holder`].
 
 use std::collections::BTreeMap;
 
 use super::load::{Loads, holds_resources, host_ports, reservations};
 use super::slot_tasks;
 use crate::base::types::object::{Service, Task, TaskState, UpdateState};
-use crate::base::types::{NodeId, ObjectId};
+use crate::base::types::{NodeId, ObjectId, Selector};
 use crate::consensus::store::State;
 
 #[derive(Debug, Default)]
@@ -20,15 +20,34 @@ pub(super) struct HeldRoom {
 }
 
 impl HeldRoom {
+    /// Holds the room of each [`room_holder`], unless a task has taken it. `loads` has all tasks, and is left as it was.
+    pub fn of_state(state: &State, loads: &mut Loads) -> Self {
+        let mut held = Self { is_counted: true, ..Self::default() };
+        for service in state.services().filter(|service| is_updating(service)) {
+            let ended = state.tasks(Selector::Service(service.id)).filter(|task| task.status.state.is_terminal());
+            for task in ended.filter(|task| room_holder(state, task).is_some_and(|holder| holder.id == task.id)) {
+                let Some(node) = task.node_id.and_then(|id| state.node(id)) else { continue };
+                let is_port_taken = host_ports(task).any(|port| loads.of(node.id).uses_port(port));
+                let task = placeholder(task);
+                loads.count(&task, 1);
+                if is_port_taken || loads.of(node.id).exceeds(node) {
+                    loads.count(&task, -1);
+                } else {
+                    held.of_service.entry(service.id).or_default().insert((node.id, task.id), task);
+                }
+            }
+        }
+        held.uncount(loads);
+        held
+    }
+
     /// Returns whether room was released.
     pub fn task_changed(&mut self, state: &State, old: &Task, new: &Task) -> bool {
         let Some((service, node)) = new.service_id.zip(new.node_id) else { return false };
         match (holds_resources(old), holds_resources(new)) {
             (false, true) => return self.release_one(service, node),
             (true, false) if state.service(service).is_some_and(is_updating) && leaves_room(state, new) => {
-                // It no longer counts as a replica.
-                let task = Task { desired_state: TaskState::Shutdown, ..old.clone() };
-                self.of_service.entry(service).or_default().insert((node, task.id), task);
+                self.of_service.entry(service).or_default().insert((node, old.id), placeholder(old));
             }
             _ => {}
         }
@@ -74,6 +93,20 @@ impl HeldRoom {
 pub fn is_updating(service: &Service) -> bool {
     let state = service.update_status.as_ref().map(|status| status.state);
     matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
+}
+
+/// The last task that had a node in the slot of `task`, while an update has yet to give the slot its next one.
+pub fn room_holder<'a>(state: &'a State, task: &Task) -> Option<&'a Task> {
+    state.service(task.service_id?).filter(|service| is_updating(service))?;
+    let last = slot_tasks(state, task).filter(|it| it.status.was_assigned()).max_by_key(|it| it.meta.version);
+    last.filter(|last| leaves_room(state, last))
+}
+
+/// A copy that holds the task's resources, and does not count as a replica.
+fn placeholder(task: &Task) -> Task {
+    let mut task = task.clone();
+    (task.status.state, task.desired_state) = (TaskState::Running, TaskState::Shutdown);
+    task
 }
 
 /// Whether a task that has ended frees something that its slot needs again.

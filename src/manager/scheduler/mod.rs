@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::types::object::{ContainerSpec, GenericResource, Service, Task, TaskState, TaskStatus};
+use crate::base::types::object::{ContainerSpec, GenericResource, NodeState, Service, Task, TaskState, TaskStatus};
 use crate::base::types::workload::change::TaskEdit;
 use crate::base::types::workload::volumes::Claim;
 use crate::base::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
@@ -25,7 +25,7 @@ mod spread;
 
 pub use filter::{Needs, Obstacle};
 use held::HeldRoom;
-pub use held::is_updating;
+pub use held::{is_updating, room_holder};
 use load::has_failed;
 pub use load::{Loads, NodeLoad, holds_resources};
 use spread::{Placer, place_on, place_quickly};
@@ -60,6 +60,7 @@ impl Controller for Scheduler {
         *self = Self::default();
         state.nodes().for_each(|node| self.loads.list(node.id, true));
         state.all_tasks().for_each(|task| self.task_changed(None, Some(task)));
+        self.held = HeldRoom::of_state(state, &mut self.loads);
     }
 
     fn changed(&mut self, state: &State, change: Changed<'_>) {
@@ -174,6 +175,15 @@ pub fn outgoing<'a>(state: &'a State, task: &Task) -> Option<&'a Task> {
     slot_tasks(state, task).find(|other| other.id != task.id && other.is_wanted() && holds_resources(other))
 }
 
+/// Whether an earlier task has completed the slot of this task of a job, or is about to be reported by a node that is back.
+pub fn may_be_needless(state: &State, task: &Task) -> bool {
+    let is_up = |id| state.node(id).is_some_and(|node| node.status.state != NodeState::Down);
+    let is_awaited = |other: &Task| holds_resources(other) && other.node_id.is_some_and(is_up);
+    task.job_iteration.is_some()
+        && !task.annotations.labels.is_empty()
+        && slot_tasks(state, task).any(|other| other.completes(task.job_iteration) || is_awaited(other))
+}
+
 /// All tasks of the slot that `task` is in.
 pub fn slot_tasks<'a>(state: &'a State, task: &Task) -> impl Iterator<Item = &'a Task> + use<'a> {
     let (service, is_global) = (task.service_id, task.is_global());
@@ -208,6 +218,10 @@ impl<'a> Round<'a, '_> {
         while !batch.is_full()
             && let Some(task) = tasks.next()
         {
+            if may_be_needless(self.state, task) {
+                self.explain(task, "waiting for the task before it", "the task before it may have completed", batch);
+                continue;
+            }
             let outgoing = outgoing(self.state, task);
             // The names of volumes may differ from slot to slot.
             let has_volume = task.spec.container().is_some_and(ContainerSpec::has_local_volume);

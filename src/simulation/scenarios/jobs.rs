@@ -132,3 +132,82 @@ fn a_job_that_waits_for_its_schedule_runs_by_force_or_when_it_loses_the_label() 
         assert_eq!(world.summary("a").completed, 1);
     }
 }
+
+/// The only node has been declared down, while a task of 10 s ran on.
+fn cut_off(seed: u64, mode: ServiceMode, condition: RestartCondition) -> World {
+    let mut world = World::new(seed, 1);
+    world.create(&Spec::new("a", mode).runs(Program::Exit { after_ms: 10_000, code: 0 }).restart(condition, 0, 0));
+    world.run(1000);
+    world.cut(1);
+    world.run(DOWN_AFTER_MS + 5000);
+    world
+}
+
+#[test]
+fn a_task_that_succeeded_while_its_node_was_down_counts_and_its_successor_never_starts() {
+    for seed in 0..12 {
+        for mode in [ONE_SLOT, ServiceMode::GlobalJob] {
+            let mut world = cut_off(seed, mode, RestartCondition::OnFailure);
+            world.change_cluster(|it| it.spec.task_history_retention_limit = 1 + seed as i64 % 2);
+            world.trouble = 3 * seed;
+            world.reconnect(1);
+            world.settle_watching(|world| assert_eq!(world.nodes[0].live().count(), 0, "{seed} {mode:?}"));
+            assert_eq!((world.summary("a").tasks, world.summary("a").completed), (Convergence::Converged, 1));
+        }
+    }
+}
+
+#[test]
+fn beside_an_older_manager_a_late_success_does_not_count() {
+    let mut world = cut_off(1, ONE_SLOT, RestartCondition::OnFailure);
+    world.change_cluster(|it| it.feature_level = 4);
+    world.reconnect(1);
+    world.run(5000);
+    assert_eq!((world.summary("a").completed, world.serving("a").len()), (0, 1));
+}
+
+#[test]
+fn a_late_success_stops_no_successor_that_has_started_and_spares_it_a_restart() {
+    let mut world = cut_off(1, ONE_SLOT, RestartCondition::OnFailure);
+    world.add_node();
+    world.run(1000);
+    world.reconnect(1);
+    world.run(3000);
+    assert_eq!(world.summary("a").completed, 0);
+    let successor = world.serving("a").pop_first().unwrap();
+    world.node(2).kill(successor);
+    world.settle();
+    assert_eq!((world.summary("a").completed, world.tasks("a").len()), (1, 2));
+}
+
+#[test]
+fn without_restarts_an_unknown_outcome_fails_until_the_node_reports_a_success() {
+    for mode in [ONE_SLOT, ServiceMode::GlobalJob] {
+        for keeps_record in [true, false] {
+            let mut world = cut_off(1, mode, RestartCondition::None);
+            assert!(failure(world.summary("a").tasks).contains("was lost with its node"));
+            if !keeps_record {
+                world.wipe(1);
+            }
+            world.reconnect(1);
+            world.settle();
+            assert_eq!((world.summary("a").tasks == Convergence::Converged, world.tasks("a").len()), (keeps_record, 1));
+        }
+    }
+}
+
+#[test]
+fn without_restarts_a_loss_of_power_at_any_point_of_a_start_runs_nothing_twice() {
+    let mut failed = 0;
+    for after_ms in 0..80 {
+        let mut world = World::new(after_ms, 1);
+        world.run(100);
+        world.create(&Spec::job("a", 1, 1).restart(RestartCondition::None, 0, 0));
+        world.run(after_ms);
+        world.wipe(1);
+        world.run(5000);
+        assert_eq!(world.tasks("a").len(), 1);
+        failed += usize::from(matches!(world.summary("a").tasks, Convergence::Failed { .. }));
+    }
+    assert!((1..80).contains(&failed), "{failed}");
+}

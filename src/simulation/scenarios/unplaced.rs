@@ -162,3 +162,21 @@ fn two_updates_swap_full_nodes() {
     world.run(5000);
     assert_eq!([world.spread("a"), world.spread("b")], [[0, 1], [1, 0]]);
 }
+
+#[test]
+fn a_new_leader_keeps_the_room_of_an_update_for_its_rollback() {
+    for mode in [ServiceMode::Replicated { replicas: 2 }, ServiceMode::Global] {
+        for history_limit in [1, 5] {
+            let spec = Spec::new("a", mode).memory(3 * GIB).updates(StopFirst, 1, Rollback);
+            let mut world = contested(&spec);
+            world.change_cluster(|it| it.spec.task_history_retention_limit = history_limit);
+            world.update(&spec.memory(5 * GIB).label("skep.update.deadline", "5s"));
+            world.run(2000);
+            assert_eq!(world.serving("a").len(), 1);
+            world.change_leader(100);
+            world.settle();
+            let found = (update_status(&world).state, world.serving("a").len(), world.serving("b").len());
+            assert_eq!(found, (UpdateState::RollbackCompleted, 2, 0), "{mode:?} {history_limit}");
+        }
+    }
+}

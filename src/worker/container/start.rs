@@ -48,6 +48,9 @@ pub fn run(shared: &Shared, launch: &Launch, image: &Fetched) {
     let id = launch.task.id;
     let is_wanted = shared.table().entries.get(&id).is_some_and(|entry| !entry.must_stop);
     let prepared = is_wanted.then(|| prepare(shared, launch, image));
+    if matches!(prepared, Some(Ok(_))) {
+        shared.await_permit(id);
+    }
     let mut table = shared.table();
     // The next daemon starts the task again.
     let is_detached = table.is_detached;

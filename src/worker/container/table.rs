@@ -111,6 +111,12 @@ impl Shared {
         drop(self.changed.wait_timeout_while(self.table(), timeout, |table| !condition(table)));
     }
 
+    /// Waits until a prepared task may start, or no longer should.
+    pub fn await_permit(&self, id: ObjectId) {
+        let is_wanted = |table: &Table| !table.is_detached && table.entries.get(&id).is_some_and(|it| !it.must_stop);
+        while !self.reporter.await_permit(id) && is_wanted(&self.table()) {}
+    }
+
     /// Sets the status of a task that the shim does not have.
     pub fn set_state(&self, table: &mut Table, id: ObjectId, state: TaskState, message: &str, error: String) {
         let Some(Entry { status, .. }) = table.entries.get(&id) else { return };

@@ -15,7 +15,7 @@ use super::table::Shared;
 use crate::base::sys::queue::Latest;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::object::{ContainerStatus, TaskState};
-use crate::base::types::workload::status::{ENDED_BY_REBOOT, ENDED_WITHOUT_ENGINE, OUT_OF_MEMORY};
+use crate::base::types::workload::status::{ENDED_BY_REBOOT, ENDED_WITHOUT_ENGINE, FINISHED, OUT_OF_MEMORY};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::Launch;
 use crate::worker::executor::health::{Health, WAITING_FOR_HEALTH};
@@ -31,6 +31,8 @@ pub struct Task {
     pub refusal: String,
     /// The daemon or the engine was away since the container was last seen alive.
     was_unobserved: bool,
+    /// This step has not started the container, because the managers have not confirmed the task.
+    lacks_permit: bool,
     /// Until the container is created.
     pub(super) launch: Option<Arc<Launch>>,
     pub(super) pull: Option<Arc<Pull>>,
@@ -99,6 +101,7 @@ impl Task {
             is_stale: true,
             refusal: String::new(),
             was_unobserved: true,
+            lacks_permit: false,
             launch: None,
             pull: None,
             reservation: None,
@@ -143,11 +146,20 @@ impl Task {
             self.was_unobserved = true;
             return Err(EngineError::Unreachable(outage.clone()));
         }
+        // A container that has exited by itself must not count as stopped because its event is late.
+        self.is_stale |= step.order > Order::Run
+            && self.record.stop_error.is_none()
+            && !self.has_ended()
+            && !self.record.is_attachment;
         if std::mem::take(&mut self.is_stale) {
             if self.has_ended() { self.keep_ended(step)? } else { self.observe(step)? }
         }
         if self.has_ended() {
             return self.clean_up(step);
+        }
+        if std::mem::take(&mut self.lacks_permit) {
+            self.is_stale = true;
+            return Ok(Next::after(PERMIT_PAUSE));
         }
         if let Some(time) = self.exit_report_at {
             self.is_stale = true;
@@ -194,7 +206,7 @@ impl Task {
         if std::mem::take(&mut self.record.uses_shim) {
             step.shared.shim.notify(Call::Release(self.id));
         }
-        self.report(step, state, if state == TaskState::Complete { "finished" } else { state.name() }, error);
+        self.report(step, state, if state == TaskState::Complete { FINISHED } else { state.name() }, error);
     }
 
     pub fn has_ended(&self) -> bool {
@@ -228,6 +240,10 @@ impl Task {
         if is_due && found.as_ref().is_some_and(|it| it.was_never_started() && it.error.is_empty()) {
             if step.order > Order::Run {
                 self.end(step, TaskState::Shutdown, "");
+                return Ok(());
+            }
+            self.lacks_permit = !step.shared.reporter.await_permit(self.id);
+            if self.lacks_permit {
                 return Ok(());
             }
             match step.engine.call("POST", &format!("/containers/{}/start", self.record.container), None) {
@@ -501,3 +517,4 @@ const PROBE_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Podman keeps two processes for five minutes after each exec, so a starting task is probed less often there.
 const PODMAN_PROBE_PAUSE: Duration = Duration::from_secs(1);
 const HURRIED_GRACE_MS: u64 = 3000;
+const PERMIT_PAUSE: Duration = Duration::from_millis(250);

@@ -15,6 +15,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use crate::base::sys::time::Instant;
 use crate::base::sys::wake::Wake;
 use crate::base::types::object::{FileTarget, Sensitive, Task, TaskStatus};
 use crate::base::types::workload::network::Overlay;
@@ -28,6 +29,7 @@ pub(crate) mod events;
 mod exposure;
 pub(crate) mod health;
 pub(crate) mod ignored;
+pub(crate) mod permits;
 pub(crate) mod pool;
 pub(crate) mod read_only_socket;
 pub(crate) mod spec;
@@ -156,10 +158,11 @@ pub struct TaskFile {
     pub data: Arc<Sensitive>,
 }
 
-/// Takes what an executor observes. No method blocks: a later status of a task replaces an earlier one.
+/// Takes what an executor observes. No public method blocks: a later status of a task replaces an earlier one.
 #[derive(Clone, Debug)]
 pub struct Reporter {
     reports: Arc<Mutex<Reports>>,
+    permits: Arc<permits::Permits>,
     wake: Wake,
     /// Passes on nothing but [`Self::port_errors`].
     is_for_ports: bool,
@@ -175,6 +178,8 @@ pub(crate) struct Reports {
     pub statuses: BTreeMap<ObjectId, TaskStatus>,
     /// From an executor that is not ready: it has started no other task, and has dropped the requests to start one.
     pub inventory: Option<BTreeSet<ObjectId>>,
+    /// The tasks that wait in [`Reporter::await_permit`].
+    pub prepared: BTreeSet<ObjectId>,
     pub port_errors: Option<BTreeMap<String, String>>,
     pub proxy: Option<ProxyCounts>,
     pub engine_labels: Option<BTreeMap<String, String>>,
@@ -183,7 +188,7 @@ pub(crate) struct Reports {
 
 impl Reporter {
     pub(crate) fn new(wake: Wake) -> Self {
-        Self { reports: Arc::default(), wake, is_for_ports: false }
+        Self { reports: Arc::default(), permits: Arc::default(), wake, is_for_ports: false }
     }
 
     /// For an executor that serves the published ports on behalf of this one.
@@ -230,6 +235,17 @@ impl Reporter {
     pub fn port_errors(&self, errors: BTreeMap<String, String>) {
         self.lock().port_errors = Some(errors);
         self.wake.wake();
+    }
+
+    /// Whether a prepared task may start now. Blocks for a moment. The caller repeats it while the task is not told to stop.
+    pub(crate) fn await_permit(&self, task: ObjectId) -> bool {
+        self.update(|reports| _ = reports.prepared.insert(task));
+        self.permits.take(task)
+    }
+
+    /// Answers [`Self::await_permit`].
+    pub(crate) fn permit(&self, task: ObjectId, until: Instant) {
+        self.permits.grant(task, until);
     }
 
     pub(crate) fn proxy_counts(&self, counts: ProxyCounts) {

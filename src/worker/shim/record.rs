@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::sys::time::wall_ms;
 use crate::base::types::object::{ContainerStatus, TaskState};
 use crate::base::types::workload::process::{Rotation, signal_name};
-use crate::base::types::workload::status::{ENDED_BY_REBOOT, ENDED_WITHOUT_SHIM, OUT_OF_MEMORY};
+use crate::base::types::workload::status::{ENDED_BY_REBOOT, ENDED_WITHOUT_SHIM, FINISHED, OUT_OF_MEMORY};
 use crate::worker::executor::health::{HealthCheck, WAITING_FOR_HEALTH};
 use crate::worker::executor::status::{Status, next_timestamp};
 use crate::worker::linux::cgroup::Cgroup;
@@ -208,7 +208,7 @@ impl Record {
                 Some(error) => error,
                 None => return self.set_state(TaskState::Shutdown, "shutdown", String::new()),
             },
-            (None, Exit::Code(0)) => return self.set_state(TaskState::Complete, "finished", String::new()),
+            (None, Exit::Code(0)) => return self.set_state(TaskState::Complete, FINISHED, String::new()),
             (None, _) if was_out_of_memory => format!("{OUT_OF_MEMORY} (exit code {})", exit.code()),
             (None, _) => exit.to_string(),
         };

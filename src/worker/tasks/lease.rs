@@ -95,6 +95,11 @@ impl Lease {
         }
     }
 
+    /// When the lease of this attempt ends.
+    pub fn end(&self) -> Instant {
+        self.began + LEASE
+    }
+
     /// Whether tasks may start now. A confirmation is used once: it says nothing of the tasks that arrive later.
     pub fn take_confirmation(&mut self, now: Instant) -> bool {
         if self.phase != Phase::Confirmed {

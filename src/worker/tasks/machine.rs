@@ -14,13 +14,13 @@ use super::tunnel_view::TunnelView;
 use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
 use crate::base::template::NodeFields;
-use crate::base::types::object::{Task, TaskState, TaskStatus};
-use crate::base::types::workload::Route;
+use crate::base::types::object::{RestartCondition, Task, TaskState, TaskStatus};
 use crate::base::types::workload::network::{Overlay, overlays_of};
 use crate::base::types::workload::pull::{self, PullState};
 use crate::base::types::workload::status::{ENDED_WITHOUT_RECORD, STOPPED_FOR_SHUTDOWN, bounded};
 use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::wire::{AssignedTask, Assignment, ShutdownState, StatusBatch};
+use crate::base::types::workload::{PROCESS_EXECUTOR, Route};
 use crate::base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
 use crate::worker::executor::{Launch, Reports};
 use crate::worker::network::state::TunnelState;
@@ -68,6 +68,8 @@ pub type PullKey = (ObjectId, Revision);
 #[derive(Debug)]
 pub enum Effect {
     Start(usize, Box<Launch>),
+    /// The executor may start a task that it has prepared, until this time.
+    Permit(usize, ObjectId, Instant),
     Stop(usize, ObjectId),
     Remove(usize, ObjectId),
     /// To every executor.
@@ -104,8 +106,7 @@ impl ExecutorState {
     /// Whether it is certain that the executor has never started a task.
     fn never_started(&self, id: ObjectId, entry: &Entry) -> bool {
         entry.holder.is_none()
-            && entry.status.is_none()
-            && entry.assigned.as_ref().is_none_or(|assigned| assigned.state < TaskState::Starting)
+            && !entry.may_have_started()
             && self.inventory.as_ref().is_some_and(|inventory| !inventory.contains(&id))
     }
 }
@@ -117,6 +118,10 @@ struct Entry {
     holder: Option<usize>,
     status: Option<TaskStatus>,
     is_told_to_stop: bool,
+    /// Its executor waits for [`Effect::Permit`].
+    is_prepared: bool,
+    /// `status` is that of [`Machine::announce`], and not from an executor.
+    is_announced: bool,
     /// Its key in `unconfirmed`.
     report_at: Option<Instant>,
     /// The task that will replace it, with the pull of its image.
@@ -126,6 +131,22 @@ struct Entry {
 }
 
 impl Entry {
+    /// For a task that no executor has a record of.
+    fn may_have_started(&self) -> bool {
+        let first_doubtful =
+            if self.runs_once() && !self.is_announced { TaskState::Ready } else { TaskState::Starting };
+        self.has_reported() || self.assigned.as_ref().is_some_and(|assigned| assigned.state >= first_doubtful)
+    }
+
+    const fn has_reported(&self) -> bool {
+        self.status.is_some() && !self.is_announced
+    }
+
+    fn runs_once(&self) -> bool {
+        let job = self.assigned.as_ref().and_then(|it| it.task.as_ref()).filter(|task| task.job_iteration.is_some());
+        job.and_then(|task| task.spec.restart).is_some_and(|policy| policy.condition == RestartCondition::None)
+    }
+
     /// The time by which the stored status is recognised as [`Self::report`].
     fn reported_at(&self, status: &TaskStatus) -> Timestamp {
         self.note.as_ref().filter(|_| status.state == TaskState::Running).map_or(status.timestamp, |note| note.2)
@@ -197,7 +218,7 @@ impl Machine {
         }
         if let Some(inventory) = reports.inventory {
             for (id, entry) in &mut self.tasks {
-                if entry.holder == Some(executor) && entry.status.is_none() && !inventory.contains(id) {
+                if entry.holder == Some(executor) && !entry.has_reported() && !inventory.contains(id) {
                     (entry.holder, entry.is_told_to_stop) = (None, false);
                 }
             }
@@ -213,8 +234,12 @@ impl Machine {
         }
         for (id, status) in reports.statuses {
             let entry = self.tasks.entry(id).or_default();
-            entry.holder = Some(executor);
+            (entry.holder, entry.is_announced) = (Some(executor), false);
             self.observe(id, status);
+        }
+        for id in reports.prepared {
+            self.tasks.entry(id).and_modify(|entry| entry.is_prepared = true);
+            self.dirty.insert(id);
         }
     }
 
@@ -486,14 +511,25 @@ impl Machine {
         if has_ended {
             return None;
         }
+        let must_announce = entry.runs_once() && assigned.state < TaskState::Ready;
         if let Some(holder) = entry.holder {
+            if entry.is_prepared && !must_stop && self.shutdown == Shutdown::NotBegun {
+                if must_announce {
+                    self.announce(id, now_ms);
+                } else if may_start {
+                    entry.is_prepared = false;
+                    return Some(Effect::Permit(holder, id, self.lease.end()));
+                } else {
+                    self.awaiting_lease.insert(id);
+                }
+                return None;
+            }
             return (must_stop && !std::mem::replace(&mut entry.is_told_to_stop, true))
                 .then_some(Effect::Stop(holder, id));
         }
-        let has_started = assigned.state >= TaskState::Starting || entry.status.is_some();
         let (state, error) = match (executor, &assigned.task) {
             _ if must_stop => (TaskState::Shutdown, String::new()),
-            _ if has_started => (TaskState::Failed, ENDED_WITHOUT_RECORD.to_owned()),
+            _ if entry.may_have_started() => (TaskState::Failed, ENDED_WITHOUT_RECORD.to_owned()),
             _ if self.shutdown.stops_tasks() => (TaskState::Shutdown, String::new()),
             _ if self.shutdown != Shutdown::NotBegun => return None,
             (None, _) => (TaskState::Rejected, format!("the node has no {} executor", assigned.executor)),
@@ -504,6 +540,11 @@ impl Machine {
             (Some(executor), Some(task)) if assigned.desired_state >= TaskState::Running => {
                 let prepared = match &self.executors[executor].readiness {
                     Some(Err(why)) => Err(format!("the node's {} executor is unavailable: {why}", assigned.executor)),
+                    // A container is announced after its pull.
+                    _ if must_announce && assigned.executor == PROCESS_EXECUTOR => {
+                        self.announce(id, now_ms);
+                        return None;
+                    }
                     _ if !may_start => {
                         self.awaiting_lease.insert(id);
                         return None;
@@ -525,11 +566,21 @@ impl Machine {
         None
     }
 
+    /// Reports that a task is about to start.
+    fn announce(&mut self, id: ObjectId, now_ms: u64) {
+        let (entry, state) = (self.tasks.entry(id).or_default(), TaskState::Ready);
+        if entry.status.as_ref().is_none_or(|status| status.state < state) {
+            entry.is_announced = entry.holder.is_none();
+            let (timestamp, message) = (Timestamp(now_ms), "starting".to_owned());
+            self.observe(id, TaskStatus { timestamp, state, message, ..TaskStatus::default() });
+        }
+    }
+
     fn observe(&mut self, id: ObjectId, status: TaskStatus) {
         let (mut status, entry) = (bounded(status), self.tasks.entry(id).or_default());
         // A program that exits with 0 at its stop signal has not finished its work.
-        let was_stopped =
-            status.state == TaskState::Shutdown || status.state == TaskState::Complete && entry.is_told_to_stop;
+        let was_stopped = status.state == TaskState::Shutdown
+            || status.state == TaskState::Complete && entry.is_told_to_stop && !status.has_finished();
         if was_stopped && self.shutdown.stops_tasks() {
             (status.state, status.message) = (TaskState::Shutdown, STOPPED_FOR_SHUTDOWN.to_owned());
         }

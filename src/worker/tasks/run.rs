@@ -6,7 +6,6 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rustix::event::PollFlags;
-use rustix::time::{ClockId, clock_gettime};
 
 use super::devices::Devices;
 use super::lease::LeaseRequest;
@@ -30,6 +29,7 @@ use crate::base::types::workload::{LogPage, LogPosition, log_details};
 use crate::base::types::{Code, ObjectId, Status};
 use crate::transport::client::{AssignmentStream, Client, ClientError};
 use crate::worker::executor::access::Helpers;
+use crate::worker::executor::permits::uptime;
 use crate::worker::executor::pool::lock;
 use crate::worker::executor::{Detach, Executor, NodeInfo, Reporter};
 
@@ -316,6 +316,7 @@ impl Runner {
                 self.meters.starts.add(1);
                 self.executors[executor].0.start(*launch);
             }
+            Effect::Permit(executor, task, until) => self.executors[executor].1.permit(task, until),
             Effect::Stop(executor, task) => self.executors[executor].0.stop(task),
             Effect::Remove(executor, task) => self.executors[executor].0.remove(task),
             Effect::Publish(routes) => self.executors.iter().for_each(|(executor, _)| executor.publish(&routes)),
@@ -477,12 +478,6 @@ fn read_pages(read: &LogRead) -> Result<LogPages, Status> {
         }
     }
     Ok(log_details::attach(pages))
-}
-
-/// The machine's clock. Unlike [`monotonic`] it goes on during a suspend, as the leader's count of a lease does.
-fn uptime() -> Instant {
-    let time = clock_gettime(ClockId::Boottime);
-    Instant::default() + Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 fn unavailable(why: &str) -> Status {

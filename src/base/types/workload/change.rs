@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::status::NEVER_STARTED;
 use crate::base::types::object::{GenericResource, NetworkAttachment, Task, TaskState, TaskStatus};
 use crate::base::types::{Change, NodeId, ObjectId, Operation, Timestamp};
 
@@ -42,7 +43,12 @@ pub(crate) enum TaskEdit {
     Remove,
     /// Gives an assigned task its addresses, before its node has seen it.
     SetAddresses(Vec<NetworkAttachment>),
+    /// As [`Self::SetStatus`], for a job's task that has run to its end. It is complete even if it is no longer wanted.
+    SetFinished(Box<TaskStatus>),
 }
+
+/// The feature level of [`TaskEdit::SetFinished`].
+pub(crate) const FINISHED_LEVEL: u32 = 5;
 
 impl TaskChange {
     /// Whether it only removes tasks or says how they are, so that a leader with a low disk takes it. Without new tasks such
@@ -50,7 +56,13 @@ impl TaskChange {
     pub fn only_winds_down(&self) -> bool {
         let requires = |operation: &Operation| matches!(operation, Operation::Require { .. });
         let winds_down = |it: &TaskOperation| {
-            matches!(it.edit, TaskEdit::Remove | TaskEdit::SetDesiredState(TaskState::Remove) | TaskEdit::SetStatus(_))
+            matches!(
+                it.edit,
+                TaskEdit::Remove
+                    | TaskEdit::SetDesiredState(TaskState::Remove)
+                    | TaskEdit::SetStatus(_)
+                    | TaskEdit::SetFinished(_)
+            )
         };
         self.change.operations.iter().all(requires) && self.tasks.iter().all(winds_down)
     }
@@ -78,11 +90,13 @@ impl TaskEdit {
                 let is_news = status.state > state || status.state == state && *status != task.status;
                 (is_news && !state.is_terminal()).then(|| Task { status: *status, ..task.clone() })
             }
+            Self::SetFinished(status) => (!state.is_terminal())
+                .then(|| Task { status: TaskStatus { applied_at: Some(time), ..*status }, ..task.clone() }),
             Self::SetDesiredState(desired_state) if desired_state > task.desired_state => {
                 let mut task = Task { desired_state, ..task.clone() };
                 if !task.is_wanted() && state < TaskState::Assigned {
                     task.status =
-                        TaskStatus { error: task.status.error, ..entering(TaskState::Shutdown, "never started") };
+                        TaskStatus { error: task.status.error, ..entering(TaskState::Shutdown, NEVER_STARTED) };
                 }
                 Some(task)
             }
@@ -159,6 +173,14 @@ mod tests {
         };
         assert!([TaskEdit::SetDesiredState(Remove), status(Shutdown), TaskEdit::Remove].into_iter().all(is_taken));
         assert!(!is_taken(TaskEdit::SetDesiredState(Running)));
+    }
+
+    #[test]
+    fn a_finish_keeps_its_position_in_the_log_and_revives_no_ended_task() {
+        let edit = TaskEdit::SetFinished(task(Complete, Complete).status.into());
+        assert_eq!(bincode::serialize(&edit).expect("it is plain data")[0], 6);
+        assert_eq!(check(&task(Running, Shutdown), edit.clone()), Some((Complete, Shutdown)));
+        assert_eq!(check(&task(Orphaned, Shutdown), edit), None);
     }
 
     #[test]

@@ -9,6 +9,10 @@ use crate::base::types::object::{Task, TaskState, TaskStatus};
 pub(crate) const ENDED_BY_REBOOT: &str = "ended when the node was restarted";
 /// The message of a task that its node has stopped for a clean shutdown.
 pub(crate) const STOPPED_FOR_SHUTDOWN: &str = "stopped because its node was shut down";
+/// Begins the message of a task that has exited with 0 before any stop signal.
+pub(crate) const FINISHED: &str = "finished";
+/// The message of a task that was given up before the scheduler had assigned it.
+pub(crate) const NEVER_STARTED: &str = "never started";
 /// Begins the error of a task that the kernel killed for memory.
 pub(crate) const OUT_OF_MEMORY: &str = "killed: out of memory";
 
@@ -21,6 +25,15 @@ pub(crate) const ENDED_WITHOUT_ENGINE: &str = "its container ended while the eng
 pub(crate) const ENDED_WITHOUT_RECORD: &str = "its node has lost track of it, as after a reboot";
 
 impl TaskStatus {
+    /// Whether the program has run to its end. An embedder's executor may also report `Complete` for an exit at a stop signal.
+    pub(crate) fn has_finished(&self) -> bool {
+        self.state == TaskState::Complete && self.message.split(';').next() == Some(FINISHED)
+    }
+
+    pub(crate) fn was_assigned(&self) -> bool {
+        self.state >= TaskState::Assigned && self.message != NEVER_STARTED
+    }
+
     /// Whether nobody saw how the task ended. One crash ends all tasks of a node in this way.
     pub(crate) fn ended_unobserved(&self) -> bool {
         [ENDED_WITHOUT_SHIM, ENDED_WITHOUT_ENGINE, ENDED_WITHOUT_RECORD].iter().any(|it| self.error.starts_with(it))
@@ -59,6 +72,11 @@ impl TaskStatus {
 }
 
 impl Task {
+    /// Whether it has finished the slot of a job in this iteration.
+    pub(crate) fn completes(&self, iteration: Option<u64>) -> bool {
+        iteration.is_some() && self.job_iteration == iteration && self.status.state == TaskState::Complete
+    }
+
     /// When the task entered its state: the node's time if that is possible, and else the leader's. A node's clock may be wrong.
     pub(crate) fn state_since(&self) -> Timestamp {
         let stored = self.status.applied_at.unwrap_or(self.status.timestamp);

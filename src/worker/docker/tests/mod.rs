@@ -24,6 +24,7 @@ use crate::base::types::object::{ContainerSpec, Runtime, Task, TaskState, TaskSt
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::choice;
 use crate::worker::executor::container::TASK_ID_LABEL;
+use crate::worker::executor::permits::uptime;
 use crate::worker::executor::{Detach, Executor as _, Launch, NodeInfo, Reporter};
 use crate::worker::process::ProcessExecutor;
 
@@ -35,6 +36,9 @@ struct Fixture {
     reporter: Reporter,
     is_ready: Option<bool>,
     statuses: BTreeMap<ObjectId, TaskStatus>,
+    /// How long a permit lasts, and how many were asked for.
+    lease: Duration,
+    permits: usize,
     engine: MockEngine,
     dir: TempDir,
 }
@@ -49,7 +53,16 @@ impl Fixture {
         let engine = MockEngine::start(&dir.path().join("engine.sock"));
         engine.change(configure);
         let (executor, reporter) = attach(dir.path(), &engine);
-        let mut fixture = Self { executor, reporter, is_ready: None, statuses: BTreeMap::new(), engine, dir };
+        let mut fixture = Self {
+            executor,
+            reporter,
+            is_ready: None,
+            statuses: BTreeMap::new(),
+            lease: Duration::from_secs(60),
+            permits: 0,
+            engine,
+            dir,
+        };
         fixture.until(|it| it.is_ready == Some(true));
         fixture
     }
@@ -96,6 +109,8 @@ impl Fixture {
             let reports = self.reporter.take();
             self.is_ready = reports.readiness.map(|readiness| readiness.is_ok()).or(self.is_ready);
             self.statuses.extend(reports.statuses);
+            self.permits += reports.prepared.len();
+            reports.prepared.iter().for_each(|task| self.reporter.permit(*task, uptime() + self.lease));
             if condition(self) {
                 return;
             }
@@ -173,6 +188,21 @@ fn tasks_share_a_pull_and_can_be_stopped_during_it() {
     it.engine.change(|state| state.hanging = None);
     (2..=3).for_each(|number| drop(it.reach(number, TaskState::Running)));
     assert_eq!((it.engine.count("pull"), it.containers()), (1, vec![name(2), name(3)]));
+}
+
+#[test]
+fn no_container_starts_after_its_lease_has_ended() {
+    let mut it = Fixture::start();
+    it.lease = Duration::ZERO;
+    it.launch(1);
+    it.until(|it| it.permits >= 2);
+    it.executor.stop(ObjectId(1));
+    it.reach(1, TaskState::Shutdown);
+    it.launch(2);
+    it.until(|it| it.permits >= 5);
+    assert_eq!(it.engine.count("start"), 0);
+    it.lease = Duration::from_secs(60);
+    it.reach(2, TaskState::Running);
 }
 
 #[test]
@@ -361,7 +391,16 @@ fn an_optional_executor_is_absent_until_an_engine_appears() {
     }
     assert_eq!(choice::state(dir.path()), None);
     let engine = MockEngine::start(&socket);
-    let mut it = Fixture { executor, reporter, is_ready: None, statuses: BTreeMap::new(), engine, dir };
+    let mut it = Fixture {
+        executor,
+        reporter,
+        is_ready: None,
+        statuses: BTreeMap::new(),
+        lease: Duration::from_secs(60),
+        permits: 0,
+        engine,
+        dir,
+    };
     it.until(|it| it.is_ready == Some(true));
 }
 

@@ -195,3 +195,18 @@ fn a_removed_task_stays_only_while_it_has_ended_and_is_followed() {
     assert_eq!(check(TaskState::Shutdown, &[0, 3000, 6000]), Some(7000));
     assert_eq!(check(TaskState::Shutdown, &Vec::from_iter((0..90_000).step_by(1000))), Some(60_000));
 }
+
+#[test]
+fn a_prepared_task_needs_a_new_lease_and_gets_no_permit_if_it_was_withdrawn() {
+    for (desired_state, expected) in [(TaskState::Running, Some(at(60_000) + LEASE)), (TaskState::Shutdown, None)] {
+        let mut machine = ready_machine();
+        let request = lease(&mut machine, 0);
+        assert!(confirm(&mut machine, request, 0));
+        machine.reports(0, Reports { prepared: [TASK].into(), ..Reports::default() });
+        let request = lease(&mut machine, 60_000);
+        assign(&mut machine, desired_state);
+        assert_eq!(machine.assignment(Assignment::Confirmed { request }), Ok(()));
+        let end = |effect| if let Effect::Permit(_, _, end) = effect { Some(end) } else { None };
+        assert_eq!(machine.decide(at(60_001), 1).into_iter().find_map(end), expected);
+    }
+}

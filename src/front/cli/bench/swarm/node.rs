@@ -139,8 +139,12 @@ impl SimulatedNode {
                 counts.held -= usize::from(self.tasks.remove(&id).is_some());
             }
             Effect::Pull(_, key, _) => self.machine.pull_state(key, PullState::Pulled),
-            Effect::Publish(_) | Effect::Networks(_) | Effect::Peers(_) | Effect::Tunnel(_) | Effect::CancelPull(_) => {
-            }
+            Effect::Permit(..)
+            | Effect::Publish(_)
+            | Effect::Networks(_)
+            | Effect::Peers(_)
+            | Effect::Tunnel(_)
+            | Effect::CancelPull(_) => {}
         }
     }
 

@@ -1,0 +1,45 @@
+//! The permission to start a container whose preparation has ended.
+//!
+//! A pull can take minutes, during which the swarm may declare the node down and run the task elsewhere. An executor therefore
+//! asks again just before the start. The task manager answers under a new lease (`tasks::lease`).
+
+use std::collections::BTreeMap;
+use std::sync::{Condvar, Mutex};
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
+use super::pool::lock;
+use crate::base::sys::time::Instant;
+use crate::base::types::ObjectId;
+
+#[derive(Debug, Default)]
+pub struct Permits {
+    /// The [`uptime`] at which each ends.
+    ends: Mutex<BTreeMap<ObjectId, Instant>>,
+    granted: Condvar,
+}
+
+impl Permits {
+    pub fn grant(&self, task: ObjectId, until: Instant) {
+        let (mut ends, now) = (lock(&self.ends), uptime());
+        ends.retain(|_, end| now < *end);
+        ends.insert(task, until);
+        self.granted.notify_all();
+    }
+
+    /// Waits a moment for the task's permit, and uses it up. Returns whether there was a valid one.
+    pub fn take(&self, task: ObjectId) -> bool {
+        let waited = self.granted.wait_timeout_while(lock(&self.ends), PATIENCE, |ends| !ends.contains_key(&task));
+        waited.is_ok_and(|(mut ends, _)| ends.remove(&task).is_some_and(|end| uptime() < end))
+    }
+}
+
+/// The clock of leases. Unlike the monotonic clock it goes on during a suspend, as the leader's count of a lease does.
+pub fn uptime() -> Instant {
+    let time = clock_gettime(ClockId::Boottime);
+    Instant::default() + Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// After this time the executor looks whether the task was stopped meanwhile.
+const PATIENCE: Duration = Duration::from_millis(250);
