@@ -21,6 +21,7 @@ mod isolation;
 mod names;
 mod networks;
 mod nodes;
+mod orchestration;
 mod registries;
 mod runtimes;
 mod traffic_keys;

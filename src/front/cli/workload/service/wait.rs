@@ -15,7 +15,8 @@ use crate::base::types::workload::{Convergence, ServiceSummary, TaskFilter, Task
 use crate::base::types::{Code, ObjectId, Revision};
 use crate::front::cli::common::context::CommandContext;
 use crate::front::cli::common::exit::{Exit, Failure};
-use crate::manager::settings;
+use crate::front::cli::common::output::warn;
+use crate::manager::{scheduler, settings};
 use crate::transport::client::{Client, ClientError};
 
 /// A service that a command waits for.
@@ -33,7 +34,9 @@ pub enum Goal {
     Tasks,
     /// A task with the present spec has started, healthy or not.
     Started,
-    /// The update has ended, and then the tasks run.
+    /// The update has ended, and then all tasks run.
+    Settled,
+    /// The update has ended, and then the tasks run, apart from those that fit nowhere.
     Update,
     /// The same for the update that wrote this version. It has failed if anyone rolls it back.
     OwnUpdate(Revision),
@@ -58,7 +61,7 @@ struct Watches<'a> {
 
 /// `skep service wait`.
 pub fn services(context: &mut CommandContext, services: &[String], args: WaitArgs) -> Result<(), CommandError> {
-    let target = |service: &String| Target { service: service.clone(), goal: Goal::Update, written: None };
+    let target = |service: &String| Target { service: service.clone(), goal: Goal::Settled, written: None };
     let converged = Waiter::new(context, args).wait(context, &Vec::from_iter(services.iter().map(target)))?;
     if context.out.json {
         context.out.document(&Value::from_iter(converged.iter().map(rows::service)))?;
@@ -158,9 +161,13 @@ impl Waiter {
                 Ok((summary, convergence)) => {
                     name.clone_from(&summary.service.spec.annotations.name);
                     let counts = counts(&summary, goal);
-                    match convergence {
+                    let unplaced = matches!(convergence, Convergence::Converging { .. })
+                        .then(|| left_unplaced(&mut context.client, &summary, goal))
+                        .flatten();
+                    match if unplaced.is_some() { Convergence::Converged } else { convergence } {
                         Convergence::Converged => {
                             progress.finish(&format!("{name}: {counts}"), || slots(&mut context.client, &summary));
+                            unplaced.inspect(|warning| warn(context.out.json, warning));
                             return Ok(summary);
                         }
                         Convergence::Failed { reason, task } => {
@@ -303,7 +310,7 @@ fn observe(
     let convergence = match (goal, &summary.update, &summary.tasks) {
         _ if has_started => Convergence::Converged,
         (
-            Goal::Update | Goal::OwnUpdate(_) | Goal::Started,
+            Goal::Settled | Goal::Update | Goal::OwnUpdate(_) | Goal::Started,
             Convergence::Converging { .. } | Convergence::Failed { .. },
             _,
         ) => summary.update.clone(),
@@ -316,6 +323,29 @@ fn observe(
         _ => summary.tasks.clone(),
     };
     Ok((summary, convergence))
+}
+
+/// A warning that names the replicas which fit nowhere, if the update is over and all other replicas run.
+fn left_unplaced(client: &mut Client, summary: &ServiceSummary, goal: &Goal) -> Option<String> {
+    let service = &summary.service;
+    let is_over = summary.update == Convergence::Converged && summary.running > 0 && !service.spec.mode.is_job();
+    let newest = match goal {
+        Goal::Update | Goal::OwnUpdate(_) if is_over && service.update_status.is_some() => Revision(u64::MAX),
+        // The write has replaced no task. As a scale does, it waits for the replicas that it has added.
+        Goal::OwnUpdate(written) if is_over => *written,
+        _ => return None,
+    };
+    let filter = TaskFilter { states: vec![TaskState::Pending], ..TaskFilter::of_service(service.id.to_string()) };
+    let mut tasks = client.tasks(&filter, false, Duration::from_secs(5)).ok()?;
+    tasks
+        .retain(|it| scheduler::is_due(&it.task) && !it.task.status.error.is_empty() && it.task.meta.version <= newest);
+    tasks.sort_by_cached_key(rows::task_order);
+    let first = tasks.first().filter(|_| summary.up_to_date + tasks.len() as u64 == summary.desired)?;
+    let mut names = Vec::from_iter(tasks.iter().take(MAX_NAMED_SLOTS).map(|it| it.name.as_str())).join(", ");
+    if tasks.len() > MAX_NAMED_SLOTS {
+        names += &format!(" and {} more", tasks.len() - MAX_NAMED_SLOTS);
+    }
+    Some(format!("still pending after the update: {names}: {}", first.task.status.error))
 }
 
 /// An update has had its monitor period, and the tasks of a job have ended.
@@ -351,7 +381,9 @@ fn counts(summary: &ServiceSummary, goal: &Goal) -> String {
         _ if summary.service.spec.mode.is_job() => {
             format!("{completed} of {desired} tasks completed, {running} running")
         }
-        Goal::Update | Goal::OwnUpdate(_) => format!("{up_to_date} of {desired} tasks up to date, {running} running"),
+        Goal::Settled | Goal::Update | Goal::OwnUpdate(_) => {
+            format!("{up_to_date} of {desired} tasks up to date, {running} running")
+        }
         Goal::Started if *running == 0 => "starting".to_owned(),
         Goal::Tasks | Goal::Started | Goal::Replaced(_) => format!("{running} of {desired} tasks running"),
     }
@@ -389,4 +421,5 @@ const LONGEST_LOOK_PAUSE: Duration = Duration::from_secs(2);
 const REASON_PATIENCE: Duration = Duration::from_secs(5);
 /// The time that nodes get to report a published port that they cannot open.
 const PORT_REPORTS: Duration = Duration::from_millis(300);
+const MAX_NAMED_SLOTS: usize = 10;
 const MAX_LISTED_SLOTS: u64 = 500;
