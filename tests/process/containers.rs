@@ -272,7 +272,8 @@ fn podman_applies_a_full_spec_and_the_images_health_check_and_a_reboot_completes
     let script = "trap 'exit 0' TERM; sleep 1000 & wait";
     node.run(&format!("service create -d --name job --mode replicated-job {FULL_IMAGE} sh -c \"{script}\"")).ok();
     let task = eventually("it shows why it is not healthy", || {
-        Some(node.await_task("job", "starting")).filter(|it| it["message"] == "waiting for the health check: no disk")
+        let expected = "waiting for the health check: no disk; its image is the node's own copy";
+        Some(node.await_task("job", "starting")).filter(|it| it["message"].as_str().unwrap().starts_with(expected))
     });
     // As systemd ends it at a shutdown.
     node.manager().kill();

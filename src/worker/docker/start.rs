@@ -115,9 +115,10 @@ impl Task {
     fn create_container(&mut self, step: &Step<'_>, launch: &Launch, spec: &ContainerSpec) -> Result<(), Obstacle> {
         spec::check(spec, &step.engine).map_err(Obstacle::Reject)?;
         let image = self.image(step, &launch.task, spec)?;
-        // An image without a digest was built on the node, so no registry is expected to have it.
+        // No registry is expected to have an image that was built here. Docker gives it no digest, and Podman this host.
+        let was_pulled = image["RepoDigests"][0].as_str().is_some_and(|name| !name.starts_with("localhost/"));
         let failed_pull = match self.pull.as_ref().map(|pull| pull.progress()) {
-            Some(Progress::Failed(error)) if image["RepoDigests"][0].is_string() => Some(error),
+            Some(Progress::Failed(error)) if was_pulled => Some(error),
             _ => None,
         };
         match pushed::digest_of(&launch.task) {
