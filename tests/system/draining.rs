@@ -94,7 +94,7 @@ fn no_request_fails_on_kept_connections_that_nginx_retires_within_the_drain() {
     let m = lan.host("m");
     let temporary =
         ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|it| format!("{it}_temp_path .;")).concat();
-    let server = "server { listen $PORT; keepalive_time 3s; keepalive_requests 1000000; return 200; }";
+    let server = "server { listen $PORT; keepalive_time 3s; keepalive_requests 1000000; location / { return 200; } }";
     let config = format!("daemon off; pid pid; events {{}} http {{ access_log off; {temporary} {server} }}");
     let script = quote(&format!("echo \"{config}\" >conf; exec nginx -e stderr -p $PWD -c conf"));
     m.start_node("");
