@@ -178,7 +178,7 @@ pub(crate) struct Reports {
     pub statuses: BTreeMap<ObjectId, TaskStatus>,
     /// From an executor that is not ready: it has started no other task, and has dropped the requests to start one.
     pub inventory: Option<BTreeSet<ObjectId>>,
-    /// The tasks that wait in [`Reporter::await_permit`].
+    /// The tasks that wait for a [`Reporter::permit`].
     pub prepared: BTreeSet<ObjectId>,
     pub port_errors: Option<BTreeMap<String, String>>,
     pub proxy: Option<ProxyCounts>,
@@ -243,7 +243,18 @@ impl Reporter {
         self.permits.take(task)
     }
 
-    /// Answers [`Self::await_permit`].
+    /// As [`Self::await_permit`], without blocking. `wake` tells when to call [`Self::take_permit`].
+    pub(crate) fn ask_permit(&self, task: ObjectId, wake: &Wake) {
+        self.permits.subscribe(wake);
+        self.update(|reports| _ = reports.prepared.insert(task));
+    }
+
+    /// Until when the task may start, once that is known.
+    pub(crate) fn take_permit(&self, task: ObjectId) -> Option<Instant> {
+        self.permits.try_take(task)
+    }
+
+    /// Answers [`Self::await_permit`] and [`Self::ask_permit`].
     pub(crate) fn permit(&self, task: ObjectId, until: Instant) {
         self.permits.grant(task, until);
     }

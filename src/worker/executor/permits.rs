@@ -1,16 +1,17 @@
-//! The permission to start a container whose preparation has ended.
+//! The permission to start a task whose preparation has ended.
 //!
-//! A pull can take minutes, during which the swarm may declare the node down and run the task elsewhere. An executor therefore
+//! During a pull or a wait for a volume, the swarm may declare the node down and run the task elsewhere. An executor therefore
 //! asks again just before the start. The task manager answers under a new lease (`tasks::lease`).
 
 use std::collections::BTreeMap;
-use std::sync::{Condvar, Mutex};
+use std::sync::{Condvar, Mutex, OnceLock};
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
 use super::pool::lock;
 use crate::base::sys::time::Instant;
+use crate::base::sys::wake::Wake;
 use crate::base::types::ObjectId;
 
 #[derive(Debug, Default)]
@@ -18,6 +19,8 @@ pub struct Permits {
     /// The [`uptime`] at which each ends.
     ends: Mutex<BTreeMap<ObjectId, Instant>>,
     granted: Condvar,
+    /// For a thread that cannot wait for `granted`.
+    wake: OnceLock<Wake>,
 }
 
 impl Permits {
@@ -26,6 +29,16 @@ impl Permits {
         ends.retain(|_, end| now < *end);
         ends.insert(task, until);
         self.granted.notify_all();
+        self.wake.get().into_iter().for_each(Wake::wake);
+    }
+
+    pub fn subscribe(&self, wake: &Wake) {
+        self.wake.get_or_init(|| wake.clone());
+    }
+
+    /// Uses up the task's permit without waiting, and returns its end.
+    pub fn try_take(&self, task: ObjectId) -> Option<Instant> {
+        lock(&self.ends).remove(&task)
     }
 
     /// Waits a moment for the task's permit, and uses it up. Returns whether there was a valid one.

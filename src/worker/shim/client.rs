@@ -114,12 +114,14 @@ impl ShimHandle {
                 node: node.id,
                 exposure: node.exposure.clone(),
                 peers: Peers::Unchanged,
+                grants_permits: true,
             },
             mailbox: mailbox.clone(),
             reporter,
             readiness: Readiness::Unknown,
             is_shim_absent: false,
             children: Vec::new(),
+            prepared: BTreeSet::new(),
         };
         let thread = Mutex::new(Some(thread::spawn("shim", move || link.run())?));
         self.attached.get_or_init(|| Attached { layout, mailbox, thread });
@@ -280,6 +282,8 @@ struct Link {
     is_shim_absent: bool,
     /// Shims that this daemon started and has not reaped.
     children: Vec<Child>,
+    /// The processes for which the shim has asked for a permit.
+    prepared: BTreeSet<ObjectId>,
 }
 
 /// What the task manager was last told.
@@ -379,6 +383,7 @@ impl Link {
         let log = self.layout.log();
         let lost = |error: io::Error| format!("lost the shim: {}; see {}", describe(&error), log.display());
         let mut liveness = Liveness::new(monotonic());
+        self.prepared.clear();
         let (mut is_ready, mut is_stopping) = (false, false);
         loop {
             while let Some(event) = connection.receive().map_err(lost)? {
@@ -436,13 +441,17 @@ impl Link {
                 Some(containers) if containers.has(id) => containers.on_status(id, status),
                 _ => self.reporter.status(id, status.into()),
             },
+            Event::Prepared(id) => {
+                self.prepared.insert(id);
+                self.reporter.ask_permit(id, &self.mailbox.wake);
+            }
             Event::Answer(number, answer) => self.mailbox.lock().calls.on_answer(number, answer),
             Event::PortErrors(errors) => self.reporter.port_errors(errors),
         }
         Ok(())
     }
 
-    fn next_request(&self) -> Option<Request> {
+    fn next_request(&mut self) -> Option<Request> {
         loop {
             let mut pending = self.mailbox.lock();
             if pending.detach == Some(Detach::RemoveTasks) {
@@ -459,8 +468,10 @@ impl Link {
             if let Some((number, call)) = pending.calls.next_unsent() {
                 return Some(Request::Call(number, call));
             }
-            let (id, order) = pending.orders.pop_first()?;
+            let order = pending.orders.pop_first();
             drop(pending);
+            let Some((id, order)) = order else { return self.next_permit() };
+            self.prepared.remove(&id);
             match order {
                 Order::Start(launch) => match ProcessSpec::new(&launch, &self.node) {
                     Ok(spec) => return Some(Request::Start(Box::new(spec))),
@@ -471,6 +482,12 @@ impl Link {
                 Order::Remove => return Some(Request::Remove(id)),
             }
         }
+    }
+
+    fn next_permit(&mut self) -> Option<Request> {
+        let (id, end) = self.prepared.iter().find_map(|id| Some((*id, self.reporter.take_permit(*id)?)))?;
+        self.prepared.remove(&id);
+        Some(Request::Permit(id, end.as_nanos()))
     }
 
     fn set_dormant(&mut self) {

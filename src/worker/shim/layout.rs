@@ -63,6 +63,10 @@ impl Layout {
         self.root.join("unavailable")
     }
 
+    pub fn announced(&self) -> PathBuf {
+        self.root.join("announced")
+    }
+
     pub fn unreachable(&self) -> PathBuf {
         self.root.join("unreachable")
     }
@@ -135,6 +139,8 @@ pub fn has_processes(data_dir: &Path) -> bool {
 /// Deletes the records and logs of processes. No shim may have them.
 pub fn forget_processes(data_dir: &Path) {
     let layout = Layout::of(data_dir);
+    // From now on a missing record proves nothing. There may be no such file.
+    let _ = std::fs::remove_file(layout.announced());
     layout.task_ids().into_iter().flatten().for_each(|id| directories::remove_tree(&layout.task(id)));
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Each has a thread, and the budget of descriptors bounds them. Such a task has no record yet. Like a request that was not
 //! read, it is forgotten with the daemon's connection, and the daemon repeats the start if it is still due.
+//!
+//! The swarm may run the task elsewhere meanwhile, so a process that has waited long needs a permit (`executor::permits`).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,6 +22,7 @@ use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
+use crate::worker::executor::permits::uptime;
 use crate::worker::executor::status::Status;
 use crate::worker::linux::budget::{self, Claim};
 use crate::worker::linux::user::{Accounts, Credentials};
@@ -51,6 +54,20 @@ struct Progress {
     /// What the thread waits for and since when, until that is reported.
     wait: Option<(String, Instant)>,
     outcome: Option<Outcome>,
+    /// The [`uptime`] from which it needs a new permit. `None` if its daemon grants none.
+    permit_end: Option<Instant>,
+    /// When it may ask for one again.
+    ask_at: Instant,
+}
+
+impl Progress {
+    fn lacks_permit(&self) -> bool {
+        matches!(self.outcome, Some(Ok(_))) && self.permit_end.is_some_and(|end| uptime() >= end)
+    }
+
+    fn is_due(&self) -> bool {
+        self.outcome.is_some() && !self.lacks_permit()
+    }
 }
 
 impl Pending {
@@ -62,11 +79,12 @@ impl Pending {
     }
 
     /// Does nothing for a task that is pending already.
-    pub fn begin(&mut self, spec: ProcessSpec, claim: Option<Claim>) {
+    pub fn begin(&mut self, spec: ProcessSpec, claim: Option<Claim>, gets_permits: bool) {
         if self.tasks.contains_key(&spec.id) {
             return;
         }
         let progress = &*self.tasks.entry(spec.id).or_default();
+        lock(progress).permit_end = gets_permits.then(|| uptime() + FIRST_PERMIT);
         let (shared, wake) = (Arc::downgrade(progress), self.wake.clone());
         let run = move |claim| {
             let announce = |what: String| {
@@ -76,7 +94,8 @@ impl Pending {
             };
             let outcome = resolve(spec, announce).map(|ready| (ready, claim));
             if let Some(progress) = shared.upgrade() {
-                *lock(&progress) = Progress { wait: None, outcome: Some(outcome) };
+                let mut progress = lock(&progress);
+                (progress.wait, progress.outcome) = (None, Some(outcome));
                 // If it fails, the next tick finds the outcome.
                 let _ = rustix::io::write(&*wake, &1_u64.to_ne_bytes());
             }
@@ -85,6 +104,25 @@ impl Pending {
         if let Err(error) = claim.ok_or_else(budget::exhausted).and_then(spawn) {
             lock(progress).outcome = Some(Err(error));
         }
+    }
+
+    pub fn permit(&self, id: ObjectId, end: Instant) {
+        if let Some(progress) = self.tasks.get(&id) {
+            lock(progress).permit_end = Some(end);
+        }
+    }
+
+    /// The tasks for which to ask for a permit now.
+    pub fn take_prepared(&self, now: Instant) -> Vec<ObjectId> {
+        let mut prepared = Vec::new();
+        for (id, progress) in &self.tasks {
+            let mut progress = lock(progress);
+            if progress.lacks_permit() && now >= progress.ask_at {
+                progress.ask_at = now + ASK_PAUSE;
+                prepared.push(*id);
+            }
+        }
+        prepared
     }
 
     pub fn forget(&mut self, id: ObjectId) {
@@ -96,11 +134,12 @@ impl Pending {
     }
 
     pub fn has_outcome(&self) -> bool {
-        self.tasks.values().any(|progress| lock(progress).outcome.is_some())
+        self.tasks.values().any(|progress| lock(progress).is_due())
     }
 
     pub fn take_outcome(&mut self) -> Option<(ObjectId, Outcome)> {
-        let (id, outcome) = self.tasks.iter().find_map(|(id, progress)| Some((*id, lock(progress).outcome.take()?)))?;
+        let mut due = self.tasks.iter().filter(|(_, progress)| lock(progress).is_due());
+        let (id, outcome) = due.find_map(|(id, progress)| Some((*id, lock(progress).outcome.take()?)))?;
         self.forget(id);
         Some((id, outcome))
     }
@@ -144,3 +183,6 @@ fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
 
 /// A shorter wait of a starting task is not worth a write to the swarm's log.
 pub const QUIET_WAIT: Duration = Duration::from_secs(1);
+/// The request to start was made under a lease, and counts as a permit for this long.
+const FIRST_PERMIT: Duration = Duration::from_secs(1);
+const ASK_PAUSE: Duration = Duration::from_millis(500);

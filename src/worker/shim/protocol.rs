@@ -1,6 +1,7 @@
 //! What the daemon and the shim say to each other: JSON messages, each after its length in four bytes, big-endian.
 //!
-//! The shim speaks first, with [`Event::Hello`]. A new field needs a default; any other change needs a new [`VERSION`].
+//! The shim speaks first, with [`Event::Hello`]. A new field needs a default, and a new message goes only to a peer that is known
+//! to understand it. Any other change needs a new [`VERSION`].
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
@@ -32,6 +33,8 @@ pub enum Request {
     Start(Box<ProcessSpec>),
     /// Only sent to a shim that has answered a job, and so is new enough.
     StartContainer(Box<ContainerSpec>),
+    /// Answers [`Event::Prepared`]: the process may start until this uptime, in nanoseconds.
+    Permit(ObjectId, u64),
     Stop(ObjectId),
     Remove(ObjectId),
     Publish(Vec<Route>),
@@ -55,6 +58,9 @@ pub struct Settings {
     pub exposure: Exposure,
     #[serde(default)]
     pub peers: Peers,
+    /// The daemon understands [`Event::Prepared`].
+    #[serde(default)]
+    pub grants_permits: bool,
 }
 
 /// From the shim to the daemon.
@@ -69,6 +75,8 @@ pub enum Event {
     /// All tasks. Follows `Hello`.
     Tasks(BTreeMap<ObjectId, Status>),
     Status(ObjectId, Status),
+    /// A process has waited so long that it needs a [`Request::Permit`]. Repeated until it has a valid one.
+    Prepared(ObjectId),
     PortErrors(BTreeMap<String, String>),
     Answer(u64, Result<Answer, String>),
     /// The shim starts no more tasks, and exits when those that it has have ended.

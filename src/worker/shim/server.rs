@@ -419,6 +419,9 @@ impl Server {
                 for (id, status) in self.supervisor.take_changed() {
                     connection.queue(&Event::Status(id, status));
                 }
+                for id in self.supervisor.pending().take_prepared(now) {
+                    connection.queue(&Event::Prepared(id));
+                }
                 if port_errors.as_ref() != Some(self.proxy.errors()) {
                     connection.queue(&Event::PortErrors(port_errors.insert(self.proxy.errors().clone()).clone()));
                 }
@@ -452,7 +455,8 @@ impl Server {
             (Request::Start(_) | Request::StartContainer(_), _) if daemon.is_backlog_stale => {
                 daemon.has_skipped_start = true
             }
-            (Request::Start(spec), _) => self.supervisor.start(*spec),
+            (Request::Start(spec), Some(settings)) => self.supervisor.start(*spec, settings),
+            (Request::Permit(id, end_ns), _) => self.supervisor.pending().permit(id, Instant::from_nanos(end_ns)),
             (Request::StartContainer(spec), _) => self.supervisor.start_container(&spec),
             (Request::Stop(id), _) => self.supervisor.stop(id, StopCause::Requested),
             (Request::Remove(id), _) => self.supervisor.remove(id),

@@ -98,13 +98,13 @@ impl Supervisor {
         Ok(supervisor)
     }
 
-    pub fn start(&mut self, spec: ProcessSpec) {
+    pub fn start(&mut self, spec: ProcessSpec, settings: &Settings) {
         if self.tasks.contains_key(&spec.id) {
             // The daemon may repeat a request, and waits for an answer.
             self.changed.insert(spec.id);
         } else {
             let claim = Task::claim_for(&spec, &self.context);
-            self.pending.begin(spec, claim);
+            self.pending.begin(spec, claim, settings.grants_permits);
         }
     }
 
@@ -113,6 +113,10 @@ impl Supervisor {
         if let Some((id, outcome)) = self.pending.take_outcome() {
             self.insert(id, |token, context| Task::start(id, outcome, token, settings, context));
         }
+    }
+
+    pub const fn pending(&self) -> &Pending {
+        &self.pending
     }
 
     /// Forgets the processes that still wait. Returns whether there were any.

@@ -45,6 +45,7 @@ pub struct Machine {
     /// Tasks that can start once the assignments are confirmed.
     awaiting_lease: BTreeSet<ObjectId>,
     lease: Lease,
+    announced_changed: bool,
     /// The records of a new stream, until it says that they are complete.
     incoming: Option<Vec<Assignment>>,
     /// The last complete set; `None` before the first.
@@ -120,7 +121,7 @@ struct Entry {
     is_told_to_stop: bool,
     /// Its executor waits for [`Effect::Permit`].
     is_prepared: bool,
-    /// `status` is that of [`Machine::announce`], and not from an executor.
+    /// It was announced since the last boot, and is not known to have started. A start would have left a record.
     is_announced: bool,
     /// Its key in `unconfirmed`.
     report_at: Option<Instant>,
@@ -135,11 +136,11 @@ impl Entry {
     fn may_have_started(&self) -> bool {
         let first_doubtful =
             if self.runs_once() && !self.is_announced { TaskState::Ready } else { TaskState::Starting };
-        self.has_reported() || self.assigned.as_ref().is_some_and(|assigned| assigned.state >= first_doubtful)
+        self.has_reported_start() || self.assigned.as_ref().is_some_and(|assigned| assigned.state >= first_doubtful)
     }
 
-    const fn has_reported(&self) -> bool {
-        self.status.is_some() && !self.is_announced
+    fn has_reported_start(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.state >= TaskState::Starting)
     }
 
     fn runs_once(&self) -> bool {
@@ -182,6 +183,7 @@ impl Machine {
             awaiting_overlays: BTreeSet::new(),
             awaiting_lease: BTreeSet::new(),
             lease: Lease::default(),
+            announced_changed: false,
             incoming: None,
             synced: None,
             dirty: BTreeSet::new(),
@@ -192,6 +194,18 @@ impl Machine {
             pulls_changed: false,
             followers: Followers::default(),
         }
+    }
+
+    /// Takes what [`Self::take_announced`] has last given to an earlier daemon of this boot.
+    pub fn with_announced(mut self, tasks: Vec<ObjectId>) -> Self {
+        tasks.into_iter().for_each(|id| self.tasks.entry(id).or_default().is_announced = true);
+        self
+    }
+
+    /// The tasks that are about to start for their only time, if those have changed. To be saved before the next report.
+    pub fn take_announced(&mut self) -> Option<Vec<ObjectId>> {
+        let announced = self.tasks.iter().filter(|(_, entry)| entry.is_announced).map(|(id, _)| *id);
+        std::mem::take(&mut self.announced_changed).then(|| announced.collect())
     }
 
     /// A new stream of assignments begins.
@@ -218,7 +232,7 @@ impl Machine {
         }
         if let Some(inventory) = reports.inventory {
             for (id, entry) in &mut self.tasks {
-                if entry.holder == Some(executor) && !entry.has_reported() && !inventory.contains(id) {
+                if entry.holder == Some(executor) && !entry.has_reported_start() && !inventory.contains(id) {
                     (entry.holder, entry.is_told_to_stop) = (None, false);
                 }
             }
@@ -233,8 +247,7 @@ impl Machine {
             (self.routes_changed, self.overlays_changed) = (true, true);
         }
         for (id, status) in reports.statuses {
-            let entry = self.tasks.entry(id).or_default();
-            (entry.holder, entry.is_announced) = (Some(executor), false);
+            self.tasks.entry(id).or_default().holder = Some(executor);
             self.observe(id, status);
         }
         for id in reports.prepared {
@@ -505,7 +518,9 @@ impl Machine {
             if has_ended && self.followers.keeps(now, id) {
                 return None;
             }
-            return self.tasks.remove(&id)?.holder.map(|holder| Effect::Remove(holder, id));
+            let entry = self.tasks.remove(&id)?;
+            self.announced_changed |= entry.is_announced;
+            return entry.holder.map(|holder| Effect::Remove(holder, id));
         };
         let must_stop = assigned.desired_state >= TaskState::Shutdown || assigned.state.is_terminal();
         if has_ended {
@@ -570,7 +585,7 @@ impl Machine {
     fn announce(&mut self, id: ObjectId, now_ms: u64) {
         let (entry, state) = (self.tasks.entry(id).or_default(), TaskState::Ready);
         if entry.status.as_ref().is_none_or(|status| status.state < state) {
-            entry.is_announced = entry.holder.is_none();
+            (entry.is_announced, self.announced_changed) = (true, true);
             let (timestamp, message) = (Timestamp(now_ms), "starting".to_owned());
             self.observe(id, TaskStatus { timestamp, state, message, ..TaskStatus::default() });
         }
@@ -578,6 +593,12 @@ impl Machine {
 
     fn observe(&mut self, id: ObjectId, status: TaskStatus) {
         let (mut status, entry) = (bounded(status), self.tasks.entry(id).or_default());
+        if status.state >= TaskState::Starting {
+            self.announced_changed |= std::mem::take(&mut entry.is_announced);
+        } else if entry.is_announced && status.state == TaskState::Preparing {
+            // A state never goes back, but the message says what the task waits for.
+            status.state = TaskState::Ready;
+        }
         // A program that exits with 0 at its stop signal has not finished its work.
         let was_stopped = status.state == TaskState::Shutdown
             || status.state == TaskState::Complete && entry.is_told_to_stop && !status.has_finished();

@@ -9,15 +9,16 @@
 //! - A task that the store shows as starting or later, and that its executor has no record of, is reported failed and is never
 //!   started again.
 //! - A task is given to its executor only after the managers have confirmed the assignments, and while the node cannot be declared
-//!   down; see `lease`. A container needs the same again when it is prepared.
+//!   down; see `lease`. A container needs the same again when it is prepared, and so does a process that has waited.
 //! - A job's task with the restart condition `none` starts only once the store shows it as ready. Its executor's record may not
-//!   outlive a loss of power, so without a record such a task counts as started.
+//!   outlive a loss of power, so after a boot such a task counts as started; see `announced`.
 //! - A status is repeated until the assignments show it.
 //! - An ended task that the swarm has removed keeps its log until its followers have read it; see `followers`.
 //! - Secrets are in memory only, and only until their tasks have started.
 //!
 //! Not here: how a task runs (`executor`, `shim`), and the node's identity and session (`agent`).
 
+mod announced;
 mod devices;
 mod followers;
 mod launch;

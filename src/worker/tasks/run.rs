@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rustix::event::PollFlags;
 
+use super::announced::Announced;
 use super::devices::Devices;
 use super::lease::LeaseRequest;
 use super::machine::{Effect, Machine};
@@ -99,10 +100,12 @@ impl TaskManager {
         };
         let (log_reads, log_answers) = spawn_log_reader(shared.wake.clone(), metrics)?;
         let streams = Streams::new(streams, node, shared.wake.clone(), metrics);
+        let announced = Announced::of(&node.data_dir);
         let runner = Runner {
             streams,
             pulls: Pulls::default(),
-            machine: Machine::new(fields, names),
+            machine: Machine::new(fields, names).with_announced(announced.load()),
+            announced,
             executors: executors.into_iter().map(attach).collect(),
             connector,
             shared: shared.clone(),
@@ -183,6 +186,7 @@ impl Shared {
 
 struct Runner {
     machine: Machine,
+    announced: Announced,
     streams: Streams,
     pulls: Pulls,
     executors: Vec<(Arc<dyn Executor>, Reporter)>,
@@ -231,6 +235,7 @@ impl Runner {
             self.follow_shutdown();
             let received = if is_readable { self.receive() } else { Ok(()) };
             self.machine.decide(uptime(), wall_ms()).into_iter().for_each(|effect| self.carry_out(effect));
+            self.machine.take_announced().into_iter().for_each(|tasks| self.announced.save(&tasks));
             if let Err(status) = received.and_then(|()| self.send()) {
                 self.disconnect(&status);
             }

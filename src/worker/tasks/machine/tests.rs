@@ -210,3 +210,45 @@ fn a_prepared_task_needs_a_new_lease_and_gets_no_permit_if_it_was_withdrawn() {
         assert_eq!(machine.decide(at(60_001), 1).into_iter().find_map(end), expected);
     }
 }
+
+#[test]
+fn a_task_that_its_executor_has_forgotten_is_started_again_only_if_it_was_still_waiting() {
+    let forget = |state| {
+        let mut machine = ready_machine();
+        let statuses = [(TASK, TaskStatus { state, ..TaskStatus::default() })].into();
+        machine.reports(0, Reports { statuses, ..Reports::default() });
+        set_ready(&mut machine);
+        machine
+    };
+    assert_eq!(reported(&mut forget(TaskState::Starting)), Some(TaskState::Failed));
+    let mut machine = forget(TaskState::Preparing);
+    let request = lease(&mut machine, 0);
+    assert!(confirm(&mut machine, request, 0));
+}
+
+#[test]
+fn a_job_that_awaited_its_permit_outlives_its_daemon_but_not_a_boot() {
+    let daemon = |state, announced| {
+        let mut task = Task { id: TASK, job_iteration: Some(Default::default()), ..Task::default() };
+        task.spec.restart.get_or_insert_default().condition = RestartCondition::None;
+        let (executor, desired_state, task) = ("docker".to_owned(), TaskState::Running, Some(task.into()));
+        let mut machine = Machine::new(NodeFields::default(), vec![executor.clone()]).with_announced(announced);
+        machine.connected();
+        let assigned = AssignedTask { id: TASK, executor, desired_state, state, timestamp: Timestamp(0), task };
+        assert_eq!(machine.assignment(Assignment::Task(assigned)), Ok(()));
+        assert_eq!(machine.replace_set(Lineage::default(), Revision(1)), Ok(()));
+        set_ready(&mut machine);
+        machine
+    };
+    let start = |mut machine| {
+        let request = lease(&mut machine, 0);
+        assert!(confirm(&mut machine, request, 0));
+        machine
+    };
+    // An earlier daemon has ended during the pull.
+    let mut first = start(daemon(TaskState::Preparing, Vec::new()));
+    first.reports(0, Reports { prepared: [TASK].into(), ..Reports::default() });
+    assert_eq!(reported(&mut first), Some(TaskState::Ready));
+    start(daemon(TaskState::Ready, first.take_announced().unwrap_or_default()));
+    assert_eq!(reported(&mut daemon(TaskState::Ready, Vec::new())), Some(TaskState::Failed));
+}
