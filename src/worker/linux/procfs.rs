@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::ObjectId;
@@ -72,14 +73,22 @@ pub fn processes() -> impl Iterator<Item = Stat> {
     entries.filter_map(|entry| stat(entry.file_name().to_str()?.parse().ok()?))
 }
 
-/// The children of this process. The main thread starts them all, and the kernel gives it the orphans.
+/// The children of the main thread, which must be the caller. The kernel gives it the orphans too.
 pub fn children() -> Vec<i32> {
     let own = own_pid();
     match fs::read_to_string(format!("/proc/self/task/{own}/children")) {
         Ok(text) => text.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect(),
         // A kernel without CONFIG_PROC_CHILDREN.
-        Err(_) => processes().filter(|stat| stat.parent == own).map(|stat| stat.id.pid).collect(),
+        Err(_) => search_children(),
     }
+}
+
+/// The children of the calling thread. `/proc` names only the parent process, but a wait tells its threads apart.
+fn search_children() -> Vec<i32> {
+    let (own, own_thread) = (own_pid(), WaitIdOptions::from_bits_retain(libc::__WNOTHREAD.cast_unsigned()));
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT | own_thread;
+    let is_own = |pid: &i32| Pid::from_raw(*pid).is_some_and(|pid| waitid(WaitId::Pid(pid), options).is_ok());
+    processes().filter(|stat| stat.parent == own).map(|stat| stat.id.pid).filter(is_own).collect()
 }
 
 /// The live processes that descend from `pid`.
@@ -160,5 +169,13 @@ mod tests {
         let id = stat(own_pid()).unwrap().id;
         assert!(id.is_alive());
         assert!(!ProcessId { start_ticks: id.start_ticks + 1, ..id }.is_alive());
+    }
+
+    #[test]
+    fn the_search_for_children_leaves_out_those_of_other_threads() {
+        let mut child = std::process::Command::new("cat").stdin(std::process::Stdio::piped()).spawn().unwrap();
+        let found = [search_children(), std::thread::scope(|scope| scope.spawn(search_children).join().unwrap())];
+        assert!(child.wait().unwrap().success());
+        assert_eq!(found.map(|found| found.contains(&child.id().cast_signed())), [true, false]);
     }
 }
