@@ -1,6 +1,9 @@
 //! An image does not choose its confinement, a volume is closed to strangers, and no task holds up another.
 
+use std::fs::File;
+
 use crate::frame::{Host, IMAGE, Lan, Runtime, eventually, quote};
+use crate::needs;
 
 /// Creates a service of one attempt, and does not wait.
 #[track_caller]
@@ -85,7 +88,9 @@ fn a_volume_gets_the_files_of_the_image_and_opens_nothing_else() {
 
     let bind = "--mount dst=/data,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=";
     host.sh("mkdir site data/volumes/small; mount -t tmpfs -o size=5m tmpfs data/volumes/small").ok();
+    host.sh("mkdir full; mount -t tmpfs -o size=1m tmpfs full").ok();
     for (name, mount, state, text) in [
+        ("full", format!("{bind}$PWD/full"), "rejected", "cannot copy the image's files"),
         ("absolute", format!("{bind}$PWD/site"), "complete", ""),
         ("relative", format!("{bind}."), "rejected", "is not an absolute path"),
         ("small", "--mount src=small,dst=/data".to_owned(), "rejected", "would leave less than"),
@@ -93,12 +98,85 @@ fn a_volume_gets_the_files_of_the_image_and_opens_nothing_else() {
         submit(&host, name, &format!("{mount} {image} test -s /data/hard"));
         await_task(&host, name, state, text);
     }
+    assert_eq!(host.sh("ls -A full").ok(), "");
+}
+
+#[test]
+fn a_file_is_mounted_on_a_link_to_the_output_and_the_full_socket_takes_a_group() {
+    let Some(lan) = Lan::start() else { return };
+    let image = lan.push("logs", "mkdir v; ln -s /dev/stdout a; ln -s /proc/self/fd/1 b; ln -s /dev/stderr v/c");
+    let binds = ["a", "b", "v/c"].map(|path| format!("--mount type=bind,src=$PWD/{path},dst=/{path}")).join(" ");
+    let mounts = format!("{binds} --mount dst=/v --mount type=bind,src=/var/run/docker.sock,dst=/sock");
+    for host in [Runtime::Crun, Runtime::Runc].map(|runtime| node(&lan, runtime)) {
+        host.sh("mkdir v; touch a b v/c").ok();
+        let script = "for file in a b v/c; do echo $file >>$file; done; chgrp 999 sock";
+        submit(&host, "web", &format!("--read-only {mounts} {image} sh -ec '{script}'"));
+        await_task(&host, "web", "complete", "");
+        assert_eq!(host.sh("cat a b v/c").ok(), "a\nb\nv/c");
+    }
+}
+
+#[test]
+fn a_process_of_root_can_give_its_volume_to_another_user() {
+    let Some(lan) = Lan::start() else { return };
+    let host = node(&lan, Runtime::Crun);
+    let as_user = |uid| format!("setpriv --reuid {uid} --regid {uid} --clear-groups");
+    let start = |name| {
+        submit(&host, name, "--user root --mount src=db,dst=/db host sleep 1000");
+        let path = inside(&host, name, "echo $SKEP_VOLUMES_DIR/db");
+        let stranger = host.sh(&format!("{} ls {path}", as_user(54321)));
+        assert!(stranger.stderr.contains("Permission denied"), "{stranger:?}");
+        path
+    };
+    let path = start("private");
+    inside(&host, "private", &format!("chown 1234 {path}; {} touch {path}/file; chmod 755 {path}", as_user(1234)));
+    start("readable");
+}
+
+#[test]
+fn a_process_that_has_waited_starts_once_and_only_with_the_consent_of_the_managers() {
+    let Some(lan) = Lan::start() else { return };
+    let host = node(&lan, Runtime::Crun);
+    host.sh("mkdir -p data/volumes/held").ok();
+    host.spawn("lock", "flock -F data/volumes/held sh -c 'touch locked; exec sleep 1000'");
+    host.until("test -e locked");
+    let rest = "--user root --mount src=held,dst=/data host sh -c 'echo ran >>/run/ran'";
+    let job = format!("--mode replicated-job {rest}");
+    submit(&host, "doubtful", &job);
+    await_task(&host, "doubtful", "ready", "waiting for volume held");
+    // After a boot, the record of a start could have been lost.
+    host.kill("node", "KILL");
+    host.sh("sed -i s/$(cat /proc/sys/kernel/random/boot_id)/earlier/ data/shim/announced").ok();
+    host.start_node("--containers builtin");
+    await_task(&host, "doubtful", "failed", "lost track of it");
+
+    submit(&host, "job", &job);
+    await_task(&host, "job", "ready", "waiting for volume held");
+    host.kill("node", "KILL");
+    // Below a shell, because `nsenter` stops with its child and would not go on with it.
+    host.spawn("node", "sh -c 'skep run --containers builtin & echo $! >daemon.pid; wait'");
+    host.until("skep status --timeout 1s");
+    submit(&host, "service", rest);
+    await_task(&host, "service", "preparing", "waiting for volume held");
+    let shim = host.sh("head -1 data/shim/lock").ok();
+    host.sh(&format!("kill -STOP {shim}; sleep 3; kill -CONT {shim}")).ok();
+    host.until("grep 'requests are out of date' data/shim/log");
+    submit(&host, "last", rest);
+    await_task(&host, "last", "preparing", "waiting for volume held");
+
+    host.sh("kill -STOP $(cat daemon.pid); sleep 1").ok();
+    host.kill("lock", "KILL");
+    host.until(&format!("! grep pending /proc/{shim}/task/*/comm"));
+    host.sh("sleep 1; test ! -e /run/ran; kill -CONT $(cat daemon.pid)").ok();
+    ["job", "service", "last"].iter().for_each(|name| await_task(&host, name, "complete", ""));
+    assert_eq!(host.sh("test ! -e data/shim/announced; wc -l </run/ran").ok(), "3");
 }
 
 #[test]
 fn a_task_that_waits_holds_up_no_other() {
-    let has_fuse = || crate::needs::condition(std::path::Path::new("/dev/fuse").exists(), "/dev/fuse");
-    let Some(lan) = Lan::start().filter(|_| has_fuse()) else { return };
+    let Some(lan) = Lan::start().filter(|_| needs::condition(File::open("/dev/fuse").is_ok(), "/dev/fuse")) else {
+        return;
+    };
     let host = node(&lan, Runtime::Crun);
     host.sh("mkdir -p data/volumes/held").ok();
     host.spawn("lock", "flock -F data/volumes/held sh -c 'touch locked; exec sleep 1000'");

@@ -56,9 +56,10 @@ pub fn apply(
         if own.mounts.iter().any(|mount| Path::new(&mount.target) == target) {
             continue;
         }
-        // The service decides how large `/dev/shm` is.
-        if is_reserved(&target) || target.starts_with("/dev") {
+        if is_reserved(&target) {
             has_reserved = true;
+        } else if target == Path::new("/dev/shm") && own.host_access.shm_bytes.is_some() {
+            ignored.add(true, "the image's VOLUME /dev/shm", "the service sets skep.shm-size");
         } else {
             own.mounts.push(Mount {
                 kind: MountKind::Volume(Default::default()),
@@ -137,8 +138,19 @@ mod tests {
             apply(Description::default(), &image, "h", &mut ignored).map(|it| (it.mounts.len(), ignored.0.len()))
         };
         assert_eq!(check(&["data", "/devices"]), Ok((2, 0)));
-        assert_eq!(check(&["/", "dev", "/a/../../proc/", "/sys/fs/cgroup", "/dev/shm"]), Ok((0, 1)));
+        assert_eq!(check(&["/", "dev", "/a/../../proc/", "/sys/fs/cgroup", "/dev/pts"]), Ok((0, 1)));
         assert!(check(&["/data"; 33]).unwrap_err().contains("declares 33 volumes"));
+    }
+
+    #[test]
+    fn a_volume_at_dev_shm_gives_way_only_to_a_size_of_the_service() {
+        let image = ImageConfig { volumes: owned(&["/dev/shm"]), ..image() };
+        let check = |shm_bytes| {
+            let mut own = Description::default();
+            own.host_access.shm_bytes = shm_bytes;
+            apply(own, &image, "h", &mut Ignored(Vec::new())).unwrap().mounts.len()
+        };
+        assert_eq!([None, Some(1 << 20)].map(check), [1, 0]);
     }
 
     #[test]

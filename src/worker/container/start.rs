@@ -87,7 +87,12 @@ fn prepare(
 
     let (container_id, host) = (defaults::container_id(task.id), rustix::system::uname());
     let hostname = if is_on_host { host.nodename().to_string_lossy() } else { container_id[..12].into() };
-    let description = defaults::apply(Description::new(launch, &spec, node), &image.config, &hostname, &mut ignored)?;
+    let mut description =
+        defaults::apply(Description::new(launch, &spec, node), &image.config, &hostname, &mut ignored)?;
+    for socket in description.mounts.iter_mut().filter(|mount| container::is_docker_socket(mount)) {
+        // Else one holder of the read-only socket could change its mode for all. Clients still connect.
+        socket.read_only |= docker_socket::is_read_only(&task.service_annotations.labels);
+    }
     let reservation = reserve(shared, launch, &spec, is_on_host)?;
     let ports = container::mapped_ports(task, is_on_host, &reservation.ports);
     let network = match is_on_host {

@@ -175,6 +175,13 @@ pub fn take_stdin() -> io::Result<OwnedFd> {
     }
 }
 
+/// Unlike a drop, it returns the error.
+pub fn close(descriptor: OwnedFd) -> io::Result<()> {
+    let number = std::os::fd::IntoRawFd::into_raw_fd(descriptor);
+    // SAFETY: the descriptor was owned, and nothing uses its number again.
+    if unsafe { libc::close(number) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// Gives this process a mount namespace of its own. It must have only one thread.
 pub fn unshare_mounts() -> io::Result<()> {
     // SAFETY: the table of descriptors is not unshared, so every descriptor stays valid.

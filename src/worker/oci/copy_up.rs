@@ -17,10 +17,11 @@ use rustix::io::Errno;
 use super::paths::{open_below, path_of};
 use crate::base::sys::tree;
 use crate::worker::image::check_space;
+use crate::worker::linux::spawn::close;
 
 /// Gives an empty volume the files, the owner and the mode of the image's directory `source`.
 ///
-/// With `staging`, a path on the volume's file system, a copy that is cut short leaves the volume empty.
+/// A copy that fails leaves the volume empty. With `staging`, a path on the volume's file system, so does one that is killed.
 /// With `has_floor` the copy leaves as much free space as a pull does.
 pub fn copy_up(source: &Path, volume: &Path, staging: Option<&Path>, has_floor: bool) -> io::Result<()> {
     let is_empty = |dir| fs::read_dir(dir).map(|mut entries| entries.next().is_none());
@@ -50,7 +51,8 @@ pub fn copy_up(source: &Path, volume: &Path, staging: Option<&Path>, has_floor: 
 
 fn copy(source: &Path, target: &Path, has_floor: bool) -> io::Result<()> {
     let dir = File::open(target)?.into();
-    Copier { source, target, has_floor, linked: BTreeMap::new() }.fill(&dir, Path::new("."))
+    let mut copier = Copier { source, target, has_floor, linked: BTreeMap::new(), created: Vec::new() };
+    copier.fill(&dir, Path::new(".")).inspect_err(|_| copier.undo())
 }
 
 struct Copier<'a> {
@@ -59,6 +61,8 @@ struct Copier<'a> {
     has_floor: bool,
     /// The first copy of each file with several names, by its device and inode.
     linked: BTreeMap<(u64, u64), PathBuf>,
+    /// What this copy has made, in order, each with its inode.
+    created: Vec<(PathBuf, u64)>,
 }
 
 impl Copier<'_> {
@@ -75,19 +79,29 @@ impl Copier<'_> {
         Ok(())
     }
 
+    /// Removes what this copy has made, or the next task would take the volume for filled. The files of others stay.
+    fn undo(&self) {
+        for (path, inode) in self.created.iter().rev() {
+            let Some((parent, name)) = path.parent().zip(path.file_name()) else { continue };
+            let Ok(dir) = open_below(self.target, parent) else { continue };
+            let entry = path_of(&dir).join(name);
+            if let Some(found) = entry.symlink_metadata().ok().filter(|found| found.ino() == *inode) {
+                // The task gets the error of the copy.
+                let _ = if found.is_dir() { fs::remove_dir(entry) } else { fs::remove_file(entry) };
+            }
+        }
+    }
+
     fn add(&mut self, dir: &OwnedFd, name: &OsStr, path: &Path) -> io::Result<()> {
         let source = self.source.join(path);
         let wanted = fs::symlink_metadata(&source)?;
+        let mut note =
+            || path_of(dir).join(name).symlink_metadata().map(|new| self.created.push((path.into(), new.ino())));
         if !wanted.is_dir() && wanted.nlink() > 1 {
             let first = self.linked.entry((wanted.dev(), wanted.ino())).or_insert_with(|| path.to_owned()).as_path();
             if let Some((parent, first_name)) = first.parent().zip(first.file_name()).filter(|_| first != path) {
-                return Ok(rustix::fs::linkat(
-                    open_below(self.target, parent)?,
-                    first_name,
-                    dir,
-                    name,
-                    AtFlags::empty(),
-                )?);
+                rustix::fs::linkat(open_below(self.target, parent)?, first_name, dir, name, AtFlags::empty())?;
+                return note();
             }
         }
         if self.has_floor {
@@ -96,23 +110,32 @@ impl Copier<'_> {
         let open = |flags: OFlags| openat(dir, name, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::RWXU);
         let created = match FileType::from_raw_mode(wanted.mode()) {
             FileType::Directory => {
-                let below = match rustix::fs::mkdirat(dir, name, Mode::RWXU) {
-                    Ok(()) | Err(Errno::EXIST) => open(OFlags::DIRECTORY)?,
+                match rustix::fs::mkdirat(dir, name, Mode::RWXU) {
+                    Ok(()) => note()?,
+                    Err(Errno::EXIST) => {}
                     Err(errno) => return Err(errno.into()),
-                };
+                }
+                let below = open(OFlags::DIRECTORY)?;
                 self.fill(&below, path)?;
                 below
             }
             FileType::RegularFile => {
                 let mut file = File::from(open(OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?);
+                note()?;
                 io::copy(&mut File::open(&source)?, &mut file)?;
+                // NFS and CIFS report a failed write only when a descriptor of the file is closed.
+                close(file.try_clone()?.into())?;
                 file.into()
             }
             FileType::Symlink => {
-                rustix::fs::symlinkat(fs::read_link(&source)?, dir, name).and_then(|()| open(OFlags::PATH))?
+                rustix::fs::symlinkat(fs::read_link(&source)?, dir, name)?;
+                note()?;
+                open(OFlags::PATH)?
             }
             kind => {
-                rustix::fs::mknodat(dir, name, kind, Mode::empty(), wanted.rdev()).and_then(|()| open(OFlags::PATH))?
+                rustix::fs::mknodat(dir, name, kind, Mode::empty(), wanted.rdev())?;
+                note()?;
+                open(OFlags::PATH)?
             }
         };
         set_metadata(&created, &source, &wanted)?;
@@ -168,6 +191,7 @@ mod tests {
         fs::create_dir_all(image.join("dir/below")).unwrap();
         symlink(outside, volume.join("dir")).unwrap();
         assert_eq!(copy(image, volume, false).unwrap_err().kind(), io::ErrorKind::NotADirectory);
+        assert_eq!(fs::read_dir(volume).unwrap().count(), 3, "a failed copy removes only its own files");
         assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
     }
 }

@@ -57,8 +57,7 @@ pub fn prepare(plan: &Plan, mounts: &[Mount]) -> Result<Vec<config::Mount>, Stri
     })?;
     complete_root(plan).map_err(cannot("prepare the image's /proc, /sys and /dev"))?;
     let mut convert = |index: usize, mount: &Mount| match (&mount.kind, &plan.api_socket) {
-        // Read-only, or one container could change the socket's mode for all. Clients still connect.
-        (_, Some(socket)) if is_docker_socket(mount) => Ok(config::Mount::bind(socket, &mount.target, true)),
+        (_, Some(socket)) if is_docker_socket(mount) => Ok(config::Mount::bind(socket, &mount.target, mount.read_only)),
         (MountKind::Bind(options), _) => bind(index, mount, options, shared.remove(&index)).map_err(cannot("bind it")),
         (MountKind::Volume(options), _) => {
             Ok(config::Mount::bind(volume(index, mount, options)?, &mount.target, mount.read_only))

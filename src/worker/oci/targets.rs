@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use super::config::Mount;
+use super::paths::cannot;
 use crate::base::types::workload::docker_socket::clean;
 
 /// Whether a mount at this clean path would cover or change a file system of the kernel.
@@ -22,6 +23,7 @@ pub(super) fn settle(root: &Path, mounts: &mut [Mount]) -> Result<(), String> {
         let named = clean(&Path::new("/").join(&mounts[index].destination).to_string_lossy());
         mounts[index].destination = match is_reserved(&named) {
             true => named,
+            false if is_file(&mounts[index]) => file_destination(root, &mounts[..index], &named)?,
             false => unreserved(root, &mounts[..index], &named)?,
         };
     }
@@ -59,6 +61,28 @@ pub(super) fn resolve(root: &Path, mounts: &[Mount], path: &Path) -> Result<Path
         }
     }
     Err(format!("{:.200} is too long, or has too many links", format!("{path:?}")))
+}
+
+fn is_file(mount: &Mount) -> bool {
+    mount.kind == "bind" && !mount.source.is_dir()
+}
+
+/// Images link their log files to `/dev/stdout` and the like. A file that the service mounts there replaces the link.
+fn file_destination(root: &Path, mounts: &[Mount], path: &Path) -> Result<PathBuf, String> {
+    let found = resolve(root, mounts, path)?;
+    let Some((parent, name)) = path.parent().zip(path.file_name()).filter(|_| is_reserved(&found)) else {
+        return Ok(found);
+    };
+    let link = resolve(root, mounts, parent)?.join(name);
+    if !is_reserved(&link) && !mounts.iter().any(|mount| link.starts_with(&mount.destination)) {
+        let in_image = root.join(link.strip_prefix("/").expect("a resolved path is absolute"));
+        return fs::remove_file(in_image).map(|()| link).map_err(cannot(&format!("replace the link {path:?}")));
+    }
+    // A link in a volume is the user's data, and stays. These two paths confine nothing.
+    match found.to_str() {
+        Some("/dev/stdout" | "/dev/stderr") => Ok(found),
+        _ => unreserved(root, mounts, path),
+    }
 }
 
 fn unreserved(root: &Path, mounts: &[Mount], path: &Path) -> Result<PathBuf, String> {
@@ -112,5 +136,25 @@ mod tests {
         let enter = |dir: &str| working_directory(image.path(), &[], Path::new(dir));
         assert_eq!(enter("/up"), Ok("/".into()));
         assert!(["/fd/7", "/proc/self/cwd"].iter().all(|dir| enter(dir).unwrap_err().contains("into /proc")));
+    }
+
+    #[test]
+    fn a_file_replaces_a_link_of_the_image_but_none_of_a_volume() {
+        let [image, volume] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        for dir in [&image, &volume] {
+            for (name, target) in [("out", "/dev/stdout"), ("null", "/dev/null"), ("d", "/dev")] {
+                std::os::unix::fs::symlink(target, dir.path().join(name)).unwrap();
+            }
+        }
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let check = |target: &str| {
+            let mut mounts = [Mount::bind(volume.path(), "/v", false), Mount::bind(file.path(), target, false)];
+            settle(image.path(), &mut mounts).map(|()| mounts[1].destination.clone())
+        };
+        for (target, found) in [("/out", "/out"), ("/null", "/null"), ("/v/out", "/dev/stdout")] {
+            assert_eq!(check(target), Ok(found.into()));
+        }
+        assert!(["/v/null", "/d/null"].iter().all(|target| check(target).unwrap_err().contains("is reserved")));
+        assert_eq!([&image, &volume].map(|dir| fs::read_dir(dir).unwrap().count()), [1, 3]);
     }
 }

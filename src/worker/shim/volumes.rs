@@ -25,6 +25,8 @@ pub struct Source {
     /// The base name of its target.
     name: PathBuf,
     flags: MountFlags,
+    /// Its root admits only its owner and its group.
+    is_private: bool,
 }
 
 /// Finds or creates a volume. It waits while a launcher has the volume's lock, and then asks `go_on`. The working directory is
@@ -53,19 +55,22 @@ pub fn prepare(mount: &Mount, owner: &Credentials, go_on: impl Fn() -> Result<()
         let (mut flags, own) = (MountFlags::NOSUID | MountFlags::NODEV, rustix::fs::statvfs(&contents)?.f_flag);
         flags.set(MountFlags::RDONLY, mount.read_only || own.contains(StatVfsMountFlags::RDONLY));
         flags.set(MountFlags::NOEXEC, own.contains(StatVfsMountFlags::NOEXEC));
-        contents.canonicalize().map(|contents| Source { contents, name: base.into(), flags })
+        let is_private = fs::metadata(&contents)?.permissions().mode() & libc::S_IRWXO == 0;
+        contents.canonicalize().map(|contents| Source { contents, name: base.into(), flags, is_private })
     };
     prepare().map_err(cannot("prepare the volume"))
 }
 
-/// Creates `dir` with the volumes in it. Only `owner` may enter it.
+/// Creates `dir` with the volumes in it. Only `owner` may enter it. Root may change to any user, so its directory is open if
+/// each volume keeps strangers out by itself.
 pub fn attach(sources: &[Source], dir: &Path, owner: &Credentials) -> Result<(), String> {
     DirBuilder::new().mode(0o700).create(dir).map_err(cannot(&format!("create {}", dir.display())))?;
     for source in sources {
         attach_one(source, &dir.join(&source.name)).map_err(cannot(&format!("mount the volume {:?}", source.name)))?;
     }
+    let is_open = owner.uid == 0 && sources.iter().all(|source| source.is_private);
     // Not writable, so that data under a misspelt name does not go to the tmpfs.
-    fs::set_permissions(dir, Permissions::from_mode(0o500))
+    fs::set_permissions(dir, Permissions::from_mode(if is_open { 0o555 } else { 0o500 }))
         .and_then(|()| chown(dir, Some(owner.uid), Some(owner.gid)))
         .map_err(cannot(&format!("open {}", dir.display())))
 }
