@@ -60,6 +60,51 @@ fn a_flushed_firewall_and_a_dead_shim_open_nothing_to_a_container() {
     }
 }
 
+#[test]
+fn doctor_names_the_modules_for_a_container_without_filters() {
+    let Some(lan) = Lan::start() else { return };
+    let m = lan.host("m");
+    m.start_node("--containers builtin");
+    container(&m, "box");
+    let warns = || m.skep("doctor").stdout.contains("sch_ingress and cls_bpf");
+    assert!(!warns());
+    // A link that the shim does not repair.
+    m.sh("ip link add skg0 type veth; echo 1 >/proc/sys/net/ipv4/conf/skg0/route_localnet").ok();
+    assert!(warns());
+}
+
+/// Not every kernel has flowtables. So `nft` only claims one, and a rule forwards from the hook where a flowtable would.
+#[test]
+fn a_flowtable_reaches_a_container_and_opens_it_to_nothing_else() {
+    let Some(lan) = Lan::start() else { return };
+    let m = lan.host("m");
+    let dir = m.path().display();
+    m.write("mock", format!("#!/bin/sh\n[ \"$4\" != flowtables ] || exec cat {dir}/listing\nexec {dir}/nft \"$@\"\n"));
+    m.sh("chmod +x mock; touch listing; cp $(command -v nft) nft; mount --bind mock $(command -v nft)").ok();
+    m.start_node("--containers builtin");
+    let (receiver, address) = container(&m, "box");
+    let [offloaded, routed] = lan.outside.inside(|| ["0.0.0.0:7001", "0.0.0.0:7002"].map(bind));
+    lan.outside.sh(&format!("ip route add {address} via 10.90.0.1")).ok();
+    m.sh("! nft list tables | grep offload").ok();
+
+    m.write("listing", r#"{"nftables": [{"flowtable": {"dev": "eth0"}}, {"flowtable": {"dev": ["lo", "a b"]}}]}"#);
+    let link = m.sh("ls /proc/sys/net/ipv4/conf | grep ^skg").ok();
+    let chain =
+        format!("type filter hook ingress device eth0 priority 0; udp sport 7001 fwd ip to {address} device {link}");
+    m.sh(&format!("nft 'table netdev fast {{ chain path {{ {chain}; }}; }}'")).ok();
+    m.until("nft list chains | grep mark-lo");
+    kill_skep(&m);
+    m.sh("nft flush ruleset ip").ok();
+    for _ in 0..10 {
+        routed.send_to(b"routed", (address, 53)).unwrap();
+        offloaded.send_to(b"offloaded", (address, 53)).unwrap();
+        assert_eq!(eventually("a datagram arrives", || receive(&receiver)), b"offloaded");
+    }
+    m.write("listing", "");
+    m.start_node("--containers builtin");
+    m.until("! nft list tables | grep offload");
+}
+
 /// Starts a container. Returns a socket on its port 53, and its address.
 fn container(host: &Host, name: &str) -> (UdpSocket, Ipv4Addr) {
     host.skep(&format!("service create -q --name {name} {IMAGE} sleep 1000")).ok();

@@ -6,7 +6,7 @@
 //! | direction | what passes besides ARP |
 //! |---|---|
 //! | from the container | IPv4 with its own source address, except to the loopback and VXLAN frames for an overlay |
-//! | to the container | IPv4 that the table has marked, or that the host sends from its address on the link |
+//! | to the container | IPv4 that the table or `offload` has marked, or that the host sends from its address on the link |
 //!
 //! The filters are classic BPF, and are loaded over netlink, because many hosts lack the program `tc`.
 
@@ -19,7 +19,8 @@ use super::addresses::router;
 use super::rules::CHECKED_MARK;
 use crate::base::sys::netlink::{Netlink, attribute, text_attribute, value};
 use crate::base::types::workload::network::LEAST_VXLAN_ID;
-use crate::worker::network::overlay::VXLAN_PORT;
+use crate::worker::network::overlay::names::GATEWAY_PREFIX;
+use crate::worker::network::overlay::{VXLAN_PORT, system};
 
 /// Adds or replaces the filters of the link with this index. The error is `NotFound` if the kernel lacks a module.
 pub fn attach(link: u32, container: Ipv4Addr) -> io::Result<()> {
@@ -45,6 +46,17 @@ pub fn are_attached(link: u32, container: Ipv4Addr) -> bool {
         let found = Netlink::route().and_then(|it| it.dump(libc::RTM_GETTFILTER, &header(link, 0, hook, 0), is_same));
         found.is_ok_and(|found| found.contains(&true))
     })
+}
+
+/// Whether a container of this host runs without filters. Needs no root.
+pub fn are_missing() -> bool {
+    // A link that is being built gets this setting after its filters.
+    let is_built = |name: &str| {
+        std::fs::read(format!("/proc/sys/net/ipv4/conf/{name}/route_localnet")).is_ok_and(|it| it == b"1\n")
+    };
+    let list = |link| Netlink::route()?.dump(libc::RTM_GETTFILTER, &header(link, 0, INGRESS, 0), |_| Some(()));
+    let mut links = system::links().unwrap_or_default().into_iter().filter(|it| it.ifname.starts_with(GATEWAY_PREFIX));
+    links.any(|link| is_built(&link.ifname) && list(link.ifindex).unwrap_or_default().is_empty())
 }
 
 /// `sock_filter`.

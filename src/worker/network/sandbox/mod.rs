@@ -24,9 +24,10 @@ use crate::base::types::ObjectId;
 use crate::base::types::object::Protocol;
 
 pub mod addresses;
-mod filters;
+pub mod filters;
 mod host;
 mod links;
+mod offload;
 pub mod passage;
 mod rules;
 pub mod trial;

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | iptables, as Docker and ufw use it | inserts two rules into `FORWARD` |
 //! | firewalld | binds its links to the zone `trusted`, which accepts what Docker's zone does |
+//! | a flowtable | marks the packets that it forwards (`offload`) |
 //! | any other table of nftables | nothing: the table is the operator's, and [`closed_chains`] says what to add |
 //!
 //! Nothing is permanent. A new zone would need a reload of firewalld, which discards the runtime rules of everybody else. The
@@ -17,6 +18,7 @@ use std::{fmt, fs};
 
 use serde_json::Value;
 
+use super::offload;
 use crate::base::types::NodeId;
 use crate::worker::linux::programs::find;
 use crate::worker::network::overlay::names::{GATEWAY_PREFIX, gateway_prefix};
@@ -50,11 +52,11 @@ impl fmt::Display for ClosedChain {
 
 /// Opens the passage where it is closed. Each firewall is tried, also after another has failed.
 pub fn open(node: NodeId) -> Result<(), String> {
-    set_iptables(node, true).and(set_firewalld(node, true))
+    set_iptables(node, true).and(set_firewalld(node, true)).and(offload::set(node, true))
 }
 
 pub fn close(node: NodeId) -> Result<(), String> {
-    set_iptables(node, false).and(set_firewalld(node, false))
+    set_iptables(node, false).and(set_firewalld(node, false)).and(offload::set(node, false))
 }
 
 /// Whether the host has rules in the old iptables, whose changes the kernel does not announce.

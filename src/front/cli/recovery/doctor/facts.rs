@@ -23,6 +23,7 @@ use crate::front::cli::recovery::wal;
 use crate::node::{repair, retired_logs};
 use crate::transport::client::Client;
 use crate::worker::docker::Discovery;
+use crate::worker::network::sandbox::filters;
 use crate::worker::oci::{apparmor, runtime};
 
 /// The input of the checks.
@@ -119,6 +120,7 @@ pub struct ContainerSupport {
     pub has_old_defaults: bool,
     pub lacks_init: bool,
     pub lacks_apparmor_parser: bool,
+    pub lacks_filters: bool,
     pub enforces_selinux: bool,
 }
 
@@ -131,6 +133,7 @@ impl ContainerSupport {
             has_old_defaults: !crate::node::has_current_defaults(data_dir),
             lacks_init: runtime::init_program().is_err(),
             lacks_apparmor_parser: apparmor::lacks_parser(),
+            lacks_filters: filters::are_missing(),
             enforces_selinux: std::fs::read("/sys/fs/selinux/enforce").is_ok_and(|value| value == b"1"),
         }
     }

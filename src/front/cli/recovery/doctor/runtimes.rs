@@ -1,5 +1,6 @@
-//! Finds OCI runtimes with a known flaw. An image's working directory and mounts reach the runtime as they are.
+//! Finds OCI runtimes with a known flaw. skep checks an image's paths first, but only the runtime can rule out a race.
 
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -12,20 +13,22 @@ pub struct Flaw {
     pub runtime: &'static str,
     pub advisory: &'static str,
     pub fixed_in: &'static str,
-    /// Parts of the `--version` of older builds that have the fix.
-    backports: &'static [&'static str],
+    /// The first version of the series that `fixed_in` belongs to, if earlier ones have a fix of their own.
+    since: &'static str,
 }
 
-/// Of all installed runtimes, because the shim falls back from one to the other.
+/// Of the runtimes that the shim may use. It falls back from crun to runc where cgroups are not purely of version 2.
 pub fn flaws() -> Vec<Flaw> {
-    FLAWS.into_iter().filter(|flaw| version_text(flaw.runtime).is_some_and(|text| flaw.affects(&text))).collect()
+    let is_runc_unused = programs::find("crun").is_ok() && Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
+    let relevant = FLAWS.into_iter().filter(|flaw| !(is_runc_unused && flaw.runtime == "runc"));
+    relevant.filter(|flaw| version_text(flaw.runtime).is_some_and(|text| flaw.affects(&text))).collect()
 }
 
 impl Flaw {
     /// `text` begins like `runc version 1.1.5+ds1`.
     fn affects(&self, text: &str) -> bool {
         let version = numbers(text.split_whitespace().nth(2).unwrap_or_default());
-        !version.is_empty() && version < numbers(self.fixed_in) && !self.backports.iter().any(|it| text.contains(it))
+        (numbers(self.since)..numbers(self.fixed_in)).contains(&version)
     }
 }
 
@@ -39,9 +42,11 @@ fn numbers(version: &str) -> Vec<u32> {
     version.split(['.', '-', '+', '~']).take(3).map_while(|part| part.parse().ok()).collect()
 }
 
-const FLAWS: [Flaw; 2] = [
-    Flaw { runtime: "runc", advisory: "CVE-2024-21626", fixed_in: "1.1.12", backports: &["1.1.5+ds1-1+deb12u"] },
-    Flaw { runtime: "crun", advisory: "CVE-2022-27650", fixed_in: "1.4.4", backports: &[] },
+/// From runc's `CHANGELOG.md` and crun's `NEWS`.
+const FLAWS: [Flaw; 3] = [
+    Flaw { runtime: "runc", advisory: "CVE-2025-31133", fixed_in: "1.2.8", since: "0" },
+    Flaw { runtime: "runc", advisory: "CVE-2025-31133", fixed_in: "1.3.3", since: "1.3" },
+    Flaw { runtime: "crun", advisory: "CVE-2022-27650", fixed_in: "1.4.4", since: "0" },
 ];
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -51,8 +56,8 @@ mod tests {
 
     #[test]
     fn a_version_is_compared_by_its_numbers() {
-        let check = |version| FLAWS[0].affects(&format!("runc version {version}"));
-        assert_eq!(["1.1.9", "1.0.0~rc93", "1.1.5+ds1\ncommit: 1.1.5+ds1-1+b1"].map(check), [true; 3]);
-        assert_eq!(["1.1.12", "1.10", "unknown", "1.1.5+ds1\ncommit: 1.1.5+ds1-1+deb12u1"].map(check), [false; 4]);
+        let check = |version| FLAWS[..2].iter().any(|flaw| flaw.affects(&format!("runc version {version}")));
+        assert_eq!(["1.1.12", "1.0.0~rc93", "1.1.5+ds1\ncommit: 1.1.5", "1.3.2"].map(check), [true; 4]);
+        assert_eq!(["1.2.8", "1.3.3", "1.10", "unknown"].map(check), [false; 4]);
     }
 }

@@ -52,6 +52,10 @@ fn builtin(facts: &Facts) -> Vec<Found> {
     if machine.lacks_apparmor_parser {
         found.extend(warn("containers run without an AppArmor profile", "install the package apparmor"));
     }
+    if machine.lacks_filters {
+        found.extend(warn("containers have no filters on their links, so a flush of the firewall interrupts their isolation",
+"install the kernel modules sch_ingress and cls_bpf, and replace the tasks with `skep service update --force`"));
+    }
     if machine.enforces_selinux {
         let hint = "for SELinux to confine them, install Podman or Docker, and use `--containers engine`";
         found.extend(warn("built-in containers get no SELinux label", hint));
