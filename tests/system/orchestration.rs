@@ -45,11 +45,11 @@ fn an_update_returns_when_it_has_completed_and_names_the_replicas_that_fit_nowhe
     m.start_node("");
     let flags = "--replicas 2 --replicas-max-per-node 1 --update-monitor 200ms --rollback-monitor 200ms";
     m.skep(&format!("service create -d -q --name web {flags} host sleep 1000")).ok();
-    for command in ["update --env-add V=2", "rollback", "update --label-add team=a"] {
+    for command in ["update --env-add V=2", "rollback"] {
         let ended = m.skep(&format!("service {command} -q web"));
         assert!(ended.code == Some(0) && ended.stderr.contains("still pending after the update: web."), "{ended:?}");
     }
-    for command in ["wait", "update --replicas 3"] {
+    for command in ["wait", "update --replicas 3", "update --replicas 3"] {
         let ended = m.skep(&format!("service {command} -q --timeout 2s web"));
         assert!(ended.code == Some(4) && ended.stderr.contains("has not converged"), "{ended:?}");
     }

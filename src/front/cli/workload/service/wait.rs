@@ -329,16 +329,13 @@ fn observe(
 fn left_unplaced(client: &mut Client, summary: &ServiceSummary, goal: &Goal) -> Option<String> {
     let service = &summary.service;
     let is_over = summary.update == Convergence::Converged && summary.running > 0 && !service.spec.mode.is_job();
-    let newest = match goal {
-        Goal::Update | Goal::OwnUpdate(_) if is_over && service.update_status.is_some() => Revision(u64::MAX),
-        // The write has replaced no task. As a scale does, it waits for the replicas that it has added.
-        Goal::OwnUpdate(written) if is_over => *written,
-        _ => return None,
-    };
+    // A write that has replaced no task waits for every replica, as a scale does. Otherwise a failed one would pass when repeated.
+    if !(is_over && service.update_status.is_some() && matches!(goal, Goal::Update | Goal::OwnUpdate(_))) {
+        return None;
+    }
     let filter = TaskFilter { states: vec![TaskState::Pending], ..TaskFilter::of_service(service.id.to_string()) };
     let mut tasks = client.tasks(&filter, false, Duration::from_secs(5)).ok()?;
-    tasks
-        .retain(|it| scheduler::is_due(&it.task) && !it.task.status.error.is_empty() && it.task.meta.version <= newest);
+    tasks.retain(|it| scheduler::is_due(&it.task) && !it.task.status.error.is_empty());
     tasks.sort_by_cached_key(rows::task_order);
     let first = tasks.first().filter(|_| summary.up_to_date + tasks.len() as u64 == summary.desired)?;
     let mut names = Vec::from_iter(tasks.iter().take(MAX_NAMED_SLOTS).map(|it| it.name.as_str())).join(", ");
