@@ -31,4 +31,11 @@ fn the_docker_api_takes_a_version_since_which_only_the_swarm_has_written() {
     m.skep("service scale -d app=0").ok();
     assert!(update(&read, "third").contains("update out of sequence"));
     assert_eq!(m.sh(curl).json()["Spec"]["Labels"]["owner"], "first");
+
+    let read = m.sh(curl).json();
+    let roll_back =
+        format!("{curl}/update?rollback=previous\\&version={} --json '{}'", read["Version"]["Index"], read["Spec"]);
+    let answers = m.sh(&format!("{roll_back} & {roll_back}; wait")).ok();
+    assert_eq!(answers.matches("update out of sequence").count(), 1, "{answers}");
+    assert_eq!(m.sh(curl).json()["Spec"], read["PreviousSpec"]);
 }

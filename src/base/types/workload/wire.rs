@@ -100,6 +100,11 @@ pub(crate) enum WorkloadWrite {
         change: EncryptionChange,
         if_version: Option<Revision>,
     },
+    /// As [`Self::RollbackService`], if the service has this version. Needs feature level 5.
+    RollbackVersion {
+        service: String,
+        version: Revision,
+    },
 }
 
 /// What is `None` stays as it is.

@@ -8,7 +8,8 @@ use super::super::error::Result;
 use super::super::exchange::{Call, TIMEOUT};
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::{Filter, WatchEvent, WatchItem, WatchRequest};
-use crate::base::types::object::{Service, ServiceSpec};
+use crate::base::types::object::Service;
+use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, Kind, Object, Revision};
 use crate::transport::client::{Client, ClientError, Written};
 
@@ -24,11 +25,16 @@ pub fn check(call: &mut Call<'_>, current: &Service) -> Result<Revision> {
     call.expect_version(current.meta.version)
 }
 
-/// Writes a spec at a version from [`check`], and checks anew if another write comes between.
-pub fn write(call: &mut Call<'_>, id: &str, spec: &ServiceSpec, mut version: Revision) -> Result<Written> {
+/// Writes at a version from [`check`], and checks anew if another write comes between.
+pub fn write(
+    call: &mut Call<'_>,
+    id: &str,
+    mut version: Revision,
+    at: impl Fn(Revision) -> WorkloadWrite,
+) -> Result<Written> {
     let deadline = monotonic() + TIMEOUT;
     loop {
-        match call.manager()?.update_service(id, spec.clone(), Some(version), TIMEOUT) {
+        match call.manager()?.write_workload(at(version), None, TIMEOUT) {
             Err(ClientError::Refused(status)) if status.code == Code::Aborted && monotonic() < deadline => {
                 let current = call.manager()?.service(id, false, TIMEOUT)?.service;
                 version = check(call, &current)?;

@@ -11,6 +11,7 @@ use super::{bridge, host_cidr, sequence};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{self as stored, PublishMode, Runtime, Sensitive, VirtualIp};
+use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::workload::{DOCKER_EXECUTOR, ServiceSummary};
 use crate::front::stack::keep_digest;
 use crate::manager::constraint;
@@ -69,14 +70,22 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
     let current = find(call)?.service;
     let (id, version) = (current.id.to_string(), sequence::check(call, &current)?);
     let mut warnings = None;
-    match call.query.get("rollback").unwrap_or_default() {
+    let rollback = call.query.get("rollback").unwrap_or_default().to_owned();
+    match rollback.as_str() {
         // `PreviousSpec` shows the present spec, and a client expects to get what it was shown.
         "previous" if was_left_unchanged(&current) => {
             let warning = "nothing was rolled back, because the last update changed nothing; `skep service rollback` \
                            returns to the spec before the last change";
             return Ok(Reply::json(200, &json!({ "Warnings": [warning] })));
         }
-        "previous" => call.manager()?.rollback_service(&id, TIMEOUT)?,
+        "previous" if super::swarm::cluster(call, true)?.feature_level < VERSIONED_ROLLBACK_LEVEL => {
+            call.manager()?.rollback_service(&id, TIMEOUT)?
+        }
+        // Of two rollbacks at once, the second would undo the first.
+        "previous" => sequence::write(call, &id, version, |version| WorkloadWrite::RollbackVersion {
+            service: id.clone(),
+            version,
+        })?,
         "" | "none" => {
             let mut spec;
             (spec, warnings) = read_spec(call)?;
@@ -94,7 +103,11 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
             if let Some(warning) = login::warning(&current.spec, &spec) {
                 warnings.get_or_insert_default().push(warning);
             }
-            sequence::write(call, &id, &spec, version)?
+            sequence::write(call, &id, version, |version| WorkloadWrite::UpdateService {
+                service: id.clone(),
+                spec: spec.clone().into(),
+                if_version: Some(version),
+            })?
         }
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other:.80}: use previous"))),
     };
@@ -172,3 +185,5 @@ fn add_node_addresses(call: &mut Call<'_>, summaries: &mut [ServiceSummary]) -> 
     }
     Ok(())
 }
+
+const VERSIONED_ROLLBACK_LEVEL: u32 = 5;

@@ -83,7 +83,10 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
         CreateNetwork(_) => object_id(request.change, Kind::Network),
         PutImage { name, .. } => pushed::id(name),
         RemoveService { .. } | RemoveNetwork { .. } | RemoveImages { .. } | ReleaseVolume { .. } => ObjectId(0),
-        UpdateService { service, .. } | ScaleService { service, .. } | RollbackService { service } => {
+        UpdateService { service, .. }
+        | ScaleService { service, .. }
+        | RollbackService { service }
+        | RollbackVersion { service, .. } => {
             let found = state.resolve(Kind::Service, service).ok();
             found.filter(|it| it.object.meta().version >= revision).map_or(ObjectId(0), |it| it.object.id())
         }
@@ -111,6 +114,10 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
         }
         WorkloadWrite::RollbackService { service } => {
             let old = find(state, service, None)?;
+            rewrite(state, old, update::roll_back(state, old, now_ms))
+        }
+        WorkloadWrite::RollbackVersion { service, version } => {
+            let old = find(state, service, Some(*version))?;
             rewrite(state, old, update::roll_back(state, old, now_ms))
         }
         WorkloadWrite::RebalanceService { service, tasks } => {
