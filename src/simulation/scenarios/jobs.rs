@@ -124,6 +124,15 @@ fn a_job_can_wait_for_the_first_time_of_its_schedule_in_its_time_zone() {
 }
 
 #[test]
+fn a_schedule_that_is_corrected_before_the_first_run_has_missed_nothing() {
+    let mut world = settled(1, &deferred(ONE_SLOT));
+    world.run(3 * 60_000);
+    world.update(&deferred(ONE_SLOT).label("skep.schedule", "32 13 * * *"));
+    world.run(60_000);
+    assert_eq!(world.tasks("a").len(), 0);
+}
+
+#[test]
 fn a_job_that_waits_for_its_schedule_runs_by_force_or_when_it_loses_the_label() {
     for next in [deferred(ONE_SLOT).with(|it| it.task.force_update += 1), Spec::job("a", 1, 1)] {
         let mut world = settled(1, &deferred(ONE_SLOT));

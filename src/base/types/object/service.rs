@@ -155,9 +155,10 @@ impl Service {
         self.job_status.is_some_and(|job| job.last_execution.is_none())
     }
 
-    /// The time from which a job's schedule counts.
+    /// The time from which a job's schedule counts. Before the first run that is the last change, so that a corrected
+    /// schedule does not catch up on times that it never had.
     pub(crate) fn scheduled_from(&self) -> Option<Timestamp> {
-        self.job_status.map(|job| job.last_execution.unwrap_or(self.meta.created_at))
+        self.job_status.map(|job| job.last_execution.unwrap_or(self.meta.updated_at))
     }
 }
 

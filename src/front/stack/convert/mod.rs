@@ -51,6 +51,7 @@ pub fn stack(
     let after = services.iter().map(|(_, node)| converter.dependencies(node)).collect::<Result<Vec<_>, _>>()?;
     let services = services.into_iter().zip(after).map(|((key, node), after)| converter.service(key, node, after));
     let mut services = order::sort(services.collect::<Result<_, _>>()?)?;
+    order::check_awaited_jobs(&services)?;
     order::join_placements(&mut services);
     converter.warn_of_unused_declarations();
     converter.finish(services)

@@ -9,6 +9,7 @@ use crate::front::stack::fields;
 use crate::front::stack::node::{Node, Warnings};
 use crate::front::stack::{Condition, Project, ServiceDefinition};
 use crate::front::syntax::values::choice;
+use crate::manager::settings::Settings;
 
 /// The keys of the services that `service` waits for. One that is not required may be missing.
 pub(super) fn dependencies<'a>(
@@ -67,6 +68,18 @@ pub(super) fn sort(mut services: Vec<ServiceDefinition>) -> Result<Vec<ServiceDe
         sorted.extend(free);
     }
     Ok(sorted)
+}
+
+/// A deploy does not wait for a schedule, so a service would start before the job that it depends on.
+pub(super) fn check_awaited_jobs(services: &[ServiceDefinition]) -> Result<(), Status> {
+    for job in services.iter().filter(|it| Settings::of(&it.spec).defers_first_run()) {
+        let name = &job.spec.annotations.name;
+        if let Some(service) = services.iter().find(|it| it.after.get(name) == Some(&Condition::Completed)) {
+            let error = service.location.error(format!("it waits for {name}, which does not run at the deploy"));
+            return Err(error.with_hint("remove the job's label skep.schedule.run-at-creation, or the dependency"));
+        }
+    }
+    Ok(())
 }
 
 /// Services that share a pinned volume must meet on one node. Each gets the constraints of all, because the first to be
