@@ -64,7 +64,7 @@ pub fn unused_tags(engine: &Engine) -> Result<BTreeSet<String>, EngineError> {
     Ok(ids.into_keys().collect())
 }
 
-/// The parents of an image that was built on this engine are its build cache, and stay.
+/// The parents of an image that was built on this engine are its build cache, and stay. Some versions of Podman 4 delete them all the same.
 pub fn remove(engine: &Engine, tag: &str) -> Result<(), EngineError> {
     if_found(engine.call("DELETE", &format!("/images/{}?noprune=1", encode_path(tag)), None)).map(drop)
 }

@@ -107,6 +107,7 @@ fn mount_root(plan: &Plan) -> io::Result<()> {
 /// Adds what Docker adds to every image, and what not every runtime would.
 fn complete_root(plan: &Plan) -> io::Result<()> {
     let root = Path::new(ROOTFS);
+    // Runtimes have followed such a link while they filled the directory.
     for point in ["proc", "sys", "dev"].map(|name| root.join(name)) {
         if point.symlink_metadata().is_ok_and(|found| !found.is_dir()) {
             fs::remove_file(&point).and_then(|()| fs::create_dir(&point))?;

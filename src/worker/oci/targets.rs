@@ -31,7 +31,8 @@ pub(super) fn settle(root: &Path, mounts: &mut [Mount]) -> Result<(), String> {
     ["/etc/passwd", "/etc/group"].iter().try_for_each(|path| unreserved(root, mounts, Path::new(path)).map(drop))
 }
 
-/// A descriptor of the runtime would be a working directory outside the container (CVE-2024-21626).
+/// A descriptor of the runtime would be a working directory outside the container (CVE-2024-21626). This guards only the first
+/// process: the container can change the path before an exec.
 pub(super) fn working_directory(root: &Path, mounts: &[Mount], dir: &Path) -> Result<PathBuf, String> {
     let found = resolve(root, mounts, dir)?;
     match found.parent().is_some_and(|parent| parent.starts_with("/proc")) || found.starts_with("/dev/fd") {

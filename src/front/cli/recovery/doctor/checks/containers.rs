@@ -47,7 +47,7 @@ fn builtin(facts: &Facts) -> Vec<Found> {
     let mut found = ok(format!("{BUILTIN}, without an engine{init}"));
     for flaw in &machine.runtime_flaws {
         let text = format!("{} is older than {}, which fixes {}", flaw.runtime, flaw.fixed_in, flaw.advisory);
-        found.extend(warn(text, "upgrade its package, unless your distribution has added that fix"));
+        found.extend(warn(text, "install a newer crun or runc, unless your distribution has added that fix"));
     }
     if machine.lacks_apparmor_parser {
         found.extend(warn("containers run without an AppArmor profile", "install the package apparmor"));
