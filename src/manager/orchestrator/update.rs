@@ -359,6 +359,7 @@ pub fn begin(
     let old = pinned.as_ref().unwrap_or(old);
     let mut service = Service { spec, ..old.clone() };
     let mut demands = allocate_ports(state, &mut service)?;
+    settings::proxy_protocol::keep_for_older_tasks(state, old, &mut service);
     demands.extend(require_references(state, &service)?);
     demands.extend(volumes::writes::pin(state, &service)?);
     let was = old.update_status.as_ref().map_or(UpdateState::Unknown, |status| status.state);

@@ -1,10 +1,12 @@
 //! Which version of the PROXY protocol a task expects.
 //!
 //! Below feature level 5 the label applied to running tasks at once, so their copy of it may be stale. Newer tasks therefore have
-//! a note, and a task without one follows its service until an update replaces it.
+//! a note, and a task without one follows its service. At the next change, the service notes the version for all such tasks.
 
 use super::{Settings, ports};
-use crate::base::types::object::{PublishMode, Service, ServiceSpec, Task, UpdateState};
+use crate::base::types::Selector;
+use crate::base::types::object::{PublishMode, Service, ServiceSpec, Task};
+use crate::consensus::store::State;
 
 /// `None` also without an ingress port, where the label has no effect.
 pub fn of_spec(spec: &ServiceSpec) -> Option<u8> {
@@ -13,21 +15,30 @@ pub fn of_spec(spec: &ServiceSpec) -> Option<u8> {
 }
 
 pub fn of_task(task: &Task, service: &Service) -> Option<u8> {
-    if let Some(note) = task.service_annotations.labels.get(NOTE) {
-        return note.parse().ok();
+    let note = task.service_annotations.labels.get(NOTE).or(service.spec.annotations.indices.get(NOTE));
+    note.map_or_else(|| of_spec(&service.spec), |note| note.parse().ok())
+}
+
+/// Keeps the version of the tasks without a note, when `new` replaces `old`.
+pub fn keep_for_older_tasks(state: &State, old: &Service, new: &mut Service) {
+    let may_differ = old.spec.annotations.indices.contains_key(NOTE) || of_spec(&old.spec) != of_spec(&new.spec);
+    let lacks_note = |task: &&Task| !task.service_annotations.labels.contains_key(NOTE);
+    if may_differ
+        && state.feature_level() >= LEVEL
+        && let Some(task) = state.tasks(Selector::Service(old.id)).find(lacks_note)
+    {
+        new.spec.annotations.indices.extend([entry(of_task(task, old))]);
     }
-    let state = service.update_status.as_ref().map(|status| status.state);
-    let awaits_update =
-        matches!(state, Some(UpdateState::Updating | UpdateState::Paused)) && task.spec_version != service.spec_version;
-    of_spec(service.previous_spec.as_deref().filter(|_| awaits_update).unwrap_or(&service.spec))
 }
 
 /// The note among the service labels of a new task, which may be a copy of `model`.
 pub fn note(service: &Service, model: Option<&Task>, feature_level: u32) -> Option<(String, String)> {
-    (feature_level >= LEVEL && is_proxied(&service.spec)).then(|| {
-        let version = model.map_or_else(|| of_spec(&service.spec), |model| of_task(model, service));
-        (NOTE.to_owned(), version.map_or("none".to_owned(), |version| version.to_string()))
-    })
+    (feature_level >= LEVEL && is_proxied(&service.spec))
+        .then(|| entry(model.map_or_else(|| of_spec(&service.spec), |model| of_task(model, service))))
+}
+
+fn entry(version: Option<u8>) -> (String, String) {
+    (NOTE.to_owned(), version.map_or("none".to_owned(), |version| version.to_string()))
 }
 
 fn is_proxied(spec: &ServiceSpec) -> bool {

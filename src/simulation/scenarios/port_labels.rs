@@ -68,6 +68,29 @@ fn tasks_that_got_the_proxy_protocol_while_they_ran_keep_it_after_an_upgrade() {
 }
 
 #[test]
+fn an_upgrade_in_a_paused_update_changes_no_header_and_a_rollback_changes_it_with_each_task() {
+    let mut world = World::new(1, 2);
+    set_level(&mut world, 4);
+    world.create(&published());
+    world.settle();
+    let old = world.serving("a");
+    world.update(&published().runs(Program::Missing).label(LABEL, "v1"));
+    world.run(10_000);
+    assert_eq!(update_status(&world).state, UpdateState::Paused);
+    set_level(&mut world, 5);
+    world.change_leader(0);
+    world.run(10_000);
+    assert_eq!((&world.serving("a"), world.nodes[0].routes[0].proxy_protocol), (&old, Some(1)));
+
+    world.try_write(WorkloadWrite::RollbackService { service: "a".to_owned() }).unwrap();
+    world.settle_watching(|world| {
+        let route = &world.nodes[0].routes[0];
+        assert!(route.backends.iter().all(|it| route.proxy_protocol == old.contains(&it.task).then_some(1)));
+    });
+    assert!(world.serving("a").is_disjoint(&old));
+}
+
+#[test]
 fn a_drain_limit_needs_managers_and_a_node_that_know_it_and_a_new_one_replaces_the_tasks() {
     let with = |limit| published().label(drain::LABEL, limit);
     let mut world = settled(1, &with("30s"));
