@@ -100,9 +100,10 @@ fn step(plan: &mut Plan<'_, '_>, index: &mut SlotIndex, key: SlotKey, excused: &
     let is_in_flight = step != Step::Nothing || !is_excused && is_in_flight(view, slot);
     index.tag_if(is_in_flight, Tag::InFlight, key);
     index.tag_if(is_in_flight && step == Step::Nothing && unplaced(slot).is_some(), Tag::Stuck, key);
-    // Slots that serve nobody go first, and then those whose pull has begun.
+    // Slots without a node go first, or their old tasks would take the room that another slot frees. Then come those that
+    // serve nobody, and then those whose pull has begun.
     let is_pulling = slot.wanted().any(|entry| entry.record.pull_for.is_some());
-    let rank = 2 * u8::from(slot.running().is_some()) + u8::from(!is_pulling);
+    let rank = 4 * u8::from(slot.has_node()) + 2 * u8::from(slot.running().is_some()) + u8::from(!is_pulling);
     let is_due = index.has(Tag::DueForUpdate, key) || index.has(Tag::DueForMove, key);
     index.tag_if(is_due && !is_in_flight, Tag::Queued(rank), key);
     let is_monitored = !is_excused && slot.wanted().any(|entry| view.is_monitored(entry));

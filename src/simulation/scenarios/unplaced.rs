@@ -37,6 +37,18 @@ fn replicas_that_fit_nowhere_hold_up_neither_an_update_nor_its_rollback() {
 }
 
 #[test]
+fn an_old_task_that_fits_nowhere_does_not_take_the_room_of_one_that_was_still_starting() {
+    for spec in crowded(2) {
+        let mut world = World::new(1, 1);
+        world.create(&spec.clone().runs(Program::Healthy { after_ms: 60_000 }));
+        world.run(2000);
+        world.update(&spec);
+        world.settle();
+        assert_eq!((update_status(&world).state, world.summary("a").up_to_date), (UpdateState::Completed, 1));
+    }
+}
+
+#[test]
 fn replicas_that_an_update_adds_and_that_fit_nowhere_do_not_hold_it_up() {
     for (before, after) in crowded(2).into_iter().zip(crowded(4)) {
         let mut world = settled(2, &before);
