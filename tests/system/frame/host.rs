@@ -98,7 +98,9 @@ impl Host {
 
     #[track_caller]
     pub fn sh_with_input(&self, script: &str, input: &[u8]) -> Ended {
-        let mut command = self.command(script);
+        // A script that outlived `nsenter` would be adopted outside the host, which cannot end until it is reaped there.
+        let limit_s = PATIENCE.as_secs() - 2;
+        let mut command = self.command(&format!("exec timeout --verbose -s KILL {limit_s} sh -ec {}", quote(script)));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         run_to_end(command, input)
     }
