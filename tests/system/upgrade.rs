@@ -18,7 +18,7 @@ fn an_upgrade_changes_no_pid_and_fails_no_request() {
     m.start_node(FLAGS);
     [w1, w2].iter().for_each(|worker| worker.join(m, "worker", FLAGS));
     deploy(m);
-    let tasks = running_tasks(m);
+    let tasks = running_tasks(m, "web client");
     assert_eq!(tasks.len(), 6, "{tasks:?}");
     let processes = || Vec::from_iter(hosts.iter().map(|host| host.sh("pgrep -f '^httpd -f'").ok()));
     let pids = processes();
@@ -33,13 +33,15 @@ fn an_upgrade_changes_no_pid_and_fails_no_request() {
         m.until("skep service create -q --name once --mode global-job host true && skep service rm once");
         load.check(&format!("the upgrade of {}", host.name));
     }
-    assert_eq!((running_tasks(m), processes()), (tasks.clone(), pids));
+    assert_eq!((running_tasks(m, "web client"), processes()), (tasks.clone(), pids));
 
     // The new binary has taken the containers over.
     for (id, _) in &tasks {
         assert_eq!(m.skep(&format!("exec {id} echo inside")).ok().trim(), "inside");
     }
-    assert_eq!(m.skep("service logs --raw web").ok().matches("serving").count(), 3);
+    for (id, _) in running_tasks(m, "web") {
+        assert_eq!(m.skep(&format!("task logs {id}")).ok().matches("serving").count(), 1);
+    }
     m.skep("service rm web client").ok();
     hosts.iter().for_each(|host| drop(host.until("! pgrep -f '^httpd -f' && [ -z \"$(ls data/shim/tasks)\" ]")));
 }
@@ -66,8 +68,8 @@ fn requests(program: &str, urls: &str) -> String {
 }
 
 /// The id and the pid of each.
-fn running_tasks(manager: &Host) -> Vec<(String, u64)> {
-    let rows = manager.rows("service ps web client").into_iter().filter(|row| row["state"] == "running");
+fn running_tasks(manager: &Host, services: &str) -> Vec<(String, u64)> {
+    let rows = manager.rows(&format!("service ps {services}")).into_iter().filter(|row| row["state"] == "running");
     rows.map(|row| (row["id"].as_str().unwrap().to_owned(), row["pid"].as_u64().unwrap())).collect()
 }
 
@@ -86,7 +88,8 @@ impl<'a> Load<'a> {
         // Each port leads to each task in turn.
         outside.until(&format!("for url in {urls}; do curl -fsS -m 2 $url $url $url; done"));
         outside.spawn("load", &format!("sh -c {}", quote(&requests("curl -fsS", &urls))));
-        let clients: Vec<String> = manager.skep("service ps -q client").ok().lines().map(str::to_owned).collect();
+        // On a busy machine 0.3.0 kills some containers as crun starts them.
+        let clients = Vec::from_iter(running_tasks(manager, "client").into_iter().map(|(id, _)| id));
         for client in &clients {
             manager.until(&format!("skep exec {client} timeout 5 sh -c 'wget -qO- web web web && touch /tmp/go'"));
         }
