@@ -131,8 +131,10 @@ impl Checker {
         let others = others.filter(|other| {
             other.task.node_id.and_then(|id| state.node(id)).is_some_and(|it| it.status.state != NodeState::Down)
         });
-        let overlaps = others.filter(|other| task.service_id.is_some() && slot(&other.task) == slot(task)).count();
         let allowed = usize::from(task.service_id.is_some_and(|id| self.may_overlap.contains(&id)));
+        let is_draining = |it: &Task| !it.is_wanted() && it.service_annotations.labels.contains_key("skep.drain");
+        let others = others.filter(|other| allowed == 0 || !state.task(other.task.id).is_some_and(is_draining));
+        let overlaps = others.filter(|other| task.service_id.is_some() && slot(&other.task) == slot(task)).count();
         assert!(
             overlaps <= allowed,
             "promise 2: {} starts while {overlaps} other tasks of its slot run",

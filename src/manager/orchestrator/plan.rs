@@ -185,7 +185,7 @@ impl<'p, 'a> Plan<'p, 'a> {
     }
 
     fn has_stopping_task(&self, slot: &Slot<'_>) -> bool {
-        slot.entries.iter().any(|entry| self.view.is_stopping(entry.task))
+        slot.entries.iter().any(|it| self.view.is_stopping(it.task) && !self.view.drains_beside_successor(it.task))
     }
 
     /// The desired state of a task that should start.

@@ -30,7 +30,7 @@ pub(super) fn of(view: &View<'_>, old: &Entry<'_>) -> Pull {
         Some(PullState::Pulled) => Pull::Over,
         Some(PullState::Failed(why)) => Pull::Failed(why),
         // The new task then has its own deadline.
-        _ if view.is_overdue(view.clock.updated_ms(task)) => Pull::Over,
+        _ if view.is_overdue(task, view.clock.updated_ms(task)) => Pull::Over,
         Some(PullState::Pulling(progress)) => Pull::UnderWay(Some(progress)),
         None => Pull::UnderWay(None),
     }

@@ -162,7 +162,7 @@ pub(super) fn monitor(plan: &mut Plan<'_, '_>, entry: &Entry<'_>, deadline: Dead
         }
         Deadline::FromPlacement | Deadline::FromBeginning => view.began_ms(entry),
     };
-    if state < TaskState::Running && view.is_overdue(began_ms) {
+    if state < TaskState::Running && view.is_overdue(task, began_ms) {
         return fail(plan, task, entry.record.clone());
     }
     Step::Nothing
@@ -185,7 +185,7 @@ fn fail(plan: &mut Plan<'_, '_>, task: &Task, record: Record) -> Step {
 
 /// Whether a drain or a rebalance has waited long enough for this task.
 pub(super) fn is_overdue_move(view: &View<'_>, entry: &Entry<'_>) -> bool {
-    matches!(entry.record.replacement, Some((Cause::Move, _))) && view.is_overdue(view.began_ms(entry))
+    matches!(entry.record.replacement, Some((Cause::Move, _))) && view.is_overdue(entry.task, view.began_ms(entry))
 }
 
 const FELL_BACK: &str = "start-first fell back to stop-first, because the old and the new task do not fit together";

@@ -149,7 +149,7 @@ fn replace_queued(plan: &mut Plan<'_, '_>, index: &SlotIndex, excused: &mut Excu
             continue;
         }
         let slot = &index.slot(view, key);
-        let stopped = slot.running().filter(|_| cause == Cause::Update && config.order == UpdateOrder::StopFirst);
+        let stopped = slot.running().filter(|old| cause == Cause::Update && must_stop_first(view, old));
         if stopped.is_some_and(|old| !excused.allows_stopping(view, old)) {
             needs_excused = true;
             continue;
@@ -234,7 +234,7 @@ fn is_in_flight(view: &View<'_>, slot: &Slot<'_>) -> bool {
 fn replace(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, cause: Cause) {
     let view = plan.view;
     let old = slot.wanted().next().map(|entry| entry.task);
-    let stops_first = view.update_config().order == UpdateOrder::StopFirst || slot.running().is_none();
+    let stops_first = slot.running().is_none_or(|old| must_stop_first(view, old));
     let monitored = view.service.spec_version.filter(|_| cause == Cause::Update && view.is_updating());
     let mut record = Record { replacement: Some((cause, view.now_ms)), monitored, ..Record::default() };
     // An earlier attempt at this replacement has ended beside the old task.
@@ -261,6 +261,10 @@ fn replace(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, cause: Cause) {
     }
     let model = old.filter(|_| cause == Cause::Move).and_then(|old| slot::model(view, old));
     plan.create(slot, model, record, stops_first && old.is_some());
+}
+
+fn must_stop_first(view: &View<'_>, old: &Task) -> bool {
+    view.update_config().order == UpdateOrder::StopFirst && !view.drains_beside_successor(old)
 }
 
 fn failures<'s, 'a>(view: &View<'_>, slots: &'s [Slot<'a>]) -> Vec<&'s Entry<'a>> {

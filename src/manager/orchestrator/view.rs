@@ -11,6 +11,7 @@ use crate::base::types::object::{
 };
 use crate::base::types::workload::capabilities::ExecutorState;
 use crate::base::types::workload::devices::{Device, HostAccess};
+use crate::base::types::workload::drain;
 use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
 use crate::manager::constraint::{Constraint, has_platform};
@@ -132,9 +133,15 @@ impl<'a> View<'a> {
         has_passed
     }
 
-    /// Whether the time that a new task may take to run has passed since the steady time `began_ms`.
-    pub fn is_overdue(&self, began_ms: u64) -> bool {
-        self.has_passed(self.clock.restarted_ms(began_ms), self.settings.update_deadline_ms)
+    /// Whether the time that a new task may take to run has passed since the steady time `began_ms`. A drain that it has to wait
+    /// for comes on top. Its own limit counts too, because the task that has drained may be deleted.
+    pub fn is_overdue(&self, task: &Task, began_ms: u64) -> bool {
+        let (began_ms, deadline_ms) = (self.clock.restarted_ms(began_ms), self.settings.update_deadline_ms);
+        self.has_passed(began_ms, deadline_ms) && {
+            let awaited = slot_tasks(self.state, task).filter(|it| !self.drains_beside_successor(it));
+            let drain_ms = awaited.filter_map(|it| drain::limit_ms(&it.service_annotations.labels)).max();
+            self.has_passed(began_ms, deadline_ms.saturating_add(drain_ms.unwrap_or(0)))
+        }
     }
 
     /// The steady time at which the task's replacement began, or else at which the task was created.
@@ -171,6 +178,15 @@ impl<'a> View<'a> {
         let is_rollback = self.update_state() == UpdateState::RollbackStarted;
         let config = settings::update_config(if is_rollback { spec.rollback } else { spec.update });
         if self.is_bound { UpdateConfig { order: UpdateOrder::StopFirst, ..config } } else { config }
+    }
+
+    /// Whether the task has a drain limit of its own, and its slot goes on meanwhile. To wait could leave the service without a
+    /// task for an hour, so a rollback without settings follows an update that starts first.
+    pub fn drains_beside_successor(&self, task: &Task) -> bool {
+        let spec = &self.service.spec;
+        let config = if spec.rollback.is_some() { self.update_config() } else { settings::update_config(spec.update) };
+        let starts_first = config.order == UpdateOrder::StartFirst && !self.is_bound && !spec.mode.is_job();
+        starts_first && task.service_annotations.labels.contains_key(drain::LABEL)
     }
 
     pub fn node_of(&self, task: &Task) -> Option<&'a Node> {

@@ -93,6 +93,14 @@ impl Warnings {
         let is_balanced = is_proxied || has_overlay && spec.task.container().is_some_and(|it| !it.is_host());
         let why = "the service has neither a TCP port in ingress mode nor containers on an overlay network";
         self.ignored_if(labels.contains_key(drain::LABEL) && !is_balanced, "label skep.drain", why);
+        for (what, config) in [("update", Some(super::update_config(spec.update))), ("rollback", spec.rollback)] {
+            let stops_first = config.is_some_and(|config| config.order == UpdateOrder::StopFirst);
+            if stops_first && is_balanced && labels.contains_key(drain::LABEL) {
+                self.0.push(format!(
+                    "label skep.drain: with {what}-order stop-first, a slot has no task during the drain"
+                ));
+            }
+        }
         let mut mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
         let is_unused = docker_socket::is_read_only(labels) && !mounts.any(|it| matches!(it.kind, MountKind::Bind(_)));
         self.ignored_if(is_unused, "label skep.docker-socket", "the service does not mount /var/run/docker.sock");

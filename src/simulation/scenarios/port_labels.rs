@@ -104,3 +104,40 @@ fn a_drain_limit_needs_managers_and_a_node_that_know_it_and_a_new_one_replaces_t
     set_level(&mut world, 4);
     assert!(world.try_update(&with("5s")).unwrap_err().message.contains("needs feature level 5"));
 }
+
+/// One task, which takes all of its minute to stop.
+fn draining(order: UpdateOrder) -> (World, Spec) {
+    let spec = Spec::replicated("a", 1).publish(PublishMode::Ingress, 80).updates(order, 1, FailureAction::Pause);
+    let spec = spec.runs(Program::Serve { stop_ms: 60_000 }).with(|it| it.rollback = None);
+    let spec = spec.label(drain::LABEL, "1m").label("skep.update.deadline", "8s");
+    let mut world = settled(1, &spec);
+    world.change_node(1, |node| node.description.state_feature_level());
+    world.settle();
+    (world, spec)
+}
+
+#[test]
+fn neither_a_restart_nor_a_rollback_waits_for_a_drain_if_updates_start_first() {
+    let (mut world, spec) = draining(UpdateOrder::StartFirst);
+    world.update(&spec.env("V=2"));
+    world.run(5000);
+    let serving = |world: &World| Vec::from_iter(world.nodes[0].routes[0].backends.iter().map(|it| it.task));
+    let victim = serving(&world)[0];
+    world.node(1).kill(victim);
+    world.run(10_000);
+    assert!(matches!(serving(&world)[..], [next] if next != victim));
+    world.try_write(WorkloadWrite::RollbackService { service: "a".to_owned() }).unwrap();
+    for _ in 0..100 {
+        world.run(100);
+        assert!(!serving(&world).is_empty());
+    }
+    assert_eq!(update_status(&world).state, UpdateState::RollbackCompleted);
+}
+
+#[test]
+fn a_drain_does_not_use_up_the_deadline_of_the_task_that_waits_for_it() {
+    let (mut world, spec) = draining(UpdateOrder::StopFirst);
+    world.update(&spec.env("V=2"));
+    world.settle();
+    assert_eq!(update_status(&world).state, UpdateState::Completed);
+}
