@@ -54,12 +54,14 @@ fn install(host: &Host, binary: &Path) {
 /// On each node, `web` has an ingress port and a host port, and `client` waits for the order to call it over the overlay.
 fn deploy(manager: &Host) {
     manager.skep("network create net").ok();
-    let common = "service create -q --mode global --network net --stop-signal KILL";
+    let common = "service create -q --mode global --network net --stop-signal KILL --restart-delay 0s";
     let web = "--name web -p 8080:80 -p mode=host,published=8081,target=80 --health-cmd 'wget -qO- 127.0.0.1' --health-interval 1s";
     let serve = "sh -c 'echo serving | tee /www/index.html; exec httpd -f -h /www'";
     manager.skep(&format!("{common} {web} {IMAGE} {serve}")).ok();
     let call = format!("until [ -e /tmp/go ]; do sleep 0.1; done; {}", requests("wget -qO-", "web"));
-    manager.skep(&format!("{common} --name client {IMAGE} sh -c {}", quote(&call))).ok();
+    // Without a check, 0.3.0 lists a container that it has killed at its start as running for 10 s.
+    let client = "--name client --health-cmd true --health-interval 1s";
+    manager.skep(&format!("{common} {client} {IMAGE} sh -c {}", quote(&call))).ok();
 }
 
 /// A script that requests each of `urls` without end, and prints a line for each.
