@@ -1,8 +1,7 @@
 //! The product as people run it: the real binary, real processes on the loopback, real kills.
 //!
-//! One swarm at a time: [`swarm::Swarm`] holds a lock while it lives, so that a test's deadlines measure the product and
-//! not its neighbours. Nothing sleeps to wait; everything polls with a deadline. When a test fails, the end of every
-//! manager's log is printed.
+//! The tests run side by side ([`isolation`]), so none may assume an idle machine. Nothing sleeps to wait; everything polls
+//! with a deadline. When a test fails, the end of every manager's log is printed.
 //!
 //! What a network does to managers goes through [`proxy`], what a disk does through a small file system ([`full`]) or one
 //! that is frozen ([`stalled`], as root only).
@@ -30,6 +29,7 @@ mod habits;
 mod health;
 mod images;
 mod input;
+mod isolation;
 mod joining;
 mod leave;
 #[path = "../sim/linear.rs"]

@@ -283,7 +283,7 @@ fn inode(from: SocketAddr, to: SocketAddr) -> Option<u64> {
         SocketAddr::V6(_) => unreachable!("proxies listen on IPv4"),
     };
     let (from, to) = (hex(from), hex(to));
-    let table = std::fs::read_to_string("/proc/self/net/tcp").unwrap();
+    let table = std::fs::read_to_string("/proc/thread-self/net/tcp").unwrap();
     table.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         (*fields.get(1)? == from && *fields.get(2)? == to).then_some(fields.get(9)?.parse().ok()?)

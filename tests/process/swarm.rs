@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -17,8 +17,7 @@ use tempfile::TempDir;
 
 use super::command::wait;
 pub use super::command::{Ended, PATIENCE, eventually, run_to_end};
-
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+use super::isolation::Loopback;
 
 /// How far a recovery and a restore raise the revision.
 pub const ERA: u64 = 1 << 40;
@@ -299,15 +298,13 @@ impl Drop for Manager {
 pub struct Swarm {
     pub managers: Vec<Manager>,
     root: TempDir,
-    _one: MutexGuard<'static, ()>,
+    _loopback: Loopback,
 }
 
 impl Swarm {
-    /// Nobody yet.
+    /// A swarm without nodes. The test has a [`Loopback`] of its own from here on.
     pub fn empty() -> Self {
-        // A test that failed has left nothing behind that the next one meets.
-        let one = ONE_AT_A_TIME.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        Self { managers: Vec::new(), root: tempfile::tempdir().unwrap(), _one: one }
+        Self { managers: Vec::new(), root: tempfile::tempdir().unwrap(), _loopback: Loopback::acquire() }
     }
 
     /// So many voters.
