@@ -7,6 +7,7 @@
 //! `usize`, no hash map and no recursion; ids have 128 bits and print as 25 base36 characters; `Debug` never shows the
 //! bytes of a secret.
 
+pub(crate) mod access;
 pub mod api;
 pub mod base64;
 pub mod change;
