@@ -1,0 +1,188 @@
+//! Images of this machine's real programs, which stand in for those of Docker Hub.
+//!
+//! ```ignore
+//! let Some(nginx) = Image::nginx() else { return };
+//! nginx.push(&lan, "web:latest");
+//! host.skep(&format!("image push -q {}", nginx.archive("web:latest"))).ok();
+//! ```
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::{Lan, REGISTRY};
+use crate::needs;
+
+/// The files and the configuration of an image with one layer. A constructor returns `None` if the machine lacks the program.
+pub struct Image {
+    dir: TempDir,
+    config: Value,
+}
+
+impl Image {
+    /// What every image has: busybox, `/tmp`, `/www`, and the users root, nobody, nginx and postgres.
+    pub fn busybox() -> Option<Self> {
+        let busybox = find("busybox")?;
+        let image = Self { dir: tempfile::Builder::new().prefix("skep-image").tempdir().unwrap(), config: json!({}) };
+        for (dir, mode) in [("/", 0o755), ("/bin", 0o755), ("/www", 0o755), ("/tmp", 0o1777)] {
+            image.create_dir(dir, mode);
+        }
+        fs::copy(&busybox, image.path("/bin/busybox")).unwrap();
+        for program in output(Command::new(busybox).arg("--list")).lines().filter(|name| *name != "busybox") {
+            symlink("busybox", image.path("/bin").join(program)).unwrap();
+        }
+        let users = [("root", 0), ("nginx", 101), ("postgres", POSTGRES_UID), ("nobody", 65534)];
+        image.write("/etc/passwd", users.map(|(name, id)| format!("{name}:x:{id}:{id}::/tmp:/bin/sh\n")).concat());
+        image.write("/etc/group", users.map(|(name, id)| format!("{name}:x:{id}:\n")).concat() + "nogroup:x:65534:\n");
+        Some(image)
+    }
+
+    /// Answers `Welcome to nginx` on port 80, unless `/etc/nginx/conf.d/default.conf` is replaced. As in the official image,
+    /// nginx starts as root, logs to `/dev/stdout`, and has workers of another user.
+    pub fn nginx() -> Option<Self> {
+        let config = json!({"Cmd": ["nginx", "-g", "daemon off;"], "StopSignal": "SIGQUIT"});
+        let image = Self::of_programs(&["nginx"], config)?;
+        image.create_dir("/var/lib/nginx", 0o755);
+        image.write("/etc/nginx/nginx.conf", NGINX_CONF);
+        image.write("/etc/nginx/conf.d/default.conf", r#"server { listen 80; return 200 "Welcome to nginx\n"; }"#);
+        Some(image)
+    }
+
+    /// Runs as the user postgres, creates its database in `/data` if there is none, and trusts every client. It also has `psql`
+    /// and `pg_isready`.
+    pub fn postgres() -> Option<Self> {
+        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().map(|entry| entry.unwrap().path());
+        let home = versions.filter(|home| home.join("bin/postgres").exists()).max();
+        needs::condition(home.is_some(), "Debian's postgresql");
+        let home = home?;
+        let image =
+            Self::of_programs(&[], json!({"Cmd": ["sh", "/start"], "User": "postgres", "StopSignal": "SIGINT"}))?;
+        for name in ["postgres", "initdb", "psql", "pg_isready"] {
+            image.add_program(&home.join("bin").join(name));
+        }
+        for file in ["lib/plpgsql.so", "lib/dict_snowball.so", "/usr/share/postgresql", "/usr/share/zoneinfo/UTC"] {
+            image.add(&home.join(file));
+        }
+        // A new volume gets the owner of the image's directory.
+        image.create_dir("/data", 0o700);
+        chown(image.path("/data"), Some(POSTGRES_UID), Some(POSTGRES_UID)).unwrap();
+        image.write("/start", START_POSTGRES);
+        Some(image)
+    }
+
+    /// Serves every client, and saves nothing. It also has `redis-cli`.
+    pub fn redis() -> Option<Self> {
+        let config = json!({"Cmd": ["redis-server", "--protected-mode", "no", "--save", ""]});
+        Self::of_programs(&["redis-server", "redis-cli"], config)
+    }
+
+    /// It also has `etcdctl`.
+    pub fn etcd() -> Option<Self> {
+        Self::of_programs(&["etcd", "etcdctl"], json!({"Cmd": ["etcd"]}))
+    }
+
+    /// Takes Traefik's flags as its command.
+    pub fn traefik() -> Option<Self> {
+        let image = Self::of_programs(&["traefik"], json!({"Entrypoint": ["traefik"]}))?;
+        // This brings the dynamic loader, which Traefik needs and ldd does not list for it.
+        image.add(Path::new("/usr/bin/true"));
+        Some(image)
+    }
+
+    /// Writes a file of the image, and its directory.
+    pub fn write(&self, path: &str, contents: impl AsRef<[u8]>) {
+        let path = self.path(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, contents).unwrap();
+    }
+
+    /// Copies a file or directory of the machine to the same path in the image, with the libraries that the file needs.
+    pub fn add(&self, path: &Path) {
+        // ldd fails for a file that is not linked dynamically.
+        let listed = String::from_utf8(Command::new("ldd").arg(path).output().unwrap().stdout).unwrap();
+        let libraries = listed.split_whitespace().filter(|word| word.starts_with('/'));
+        output(Command::new("cp").args(["-rL", "--parents", "-t"]).arg(self.path("/")).arg(path).args(libraries));
+    }
+
+    /// Pushes the image to [`REGISTRY`] as `NAME:TAG`, and returns its full name.
+    pub fn push(&self, lan: &Lan, name: &str) -> String {
+        let url = format!("http://{}", REGISTRY.replace("registry.test", "127.0.0.1"));
+        lan.outside.inside(|| self.push_to(&url, name));
+        format!("{REGISTRY}/{name}")
+    }
+
+    /// Pushes the image to a registry in the calling thread's network.
+    pub(super) fn push_to(&self, url: &str, name: &str) {
+        let config = self.config.to_string();
+        let mut push = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/push-image"));
+        output(push.args([url, name]).arg(self.path("/")).env("IMAGE_CONFIG", &config[1..config.len() - 1]));
+    }
+
+    /// Writes what `docker save NAME:TAG` would, for `docker load -i` or `skep image push`. Returns the file's path, which holds
+    /// on every host until the image is dropped or archived again.
+    pub fn archive(&self, name: &str) -> String {
+        let dir = self.dir.path();
+        output(Command::new("tar").args(["-C", "root", "-cf", "layer.tar", "."]).current_dir(dir));
+        let digest = output(Command::new("sha256sum").arg(dir.join("layer.tar")));
+        let mut config = json!({
+            "os": "linux",
+            "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
+            "config": self.config,
+            "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{digest:.64}")]},
+        });
+        config["config"]["Env"] = json!(["PATH=/usr/sbin:/usr/bin:/bin"]);
+        fs::write(dir.join("config.json"), config.to_string()).unwrap();
+        let manifest = json!([{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]);
+        fs::write(dir.join("manifest.json"), manifest.to_string()).unwrap();
+        let members = ["layer.tar", "config.json", "manifest.json"];
+        output(Command::new("tar").args(["--remove-files", "-cf", "image.tar"]).args(members).current_dir(dir));
+        dir.join("image.tar").display().to_string()
+    }
+
+    fn of_programs(names: &[&str], config: Value) -> Option<Self> {
+        let image = Self { config, ..Self::busybox()? };
+        for name in names {
+            image.add_program(&find(name)?);
+        }
+        Some(image)
+    }
+
+    fn add_program(&self, path: &Path) {
+        self.add(path);
+        if !path.starts_with("/bin") {
+            symlink(path, self.path("/bin").join(path.file_name().unwrap())).unwrap();
+        }
+    }
+
+    fn create_dir(&self, path: &str, mode: u32) {
+        fs::create_dir_all(self.path(path)).unwrap();
+        fs::set_permissions(self.path(path), fs::Permissions::from_mode(mode)).unwrap();
+    }
+
+    fn path(&self, inside: &str) -> PathBuf {
+        self.dir.path().join("root").join(inside.trim_start_matches('/'))
+    }
+}
+
+fn find(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").filter(|_| needs::tool(program))?;
+    std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file())
+}
+
+#[track_caller]
+fn output(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+const POSTGRES_UID: u32 = 102;
+const NGINX_CONF: &str = "user nginx; pid /tmp/pid; error_log stderr; events {}
+    http { access_log /dev/stdout; include conf.d/*.conf; }";
+const START_POSTGRES: &str =
+    "[ -e /data/PG_VERSION ] || { initdb -N /data && echo 'host all all all trust' >>/data/pg_hba.conf; }
+    exec postgres -D /data -i -k /tmp";
