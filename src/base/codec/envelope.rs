@@ -1,7 +1,7 @@
 //! A version byte and a bincode body.
 //!
-//! bincode has no field defaults: a type that changes gets a new version number, and the old type stays to read the old
-//! bytes. An enum that gets another variant at its end has not changed so: what was written before is read as before.
+//! bincode has no field defaults. A changed type therefore needs a new version number, and the old type is kept to
+//! decode old data. Appending a variant to an enum needs no new version, because old data decodes as before.
 
 use bincode::Options;
 use bytes::Bytes;
@@ -29,7 +29,8 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     bytes
 }
 
-/// [`encode`] for what is sent. Most of it takes one allocation, where `Bytes` of a vector with room to spare take two.
+/// Like [`encode`], but returns `Bytes` for sending. A small value takes one allocation, whereas converting a `Vec`
+/// with spare capacity would take two.
 pub fn encode_to_send<T: Serialize>(value: &T) -> Bytes {
     let mut bytes = [VERSION; USUAL_BYTES];
     let mut room = &mut bytes[1..];
@@ -43,7 +44,7 @@ pub fn encode_to_send<T: Serialize>(value: &T) -> Bytes {
 /// Appends `value` under [`VERSION`] to `bytes`.
 pub fn encode_into<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
     bytes.push(VERSION);
-    // Without a limit: to check one, bincode would walk through every value twice.
+    // No size limit is set, because bincode would traverse the value twice to check it.
     options().serialize_into(bytes, value).expect("our types have no unsized sequences, and a Vec takes every write");
 }
 

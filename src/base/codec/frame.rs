@@ -11,12 +11,12 @@ use super::{DecodeError, Reader};
 /// Bytes of a frame's header.
 pub const HEADER: usize = 12;
 
-/// What a frame is.
+/// The type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum FrameKind {
-    /// An `api::Hello` envelope; the first frame. With [`END`], its sender makes calls of its own on the connection and
-    /// takes nothing else there: no calls, no Raft messages, no pings.
+    /// The first frame of a connection: an `api::Hello` envelope. With [`END`], the sender only makes calls on this
+    /// connection, and accepts no calls, Raft messages or pings.
     Hello = 1,
     /// A request (`codec::request`); opens its stream.
     Request = 2,
@@ -24,13 +24,13 @@ pub enum FrameKind {
     Answer = 3,
     /// A `Status` envelope; ends its stream, or on stream 0 the connection.
     Error = 4,
-    /// u32: the receiver of a stream takes so many more body bytes.
+    /// Flow control: a u32 with the number of additional body bytes that the stream's receiver accepts.
     Credit = 5,
     /// The caller no longer wants the answer.
     Cancel = 6,
     /// A ping body (`codec::request::Ping`).
     Ping = 7,
-    /// The ping's body back, with the answerer's clock.
+    /// The reply to a ping: a ping body with the responder's clock.
     Pong = 8,
     /// Raft messages (`codec::raft_message`), one or more.
     Raft = 9,
@@ -39,19 +39,19 @@ pub enum FrameKind {
 /// Flag: the last frame of its stream.
 pub const END: u8 = 1;
 
-/// Bytes of answer a caller of a stream grants before it sends any [`FrameKind::Credit`].
+/// The initial flow-control window: the answer bytes that may be sent before the first [`FrameKind::Credit`].
 pub const INITIAL_CREDIT: u32 = 256 << 10;
 
 /// A frame's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Bytes of body.
+    /// The length of the body, in bytes.
     pub length: u32,
-    /// What it is.
+    /// The frame's type.
     pub kind: FrameKind,
-    /// [`END`].
+    /// Zero or [`END`].
     pub flags: u8,
-    /// Its stream.
+    /// The number of the stream that the frame belongs to.
     pub stream: u32,
 }
 

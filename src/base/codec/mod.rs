@@ -27,7 +27,7 @@ pub enum DecodeError {
     TooLong {
         /// The length claimed.
         length: u64,
-        /// The most allowed.
+        /// The maximum length.
         limit: u64,
     },
     /// The envelope's version is newer than this build.
@@ -35,13 +35,13 @@ pub enum DecodeError {
     Newer {
         /// The version found.
         found: u8,
-        /// The newest known.
+        /// The newest version that this build can decode.
         known: u8,
     },
-    /// A field has a value that means nothing.
+    /// The named field has an undefined value.
     #[error("a field has an unknown value: {0}")]
     Unknown(&'static str),
-    /// The body is not what its type demands.
+    /// The body is not a valid encoding of the expected type.
     #[error("the body is malformed")]
     Malformed,
 }
@@ -76,7 +76,7 @@ impl<'a> Reader<'a> {
         Ok(u64::from_le_bytes(word))
     }
 
-    /// A u32 length and that many bytes, where fewer are left than the length claims is an error before any allocation.
+    /// Reads a u32 length, then that many bytes. Fails without allocating if the input is too short.
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.u32()?;
         self.take(length as usize)
@@ -87,7 +87,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The first 128 bits of SHA-256: ids that follow from others. Not a secret, but nobody can steer it either.
+/// Returns the first 128 bits of the SHA-256 of `parts`, to derive one id from others. The result is not secret, but an
+/// attacker cannot choose it.
 pub fn digest128(parts: &[&[u8]]) -> u128 {
     let mut context = ring::digest::Context::new(&ring::digest::SHA256);
     for part in parts {

@@ -8,7 +8,7 @@
 //! u32+bytes] | entries u32, each: type u8 | term index u64 | data u32+bytes | context u32+bytes
 //! ```
 //!
-//! Joint configurations are never used, so that a snapshot's configuration is voters and learners.
+//! skep never uses joint consensus, so a snapshot's configuration has only voters and learners.
 
 use bytes::Bytes;
 use protobuf::ProtobufEnum as _;
@@ -16,7 +16,7 @@ use raft::eraftpb::{Entry, EntryType, Message, MessageType, Snapshot};
 
 use super::{DecodeError, Reader};
 
-/// Bytes of an entry beside its data and context.
+/// The encoded size of an entry, excluding its data and context.
 const ENTRY_HEADER: usize = 25;
 
 /// Appends `message` to a frame body.
@@ -115,7 +115,7 @@ fn decode(body: &Bytes, message: &[u8]) -> Result<Message, DecodeError> {
         _ => return Err(DecodeError::Unknown("raft snapshot flag")),
     }
     let count = reader.u32()?;
-    // A count that cannot be is refused before memory is taken for it.
+    // Check the count against the remaining input before allocating for it.
     if count as usize > reader.0.len() / ENTRY_HEADER {
         return Err(DecodeError::Truncated);
     }

@@ -10,11 +10,11 @@ use crate::base::types::api::{Call, DiskLevel, Forwarded};
 /// A decoded request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request<'a> {
-    /// What is asked.
+    /// The call to perform.
     pub call: Call,
-    /// The caller waits so long, milliseconds from the receipt.
+    /// How long the caller waits, in milliseconds from receipt of the request.
     pub deadline_ms: u32,
-    /// Set by a manager that passes the call on.
+    /// The original caller, if a manager forwarded the request.
     pub forwarded: Option<Forwarded>,
     /// The call's own envelope.
     pub body: &'a [u8],
@@ -28,7 +28,7 @@ pub fn encode(call: Call, deadline_ms: u32, forwarded: Option<&Forwarded>, body:
     bytes
 }
 
-/// Appends to `bytes` what stands before the call's own body.
+/// Appends the request header, which precedes the call's body, to `bytes`.
 pub fn encode_head(call: Call, deadline_ms: u32, forwarded: Option<&Forwarded>, bytes: &mut Vec<u8>) {
     let forwarded = forwarded.map(envelope::encode).unwrap_or_default();
     let length = u16::try_from(forwarded.len()).expect("a caller and an address are a few hundred bytes");
@@ -52,24 +52,24 @@ pub fn decode(bytes: &[u8]) -> Result<Request<'_>, DecodeError> {
 /// A ping, and the pong that answers it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ping {
-    /// The sender's monotonic clock, nanoseconds; echoed.
+    /// The monotonic time at which the ping was sent, in nanoseconds. The pong echoes it.
     pub sent_ns: u64,
-    /// The wall clock of whoever sends this frame, milliseconds.
+    /// The sender's wall clock, in milliseconds.
     pub wall_ms: u64,
-    /// Its median sync, microseconds.
+    /// The sender's median disk sync latency, in microseconds.
     pub sync_us: u64,
-    /// Log index of its last state-hash mark, and the hash there.
+    /// The log index and value of the sender's latest state hash.
     pub mark: Option<(u64, u128)>,
-    /// How full its disk is.
+    /// How full the sender's disk is.
     pub disk: DiskLevel,
 }
 
 impl Ping {
-    /// Goes with the index of a mark, and tells its hash from the one that managers of before compute: those are not
-    /// compared, because managers are replaced by newer ones one after the other.
+    /// Flag bit in the index of `mark`: the hash is XXH3. Older managers use another hash function, so their marks must
+    /// be ignored during a rolling upgrade.
     const XXH3: u64 = 1 << 63;
-    /// Goes with the median sync when the disk is full and not only low. Managers of before take that for a very slow disk, and
-    /// do as well with it.
+    /// Flag bit in `sync_us`: the disk is full, not merely low on space. Older managers read the value as a very slow
+    /// disk, which works as well for them.
     const FULL: u64 = 1 << 63;
 
     /// The bytes of a ping or pong body.

@@ -1,4 +1,4 @@
-//! A backup between two parts: the state as it was when it was asked for, and how much of it was sent.
+//! The state of a backup stream: a snapshot of the store, and how much of it has been sent.
 
 use std::sync::Arc;
 
@@ -13,17 +13,17 @@ use crate::base::types::error::{Code, Status};
 use crate::consensus::store::{SnapshotEncoder, State};
 use crate::transport::net::requests::Pull;
 
-/// A part has at most so many bytes: well below the window of a stream, so that a reader that takes its time still sees
-/// progress.
+/// The maximum size of a part. It is well below the flow-control window, so that a slow reader still sees progress.
 const PART_BYTES: usize = 64 << 10;
 
-/// A backup on its way: one part that says what it is of, then the state's bytes as snapshots have them. It holds the
-/// state, which costs what changes meanwhile, and one encoded chunk.
+/// A backup in progress. It sends a [`BackupInfo`], then the state in the snapshot format.
+///
+/// The backup holds one encoded chunk and a copy-on-write snapshot, whose memory cost grows as the store changes.
 ///
 /// Nothing is redacted: a backup without its secrets could not be restored.
 pub struct Backup {
     info: Option<Bytes>,
-    /// With what counts it among those under way, for as long as the state is there.
+    /// The `Arc` counts this backup as running until its snapshot is freed.
     encoder: Heavy<(SnapshotEncoder, Arc<()>)>,
     pending: Bytes,
 }
@@ -36,7 +36,7 @@ impl std::fmt::Debug for Backup {
 }
 
 impl Backup {
-    /// Of `state`, by the manager that `context` describes. It counts as under way while it holds `under_way`.
+    /// Starts a backup of `state` on the manager that `context` describes. The backup holds `under_way` while it runs.
     pub fn new(state: State, context: &Context, now_ms: u64, under_way: Arc<()>) -> Self {
         let info = BackupInfo {
             created_at: Timestamp(now_ms),

@@ -1,13 +1,13 @@
-//! Which objects a list or a watch means.
+//! Filters for lists and watches.
 
 use crate::base::types::api::Filter;
 use crate::base::types::error::{Code, Status};
 use crate::base::types::{Kind, Object, Selector};
 
-/// Values of all fields of one filter. Each object that is looked at is compared with all of them.
+/// The maximum number of values in a filter. Each scanned object is compared with every value.
 const MAX_VALUES: usize = 1000;
 
-/// Whether `filter` is one that can be served.
+/// Refuses a filter with too many values.
 pub(super) fn check_size(filter: &Filter) -> Result<(), Status> {
     let values = values(filter);
     if values > MAX_VALUES {
@@ -17,13 +17,13 @@ pub(super) fn check_size(filter: &Filter) -> Result<(), Status> {
     Ok(())
 }
 
-/// Values of all fields.
+/// Counts the values in all fields of `filter`.
 pub(super) fn values(filter: &Filter) -> usize {
     let Filter { names, name_prefixes, id_prefixes, labels, kinds } = filter;
     names.len() + name_prefixes.len() + id_prefixes.len() + labels.len() + kinds.len()
 }
 
-/// Whether `filter` makes sense for objects of `kind`.
+/// Checks that `filter` is valid for objects of `kind`.
 pub(super) fn check(kind: Kind, filter: &Filter) -> Result<(), Status> {
     check_size(filter)?;
     if !filter.kinds.is_empty() && kind != Kind::Resource {
@@ -33,7 +33,7 @@ pub(super) fn check(kind: Kind, filter: &Filter) -> Result<(), Status> {
     Ok(())
 }
 
-/// Selectors whose union contains everything that `filter` lets through, for the indexes to answer.
+/// Returns index selectors whose union includes every object that matches `filter`.
 pub(super) fn selectors(filter: &Filter) -> Vec<Selector> {
     let names = filter.names.iter().cloned().map(Selector::Name);
     let prefixes = filter.name_prefixes.iter().cloned().map(Selector::NamePrefix);
@@ -48,13 +48,13 @@ pub(super) fn selectors(filter: &Filter) -> Vec<Selector> {
     selectors
 }
 
-/// Whether `filter` lets `object` through.
+/// Whether `object` matches `filter`.
 pub(super) fn matches(filter: &Filter, object: &Object) -> bool {
     identity(filter, object) && labels(filter, object) && kinds(filter, object)
 }
 
 fn identity(filter: &Filter, object: &Object) -> bool {
-    // Thousands of watchers compare every change with theirs.
+    // Hot path: thousands of watchers may run this for every change.
     let Filter { names, name_prefixes, id_prefixes, .. } = filter;
     let named = || names.iter().any(|name| object.has_name(name));
     let begins = || name_prefixes.iter().any(|prefix| object.has_name_prefix(prefix));
@@ -125,7 +125,7 @@ mod tests {
             (filter(|f| f.names = vec![text("we")]), (false, false)),
             (filter(|f| f.name_prefixes = vec![text("WE"), text("s")]), (true, true)),
             (filter(|f| f.id_prefixes = vec![id.clone()]), (true, false)),
-            // Alternatives for these kinds.
+            // For configs and resources, a match of either the name or the id is enough.
             (filter(|f| (f.names, f.id_prefixes) = (vec![text("soup")], vec![id.clone()])), (true, true)),
             (filter(|f| f.labels = [(text("tier"), None)].into()), (true, false)),
             (filter(|f| f.labels = [(text("tier"), Some(text("1")))].into()), (true, false)),

@@ -10,8 +10,10 @@ use super::{Context, report};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Answers a GET: status code, content type, body. `/healthz` says that the process answers, `/readyz` whether this
-/// manager takes part in a swarm that has a leader, `/metrics` what it counts.
+/// Answers a GET with a status code, a content type and a body.
+///
+/// `/healthz` succeeds whenever the process responds. `/readyz` succeeds if this manager belongs to a swarm that has a
+/// leader. `/metrics` returns the Prometheus metrics.
 pub fn http(path: &str, context: &Context, store: &Store, metrics: &Metrics) -> (u16, &'static str, String) {
     match path.split('?').next().unwrap_or_default() {
         "/healthz" => (200, TEXT, "ok\n".to_owned()),
@@ -43,8 +45,8 @@ fn not_ready(context: &Context, store: &Store) -> Option<String> {
     }
 }
 
-/// What is read off the context and the store at this moment. Not kept in the registry, where a peer that left or a kind
-/// that emptied would stand for ever with its last number.
+/// Renders gauges from the current context and store. They bypass the metrics registry, which would keep the last value
+/// of a removed peer or an emptied kind forever.
 fn gauges(context: &Context, store: &Store) -> String {
     let raft = &context.raft;
     let (revision, objects) = store
@@ -78,7 +80,7 @@ fn gauges(context: &Context, store: &Store) -> String {
     text
 }
 
-/// One metric with its labels; nothing when there is nothing to say.
+/// Appends one metric family, unless `values` is empty.
 fn family<V: Into<i128>>(text: &mut String, name: &str, values: impl IntoIterator<Item = (String, V)>) {
     let samples: Vec<_> = values.into_iter().map(|(labels, value)| (labels, value.into())).collect();
     write_gauges(text, name, &samples);

@@ -1,5 +1,5 @@
-//! Orders to raft: handing over, leaving, joining, moving. Raft carries them out; here they are understood and checked
-//! against the store.
+//! Validates membership requests against the store: leadership transfer, leave, join and change of address. Raft
+//! carries them out.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -21,7 +21,7 @@ pub(super) fn admin(state: &State, context: &Context, request: &Incoming, admin:
             Err(status) => Step::RefuseIfConfirmed(status),
         },
         Admin::Snapshot => Step::Raft(Order::Snapshot),
-        // Passed on, it would take out the leader and not the manager that was asked.
+        // A forwarded request would remove the leader instead of the manager that received it.
         Admin::Leave { .. } if request.forwarded => {
             Step::Refuse(Status::new(Code::InvalidArgument, "the request to leave must be made on the manager itself"))
         }
@@ -33,7 +33,7 @@ pub(super) fn admin(state: &State, context: &Context, request: &Incoming, admin:
     }
 }
 
-/// The voter that a person means: by host name, node id or the beginning of one.
+/// Finds a voter by host name, node id or id prefix.
 fn voter(state: &State, reference: &str) -> Result<NodeId, Status> {
     let stored = state
         .resolve(Kind::Node, reference)
@@ -70,7 +70,7 @@ pub(super) fn join(state: &State, request: &Incoming, join: JoinRequest) -> Step
         let hint = "start it on an empty data directory with a join token: `skep token show --role manager` prints one";
         return Step::RefuseIfConfirmed(Status::new(Code::PermissionDenied, message).with_hint(hint));
     }
-    // Raft knows only the level of this build. A swarm that is still at a lower one admits managers of that level.
+    // Raft compares with this build's level, but a joining manager needs only the swarm's level, as checked above.
     Step::Raft(Order::Join {
         node_id,
         addr,
@@ -107,8 +107,8 @@ pub(super) fn resolve_address(state: &State, which: ResolveAddress) -> Step<Feed
     }
 }
 
-/// The address under which a node wants to be reached. One without an IP of its own (`0.0.0.0:4242`) means "the one you
-/// see me under".
+/// Validates a node's advertised address. An unspecified IP, as in `0.0.0.0:4242`, is replaced by the `observed` source
+/// IP of the connection.
 fn advertised(advertise: &str, observed: &str) -> Result<String, Status> {
     let bad = |why: &str| {
         Status::new(Code::InvalidArgument, format!("the advertised address {advertise:?} cannot be used: {why}"))
@@ -122,7 +122,7 @@ fn advertised(advertise: &str, observed: &str) -> Result<String, Status> {
             return Ok(advertise.to_owned());
         }
         let seen: SocketAddr = observed.parse().map_err(|_| bad("it names no host, and none was observed"))?;
-        // A v4 caller on a v6 socket.
+        // An IPv6 socket reports an IPv4 caller as a mapped address.
         let ip: IpAddr = seen.ip().to_canonical();
         return Ok(SocketAddr::new(ip, socket.port()).to_string());
     }

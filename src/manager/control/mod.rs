@@ -82,7 +82,7 @@ pub enum Feed {
 }
 
 impl Feed {
-    /// Whether it holds a state of some time ago, whatever has changed since.
+    /// Whether the stream keeps a snapshot of the store in memory.
     pub fn holds(&self) -> bool {
         match self {
             Self::Watch(watch) => watch.has_snapshot(),
@@ -95,7 +95,7 @@ impl Feed {
         matches!(self, Self::Watch(watch) if watch.can_wait())
     }
 
-    /// Whether a pull may find something after these news.
+    /// Whether a pull may return something after the changes in `news`.
     pub fn has_news(&mut self, news: &RecentChanges) -> bool {
         match self {
             Self::Watch(watch) => watch.has_news(news),
@@ -104,41 +104,42 @@ impl Feed {
     }
 }
 
-/// Backups that one manager makes at a time: each holds a state of its own.
+/// The maximum number of concurrent backups on one manager. Each holds its own snapshot of the store.
 const MAX_BACKUPS: usize = 2;
-/// Bytes of changes that idle streams are asked about at once; who is further behind pulls them.
+/// The most bytes of changes offered to idle streams at once. A stream that lags further polls the event ring itself.
 const NEWS_BYTES: u64 = 2 * WAITING_BYTES;
-/// Bytes of changes that may wait in the ring until they are.
+/// Changes may accumulate in the event ring up to this size before they are offered to idle streams.
 const WAITING_BYTES: u64 = 256 << 10;
-/// A ring from which no change of one object, as requests make them, pushes those: an update counts twice, what it replaces once.
+/// The smallest event ring in which changes may accumulate. One more write must not evict them, and an update takes up
+/// to three times the object's size: twice for the new version, and once for the old.
 const ROOMY_BYTES: u64 = WAITING_BYTES + 3 * MAX_CHANGE_BYTES as u64;
-/// An [`Answer::Written`]: version, variant, id and revision.
+/// The encoded size of an [`Answer::Written`]: version, variant, id and revision.
 const WRITTEN_BYTES: usize = 1 + 4 + 16 + 8;
 
-/// What a manager knows beside its store. The node refreshes it; it may be a little old.
+/// A manager's local status, which is not in the store. The node refreshes it, so it may be slightly stale.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Context {
     /// This node.
     pub node_id: NodeId,
     /// The swarm.
     pub cluster_id: ClusterId,
-    /// The host name, for as long as the store does not know this node.
+    /// The host name to report until this node is in the store.
     pub hostname: String,
-    /// Its state directory, for messages.
+    /// This node's data directory, for messages.
     pub data_dir: String,
     /// The version of this build.
     pub version: String,
-    /// This node's own median sync, microseconds.
+    /// This node's median disk sync latency, in microseconds.
     pub sync_us: u64,
-    /// What raft says of itself.
+    /// Raft's latest status.
     pub raft: RaftReport,
     /// Links to peers.
     pub links: Vec<LinkReport>,
-    /// Managers whose disks take no entries.
+    /// The managers whose disks are too full to append log entries.
     pub full_disks: BTreeSet<NodeId>,
     /// This node's certificate.
     pub certificate: Option<CertificateReport>,
-    /// What people should be warned of besides.
+    /// Additional warnings for the operator.
     pub notices: Vec<String>,
 }
 
@@ -148,22 +149,22 @@ impl Context {
         self.raft.state == RaftState::Joining
     }
 
-    /// The leader's identity, if it is known who leads.
+    /// The leader's node id, if a leader is known.
     pub fn leader(&self) -> Option<NodeId> {
         let leader = self.raft.leader?;
         self.raft.members.iter().find(|member| member.raft_id == leader).map(|member| member.node_id)
     }
 }
 
-/// The service.
+/// The control service of one manager.
 #[derive(Debug)]
 pub struct Control {
     store: Arc<Store>,
-    /// What this manager knows beside its store.
+    /// This manager's local status.
     pub context: Context,
-    /// Shared with each backup that is being made.
+    /// Each running backup holds a clone, so the reference count gives their number.
     backups: Arc<()>,
-    /// What idle streams have been asked about.
+    /// The last revision that was offered to idle streams.
     looked_at: Revision,
 }
 
@@ -173,13 +174,14 @@ impl Control {
         Self { store, context, backups: Arc::new(()), looked_at: Revision(0) }
     }
 
-    /// The store it decides from.
+    /// The store that the service reads.
     pub const fn store(&self) -> &Arc<Store> {
         &self.store
     }
 
-    /// Decides what to do with a request, as [`Responder::decide`](crate::transport::net::requests::Responder::decide) wants it.
-    /// `now_ms` is the wall clock, for the times of objects. Calls of the CA are not known here.
+    /// Decides what to do with a request, for
+    /// [`Responder::decide`](crate::transport::net::requests::Responder::decide). `now_ms` is the wall clock, used for
+    /// the timestamps of objects. Calls to the CA are refused as unimplemented.
     pub fn decide(&self, request: &Incoming, attempt: u32, confirmed: bool, now_ms: u64) -> Step<Feed> {
         if let Some(step) = self.stranger(request, confirmed) {
             return step;
@@ -205,7 +207,7 @@ impl Control {
                 Ok(what) => query::decide(&self.store, &what, confirmed, &self.context),
                 Err(status) => Step::Refuse(status),
             },
-            // What there is would look like a swarm without anything in it.
+            // A joining manager's store is empty, so the watch would show an empty swarm.
             Call::Watch if self.context.joining() => Step::Refuse(query::not_joined()),
             Call::Watch => match decode(request) {
                 Ok(watch) => match Watch::begin(&self.store, watch) {
@@ -253,10 +255,11 @@ impl Control {
                 Ok(which) => self.store.view(|state| membership::resolve_address(state, which)),
                 Err(status) => Step::Refuse(status),
             },
-            // That the caller reached this process, and that it is who its certificate says, is all that is asked.
+            // Any answer proves that this process is reachable and owns its certificate.
             Call::Health => Step::Answer(encode(&Answer::Done)),
             Call::Snapshot => Step::Elsewhere,
-            // A leader that was deposed and does not know it would have a joiner seal its keys under one that nobody has any more.
+            // A deposed leader could return an outdated key. A joining manager would then seal its keys with an unlock
+            // key that nobody has.
             Call::GetUnlockKey if !confirmed => Step::Barrier,
             Call::GetUnlockKey => match self.store.view(query::unlock_key) {
                 Ok(answer) => Step::Answer(encode(&answer)),
@@ -279,11 +282,11 @@ impl Control {
         }
     }
 
-    /// Turns the outcome of a proposed change into the caller's answer, as
-    /// [`Responder::ended`](crate::transport::net::requests::Responder::ended) wants it.
+    /// Turns the outcome of a proposed change into the caller's answer, for
+    /// [`Responder::ended`](crate::transport::net::requests::Responder::ended).
     pub fn ended(&self, request: &Incoming, object: Option<ObjectId>, outcome: &Outcome) -> Step<Feed> {
         if let (Outcome::Committed(revision), Some(id)) = (outcome, object) {
-            // Every client of every write waits for this one: it takes no more memory than it is long.
+            // Every successful write gets this answer, so allocate exactly its size.
             let mut answer = Vec::with_capacity(WRITTEN_BYTES);
             envelope::encode_into(&Answer::Written { id, revision: *revision }, &mut answer);
             return Step::Answer(answer.into());
@@ -294,8 +297,10 @@ impl Control {
         }
     }
 
-    /// The newest changes, of those that were not given yet, for [`Feed::has_news`]. With `may_wait` none while they are few and
-    /// safe in the ring: to ask a thousand watchers about a few takes as long as about many.
+    /// Returns the latest changes that were not returned before, for [`Feed::has_news`].
+    ///
+    /// With `may_wait`, returns `None` while the changes are small and safe from eviction. Batching saves time, because
+    /// checking a thousand watchers costs about the same for a few changes as for many.
     pub fn news(&mut self, may_wait: bool) -> Option<RecentChanges> {
         let news = self.store.news(self.looked_at, NEWS_BYTES);
         let is_little = || news.bytes_after(self.looked_at).is_some_and(|bytes| bytes < WAITING_BYTES);
@@ -306,7 +311,7 @@ impl Control {
         Some(news)
     }
 
-    /// The next part of a stream, as [`Responder::pull`](crate::transport::net::requests::Responder::pull) wants it.
+    /// Returns the next part of a stream, for [`Responder::pull`](crate::transport::net::requests::Responder::pull).
     pub fn pull(&self, now: Instant, feed: &mut Feed, room: usize) -> Pull {
         match feed {
             Feed::Watch(watch) => watch.pull(&self.store, now, room),
@@ -314,9 +319,11 @@ impl Control {
         }
     }
 
-    /// A node that is not in the store may ask for nothing, whatever its certificate says. That one was removed is certain
-    /// for managers, which are written down; of anybody else a manager that lags would say the same of one that it has not
-    /// heard of yet, and so a round must prove it. Managers talk among themselves before they know each other.
+    /// Refuses a request from a node that is not in the store, even if its certificate is valid.
+    ///
+    /// The store records removed managers, so they are refused at once. Any other missing node may be too new for a
+    /// lagging manager to know, so its refusal needs a read barrier first. Some calls between managers are exempt,
+    /// because managers communicate before they have each other in their stores.
     pub(crate) fn stranger<W>(&self, request: &Incoming, confirmed: bool) -> Option<Step<W>> {
         let node_id = request.caller.node_id()?;
         let removed = || {
@@ -325,7 +332,7 @@ impl Control {
         match self.store.view(|state| state.standing(node_id)) {
             Standing::Removed => Some(Step::Refuse(removed())),
             Standing::Unknown if is_between_managers(request.call) => None,
-            // The founder's own object is in its first change.
+            // In a new swarm, the first manager is not in the store until the first change is applied.
             Standing::Unknown if self.store.view(|state| state.cluster().is_none()) => None,
             Standing::Unknown if confirmed => Some(Step::Refuse(removed())),
             Standing::Unknown => Some(Step::RefuseIfConfirmed(removed())),
@@ -334,7 +341,7 @@ impl Control {
     }
 }
 
-/// What a manager answers to one that it does not know.
+/// Whether a manager accepts `call` from a manager that is not in its store yet.
 const fn is_between_managers(call: Call) -> bool {
     matches!(call, Call::Snapshot | Call::ResolveAddress | Call::Health)
 }

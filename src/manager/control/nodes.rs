@@ -1,7 +1,7 @@
-//! What may be asked of a node: its role, its availability, its labels, and that it goes.
+//! Requests to remove a node, or to change its role, availability or labels.
 //!
-//! A request only writes down what is wanted; the leader's services make it so. Here is decided what must not be wanted:
-//! a swarm without a manager, or without a reachable majority.
+//! A request only records the desired state, and the leader's services act on it. This module refuses a request that
+//! would leave the swarm without a manager or without a reachable majority.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::consensus::store::{State, Stored};
 use super::write::Reject;
 use super::{refusal, validate};
 
-/// What a person asks of a node; `None` leaves it.
+/// The requested changes to a node. `None` leaves a field unchanged.
 pub(super) struct Wanted<'a> {
     pub role: Option<Role>,
     pub availability: Option<Availability>,
@@ -85,9 +85,10 @@ pub(super) fn remove(
         return Err(Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
     }
     if !is_member {
-        // Of this version: what is revoked is the certificate that this object knows of.
+        // Require this version, so that the revocation covers the node's latest certificate.
         let version = Some(node.meta.version);
-        // Who is removed by force is perhaps in the wrong hands. Others are gone, and not remembered for months.
+        // A node removed by force may be compromised, so revoke its certificate. An ordinary worker that is down needs
+        // no revocation, which would stay in the store for months.
         let forced = Some(node.certificate.expires_at).filter(|until| force && until.0 > 0);
         let revoke = node.revoked_until().max(forced).map(|until| Operation::Revoke { node: node.id, until });
         let remove = Operation::Remove { kind: Kind::Node, id: node.id.into(), version };
@@ -103,8 +104,9 @@ pub(super) fn remove(
     Ok(operations)
 }
 
-/// Whether the swarm can do without a manager, and what must still be so when the change is applied: that somebody who
-/// stays was not asked to go meanwhile.
+/// Checks that the swarm keeps a manager and a reachable majority without `node`.
+///
+/// Returns a version condition on one remaining manager. The change then fails if that manager is demoted concurrently.
 fn guard(state: &State, node: &Node, attempted: &str, reachable: &[NodeId]) -> Result<Option<Operation>, Reject> {
     let Some(Member { role: MemberRole::Voter, .. }) = state.member_of(node.id) else { return Ok(None) };
     let others = || state.members().values().filter(|m| m.role == MemberRole::Voter && m.node_id != node.id);

@@ -1,4 +1,4 @@
-//! Reads.
+//! Answers read requests.
 
 use std::sync::Arc;
 
@@ -15,17 +15,18 @@ use super::Feed;
 use super::write::attempt_id;
 use super::{Context, encode, filter, redact, refusal, report, rotate};
 
-/// Objects that one page of a list looks at. A label that few have is looked for in all of them, on the thread that serves
-/// every socket: 1.3 to 3 ms at a time.
+/// The maximum number of objects scanned for one page of a list. A filter on a rare label scans every object, and runs
+/// on the thread that serves all sockets. This limit keeps each scan to 1.3 to 3 ms.
 const LOOKS: usize = 10_000;
 
-/// So many looks take about as long with this filter: comparing with sixteen values takes as long as a look without any.
+/// The scan limit for `filter`, scaled to keep the scan time constant. Sixteen filter values double the cost per
+/// object.
 pub(super) fn looks(filter: &Filter) -> usize {
     LOOKS * 16 / (16 + filter::values(filter))
 }
 
-/// Decides on a read: answers from this manager alone at once, anything else only from a store that is as new as the
-/// request, unless the caller wants it stale.
+/// Decides how to answer a query. Reports on this manager are answered at once. Other queries wait for a read barrier,
+/// unless the caller accepts stale data.
 pub(super) fn decide(store: &Store, asked: &Query, confirmed: bool, context: &Context) -> Step<Feed> {
     let local = matches!(asked.what, QueryKind::Status | QueryKind::Members | QueryKind::Raft);
     if !local && context.joining() {
@@ -37,14 +38,14 @@ pub(super) fn decide(store: &Store, asked: &Query, confirmed: bool, context: &Co
     answer(store, &asked.what, context).map_or_else(Step::Refuse, Step::Answer)
 }
 
-/// This manager has no state yet.
+/// The error for a manager that has not received the swarm's state yet.
 pub(super) fn not_joined() -> Status {
     Status::new(Code::Unavailable, "this node has not joined the swarm yet")
         .with_hint("`skep status` shows how far it is")
 }
 
-/// One thing is found under the lock: that takes less than cloning the state, and a clone makes the writer copy its way to
-/// what it changes next. A page of a list is made from a clone, so that the writer does not wait for it.
+/// Looks up a single object under the store's lock. That is cheaper than a snapshot, which also forces the writer to
+/// copy on write. Lists use a snapshot, so that they do not block the writer.
 fn answer(store: &Store, what: &QueryKind, context: &Context) -> Result<Bytes, Status> {
     match what {
         QueryKind::Inspect(kind, reference) => {
@@ -60,7 +61,7 @@ fn answer(store: &Store, what: &QueryKind, context: &Context) -> Result<Bytes, S
     }
 }
 
-/// Answers from `state` and `context` as they are.
+/// Answers a query from `state` and `context`, without a read barrier.
 pub fn query(state: &State, what: &QueryKind, context: &Context) -> Result<Answer, Status> {
     match what {
         QueryKind::Status => Ok(Answer::Status(Box::new(report::status(state, context)))),
@@ -79,7 +80,7 @@ fn list(state: &State, kind: Kind, wanted: &Filter, after: Option<ObjectId>) -> 
     page(state, kind, wanted, after, looks(wanted))
 }
 
-/// A page for which at most `looks` objects are looked at.
+/// Returns one page of a list, scanning at most `looks` objects.
 pub(super) fn page(
     state: &State,
     kind: Kind,
@@ -140,7 +141,7 @@ fn token(state: &State, role: Role) -> Result<Answer, Status> {
     Ok(Answer::Token(crate::base::types::object::Sensitive(token.clone().into_bytes())))
 }
 
-/// What managers seal their keys under, with the version of the settings that say so.
+/// Returns the key that seals the managers' keys, and the version of the cluster object that holds it.
 pub(super) fn unlock_key(state: &State) -> Result<Answer, Status> {
     let cluster = state.cluster().ok_or_else(|| {
         Status::new(Code::Unavailable, "the swarm has no settings yet")
@@ -149,7 +150,7 @@ pub(super) fn unlock_key(state: &State) -> Result<Answer, Status> {
     Ok(Answer::UnlockKey { key: cluster.unlock_key().cloned(), version: cluster.meta.version })
 }
 
-/// What became of a write: the last of its attempts that was judged tells.
+/// Reports the outcome of a write, which is the outcome of its last recorded attempt.
 fn change(state: &State, id: ChangeId, after: Revision) -> ChangeReport {
     let attempts =
         (0..=crate::transport::net::requests::MAX_REBUILDS).map_while(|n| state.remembered(attempt_id(id, n)));

@@ -1,7 +1,7 @@
-//! What of an object may leave a manager. One place, for lists, inspections and watches.
+//! Removes sensitive fields from objects, for lists, inspections and watches.
 //!
-//! Secrets, tokens and the cluster are written as whitelists: the copies name every field, so that a field added to them does not
-//! compile until somebody has decided here whether people may see it.
+//! Secrets, tokens and the cluster are copied field by field. A new field therefore fails to compile until it is either
+//! shown or redacted here.
 
 use std::borrow::Cow;
 
@@ -17,7 +17,7 @@ pub fn redact(object: &Object) -> Object {
     shown(object).into_owned()
 }
 
-/// [`redact`] without a copy of what has nothing to hide.
+/// Like [`redact`], but borrows an object that has no sensitive fields.
 pub(super) fn shown(object: &Object) -> Cow<'_, Object> {
     Cow::Owned(match object {
         Object::Secret(secret) => redact_secret(secret).into(),
@@ -45,7 +45,7 @@ pub(super) fn shown(object: &Object) -> Cow<'_, Object> {
     })
 }
 
-/// Whether the swarm made the object for itself: such objects are in no list and no watch.
+/// Whether the object is internal to the swarm. Lists and watches omit such objects.
 pub fn is_internal(object: &Object) -> bool {
     match object {
         Object::Secret(secret) => secret.internal,
@@ -54,7 +54,7 @@ pub fn is_internal(object: &Object) -> bool {
     }
 }
 
-/// Bytes of the stored encoding that [`redact`] leaves out, about.
+/// The approximate number of encoded bytes that [`redact`] removes.
 pub(super) fn hidden_bytes(object: &Object) -> usize {
     match object {
         Object::Secret(secret) => secret.spec.data.0.len(),
@@ -85,7 +85,7 @@ fn redact_secret(secret: &Secret) -> Secret {
     }
 }
 
-/// The digest goes too: nobody needs it, and whoever has it can try secrets against it.
+/// Removes the secret's digest. No client needs it, and it would allow guessing the secret offline.
 fn redact_token(token: &Token) -> Token {
     let Token { id, meta, annotations, role, expires_at, uses_left, root_digest, secret_digest: _ } = token;
     Token {

@@ -1,4 +1,4 @@
-//! Refusals in words: with the names that a person typed, and what to type next.
+//! Error messages for refused requests. They repeat the names that the user gave, and suggest a next step.
 
 use std::borrow::Cow;
 
@@ -10,10 +10,10 @@ use crate::consensus::store::{MAX_CANDIDATES, ResolveError, State};
 
 /// How many objects a message names before it says "and more".
 const NAMED: usize = 10;
-/// How much of what somebody typed a message repeats, in characters.
+/// The maximum number of characters of user input that a message repeats.
 const QUOTED: usize = 200;
 
-/// The object that `reference` means does not exist, or is not one.
+/// The error for a `reference` that matches no object, or several.
 pub(super) fn unresolved(state: &State, kind: Kind, reference: &str, error: &ResolveError) -> Status {
     match error {
         ResolveError::NotFound => not_found(kind, reference),
@@ -33,7 +33,7 @@ pub(super) fn unresolved(state: &State, kind: Kind, reference: &str, error: &Res
     }
 }
 
-/// What somebody typed, in a message: a whole list by mistake, perhaps.
+/// Truncates user input for a message. The user may have passed a whole list by mistake.
 fn quoted(text: &str) -> Cow<'_, str> {
     match text.char_indices().nth(QUOTED) {
         Some((end, _)) => Cow::Owned(format!("{}…", &text[..end])),
@@ -78,7 +78,7 @@ pub(super) fn out_of_sequence(kind: Kind, what: &str, expected: Option<Revision>
         (None, _) => format!("update out of sequence: {kind} {what} changed meanwhile"),
     };
     let hint = match kind {
-        // There is but one.
+        // There is only one cluster, so the command takes no name.
         Kind::Cluster => "read it again with `skep cluster inspect`, and use the version shown".to_owned(),
         _ => format!("read it again with `skep {kind} inspect {what}`, and use the version shown"),
     };
@@ -97,7 +97,7 @@ pub(super) fn in_use(kind: Kind, name: &str, by: Kind, users: &[String]) -> Stat
     Status::new(Code::InvalidArgument, message).with_hint(hint)
 }
 
-/// The outcome is out of the ring's reach: asking again cannot change that.
+/// The error for a change whose outcome the store no longer remembers. A retry cannot help.
 pub(super) fn forgotten() -> Status {
     let mut status = Status::new(Code::Unknown, FORGOTTEN)
         .with_hint("check whether the change took effect; if not, run the command again without `--change-id`");
@@ -105,7 +105,7 @@ pub(super) fn forgotten() -> Status {
     status
 }
 
-/// A refusal that no request of this service should meet, in plain words.
+/// A generic message for a refusal that this service's requests do not normally cause.
 pub(super) fn other(refusal: &Refusal) -> Status {
     match refusal {
         Refusal::Invalid(cause) => Status::new(Code::InvalidArgument, cause.to_string()),

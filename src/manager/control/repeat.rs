@@ -1,5 +1,7 @@
-//! What a change did that was carried out before: for the answer to a write that comes again under the same id, and to tell
-//! a command that was given the id of another one. The events say it, for as long as they are kept.
+//! Handles a write whose change id was already committed.
+//!
+//! A retry gets the original answer, and a different command that reuses the id is refused. Both rely on the events of
+//! the original change, which the store keeps for a limited time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use crate::consensus::store::{State, Store};
 
 use super::write::object_id;
 
-/// The events of a change, if they are still here.
+/// The events of the change at `revision`, if the event ring still holds them.
 fn events(store: &Store, revision: Revision) -> Option<Arc<EventBatch>> {
     let before = Revision(revision.0.saturating_sub(1));
     let lineage = store.view(State::lineage);
@@ -40,14 +42,14 @@ pub(super) fn written(store: &Store, request: &WriteRequest, revision: Revision)
         Write::ApproveNode { node } => (Kind::Node, node.as_str()),
         Write::UpdateNode { node, .. } | Write::RemoveNode { node, .. } => (Kind::Node, node.as_str()),
     };
-    // A name may have changed hands since.
+    // Prefer the event, because the name may now belong to another object.
     let event = events(store, revision).and_then(|batch| {
         batch.events.iter().map(|event| &event.object.object).find(|object| object.kind() == kind).map(Object::id)
     });
     let by_reference = || match kind {
         Kind::Cluster => store.view(|state| state.cluster().map(|cluster| cluster.id.into())),
         Kind::Token if reference.is_empty() => {
-            // Of an earlier command it is another one, and no longer to be found.
+            // A rerun command generates a new token, so this finds the original only if the same request was resent.
             let Write::CreateToken { token, .. } = &request.write else { return None };
             let token: JoinToken = std::str::from_utf8(&token.0).ok()?.parse().ok()?;
             let id = token.object_id();
@@ -61,9 +63,10 @@ pub(super) fn written(store: &Store, request: &WriteRequest, revision: Revision)
     event.or_else(by_reference).unwrap_or_default()
 }
 
-/// Why a write is not the one that was committed at this revision under its id. A command that is given again with
-/// `--change-id` gets the answer of the first time; with the id of another one it would be called done, and nothing would
-/// have happened. What made a thing of chance, such as a token, need not be the same.
+/// Returns an error if `request` differs from the write that was committed at `revision` under the same change id.
+///
+/// A command repeated with `--change-id` gets the original answer. Without this check, a different command with that id
+/// would report success and do nothing. Randomly generated values, such as tokens, are not compared.
 pub(super) fn mistaken(store: &Store, request: &WriteRequest, revision: Revision) -> Option<Status> {
     let batch = events(store, revision)?;
     let first = batch.events.first()?;
@@ -82,7 +85,7 @@ pub(super) fn mistaken(store: &Store, request: &WriteRequest, revision: Revision
     Some(Status::new(Code::InvalidArgument, message).with_hint(hint))
 }
 
-/// Whether the write could have done this.
+/// Whether `request` could have caused `event`.
 fn is_of(event: &Event, request: &WriteRequest) -> bool {
     let object = &event.object.object;
     let did = |action, kind, reference: &str| {

@@ -1,4 +1,4 @@
-//! What a manager says of itself and of the group.
+//! A manager's status reports and warnings, about itself and the Raft group.
 
 use super::{Context, refusal, rotate};
 use crate::base::pki;
@@ -13,12 +13,13 @@ use crate::base::types::{
 };
 use crate::consensus::store::State;
 
-/// Clocks further apart than this confuse people who read logs and certificates.
+/// The clock offset that causes a warning. Larger offsets make the times in logs and certificates confusing.
 const CLOCK_WARNING_MS: u64 = 2000;
-/// A median sync above this holds up every write, and soon heartbeats. etcd asks for 10 ms at the 99th percentile.
+/// The median sync latency that causes a warning. A slower disk delays every write, and eventually heartbeats. For
+/// comparison, etcd recommends 10 ms at the 99th percentile.
 const SYNC_WARNING_US: u64 = 100_000;
-/// How the notice of a manager begins that a later history of its swarm turns away. Recovering that one too would make yet
-/// another swarm.
+/// The prefix of the notice that a manager shows when a recovered or restored swarm rejects it. Hints must not suggest
+/// `skep recover` for such a manager, because that would create yet another swarm.
 pub const OUTLIVED: &str = "a swarm that was recovered or restored turns this manager away";
 
 pub(super) fn status(state: &State, context: &Context) -> StatusReport {
@@ -57,8 +58,8 @@ pub(super) fn status(state: &State, context: &Context) -> StatusReport {
     }
 }
 
-/// What a node says of itself before it is a member; `waiting_for` in words, such as "asking 10.0.0.7:4242 for a
-/// certificate".
+/// The status of a node that is not a member yet. `waiting_for` describes its current step, such as "asking
+/// 10.0.0.7:4242 for a certificate".
 pub fn joining_status(node_id: NodeId, cluster_id: ClusterId, name: &str, waiting_for: &str) -> StatusReport {
     StatusReport {
         node_id,
@@ -84,7 +85,7 @@ pub fn joining_status(node_id: NodeId, cluster_id: ClusterId, name: &str, waitin
     }
 }
 
-/// What a manager says of itself while its keys are locked.
+/// The status of a manager whose keys are locked.
 pub fn locked_status(node_id: NodeId, cluster_id: ClusterId, name: &str) -> StatusReport {
     let warning = "its keys are locked: give the unlock key with `skep unlock`";
     StatusReport {
@@ -119,11 +120,13 @@ pub(super) fn members(state: &State, context: &Context) -> Vec<MemberReport> {
     raft.members.iter().map(report).collect()
 }
 
-/// What to tell callers while no leader is known and this manager sees no reachable majority; `None` while it sees one,
-/// because then a leader will soon be there. Says what a person needs: how many managers there are, how many can be
-/// reached, how many are needed, who led last and how long ago, and what this manager was told that may be the reason.
+/// The error for callers while no leader is known and no majority is reachable. Returns `None` if a majority is
+/// reachable, because a leader will then be elected soon.
 ///
-/// The same for a leader that cannot begin, because a majority needs a manager whose disk is full.
+/// The message counts the total, reachable and required managers. It also names the last leader, and includes any
+/// notices that may explain the outage.
+///
+/// Also returns an error on an elected leader that cannot serve because its majority needs a manager with a full disk.
 pub fn no_majority(state: &State, context: &Context) -> Option<Status> {
     let raft = &context.raft;
     if raft.state == RaftState::Leader && !raft.serving {
@@ -183,7 +186,7 @@ fn no_majority_with_room(state: &State, context: &Context) -> Option<Status> {
     Some(Status::new(Code::Unavailable, message).with_hint(hint))
 }
 
-/// Names and addresses of some voters, for a sentence.
+/// Lists the names and addresses of the voters that `which` selects, for a message.
 fn places(state: &State, context: &Context, which: impl Fn(&Member) -> bool) -> String {
     let place = |member: &Member| format!("{} at {}", name(state, context, member.node_id), member.addr);
     voters(context).filter(|member| which(member)).map(place).collect::<Vec<_>>().join(" and ")
@@ -212,7 +215,7 @@ fn warnings(state: &State, context: &Context) -> Vec<String> {
         warnings.extend(clock_warning(&name, link));
         warnings.extend(sync_warning(&name, link.sync_us));
         if link.disk_low {
-            // A ping does not tell a lost log from a full disk.
+            // A ping reports a lost log and a full disk in the same way.
             let is_full = context.full_disks.contains(&link.node_id);
             let or_lost = if is_full { " (or its log was removed: see `skep status` there)" } else { "" };
             warnings.push(format!("the disk of {name} is almost full: it takes no changes while it leads{or_lost}"));
@@ -225,7 +228,7 @@ fn warnings(state: &State, context: &Context) -> Vec<String> {
     warnings
 }
 
-/// What is wrong with this number of managers: an even one tolerates no more failures than one less.
+/// Warns about an even number of managers, which tolerates no more failures than the odd number below it.
 pub fn even_managers(managers: usize) -> Option<String> {
     match managers {
         2 => Some("2 managers tolerate no failure: losing either stops the swarm; add a third".to_owned()),
@@ -238,7 +241,7 @@ pub fn even_managers(managers: usize) -> Option<String> {
     }
 }
 
-/// Nodes that wait for a person, or for an authority that can sign.
+/// Warns about nodes that await approval or a certificate, or that report a problem.
 fn waiting_warnings(state: &State) -> Vec<String> {
     let mut warnings = Vec::new();
     let pending = state.find(Kind::Node, &[Selector::Membership(MembershipState::Pending)]);
@@ -254,7 +257,7 @@ fn waiting_warnings(state: &State) -> Vec<String> {
         _ => false,
     };
     warnings.extend(state.iter(Kind::Node).find_map(|stored| match &stored.object {
-        // What is said of one that is there is trouble.
+        // A ready node has a status message only if something is wrong.
         Object::Node(node) if node.status.state == NodeState::Ready && !node.status.message.is_empty() => {
             let (name, id) = (&node.description.hostname, node.id);
             Some(format!("node {id} ({name}): {}", node.status.message))
@@ -273,7 +276,7 @@ fn clock_warning(name: &str, link: &LinkReport) -> Option<String> {
     clock_words(name, link.clock_offset_ms.saturating_add_unsigned(crate::base::sys::time::correction_ms()))
 }
 
-/// What to say when another machine's clock, `offset` milliseconds ahead of ours, is too far from it.
+/// Warns if another machine's clock differs too much from ours. `offset` is how far ahead it is, in milliseconds.
 pub fn clock_words(name: &str, offset: i64) -> Option<String> {
     (offset.unsigned_abs() > CLOCK_WARNING_MS).then(|| {
         let direction = if offset > 0 { "ahead of" } else { "behind" };
@@ -284,21 +287,24 @@ pub fn clock_words(name: &str, offset: i64) -> Option<String> {
     })
 }
 
-/// Milliseconds from this machine's clock to the time to sign certificates at: none, unless the clocks of most managers agree that
-/// it is hours away from theirs. A certificate from next week would lock its node out until then.
+/// The correction to add to this machine's clock when signing certificates, in milliseconds.
+///
+/// It is zero unless the median of the managers' clocks differs from ours by more than an hour. Without the correction,
+/// a certificate dated next week would lock its node out until then.
 pub fn clock_skew_ms(context: &Context) -> i64 {
     const HOUR_MS: i64 = 3_600_000;
     const MOST_MS: i64 = pki::BACKDATED_MS as i64 - HOUR_MS;
     let measured = context.links.iter().filter(|link| link.alive && link.rtt_us > 0).map(|link| link.clock_offset_ms);
     let mut offsets: Vec<i64> = measured.chain([0]).collect();
     offsets.sort_unstable();
-    // Of an even number two are in the middle, and our own word counts if it is between them.
+    // An even count has two medians. Choose the value between them that is closest to our own clock.
     let offset = 0.clamp(offsets[(offsets.len() - 1) / 2], offsets[offsets.len() / 2]);
-    // One that was dated forward by more than it is dated back would be none yet for this machine itself.
+    // Keep a forward correction below the backdating period, or this machine would reject the certificate as not yet
+    // valid.
     if offset.unsigned_abs() > HOUR_MS as u64 { offset.min(MOST_MS) } else { 0 }
 }
 
-/// What to say of a certificate that is over, or that cannot be renewed in time.
+/// Warns about a certificate that has expired, or whose renewal is failing.
 pub fn certificate_warning(certificate: Option<&CertificateReport>, now_ms: u64) -> Option<String> {
     let CertificateReport { expires_at, trouble, .. } = certificate?;
     let why = if trouble.is_empty() { String::new() } else { format!(": {trouble}") };
@@ -308,7 +314,7 @@ pub fn certificate_warning(certificate: Option<&CertificateReport>, now_ms: u64)
     (!trouble.is_empty()).then(|| format!("this node cannot renew its certificate, which expires at {expires_at}{why}"))
 }
 
-/// [`certificate_warning`] of a manager: without a leader one whose certificate is over has nobody to ask.
+/// Like [`certificate_warning`], for a manager. Adds advice if the certificate has expired and no leader can renew it.
 pub fn certificate_warnings(certificate: &CertificateReport, has_leader: bool, now_ms: u64) -> Vec<String> {
     let mut warnings: Vec<String> = certificate_warning(Some(certificate), now_ms).into_iter().collect();
     if !has_leader && now_ms > certificate.expires_at.0 {
@@ -322,7 +328,8 @@ pub fn certificate_warnings(certificate: &CertificateReport, has_leader: bool, n
     warnings
 }
 
-/// What to say of roots that end within half a year: with them end all certificates, at once, and nobody renews.
+/// Warns if the root expires within half a year. All node certificates expire with the root, and cannot be renewed
+/// then.
 pub fn root_warning(end_ms: u64, now_ms: u64) -> Option<String> {
     const HALF_A_YEAR_MS: u64 = 182 * 86_400_000;
     (now_ms.saturating_add(HALF_A_YEAR_MS) > end_ms).then(|| {

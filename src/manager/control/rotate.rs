@@ -1,11 +1,16 @@
-//! Replacing the root certificate: what may become the new one, what that starts, and how far it is.
+//! Root rotation: validates the new root certificate, starts the rotation, and reports its progress.
 //!
-//! The rules are those of Docker Swarm. A certificate comes with its key, alone, and lasts for a year at least. The present
-//! certificate ends a rotation; the target of the one under way lets it go on; any other one is signed by the present root
-//! and becomes the target. Two roots of one swarm never share a key: which of them signed a node's certificate could not
-//! be told.
+//! The rules are Docker Swarm's. The request must hold a single certificate and its key. The effect depends on the
+//! certificate:
 //!
-//! Asking nodes for new certificates, and the end, are the leader's business (`ca::rotation`).
+//! - The current root cancels a rotation in progress.
+//! - The target of the rotation in progress continues that rotation.
+//! - Any other certificate is cross-signed by the current root, and becomes the target.
+//!
+//! A target must be valid for at least a year. Two roots of one swarm never share a key, because the key identifies the
+//! root that signed a node's certificate.
+//!
+//! Not here: asking nodes to renew, and completing the rotation (`ca::rotation`).
 
 use std::collections::BTreeSet;
 
@@ -25,7 +30,7 @@ use crate::consensus::store::State;
 use super::write::{Reject, resolve};
 use super::{Context, refusal, report};
 
-/// The cluster object with the rotation in it that this asks for.
+/// Returns the cluster object, updated with the requested rotation.
 pub(super) fn rotate(
     state: &State,
     root: &NewRoot,
@@ -38,7 +43,8 @@ pub(super) fn rotate(
     let mut cluster = state.cluster().ok_or_else(|| Reject::Precondition(not_yet()))?.clone();
     let skip = nodes(state, skip)?;
     if resume {
-        // The last one may have ended a moment ago, perhaps because the very node came back: another one would cut it off.
+        // Never start a rotation here. The last one may have just finished because the node to skip came back, and a
+        // new rotation would lock that node out.
         let message = "no root rotation is in progress, so there is no node to skip";
         let hint = "see `skep ca show`; start a rotation with `skep ca rotate`, then use `--skip` to leave a node out";
         let none = || Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint));
@@ -50,7 +56,7 @@ pub(super) fn rotate(
     let current =
         pki::root_facts(&cluster.root_ca.certificate).map_err(|error| Reject::Precondition(broken(&error)))?;
     if current.iter().any(|current| current.pem == successor.facts.pem) {
-        // The present root: a rotation ends where it began, and a key that was lost is there again.
+        // Giving the current root cancels any rotation, and restores the root's key if it was lost.
         if !skip.is_empty() {
             let message = "the current root certificate needs no rotation, so there is no node to skip";
             return Err(Reject::Precondition(
@@ -96,10 +102,10 @@ pub(super) fn rotate(
     Ok(cluster)
 }
 
-/// A root that may become the swarm's as far as it alone can tell.
+/// A candidate root that has passed the checks that do not depend on the swarm.
 struct Successor {
     facts: RootFacts,
-    /// PKCS#8 PEM, whatever form was given: older managers read no other.
+    /// The key, converted to PKCS#8 PEM, which is the only format that older managers read.
     key: Sensitive,
     suits_older_nodes: bool,
 }
@@ -164,7 +170,8 @@ impl Successor {
     }
 }
 
-/// The new root signed by the present one, after a rehearsal: certificates that nodes refuse would be found out too late.
+/// Cross-signs the new root with the current one. Also issues and verifies a trial certificate, to detect a chain that
+/// nodes would reject before the rotation starts.
 fn cross_signed(cluster: &Cluster, successor: &Successor, change: ChangeId, now_ms: u64) -> Result<String, Reject> {
     let root_ca = &cluster.root_ca;
     let key = std::str::from_utf8(&root_ca.key.0).unwrap_or_default();
@@ -192,7 +199,8 @@ fn nodes(state: &State, references: &[String]) -> Result<BTreeSet<NodeId>, Rejec
     references.iter().map(node).collect()
 }
 
-/// Skipped nodes are cut off when the rotation ends. If those left over are no majority then, the swarm stops with it.
+/// Checks that the voters outside `skip` are a majority. Skipped nodes are locked out when the rotation ends, so the
+/// swarm would otherwise lose its quorum.
 fn check_majority(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), Reject> {
     let voters = voters(state);
     let (lost, all) = (skip.intersection(&voters).count(), voters.len());
@@ -208,7 +216,8 @@ fn check_majority(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), Reject> 
     ))
 }
 
-/// Refuses while an older build takes part: as a manager it could not sign, and as a worker it could not report its new issuer.
+/// Refuses the rotation if a node may be too old for the new root. An old manager could not sign with that root, and an
+/// old worker could not report it as its issuer.
 fn check_versions(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), Reject> {
     let is_outdated = |node: &&Node| {
         let is_exempt =
@@ -253,7 +262,7 @@ fn not_yet() -> Status {
         .with_hint("`skep status` shows this manager's progress")
 }
 
-/// What `skep ca show` tells.
+/// Builds the report for `skep ca show`.
 pub(super) fn report(state: &State, context: &Context) -> Result<RootCaReport, Status> {
     let root_ca = &state.cluster().ok_or_else(not_yet)?.root_ca;
     let rotation = root_ca.rotation.as_ref().map(|rotation| {
@@ -300,7 +309,7 @@ fn progress(state: &State, rotation: &RootRotation) -> RotationProgress {
     rotation.progress(state.iter(Kind::Node).filter_map(|stored| node_of(&stored.object)), &voters(state))
 }
 
-/// The first of them in words: there may be as many as there are nodes.
+/// Describes at most [`MAX_ROTATION_NODES`] nodes of `list`, which may hold every node of the swarm.
 fn named(state: &State, context: &Context, rotation: &RootRotation, list: &[(NodeId, Standing)]) -> Vec<RotationNode> {
     let known = |id: NodeId| node_of(&state.get(Kind::Node, id.into())?.object);
     let since = |node: &Node, standing: Standing| match standing {
@@ -370,8 +379,8 @@ fn node_of(object: &Object) -> Option<&Node> {
     }
 }
 
-/// Bytes that differ from change to change and are the same for one: for the serial number of the certificate, which must
-/// be unique and need not be secret. Nothing here draws on chance.
+/// Deterministic bytes derived from a change id, so that deciding a write needs no randomness. They provide the
+/// certificate's serial number, which must be unique but need not be secret.
 struct Derived {
     change: ChangeId,
     blocks: u64,
@@ -387,11 +396,11 @@ impl Entropy for Derived {
     }
 }
 
-/// A root lasts at least this long when it becomes the target: a year, as in Docker Swarm.
+/// The minimum remaining validity of a new root: one year, as in Docker Swarm.
 const MIN_LIFETIME_MS: u64 = 365 * 86_400_000;
 
 /// The feature level from which nodes can use roots with RSA and P-384 keys, and with any subject.
 const ANY_ROOT_LEVEL: u32 = 3;
 
-/// Nodes that a line of `skep status` names.
+/// The maximum number of nodes named in the warning of `skep status`.
 const MAX_WARNED: usize = 5;

@@ -1,4 +1,4 @@
-//! Join tokens, and letting nodes in that a person must let in.
+//! Join tokens, and the manual approval of nodes.
 
 use super::refusal;
 use super::write::Reject;
@@ -8,12 +8,12 @@ use crate::base::types::object::{MembershipState, Node, Sensitive, Token};
 use crate::base::types::{Kind, Object, Operation, Timestamp};
 use crate::consensus::store::State;
 
-/// A node that a person lets back in may come so long.
+/// How long an approval allows a node to renew its expired certificate.
 pub(super) const APPROVED_MS: u64 = 24 * 3_600_000;
-/// Longer than any certificate; dates are written with four digits of year.
+/// 100 years, which outlasts any certificate and keeps the expiry date within four-digit years.
 const MAX_TTL_MS: u64 = 100 * 365 * 24 * 3_600_000;
 
-/// The token that the caller made, if it is one for the swarm's root: another would admit nobody.
+/// Parses a token that the client generated. Refuses a token for another root, because no node could join with it.
 pub(super) fn parse(state: &State, given: &Sensitive) -> Result<JoinToken, Reject> {
     let text = std::str::from_utf8(&given.0).unwrap_or_default();
     let token: JoinToken = text.parse().map_err(|error: crate::base::pki::TokenError| {
@@ -32,7 +32,7 @@ pub(super) fn parse(state: &State, given: &Sensitive) -> Result<JoinToken, Rejec
     Ok(token)
 }
 
-/// The same as text, as the cluster object keeps it.
+/// Like [`parse`], but returns the text that the cluster object stores.
 pub(super) fn text(state: &State, given: &Sensitive) -> Result<String, Reject> {
     parse(state, given).map(|token| token.to_string())
 }
@@ -49,7 +49,7 @@ pub(super) fn conditions(ttl_ms: Option<u64>, uses: Option<u32>) -> Result<(), S
     Ok(())
 }
 
-/// Its id derives from its secret, so that there is one object for it.
+/// Returns the operation that stores `token`. A token's id derives from its secret, so no secret is stored twice.
 pub(super) fn create(state: &State, made: &JoinToken, token: Token) -> Result<Vec<Operation>, Reject> {
     if state.get(Kind::Token, made.object_id()).is_some() {
         return Err(Reject::Precondition(refusal::already_exists(Kind::Token, &token.id.to_string(), token.id)));
@@ -57,7 +57,7 @@ pub(super) fn create(state: &State, made: &JoinToken, token: Token) -> Result<Ve
     Ok(vec![Operation::Create(Object::Token(Box::new(token)))])
 }
 
-/// Accepts a node that waits, or lets one with an expired certificate renew it once.
+/// Accepts a pending node, or allows an accepted node to renew its expired certificate once.
 pub(super) fn approve(node: &mut Node, now_ms: u64) {
     if node.spec.membership == MembershipState::Pending {
         node.spec.membership = MembershipState::Accepted;

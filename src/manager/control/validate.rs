@@ -1,4 +1,4 @@
-//! What may be written, whatever the state says. Every text names the rule that was broken.
+//! Checks of a write that do not depend on the store. Each error names the rule that was broken.
 
 use std::collections::BTreeMap;
 
@@ -7,23 +7,23 @@ use crate::base::types::error::{Code, Status};
 use crate::base::types::limits::{MAX_CONFIG_BYTES, MAX_LABEL_BYTES, MAX_SECRET_BYTES};
 use crate::base::types::object::Kind;
 
-/// Characters of a secret's or config's name (Docker Swarm's rule).
+/// The maximum length of a secret's or config's name, as in Docker Swarm.
 const MAX_DATA_NAME: usize = 64;
-/// Characters of an extension's or resource's name.
+/// The maximum length of an extension's or resource's name, in bytes.
 const MAX_FREE_NAME: usize = 255;
-/// Below this a snapshot would be due at every few changes.
+/// A smaller log would trigger a snapshot every few changes.
 pub(super) const MIN_LOG_BYTES: u64 = 64 << 10;
-/// Above this a log no longer fits any disk that a manager has.
+/// A larger log would not fit on a manager's disk.
 pub(super) const MAX_LOG_BYTES: u64 = 1 << 40;
 const HOUR_MS: u64 = 3_600_000;
-/// Validity dates are written with four digits of year.
+/// 100 years, which keeps a certificate's expiry date within four-digit years.
 const MAX_EXPIRY_MS: u64 = 100 * 365 * 24 * HOUR_MS;
 
 fn invalid(message: impl Into<String>) -> Status {
     Status::new(Code::InvalidArgument, message)
 }
 
-/// The name of a secret or config: letters and digits, with `-`, `_` and `.` between them, at most 64.
+/// Checks the name of a secret or config: at most 64 letters and digits, with `-`, `_` and `.` allowed between them.
 pub(super) fn data_name(kind: Kind, name: &str) -> Result<(), Status> {
     if name.is_empty() {
         return Err(invalid(format!("{kind} name must be provided")));
@@ -39,7 +39,7 @@ pub(super) fn data_name(kind: Kind, name: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// The name of an extension or resource: anything printable, at most 255 bytes.
+/// Checks the name of an extension or resource: at most 255 bytes of printable text.
 pub(super) fn free_name(kind: Kind, name: &str) -> Result<(), Status> {
     if name.is_empty() {
         return Err(invalid(match kind {
@@ -64,7 +64,7 @@ pub(super) fn secret_data(data: &[u8]) -> Result<(), Status> {
     Ok(())
 }
 
-/// A key that managers seal their keys under.
+/// Checks the length of an unlock key.
 pub(super) fn unlock_key(key: &[u8]) -> Result<(), Status> {
     match UnlockKey::from_bytes(key) {
         Some(_) => Ok(()),
@@ -95,7 +95,7 @@ fn sized(data: &[u8]) -> String {
     }
 }
 
-/// Labels and indices of one object.
+/// Checks the labels and indices of one object, which share a size limit.
 pub(super) fn attributes<'a>(maps: impl IntoIterator<Item = &'a BTreeMap<String, String>>) -> Result<(), Status> {
     let mut bytes = 0;
     for (key, value) in maps.into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! A watch between two parts: what remains of its snapshot, and its place in the store's ring.
+//! The state of a watch stream: the unsent part of its snapshot, and its position in the store's event ring.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,42 +17,42 @@ use crate::transport::net::requests::Pull;
 
 use super::{filter, query, redact};
 
-/// A part of a snapshot ends when it holds this many bytes: well below the window of a stream, so that a reader that
-/// takes its time still sees progress.
+/// The size at which a snapshot part ends. It is well below the flow-control window, so that a slow reader still sees
+/// progress.
 const SNAPSHOT_PART_BYTES: usize = 64 << 10;
-/// Parts of a snapshot that are looked for as long as one page of a list.
+/// This many snapshot parts together scan as many objects as one page of a list.
 const PARTS_A_PAGE: usize = 10;
 /// Changes taken from the ring at once.
 const POLL: usize = 64;
-/// So often in one pull.
+/// The maximum number of times that one pull polls the ring.
 const POLLS: usize = 4;
-/// Values of a filter that what is new is compared with for all watchers at once. With more a pull does it, of which a turn
-/// makes only so many.
+/// The maximum number of filter values that [`Watch::has_news`] evaluates, since it runs for all watchers at once.
+/// Larger filters are evaluated in pulls, which are limited per turn of the event loop.
 const QUICK: usize = 4;
-/// Bytes of changes after which a watcher collects no more news before it is pulled.
+/// A watcher that has queued this many bytes of changes queues no more until it is pulled.
 const COLLECTED_BYTES: u64 = 32 << 10;
-/// A position is marked at most so often.
+/// The minimum interval between progress marks.
 const MARK_EVERY: Duration = Duration::from_millis(500);
 
-/// A watch.
+/// A stream of the store's changes.
 ///
-/// It sees a change as a whole or not at all, in order, each once. A watcher with a filter is told of an update when the
-/// object matches after it or matched before it, so that it learns that an object left the filter.
+/// Changes are delivered atomically, in order and exactly once. An update is delivered if the old or the new object
+/// matches the filter, so the watcher also learns when an object stops matching.
 #[derive(Debug)]
 pub struct Watch {
     request: WatchRequest,
     cursor: Cursor,
-    /// In a box: most watches are done with it soon.
+    /// Boxed, because most watches need it only briefly.
     snapshot: Option<Box<Snapshot>>,
-    /// Where the events begin; told once the snapshot is complete.
+    /// The revision after which events start. It is sent after the snapshot, and is `None` from then on.
     begin: Option<Revision>,
-    /// Taken from the ring and wanted, at least in part; not yet sent. Shared with the ring and the other watchers.
-    /// Without any, everything up to the cursor was sent or does not match.
+    /// Unsent changes that have a matching event, shared with the ring and other watchers. If the queue is empty, all
+    /// matching changes up to the cursor have been sent.
     taken: VecDeque<Arc<EventBatch>>,
-    /// What is taken is little, and all that it wants of the latest [`RecentChanges`]. The next ones bring the rest: in the ring each of a thousand
-    /// watchers would go through everything that came since.
+    /// Whether `taken` is small and holds every match from the latest [`RecentChanges`]. The watch then waits for the
+    /// next batch instead of polling the ring, where every watcher would scan all new changes separately.
     awaits_news: bool,
-    /// The last position that the watcher was told by a mark (or by the beginning), and when.
+    /// The revision and time of the last progress mark. Initially the starting revision, without a time.
     marked: (Revision, Option<Instant>),
 }
 
@@ -60,20 +60,20 @@ pub struct Watch {
 #[derive(Debug)]
 struct Snapshot {
     state: Heavy<State>,
-    /// Kinds that are not done, last one first.
+    /// The kinds still to send, in reverse order.
     kinds: Vec<Kind>,
-    /// How the objects of the last of them are found; made once, for many parts.
+    /// The search plan for the current kind, reused across parts.
     search: Option<Search>,
-    /// The first id of them that was not looked at.
+    /// The id at which the scan of the current kind resumes.
     from: ObjectId,
 }
 
-/// What was found of one kind.
+/// The result of scanning some objects of one kind.
 #[derive(Debug)]
 struct Found {
     objects: Vec<Object>,
     looked_at: usize,
-    /// Where to go on; `None` when this is all.
+    /// The id at which to resume, or `None` if the kind is finished.
     next: Option<ObjectId>,
 }
 
@@ -85,7 +85,7 @@ impl Snapshot {
         Self { state: Heavy::new(state, takes_long), kinds, search: None, from: ObjectId(0) }
     }
 
-    /// The next objects of the present kind, of so many that are looked at.
+    /// Scans at most `looks` more objects of `kind`, and returns those that match.
     fn look(&mut self, kind: Kind, wanted: &Filter, looks: usize) -> Found {
         let Self { state, search, from, .. } = self;
         let mut found = Found { objects: Vec::new(), looked_at: 0, next: None };
@@ -93,7 +93,7 @@ impl Snapshot {
             let selectors = filter::selectors(wanted);
             *search = Some(state.search(kind, &selectors, *from));
             if !matches!(selectors[..], [Selector::All | Selector::IdPrefix(_)]) && state.count(kind) > looks {
-                // Finding the way takes as long as a few looks for each object on it.
+                // Planning costs more per candidate than scanning does, so it uses up this part's budget.
                 return Found { looked_at: looks, next: Some(*from), ..found };
             }
         }
@@ -113,7 +113,7 @@ impl Snapshot {
         found
     }
 
-    /// Goes on there, or to the next kind.
+    /// Advances to the id `next`, or to the next kind if it is `None`.
     fn go_on(&mut self, next: Option<ObjectId>) {
         self.from = next.unwrap_or(ObjectId(0));
         if next.is_none() {
@@ -124,10 +124,10 @@ impl Snapshot {
 }
 
 impl Watch {
-    /// Begins as the request says.
+    /// Validates `request` and starts the watch.
     pub fn begin(store: &Store, mut request: WatchRequest) -> Result<Self, Status> {
         filter::check_size(&request.filter)?;
-        // They are looked through for every event.
+        // Remove duplicates, because this list is searched for every event.
         request.kinds.sort_unstable();
         request.kinds.dedup();
         let resources = request.kinds.is_empty() || request.kinds.contains(&Kind::Resource);
@@ -157,7 +157,7 @@ impl Watch {
         })
     }
 
-    /// Whether a snapshot, and with it the state of the beginning, has still to be sent.
+    /// Whether the watch still holds its initial snapshot, because part of it is unsent.
     pub const fn has_snapshot(&self) -> bool {
         self.snapshot.is_some()
     }
@@ -169,13 +169,13 @@ impl Watch {
         let filter = &self.request.filter;
         let is_quick = filter::values(filter) <= QUICK && filter.id_prefixes.is_empty();
         if self.has_snapshot() {
-            // Where the next part does not fit, only the receiver can help.
+            // The snapshot is waiting for flow-control credit, so new changes cannot unblock it.
             return false;
         }
         if self.begin.is_some() || !has_room || !is_quick {
             return true;
         }
-        // It is further behind: a pull takes it from the ring, or tells that it is no longer there.
+        // If the cursor is behind `news`, a pull must read the missing changes from the ring, or report their loss.
         let Some(unseen) = news.pass(&mut self.cursor) else { return true };
         let is_wanted = |batch: &&Arc<EventBatch>| wants_any(&self.request, batch);
         if filter.names.is_empty() && filter.name_prefixes.is_empty() {
@@ -187,7 +187,8 @@ impl Watch {
         !self.taken.is_empty()
     }
 
-    /// Whether it has put aside all that it wants of the latest news, and has room for more: the ring may move on.
+    /// Whether the next pull can be delayed: the watch has queued all matching changes, and has room for more. The ring
+    /// may then evict those changes.
     pub const fn can_wait(&self) -> bool {
         self.awaits_news
     }
@@ -255,7 +256,7 @@ impl Watch {
         Some(Pull::Part(part))
     }
 
-    /// The item for a change that was taken.
+    /// Encodes the matching events of one change.
     fn encode(&self, batch: &EventBatch) -> Bytes {
         let encode = || -> Bytes {
             let wanted = batch.events.iter().filter(|event| wants(&self.request, event));
@@ -264,7 +265,7 @@ impl Watch {
         };
         let is_whole = batch.events.len() == 1 || batch.events.iter().all(|event| wants(&self.request, event));
         if is_whole && !self.request.include_old {
-            // The one encoding that all share who get all of it, with whatever filter.
+            // All watchers that receive the whole change share one encoding, regardless of their filters.
             return Bytes::clone(batch.encoded.get_or_init(|| Box::new(encode())));
         }
         encode()
@@ -275,7 +276,7 @@ impl Watch {
         WatchEvent { action: event.action, object: redact::redact(&event.object.object), old }
     }
 
-    /// Nothing is left to send: tells how far that is, unless it was told a moment ago.
+    /// Tells an idle watcher the revision that it has reached, at most once per [`MARK_EVERY`].
     fn mark(&mut self, now: Instant, room: usize) -> Pull {
         let ((told, at), revision) = (self.marked, self.cursor.seen());
         if revision == told {

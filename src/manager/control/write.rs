@@ -21,21 +21,21 @@ use super::{encode, nodes, refusal, repeat, rotate, tokens, validate};
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "lives for one match; a box would cost every write an allocation")]
 pub enum Decision {
-    /// This attempt was judged before; its answer is the answer.
+    /// This attempt already has an outcome, which determines the answer.
     Remembered(Outcome),
-    /// Go on with this.
+    /// The attempt is new, and this is its next step.
     Step(Step<Feed>),
 }
 
 /// Why there is no change to propose.
 pub(super) enum Reject {
-    /// Whatever the state says.
+    /// The request is invalid in any state.
     Invalid(Status),
-    /// As the state is now.
+    /// The request conflicts with the current state.
     Precondition(Status),
 }
 
-/// The id of a write's attempt: the caller's own for the first, derived from it for the others.
+/// The change id for one attempt of a write. The first attempt uses the caller's id, and later attempts derive theirs.
 pub fn attempt_id(change: ChangeId, attempt: u32) -> ChangeId {
     match attempt {
         0 => change,
@@ -43,19 +43,21 @@ pub fn attempt_id(change: ChangeId, attempt: u32) -> ChangeId {
     }
 }
 
-/// The id of an attempt of what a node asks for itself: never the one that it chose. The first change under an id is the only
-/// one, and what the swarm is going to do under another can be guessed.
+/// The change id for one attempt of a node's own request.
+///
+/// The id is always derived, never used as the node chose it. Only the first change with a given id is applied, so a
+/// node could otherwise block one of the swarm's changes by guessing its id.
 pub fn nodes_attempt_id(change: ChangeId, attempt: u32) -> ChangeId {
     ChangeId(digest128(&[b"of a node", &change.0.to_le_bytes(), &attempt.to_le_bytes()]))
 }
 
-/// The id of the object of `kind` that a change makes.
+/// The id of the object of `kind` that `change` creates.
 pub fn object_id(change: ChangeId, kind: Kind) -> ObjectId {
     ObjectId(digest128(&[b"object", &change.0.to_le_bytes(), kind.name().as_bytes()]))
 }
 
-/// Decides on the attempt with this number of the write. `now_ms`: the wall clock.
-/// `reachable`: the nodes that this manager has a live connection to, itself included.
+/// Decides one attempt of a write. `now_ms` is the wall clock. `reachable` lists this manager and the nodes that it has
+/// a live connection to.
 pub fn decide_write(
     state: &State,
     request: &WriteRequest,
@@ -68,7 +70,7 @@ pub fn decide_write(
         return Decision::Remembered(outcome);
     }
     if !state.covers(request.after) {
-        // What the state says now may be this very change's doing, so none of it is an answer.
+        // This change may have been applied and its outcome evicted, so the current state cannot decide the request.
         return Decision::Remembered(Outcome::Forgotten);
     }
     Decision::Step(match operations(state, request, now_ms, reachable) {
@@ -80,7 +82,7 @@ pub fn decide_write(
     })
 }
 
-/// The answer to a write whose attempt ended so.
+/// Turns the outcome of an attempt into an answer, a refusal or another attempt.
 pub(super) fn ended(store: &Store, request: &WriteRequest, outcome: &Outcome) -> Step<Feed> {
     match outcome {
         Outcome::Committed(revision) => {
@@ -168,7 +170,7 @@ fn operations(
             let stored = resolve(state, Kind::Resource, object)?;
             expect_version(&stored, object, if_version(&request.write))?;
             let Object::Resource(resource) = &stored.object else { return Ok(Vec::new()) };
-            // Not as [`update`] does it: a copy of the old payload is a wait for memory in each of the writes that come most.
+            // This is the most frequent write. It bypasses `update`, whose copy of the old payload costs cache misses.
             let payload = payload.as_ref().map(|payload| &*payload.0);
             let resource = resource.changed(payload, labels.as_ref(), indices.as_ref());
             validate::attributes([resource.labels(), resource.indices()]).map_err(Reject::Precondition)?;
@@ -222,7 +224,7 @@ fn operations(
                 match autolock {
                     None => {}
                     Some(Autolock::Off) => cluster.set_unlock_key(None),
-                    // The key that there is stays: people have written it down.
+                    // Keep the existing key, because operators have saved it.
                     Some(Autolock::On { .. }) if cluster.unlock_key().is_some() => {}
                     Some(Autolock::On { key }) => cluster.set_unlock_key(Some(key)),
                 }
@@ -291,8 +293,8 @@ fn operations(
     }
 }
 
-/// The id of what is made stands in for all objects of the change: it is derived from the caller's change id, so a
-/// repeated request makes the same object.
+/// Returns the operations that create `object`. The object's id derives from the caller's change id, so a repeated
+/// request creates the same object.
 fn create(
     state: &State,
     request: &WriteRequest,
@@ -325,7 +327,7 @@ fn update(
     let stored = resolve(state, kind, reference)?;
     expect_version(&stored, reference, if_version(&request.write))?;
     let mut object = stored.object.clone();
-    // Drawn from the object as it is: with other labels there the limit might hold.
+    // A failure depends on the stored object: for example, its existing labels count towards the size limit.
     change(&mut object).map_err(Reject::Precondition)?;
     Ok(vec![Operation::Update(object)])
 }
@@ -355,7 +357,7 @@ fn remove(state: &State, kind: Kind, reference: &str, if_version: Option<Revisio
     Ok(operations)
 }
 
-/// What may refer to an object, and how to find it.
+/// The kind of object that can refer to `object`, and the selectors that find such references.
 fn users(object: &Object) -> Option<(Kind, Vec<Selector>)> {
     match object {
         Object::Secret(secret) => Some((Kind::Service, vec![Selector::ReferencedSecret(secret.id)])),
@@ -367,23 +369,23 @@ fn users(object: &Object) -> Option<(Kind, Vec<Selector>)> {
     }
 }
 
-/// One more than a message lists, so that it can say that there are more.
+/// The names of the referring objects. Returns one more than a message lists, so that the message can add "and more".
 fn user_names(state: &State, by: Kind, any_of: &[Selector]) -> Vec<String> {
     let users = state.find_some(by, any_of, 11);
     users.into_iter().map(|user| refusal::name(state, by, user.object.id())).collect()
 }
 
-/// The object that is to be changed.
+/// Finds the target of a write by name, id or id prefix.
 pub(super) fn resolve(state: &State, kind: Kind, reference: &str) -> Result<std::sync::Arc<Stored>, Reject> {
     let unresolved = |error| Reject::Precondition(refusal::unresolved(state, kind, reference, &error));
     let stored = state.resolve(kind, reference).map_err(unresolved)?;
-    // A short name of something that is gone is easily the beginning of another's id.
+    // The short name of a removed object could accidentally match the start of another object's id.
     if reference.len() < SHORTEST_ID && !stored.object.has_name(reference) {
         let status = refusal::not_found(kind, reference);
         let hint = format!("to change {kind} {}, give at least {SHORTEST_ID} characters of its id", stored.object.id());
         return Err(Reject::Precondition(status.with_hint(hint)));
     }
-    // A node chooses its host name, and could choose the beginning of another's id.
+    // A node chooses its own host name, and could pose as another node by choosing a prefix of that node's id.
     if kind == Kind::Node && reference.len() >= SHORTEST_ID && stored.object.has_name(reference) {
         let begins = state.find_some(kind, &[Selector::IdPrefix(reference.to_owned())], 2);
         if let Some(other) = begins.into_iter().find(|other| other.object.id() != stored.object.id()) {
@@ -393,7 +395,7 @@ pub(super) fn resolve(state: &State, kind: Kind, reference: &str) -> Result<std:
     Ok(stored)
 }
 
-/// The beginning of an id that is enough to change something by.
+/// The minimum length of an id prefix that selects the target of a write.
 const SHORTEST_ID: usize = 6;
 
 pub(super) fn expect_version(stored: &Stored, reference: &str, expected: Option<Revision>) -> Result<(), Reject> {
@@ -416,8 +418,8 @@ pub(super) fn cluster_id(state: &State) -> Result<ObjectId, Reject> {
     })
 }
 
-/// Whether the caller said which version the object must have; of other objects that a change demands something of it
-/// knows nothing.
+/// Whether the caller required a specific version of object `id`. A change may also have version conditions on other
+/// objects, which the caller does not know about.
 fn names_version_of(store: &Store, write: &Write, id: ObjectId) -> bool {
     if_version(write).is_some()
         && match write {
@@ -428,7 +430,7 @@ fn names_version_of(store: &Store, write: &Write, id: ObjectId) -> bool {
         }
 }
 
-/// A refusal by apply, with the names of the request.
+/// Turns a refusal from the apply stage into an error that uses the names in the request.
 fn in_words(state: &State, write: &Write, refused: &Refusal) -> Status {
     match (write, refused) {
         (
@@ -459,7 +461,7 @@ fn in_words(state: &State, write: &Write, refused: &Refusal) -> Status {
     }
 }
 
-/// What the person typed for the object, or its id.
+/// The name or id by which the request refers to its object, or else `id`.
 fn argument(write: &Write, id: ObjectId) -> String {
     match write {
         Write::UpdateLabels { object, .. } | Write::UpdateResource { object, .. } | Write::Remove { object, .. } => {
