@@ -1,4 +1,4 @@
-//! Signs what could not be signed when it was asked for, and removes what came to nothing.
+//! Signs deferred certificate requests, and removes abandoned joins and ended tokens.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,54 +14,58 @@ use crate::base::types::{Change, ChangeId, Kind, Object, ObjectId, Operation, Ro
 use crate::consensus::store::State;
 use crate::manager::term::{Effect, Ended, Event, LeaderLoop};
 
-/// The leader's service beside the three calls. What it does, each time it looks:
+/// The leader's background loop for the CA. Each pass does the following:
 ///
-/// - A node whose certificate waits for a signature ([`IssuanceState::Pending`] once it is accepted, [`IssuanceState::Renew`])
-///   gets it as soon as the swarm can sign. A stored request that cannot be read ends as [`IssuanceState::Failed`].
-/// - A node that asked for its first certificate and was never heard of is removed in the end, a worker sooner when half of the
-///   workers that may be on their way at a time are: else whoever had a token once could keep all others out long after it was
-///   replaced. These times begin again with each term: the whole swarm may have been off, and the node with it. Nobody is
-///   removed in the first minutes of a term, and a step of the clock makes no wait shorter or longer.
+/// - It signs the waiting requests of accepted nodes ([`IssuanceState::Pending`], [`IssuanceState::Renew`]), if the
+///   swarm can sign. An unreadable request becomes [`IssuanceState::Failed`].
+/// - It removes a join token one day after the token expired or was used up. Until then, its users get a specific
+///   error. A token for a replaced root is removed at once.
+/// - It removes unfinished joins: nodes that requested their first certificate and never connected.
 ///
-///   | the node | removed after | a worker among many |
-///   |---|---|---|
-///   | has its certificate | an hour | two minutes |
-///   | waits for a signature | a day | an hour |
-///   | waits for approval | 30 days; a day if it is one of many managers | an hour |
+/// An unfinished join times out as follows. A role is *crowded* when it has reached half of its limit of unfinished
+/// joins. Its timeouts are then shorter, so that joins made with a leaked token do not block others long after the
+/// token was rotated.
 ///
-/// - A join token that ended is removed a day later, so that whoever still uses it learns why it is refused; one for a root
-///   that the swarm no longer has, at once.
+/// | the node | timeout | worker, crowded | manager, crowded |
+/// |---|---|---|---|
+/// | has its certificate | an hour | two minutes | an hour |
+/// | waits for a signature | a day | an hour | a day |
+/// | waits for approval | 30 days | an hour | a day |
 ///
-/// Every change names the version that it was decided from: a node that completes its join meanwhile stays.
+/// The timeouts restart with each Raft term, because the whole swarm may have been switched off, including the node. No
+/// node is removed in the first minutes of a term. A step of the wall clock does not affect the timeouts.
+///
+/// Every change requires the object version that it was based on, so a node that completes its join meanwhile stays.
 pub struct GarbageCollector {
     entropy: Box<dyn Entropy + Send>,
     skew: Skew,
-    /// Objects with a change that has not ended.
+    /// The objects with a change in flight, by effect token.
     under_way: BTreeMap<u64, (Kind, ObjectId)>,
     next_token: u64,
     looked_ms: Option<u64>,
-    /// The last look that got through all objects.
+    /// The time of the last pass that covered all objects.
     walked_ms: Option<u64>,
-    /// When the term began: at the first look.
+    /// The time of the first pass, which counts as the start of the term.
     pub(super) begun_ms: u64,
     due_ms: Option<u64>,
-    /// The waits for a removal: the stored time that each counts from, and when it began by the present clock.
+    /// The running removal timeouts. Each holds the stored timestamp that started it, and its start by the current
+    /// clock.
     waits: BTreeMap<(Kind, ObjectId), (Timestamp, u64)>,
 }
 
-/// Milliseconds from the leader's clock to the time that certificates are signed at; shared with who knows it.
+/// The correction added to the leader's clock when signing, in milliseconds. Shared with the code that measures it.
 pub type Skew = Arc<AtomicI64>;
 
-/// What a look sees beside the nodes.
+/// The conditions that apply to all objects in one pass.
 #[derive(Clone, Copy)]
 struct Now {
     ms: u64,
-    /// The last look at all objects, or else the beginning of the term.
+    /// The time of the last complete pass, or else the start of the term.
     before_ms: u64,
     can_sign: bool,
-    /// Many workers are on their way.
+    /// Whether unfinished worker joins have reached half of their limit.
     crowded: bool,
-    /// Many managers are.
+    /// Whether unfinished manager joins have reached half of their limit.
     many_managers: bool,
 }
 
@@ -75,7 +79,7 @@ impl std::fmt::Debug for GarbageCollector {
 }
 
 impl GarbageCollector {
-    /// A service that draws the serial numbers of certificates from `entropy`.
+    /// Creates the loop. `entropy` provides the serial numbers of certificates.
     pub fn new(entropy: Box<dyn Entropy + Send>, skew: Skew) -> Self {
         let (looked_ms, begun_ms, due_ms) = (None, u64::MAX, None);
         Self {
@@ -92,7 +96,7 @@ impl GarbageCollector {
     }
 
     fn look(&mut self, now_ms: u64, state: &State) -> Vec<Effect> {
-        // A walk over all nodes: once for many changes, and the rarer the more there are.
+        // A pass scans all nodes, so limit how often it runs. The interval grows with the number of nodes.
         let pause_ms = LOOK_EVERY_MS.max(state.count(Kind::Node) as u64 / NODES_PER_MS);
         if let Some(looked) = self.looked_ms
             && let next = looked.saturating_add(pause_ms)
@@ -156,20 +160,20 @@ impl GarbageCollector {
             (true, true) | (false, false) => SIGNED_JOIN_MS,
             (false, true) => CROWDED_JOIN_MS,
         };
-        // One that waited has its certificate since a moment ago, however long it waited.
+        // Restart the timeout when the certificate is issued, however long the node waited for it.
         let since = if waits { node.meta.created_at } else { node.meta.updated_at };
         let since_ms = self.wait_began_ms((Kind::Node, id), since, now);
         let at_ms = since_ms.saturating_add(patience_ms).max(self.begun_ms.saturating_add(RETURN_MS));
         self.remove_at(at_ms, now_ms, || {
             info!("removing node {}: it requested a certificate and never connected", node.id);
-            // Its certificate is somewhere, and a manager's would be taken for one that is not known here yet.
+            // Revoke a manager's certificate, or its holder could pass for a newly joined manager.
             let revoke = node.revoked_until().map(|until| Operation::Revoke { node: node.id, until });
             let remove = Operation::Remove { kind: Kind::Node, id, version: Some(node.meta.version) };
             revoke.into_iter().chain([remove]).collect()
         })
     }
 
-    /// What becomes of a request that waits; `None` when it has to wait longer.
+    /// Tries to sign a node's waiting request. Returns `None` if the request must keep waiting.
     fn certificate(&mut self, cluster: &Cluster, node: &Node, now_ms: u64) -> Option<Certificate> {
         let asked = &node.certificate;
         if let Err(error) = pki::check_request(&asked.csr) {
@@ -191,7 +195,7 @@ impl GarbageCollector {
         let at_ms = match (token.expires_at, token.uses_left) {
             _ if token.root_digest != cluster.root_ca.digest => 0,
             (_, Some(0)) => self.wait_began_ms(place, token.meta.updated_at, now).saturating_add(ENDED_TOKEN_MS),
-            // A clock that is ahead may be corrected, and the token is then valid again.
+            // Keep the token for a full day: if our clock is fast and gets corrected, the token is valid again.
             (Some(end), _) if end.0 <= now_ms => self.wait_began_ms(place, end, now).saturating_add(ENDED_TOKEN_MS),
             (Some(end), _) => {
                 self.waits.remove(&place);
@@ -203,8 +207,9 @@ impl GarbageCollector {
         self.remove_at(at_ms, now_ms, || vec![Operation::Remove { kind: Kind::Token, id, version }])
     }
 
-    /// When a wait that counts from a stored time began. What an earlier look did not find has happened since, whatever clock
-    /// the stored time is of.
+    /// Returns the start, by the current clock, of a timeout that counts from the timestamp `stored`.
+    ///
+    /// `stored` may come from a wrong clock. The previous pass did not see it, so it is clamped to the time since then.
     fn wait_began_ms(&mut self, place: (Kind, ObjectId), stored: Timestamp, now: Now) -> u64 {
         let found = (stored, stored.0.max(now.before_ms).min(now.ms));
         let wait = self.waits.entry(place).or_insert(found);
@@ -269,8 +274,8 @@ impl LeaderLoop for GarbageCollector {
     }
 }
 
-/// The same decision about the same version has the same id within a term. Not over terms: a change that a former leader's
-/// entry lost to the end of its term is remembered as refused.
+/// Builds a change whose id derives from the object's version and the term, so that a retry is not applied twice. The
+/// term is included because the store may remember the previous leader's change as refused.
 fn change(state: &State, (kind, id): (Kind, ObjectId), operations: Vec<Operation>, now_ms: u64) -> Change {
     let version = state.get(kind, id).map_or(0, |stored| stored.object.meta().version.0);
     let term = state.applied().term.0;
@@ -281,33 +286,34 @@ fn change(state: &State, (kind, id): (Kind, ObjectId), operations: Vec<Operation
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// So long after the beginning of a term nobody is given up, however long ago they asked: when a whole swarm was off, other
-/// machines may start later than the leader's.
+/// No node is removed during this period at the start of a term. After a shutdown of the whole swarm, other machines
+/// may boot later than the leader.
 pub const RETURN_MS: u64 = 5 * 60_000;
 
-/// A node that has its certificate starts with it at once; an hour is room for a person to mend its network.
+/// The join timeout once the certificate is issued. A node normally connects at once, and an hour gives an operator
+/// time to fix the network.
 pub const SIGNED_JOIN_MS: u64 = HOUR_MS;
 
-/// One that waits for a swarm that cannot sign, or for approval with many others.
+/// The join timeout while the swarm cannot sign, or while a manager waits for approval and its role is crowded.
 pub const WAITING_JOIN_MS: u64 = 24 * HOUR_MS;
 
-/// One that waits for approval waits for people, who may be on holiday.
+/// The join timeout while a node waits for approval. It is long because the operators may be on holiday.
 pub const PENDING_JOIN_MS: u64 = 30 * 24 * HOUR_MS;
 
-/// In a crowd, one of whom too many never come. A worker says that it is there within seconds.
+/// The join timeout of a worker with a certificate while its role is crowded. A real worker connects within seconds.
 pub const CROWDED_JOIN_MS: u64 = 2 * 60_000;
 
-/// For so long a token that ended is refused by name.
+/// How long an expired or used-up token is kept, so that its users get a specific error.
 pub const ENDED_TOKEN_MS: u64 = 24 * HOUR_MS;
 
-/// Changes are looked at together.
+/// The minimum interval between passes, so that one pass handles many changes.
 const LOOK_EVERY_MS: u64 = 500;
 
-/// 100,000 nodes are looked through every 5 s.
+/// Scales the interval between passes: 100,000 nodes are scanned every 5 s.
 const NODES_PER_MS: u64 = 20;
 
-/// After a change that came to nothing.
+/// The delay before retrying a change that was not committed.
 const RETRY_MS: u64 = 5000;
 
-/// Changes at once; what is left is found at the next look.
+/// The maximum number of changes in flight. The next pass handles the remaining objects.
 const MAX_UNDER_WAY: usize = 32;

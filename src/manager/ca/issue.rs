@@ -18,26 +18,27 @@ use crate::consensus::store::State;
 /// What [`issue`] decided.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Decision {
-    /// Propose this: it makes the node or renews its certificate, under the request's change id. `term` is left to the
-    /// caller. When it is committed, [`crate::manager::ca::status`] has the certificate of [`subject`], or says what it waits for.
+    /// Propose this change, which creates the node or renews its certificate under the request's change id. The caller
+    /// sets `term`. After the commit, [`crate::manager::ca::status`] returns the certificate of [`subject`], or the
+    /// reason for its delay.
     Propose(Change),
-    /// The node has what it asks for: [`crate::manager::ca::status`] hands it out.
+    /// The request was already handled. [`crate::manager::ca::status`] returns this node's certificate.
     Have(NodeId),
 }
 
-/// What a request for a certificate comes to, if it is permitted.
+/// The kind of certificate request that needs a permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IssueKind {
-    /// A node of this role, for a token.
+    /// A new node joins in this role, with a token.
     Newcomer(Role),
     /// A new certificate for this node.
     Renewal(NodeId),
 }
 
-/// Who may have what they wish for now. Asked before anything is signed, which takes longer than everything else.
+/// The rate-limit check for a request. It is called before signing, which is the slowest step.
 pub type Permit<'a> = &'a mut dyn FnMut(IssueKind) -> Result<(), Status>;
 
-/// The node that a request is for: the caller's own, or the one that its change makes.
+/// The node that a request is for: the caller if it belongs to this swarm, or else the node that the request creates.
 pub fn subject(state: &State, caller: &Caller, request: &IssueRequest) -> NodeId {
     let ours = state.cluster().map(|cluster| cluster.id);
     match caller {
@@ -46,12 +47,12 @@ pub fn subject(state: &State, caller: &Caller, request: &IssueRequest) -> NodeId
     }
 }
 
-/// What time it is.
+/// The current time, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// By the leader, whose clock everything in the store was written by.
+    /// The leader's clock, which is also the source of the store's timestamps.
     pub now_ms: u64,
-    /// For the dates in a certificate, by which others judge it.
+    /// The clock for a certificate's validity dates. It is corrected for skew, because other nodes check those dates.
     pub signing_ms: u64,
 }
 
@@ -61,13 +62,15 @@ impl From<u64> for Clock {
     }
 }
 
-/// Decides on a request for a certificate, in the order that the folder's essay gives. A change that renews is bound to the
-/// node's version: when that is refused as out of sequence, decide again.
+/// Decides a certificate request, in the order described in [`crate::manager::ca`]. A renewal requires the node's
+/// current version. If its change is refused as out of sequence, call this function again.
 ///
 /// # Errors
-/// `InvalidArgument` for a bad request or token, `NotFound` for a node that is not there any more, `FailedPrecondition` for a
-/// certificate that expired too long ago or a token that has ended, `Unavailable` until there is a cluster, or while the
-/// certificate that was asked for cannot be signed; and what `permit` says.
+/// - `InvalidArgument`: the request or token is invalid.
+/// - `NotFound`: the node was removed.
+/// - `FailedPrecondition`: the certificate expired too long ago, or the token is expired or used up.
+/// - `Unavailable`: the cluster does not exist yet, or the certificate cannot be signed yet.
+/// - Any error from `permit`.
 pub fn issue(
     state: &State,
     caller: &Caller,
@@ -108,27 +111,27 @@ fn renew(
     let is_repeated = before.csr == request.csr;
     let waits = matches!(before.state, IssuanceState::Renew | IssuanceState::Pending);
     if expired && !(is_repeated && waits) {
-        // The answer to the first attempt was lost, and the permission that it took with it.
+        // This is a retry after a lost answer. Skip the grace check, because the first attempt consumed any approval.
         if is_repeated && before.state == IssuanceState::Issued && before.expires_at.0 > now_ms {
             return Ok(Decision::Have(node.id));
         }
         check_grace(cluster, node, now_ms)?;
     }
     if is_repeated && waits {
-        // Nothing would come of it but the answer that the node has already, however often it asks.
+        // The request is already stored. If the swarm still cannot sign, repeat the error without another write.
         signer(cluster).map_err(|why| not_issued(node.id, &why.message))?;
     }
     permit(IssueKind::Renewal(node.id))?;
-    // Only now: to check a signature takes as long as hundreds of refusals.
+    // Verify the request only after the rate limit, because a signature check costs as much as hundreds of refusals.
     pki::check_request(&request.csr)?;
-    // Who shows a certificate in force has it, and has come, though it never said so: those who have not are counted, and
-    // forgotten some time after their last change.
+    // A node that presents a valid certificate has completed its join, even if it never reported that. Record this, or
+    // the node would count as an unfinished join and eventually be removed.
     let has_come = !expired && before.reported_issuer.is_empty();
     let reported_issuer = if has_come { &before.issuer } else { &before.reported_issuer }.clone();
     let certificate = match sign(cluster, node.id, node.role, &request.csr, signing_ms, entropy) {
         Ok(signed) => Certificate { reported_issuer, ..signed },
         Err(why) if is_repeated && waits => return Err(not_issued(node.id, &why.message)),
-        // It keeps the one it has, and the permission to come back, until the new one is signed.
+        // The node keeps its current certificate and any approval until the new certificate is signed.
         Err(why) => Certificate {
             csr: request.csr.clone(),
             role: node.role,
@@ -143,8 +146,10 @@ fn renew(
     Ok(Decision::Propose(change(request, now_ms, operations)))
 }
 
-/// Whether an expired certificate still gets its node a new one. The store knows the end of the newest that was issued, and
-/// not of the one shown. When the newest is in force, the node either never got it, or has it and is not who asks.
+/// Checks whether a node may renew with an expired certificate.
+///
+/// The store has the expiry of the newest certificate, not of the one presented. If the newest is still valid, then
+/// either the node never received it, or the caller is someone else with an old key. `in_use` tells these cases apart.
 fn check_grace(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), Status> {
     let Certificate { expires_at, approved_until, in_use, .. } = node.certificate;
     let grace_ms = cluster.spec.ca.expired_grace_ms;
@@ -174,7 +179,7 @@ fn check_grace(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), Status
     Err(Status::new(Code::FailedPrecondition, message).with_hint(hint))
 }
 
-/// Whether a manager with an expired certificate would get a new one for it.
+/// Whether `node_id` is a manager that may renew an expired certificate.
 pub fn may_come_back(state: &State, node_id: NodeId, now_ms: u64) -> bool {
     let (Some(cluster), Some(node)) = (state.cluster(), node_of(state, node_id)) else { return false };
     state.standing(node_id) == Standing::Manager && check_grace(cluster, node, now_ms).is_ok()
@@ -196,7 +201,7 @@ fn admit(
     permit: Permit<'_>,
 ) -> Result<Decision, Status> {
     let Clock { now_ms, signing_ms } = clock;
-    // Whose first answer was lost is known by its request, also when nobody remembers the change, and needs its token no more.
+    // Recognise a retry by its signing request. This works even if the change was forgotten or the token has ended.
     let node_id = node_of_change(request.change);
     if node_of(state, node_id).is_some_and(|node| node.certificate.csr == request.csr) {
         return Ok(Decision::Have(node_id));
@@ -237,16 +242,18 @@ fn change(request: &IssueRequest, now_ms: u64, operations: Vec<Operation>) -> Ch
     Change { id: request.change, after: request.after, time: Timestamp(now_ms), term: None, operations }
 }
 
-/// What a token gives.
+/// The role and labels that a token grants.
 struct Admission {
     role: Role,
     labels: BTreeMap<String, String>,
-    /// Used once by the change that makes the node.
+    /// The token with conditions, if any. The change that creates the node consumes one of its uses.
     token: Option<ObjectId>,
 }
 
-/// What the token admits to. The manager's is compared first, and both always, so that the time tells nothing; a token with
-/// conditions is found by a digest of its secret, of which a guess that is nearly right knows nothing.
+/// Checks a join token, and returns what it grants.
+///
+/// The timing reveals no secret. Both of the swarm's tokens are always compared, and the manager token takes
+/// precedence. A token with conditions is looked up by a digest of its secret, so a near miss reveals nothing either.
 fn admission(state: &State, cluster: &Cluster, given: &Sensitive, now_ms: u64) -> Result<Admission, Status> {
     let tokens = &cluster.root_ca.join_tokens;
     if tokens.manager.is_empty() && tokens.worker.is_empty() {
@@ -279,7 +286,7 @@ fn admission(state: &State, cluster: &Cluster, given: &Sensitive, now_ms: u64) -
     }
 }
 
-/// The token that matched has ended.
+/// The error for a token that is expired or used up.
 fn spent(role: Role, end: TokenEnd) -> Status {
     let message = match end {
         TokenEnd::Expired(at) => format!("the join token expired at {at}"),
@@ -290,7 +297,7 @@ fn spent(role: Role, end: TokenEnd) -> Status {
     Status::new(Code::FailedPrecondition, message).with_hint(hint)
 }
 
-/// Why the change of a [`Decision`] was refused by apply, for the caller.
+/// The error for the caller when the apply stage refuses the change of a [`Decision`].
 pub fn in_words(refused: &Refusal) -> Status {
     match refused {
         Refusal::TokenSpent { .. } | Refusal::NotFound { kind: Kind::Token, .. } => {

@@ -40,12 +40,11 @@
 //! has too many unfinished joins. [`GarbageCollector`] removes an unfinished join after an hour, although a few may wait a month
 //! for approval. It removes an ended token after a day.
 //!
-//! Once a leaked token is replaced, its unfinished joins do not keep others out: a flood of workers that never
-//! connected is removed within minutes. Unfinished managers are not removed early. They are few, and removing one
-//! revokes its certificate, which the store must remember.
+//! Once a leaked token is rotated, its unfinished joins do not block other nodes: a flood of workers that never
+//! connected is removed within minutes. Unfinished manager joins are not removed early. They are few, and each removal
+//! adds a revocation to the store.
 //!
-//! A node's own key cannot fill the store either: the writes that a node can request about itself are bounded for each
-//! node.
+//! A stolen node key cannot fill the store either, because each node's renewals and reports are rate-limited.
 //!
 //! [`rotation`] replaces the root, and moves every node to the new one.
 //!
@@ -76,7 +75,7 @@ pub use gc::{GarbageCollector, Skew};
 pub use issue::{Clock, Decision, IssueKind, Permit, in_words, issue, may_come_back, subject};
 pub use rate_limiter::RateLimiter;
 
-// Released names.
+// Aliases that keep the names of earlier releases working.
 #[doc(hidden)]
 pub use self::GarbageCollector as Janitor;
 #[doc(hidden)]
@@ -84,14 +83,14 @@ pub use self::IssueKind as Wish;
 #[doc(hidden)]
 pub use self::RateLimiter as Gate;
 
-/// What the first manager begins with.
+/// The root CA and the first manager's identity for a new swarm.
 #[derive(Clone, Debug)]
 pub struct Founding {
-    /// For the cluster object.
+    /// The root CA, to be stored in the cluster object.
     pub root_ca: object::RootCa,
     /// The manager's own node object.
     pub node: Node,
-    /// Its certificate and key, to be kept on its disk.
+    /// The manager's certificate and key, to be saved on its disk.
     pub identity: NodeIdentity,
 }
 
@@ -104,11 +103,11 @@ pub fn get_root(state: &State) -> Result<Answer, Status> {
     if root.is_empty() { Err(starting()) } else { Ok(Answer::Root { root }) }
 }
 
-/// A node's certificate: the newest there is.
+/// Returns a node's newest certificate.
 ///
 /// # Errors
-/// `NotFound` when there is no such node, `Unavailable` while its certificate is being made, `FailedPrecondition` when
-/// that was refused.
+/// `NotFound` if there is no such node, `Unavailable` while the certificate is pending, and `FailedPrecondition` if
+/// issuing it failed.
 pub fn status(state: &State, node_id: NodeId) -> Result<Answer, Status> {
     let unknown = || Status::new(Code::NotFound, format!("node {node_id} is not part of this swarm"));
     let node = node_of(state, node_id).ok_or_else(unknown)?;
@@ -136,7 +135,8 @@ fn node_of(state: &State, node_id: NodeId) -> Option<&Node> {
     }
 }
 
-/// Whether a request for a certificate was taken and waits for people: whoever asked may wait as long as they do.
+/// Whether `status` means that the request is stored and awaits approval or signing. That may need an operator, so the
+/// requester may keep waiting.
 pub fn is_waiting(status: &Status) -> bool {
     status.code == Code::Unavailable && [APPROVAL, NOT_ISSUED].iter().any(|words| status.message.contains(words))
 }
@@ -158,7 +158,7 @@ fn not_issued(node_id: NodeId, why: &str) -> Status {
 /// Makes the root, the join tokens and the first manager's certificate.
 ///
 /// # Errors
-/// When the clock shows a date that no certificate can hold.
+/// Fails if the clock's date cannot be represented in a certificate.
 pub fn found(
     cluster_id: ClusterId,
     node_id: NodeId,
@@ -173,8 +173,8 @@ pub fn found(
     Ok(Founding { root_ca: root_object(&root, entropy), node, identity })
 }
 
-/// A manager's certificate and node in a swarm that begins again from its data and has nobody else: what [`found`] makes,
-/// signed by the root that there is.
+/// Creates the certificate and node object for the only manager of a recovered or restored swarm. Like [`found`], but
+/// signs with the existing root.
 ///
 /// # Errors
 /// `FailedPrecondition` or `Internal` when the swarm cannot sign.
@@ -188,10 +188,10 @@ pub fn succeed(
     succeed_with(cluster, node_id, pki::generate_key(entropy), description, now_ms, entropy)
 }
 
-/// As [`succeed`], for a manager that has a key.
+/// Like [`succeed`], but uses the manager's existing key.
 ///
 /// # Errors
-/// The same.
+/// As for [`succeed`].
 pub fn succeed_with(
     cluster: &Cluster,
     node_id: NodeId,
@@ -205,7 +205,7 @@ pub fn succeed_with(
     manager(&signer(cluster)?, cluster.id, node_id, key, description, validity, now_ms, entropy).map_err(Status::from)
 }
 
-/// A manager's certificate, and the node that has it.
+/// Issues a manager's certificate, and builds its node object.
 #[allow(clippy::too_many_arguments, reason = "all of it goes into one certificate")]
 fn manager(
     root: &RootCa,
@@ -226,7 +226,7 @@ fn manager(
 
 /// The node that a change with this id creates.
 pub fn node_of_change(change: ChangeId) -> NodeId {
-    // Hashed, so that a newcomer cannot choose its id by choosing the change's.
+    // Hashed, so that a joining node cannot choose its node id through the change id.
     let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
     hash.update(b"skep node of change");
     hash.update(&change.0.to_be_bytes());
@@ -251,11 +251,10 @@ fn root_object(root: &RootCa, entropy: &mut dyn Entropy) -> object::RootCa {
     }
 }
 
-/// Signs a request for a node of this role. What the node said and what it
-/// was allowed are not in what it gives.
+/// Signs a request for a node with `role`. The result carries over neither the node's reports nor its approval.
 ///
 /// # Errors
-/// What is wrong with the request, or `FailedPrecondition` and `Internal` when the swarm cannot sign.
+/// Fails if the request is invalid. Returns `FailedPrecondition` or `Internal` if the swarm cannot sign.
 fn sign(
     cluster: &Cluster,
     node_id: NodeId,
@@ -284,7 +283,8 @@ fn new_node(id: NodeId, description: NodeDescription, availability: Availability
     node
 }
 
-/// Who signs for the swarm: in a rotation the new root, whose chains end with what the old one signed.
+/// The root that signs node certificates. During a rotation this is the new root, and issued chains end with its
+/// cross-signed certificate.
 fn signer(cluster: &Cluster) -> Result<RootCa, Status> {
     let root = &cluster.root_ca;
     match &root.rotation {
@@ -300,7 +300,7 @@ fn load_root(certificate: &str, key: &Sensitive) -> Result<RootCa, Status> {
         let message = "this swarm does not hold its root key, so it cannot sign certificates";
         return Err(Status::new(Code::FailedPrecondition, message));
     }
-    // A failure is the swarm's, not the caller's, and the text could not help it.
+    // Omit the details: the fault is in the swarm, and the caller cannot fix it.
     let broken = || Status::new(Code::Internal, "the swarm's root certificate or key is unusable");
     let key = std::str::from_utf8(&key.0).map_err(|_| broken())?;
     RootCa::load(certificate, key).map_err(|_| broken())
@@ -311,8 +311,10 @@ fn certificate_validity(cluster: &Cluster) -> Duration {
     if asked < MIN_VALIDITY { CaSettings::VALIDITY } else { asked }
 }
 
-/// The node with its new certificate. A former one that named it a manager may end later, when validity was shortened: that
-/// is noted, for when the node is removed.
+/// Returns `node` with its new certificate.
+///
+/// If the validity period was shortened, an earlier manager certificate may outlast the new one. Its expiry is kept in
+/// `manager_until`, so that removing the node revokes it for long enough.
 fn renewed(node: &Node, certificate: Certificate) -> Node {
     let until = node.revoked_until();
     let mut next = Node { certificate, ..node.clone() };
@@ -322,13 +324,13 @@ fn renewed(node: &Node, certificate: Certificate) -> Node {
     next
 }
 
-/// Whether the node has completed its join: it has used its certificate, or took its place among the managers.
+/// Whether the node has completed its join: it has used its certificate, or is a member of the Raft group.
 fn is_complete(state: &State, node: &Node) -> bool {
     let Certificate { reported_issuer, in_use, .. } = &node.certificate;
     *in_use || !reported_issuer.is_empty() || state.member_of(node.id).is_some()
 }
 
-/// What a stranger says of itself is stored, and nobody else checks it.
+/// Validates a node's description. It comes from an untrusted caller, and is stored without any further check.
 fn check_description(description: &NodeDescription) -> Result<(), Status> {
     match description.problem() {
         Some(problem) => Err(Status::new(Code::InvalidArgument, problem).with_hint(
@@ -343,7 +345,7 @@ fn starting() -> Status {
         .with_hint("try again in a moment")
 }
 
-/// Settings below this are taken for the default, as swarmkit does.
+/// A configured validity below this is replaced by the default, as in SwarmKit.
 pub const MIN_VALIDITY: Duration = Duration::from_secs(3600);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! How fast newcomers get in, and how many of them may be on their way.
+//! Limits on joins, and on the writes that each node requests.
 
 use std::collections::BTreeMap;
 
@@ -6,24 +6,24 @@ use super::is_complete;
 use crate::base::types::{Code, Kind, NodeId, Object, Role, Status};
 use crate::consensus::store::State;
 
-/// The leader's own count of the newcomers that it lets in. A bucket of permits that fills up slowly bounds the rate, and a
-/// look at the store bounds how many nodes there are that asked for a certificate and never came: without the two, whoever
-/// has a token could fill every manager's memory.
+/// The leader's limits on joining nodes. A token bucket limits the rate of joins. A count from the store limits
+/// unfinished joins: nodes that requested a certificate and never connected. Without both limits, anyone with a join
+/// token could fill every manager's memory.
 ///
-/// Not replicated: a new leader begins with a full bucket, and finds the nodes in its store.
+/// This state is not replicated. A new leader starts with a full bucket, and counts the unfinished joins in its store.
 #[derive(Clone, Debug)]
 pub struct RateLimiter {
-    /// Thousandths of a permit.
+    /// The available join permits, in thousandths.
     permits: u64,
-    /// When they were counted.
+    /// When `permits` was last refilled.
     counted_ms: u64,
-    /// Workers and managers that were on their way at the last look, and those let in since.
+    /// The unfinished joins of workers and of managers: the last count from the store, plus admissions since.
     under_way: [usize; 2],
-    /// When that was. `None` before the first.
+    /// When the unfinished joins were last counted, if ever.
     looked_ms: Option<u64>,
-    /// Of nodes that wrote of themselves lately: thousandths of a permit, and when they were counted.
+    /// A token bucket for each node that wrote recently: its permits in thousandths, and the time of its last refill.
     pub(super) writers: BTreeMap<NodeId, (u64, u64)>,
-    /// When those who have been quiet were last forgotten.
+    /// When idle nodes were last pruned from `writers`.
     forgot_ms: u64,
 }
 
@@ -41,10 +41,10 @@ impl Default for RateLimiter {
 }
 
 impl RateLimiter {
-    /// Takes a permit for a newcomer that a token admits. `now_ms` is any clock that does not go back.
+    /// Takes a permit for a joining node that has a valid token. `now_ms` may come from any monotonic clock.
     ///
     /// # Errors
-    /// `ResourceExhausted`: nothing was taken, and the newcomer may ask again.
+    /// `ResourceExhausted` if a limit is reached. No permit is consumed, and the node may retry.
     pub fn admit(&mut self, state: &State, role: Role, now_ms: u64) -> Result<(), Status> {
         let passed_ms = now_ms.saturating_sub(self.counted_ms);
         self.counted_ms = self.counted_ms.max(now_ms);
@@ -73,18 +73,18 @@ impl RateLimiter {
         Ok(())
     }
 
-    /// Takes a permit for something that a node wants written of itself: a renewal or a report. A node does so a few times a
-    /// day; one whose key is in the wrong hands must not have every manager's disk busy.
+    /// Takes a permit for a node's renewal or report. A node normally needs a few per day. The limit stops a stolen
+    /// node key from saturating every manager's disk.
     ///
     /// # Errors
-    /// `ResourceExhausted`: nothing was taken, and the node may ask again.
+    /// `ResourceExhausted` if the limit is reached. No permit is consumed, and the node may retry.
     pub fn write(&mut self, node: NodeId, now_ms: u64) -> Result<(), Status> {
         let left = |(permits, at): (u64, u64)| {
             let more = now_ms.saturating_sub(at).saturating_mul(1000) / NODE_REFILL_MS;
             permits.saturating_add(more).min(NODE_BURST * 1000)
         };
         if self.writers.len() >= MAX_WRITERS && now_ms.saturating_sub(self.forgot_ms) >= NODE_REFILL_MS {
-            // Who has all permits again needs no remembering. A walk over all of them, so not for each.
+            // A full bucket needs no entry. Pruning scans the whole map, so it runs only periodically.
             self.forgot_ms = now_ms;
             self.writers.retain(|_, writer| left(*writer) < NODE_BURST * 1000);
         }
@@ -102,7 +102,7 @@ impl RateLimiter {
     }
 }
 
-/// Workers and managers that asked for a certificate and have not come.
+/// Counts the unfinished joins of workers and of managers.
 pub(super) fn under_way(state: &State) -> [usize; 2] {
     let mut count = [0, 0];
     for stored in state.iter(Kind::Node) {
@@ -115,7 +115,7 @@ pub(super) fn under_way(state: &State) -> [usize; 2] {
     count
 }
 
-/// Where those of a role are counted, and how many there may be.
+/// The role's index in the array of unfinished joins, and its limit.
 const fn place(role: Role) -> (usize, usize) {
     match role {
         Role::Worker => (0, MAX_UNDER_WAY),
@@ -125,28 +125,28 @@ const fn place(role: Role) -> (usize, usize) {
 
 const LEAKED: &str = "if a token leaked, `skep token rotate` on a manager replaces it";
 
-/// A rack of boards that start together gets in at once.
+/// The capacity of the join bucket: enough for a rack of machines that boot together.
 const BURST: u64 = 500;
 
-/// About what one core signs and connects. Only a valid token takes a permit, and [`MAX_UNDER_WAY`] bounds what a leaked one
-/// leaves behind without connecting.
+/// The sustained join rate: about as many nodes as one core can sign for and connect. Only a valid token consumes a
+/// permit, and [`MAX_UNDER_WAY`] limits the unfinished joins that a leaked token can create.
 const PER_SECOND: u64 = 1000;
 
-/// Workers that have a certificate, or wait for one, and have not been heard of. About 2 KiB each.
+/// The maximum number of unfinished worker joins. Each takes about 2 KiB.
 pub const MAX_UNDER_WAY: usize = 2000;
 
-/// The same for managers. What is forgotten of them leaves a revocation behind for as long as their certificates last; and who
-/// has so many managers has no majority to wait for.
+/// The maximum number of unfinished manager joins. It is lower, because removing one stores a revocation until its
+/// certificate expires. No working swarm has this many managers.
 pub const MAX_MANAGERS_UNDER_WAY: usize = 100;
 
-/// A node writes so often at once: roots that follow each other, roles that are changed to and fro.
+/// The capacity of a node's write bucket: enough for several root rotations or role changes in quick succession.
 const NODE_BURST: u64 = 30;
 
-/// And then once in so long.
+/// The time in which a node regains one write permit.
 const NODE_REFILL_MS: u64 = 2000;
 
-/// Nodes of which that is remembered, before those that have been quiet are forgotten.
+/// The number of tracked nodes at which idle ones are pruned.
 const MAX_WRITERS: usize = 4096;
 
-/// A walk over all nodes, so not for every newcomer.
+/// The minimum interval between counts of unfinished joins, because counting scans all nodes.
 const LOOK_MS: u64 = 1000;

@@ -1,16 +1,18 @@
-//! Moves every node to a new root certificate, and ends the rotation when all of them are there.
+//! Moves every node to a new root certificate, then completes the rotation.
 //!
-//! `control` begins a rotation by writing the new root into the cluster object; from then on the authority signs with it.
-//! [`Rotation`], a service of the leader, tells nodes to ask for a new certificate, a few at a time, so that a large swarm
-//! is not all at the authority's door at once. A node has moved when it *says* that it uses a certificate of the new root:
-//! that one was made proves nothing, its disk may be full. When every node has moved that the rotation waits for, the new
-//! root becomes the swarm's, with join tokens made for it, in one change: until that moment every node is given the old root
-//! to trust, and from then on only the new one.
+//! `control` starts a rotation by writing the new root into the cluster object. From then on, the CA signs with the new
+//! root. [`Rotation`] asks nodes to renew in small batches, so that a large swarm does not overload the CA.
 //!
-//! A rotation that is given another target midway goes on towards that: what nodes said of the former one no longer counts,
-//! and a change that would have ended it is refused, because the cluster object is another by then.
+//! A node has converged when it *reports* that it uses a certificate from the new root. Issuing the certificate is not
+//! enough, because a node with a full disk may fail to save it.
 //!
-//! Not here: what may become a root (`control`), and making one (`client`).
+//! When all required nodes have converged, one change installs the new root and its join tokens. Nodes are told to
+//! trust the old root before that change, and only the new root after it.
+//!
+//! The target may be replaced during a rotation. Reports about the previous target then no longer count. A change that
+//! would complete the previous rotation is refused, because the cluster object's version has changed.
+//!
+//! Not here: validating a new root (`control`), and generating one (`client`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,14 +23,14 @@ use crate::base::types::{Change, ChangeId, Kind, MemberRole, NodeId, Object, Ope
 use crate::consensus::store::State;
 use crate::manager::term::{Effect, Event, LeaderLoop};
 
-/// The service. It keeps nothing that the store does not say, but when it last did what.
+/// The leader's loop that drives a root rotation. It keeps only timers and proposals; all progress is in the store.
 #[derive(Debug, Default)]
 pub struct Rotation {
-    /// No node is told before this, wall clock: [`BATCH_NODES`] were told [`BATCH_PAUSE_MS`] before.
+    /// The earliest wall-clock time for the next batch: [`BATCH_PAUSE_MS`] after the previous one.
     next_batch_ms: u64,
-    /// Since when nodes have been seen with a new certificate that they do not say they use, or with a refusal.
+    /// When each stuck node was first seen to be stuck. See [`is_stuck`].
     stuck: BTreeMap<NodeId, u64>,
-    /// What was proposed and has not ended: a node, or with `None` the end.
+    /// The changes in flight, by effect token: the node asked to renew, or `None` for completing the rotation.
     under_way: BTreeMap<u64, Option<NodeId>>,
     next_token: u64,
     next_look_ms: Option<u64>,
@@ -47,7 +49,7 @@ impl LeaderLoop for Rotation {
         match event {
             Event::Look { state, .. } => self.look(now_ms, state),
             Event::Outcome { token, .. } => {
-                // Whatever became of it, the store tells: what is still to be done is done at the next look.
+                // The outcome does not matter, because the next pass finds any remaining work in the store.
                 self.under_way.remove(&token);
                 let soon = now_ms.saturating_add(RETRY_MS);
                 self.next_look_ms = Some(self.next_look_ms.map_or(soon, |at| at.min(soon)));
@@ -70,7 +72,7 @@ impl LeaderLoop for Rotation {
 impl Rotation {
     fn look(&mut self, now_ms: u64, state: &State) -> Vec<Effect> {
         self.next_look_ms = None;
-        // A clock that was set back must not hold up the next batch for as long.
+        // Cap the delay, in case the clock was set back.
         self.next_batch_ms = self.next_batch_ms.min(now_ms.saturating_add(BATCH_PAUSE_MS));
         let rotating = state.cluster().and_then(|cluster| Some((cluster, cluster.root_ca.rotation.as_ref()?)));
         let Some((cluster, rotation)) = rotating else {
@@ -84,7 +86,7 @@ impl Rotation {
         self.tell(now_ms, state, rotation, &progress)
     }
 
-    /// Tells the next nodes to ask for a certificate.
+    /// Asks the next batch of nodes to renew their certificates.
     fn tell(
         &mut self,
         now_ms: u64,
@@ -92,8 +94,9 @@ impl Rotation {
         rotation: &RootRotation,
         progress: &RotationProgress,
     ) -> Vec<Effect> {
-        // Who joined meanwhile has no certificate but one of the new root, and has yet to come. It is not told: each time would
-        // put off the hour at which those that never come are forgotten, and nobody waits for them any more.
+        // Skip nodes that joined during the rotation and have not connected yet: their certificate is from the new
+        // root. Updating such a node would restart its join timeout, so an abandoned join could block the rotation
+        // forever.
         let is_new = |id: &NodeId| {
             let certificate = node(state, *id).map(|node| &node.certificate);
             certificate.is_some_and(|it| it.reported_issuer.is_empty() && !it.in_use && it.issuer == rotation.issuer)
@@ -142,7 +145,7 @@ impl Rotation {
         effects
     }
 
-    /// Makes the new root the swarm's.
+    /// Completes the rotation by installing the new root.
     fn end(&mut self, now_ms: u64, state: &State, cluster: &Cluster, rotation: &RootRotation) -> Vec<Effect> {
         if self.under_way.values().any(Option::is_none) {
             return Vec::new();
@@ -169,13 +172,13 @@ impl Rotation {
     }
 }
 
-/// Nodes in these states were told, and nothing came of it: they are told again after a while.
+/// Whether a node's renewal failed, or its new certificate is not reported in use. Such a node is asked again later.
 const fn is_stuck(standing: Standing) -> bool {
     matches!(standing, Standing::Issued | Standing::Failed)
 }
 
-/// The same state gives the same id. The term is in it, because a change of a former leader under the same id may have been
-/// refused for its term, and would be for ever.
+/// Derives a change id from `parts` and the term. Without the term, the id could match a previous leader's change that
+/// was refused when its term ended, and every retry would get that refusal.
 fn change_id(state: &State, parts: &[&[u8]]) -> ChangeId {
     let term = state.applied().term.0.to_le_bytes();
     let all: Vec<&[u8]> = [b"rotation".as_slice(), &term].into_iter().chain(parts.iter().copied()).collect();
@@ -201,17 +204,16 @@ fn voters(state: &State) -> BTreeSet<NodeId> {
     members.filter(|member| member.role == MemberRole::Voter).map(|member| member.node_id).collect()
 }
 
-/// Nodes that are told at once, and the pause after them: swarmkit's `IssuanceStateRotateMaxBatchSize` and its reconciler's
-/// interval.
+/// The number of nodes asked to renew in one batch, as SwarmKit's `IssuanceStateRotateMaxBatchSize`.
 pub const BATCH_NODES: usize = 30;
-/// Milliseconds.
+/// The pause between batches, which equals the interval of SwarmKit's reconciler.
 pub const BATCH_PAUSE_MS: u64 = 3000;
 
-/// A node with a certificate that it does not say it uses, or with a refusal, is told again after this: it may have lost the
-/// one in a crash, and the other may have had a cause that has passed.
+/// The delay before a stuck node is asked again. It may have lost its new certificate in a crash, or the failure may
+/// have been temporary.
 const STUCK_MS: u64 = 60_000;
 
-/// After a change that may have been declined.
+/// The delay before the next pass after a proposal ends, in case the proposal was declined.
 const RETRY_MS: u64 = 1000;
 
 #[cfg(test)]

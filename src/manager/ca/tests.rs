@@ -19,7 +19,7 @@ pub(super) const CLUSTER: ClusterId = ClusterId(0xC1);
 const FIRST: NodeId = NodeId(0xF1);
 
 impl Swarm {
-    /// Without anything.
+    /// A swarm whose store has no objects.
     fn empty() -> Self {
         let mut state = State::bootstrap(Lineage(1), FIRST, "10.0.0.1:4242");
         state.advance(Position { term: Term(2), index: Index(2) });
@@ -60,14 +60,14 @@ impl Swarm {
         }
     }
 
-    /// The root key is gone, or back.
+    /// Corrupts the root key, and returns the original.
     fn break_ca(&mut self) -> Sensitive {
         let key = self.cluster().root_ca.key.clone();
         self.set_cluster(|cluster| cluster.root_ca.key = Sensitive(b"SECRET".to_vec()));
         key
     }
 
-    /// Asks under this change id and applies what comes of it.
+    /// Sends `request` under the id `change`, and commits the resulting change.
     fn ask_as(&mut self, caller: &Caller, request: &IssueRequest, change: u128, now_ms: u64) -> Result<NodeId, Status> {
         let request = IssueRequest { change: ChangeId(change), ..request.clone() };
         let entropy = &mut SeededEntropy::new(change as u64);
@@ -128,7 +128,7 @@ impl Swarm {
     }
 }
 
-/// The node with its certificate, in force or not.
+/// A caller that presents a certificate of this swarm.
 fn caller(node_id: NodeId, role: Role, expired: bool) -> Caller {
     Caller::Node { node_id, role, cluster_id: CLUSTER, expired }
 }
@@ -192,7 +192,7 @@ fn a_newcomer_joins_with_nothing_but_a_token() {
     }
 }
 
-/// What the holder of `identity`, or a stranger, is to a manager that it connects to.
+/// Performs a TLS handshake with `manager`, optionally as `identity`, and returns the caller that the manager sees.
 fn met_by(manager: &NodeIdentity, identity: Option<&NodeIdentity>, root_pem: &str, now_ms: u64) -> Caller {
     let client = pki::client_config(identity, pki::Trust::Roots(root_pem.to_owned())).unwrap();
     let mut client = rustls::ClientConnection::new(client, pki::manager_name()).unwrap();
@@ -238,7 +238,7 @@ fn a_worker_token_makes_a_worker_that_connects_and_may_not_write() {
     routes::check(Call::CertificateStatus, &caller).unwrap();
 }
 
-/// Entropy of which a certificate would take some.
+/// An entropy source that panics when used, to prove that nothing is signed.
 struct Unsigned;
 
 impl Entropy for Unsigned {
@@ -275,7 +275,7 @@ fn a_repeated_request_is_for_the_same_node() {
     let request = request(&swarm.tokens().manager);
     let first = swarm.join(&request, 10).unwrap();
     let chain = swarm.chain_of(first);
-    // Whoever asks again gets what there is, whether its token is still good or not.
+    // A retry gets the existing certificate, even without a valid token.
     assert_eq!(
         subject(&swarm.state, &Caller::Anonymous, &IssueRequest { change: ChangeId(10), ..request.clone() }),
         first
@@ -319,7 +319,7 @@ fn a_bad_request_is_the_callers_fault_and_leaves_nothing() {
         }
     }
     assert_eq!(swarm.state.hash(), before);
-    // The same in a swarm that cannot sign: what is stored to be signed later can be signed.
+    // The request is checked even if the swarm cannot sign, so that only valid requests are stored for later.
     swarm.break_ca();
     let bad = IssueRequest { csr: swarm.root_pem(), ..good };
     check_refusal(swarm.join(&bad, 11), Code::InvalidArgument, "no readable signing request");
@@ -344,7 +344,7 @@ fn a_renewal_keeps_the_node_and_takes_the_role_that_was_observed() {
         let id = swarm.join(&request(&token), change).unwrap();
         swarm.set_node(id, |node| node.certificate.reported_issuer = "seen".to_owned());
         let before = swarm.node(id);
-        // Another key, another name, another role wished for: only the key counts.
+        // The request has a new key and a new host name. Only the key takes effect.
         let next = pki::generate_key(&mut SeededEntropy::new(30));
         let asked = IssueRequest {
             csr: pki::signing_request(&next).unwrap(),
@@ -362,7 +362,7 @@ fn a_renewal_keeps_the_node_and_takes_the_role_that_was_observed() {
         assert_eq!(after.certificate.reported_issuer, "seen");
         assert_eq!((after.description, after.spec, after.role), (before.description, before.spec, before.role));
 
-        // What is desired does not count before it is so; what the certificate says does not count at all.
+        // The new certificate has the node's actual role, not its desired role or the role in its old certificate.
         let other = if role == Role::Worker { Role::Manager } else { Role::Worker };
         swarm.set_node(id, |node| node.spec.desired_role = other);
         swarm.ask_as(&caller(id, other, false), &asked, change + 2, later_ms).unwrap();
@@ -382,7 +382,7 @@ fn a_renewal_for_a_shorter_time_forgets_no_certificate_of_a_manager() {
     let node = swarm.node(FIRST);
     assert!(node.certificate.expires_at < long);
     assert_eq!(node.revoked_until(), Some(long));
-    // One that ends later needs no note of those before it.
+    // If the new certificate outlasts the old ones, their expiry is not recorded.
     let (other, _) = Swarm::founded();
     swarm = other;
     swarm.set_cluster(|cluster| cluster.spec.ca.node_certificate_expiry_ms = 100 * 86_400_000);
@@ -410,7 +410,7 @@ fn a_certificate_of_another_swarm_does_not_renew() {
     let id = swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
     let foreign = Caller::Node { node_id: id, role: Role::Manager, cluster_id: ClusterId(0xD2), expired: false };
     check_refusal(swarm.ask_as(&foreign, &request(""), 11, NOW_MS), Code::InvalidArgument, "A valid join token");
-    // With a token it is a newcomer like any other.
+    // With a token, the caller joins as a new node.
     let joined = swarm.ask_as(&foreign, &request(&swarm.tokens().worker), 12, NOW_MS).unwrap();
     assert_ne!(joined, id);
 }
@@ -448,7 +448,7 @@ fn an_expired_certificate_renews_within_the_grace_and_after_approval_once() {
     let refusal = swarm.ask_as(&expired, &request(""), 12, late_ms);
     assert!(refusal.as_ref().unwrap_err().hint.contains(&format!("skep node approve {id}")), "{refusal:?}");
     check_refusal(refusal, Code::FailedPrecondition, "longer ago than the grace period of 30d");
-    // A token does not help a node that has an identity, and a certificate in force needs no grace.
+    // A token does not bypass the grace period. A valid certificate is not subject to it.
     check_refusal(
         swarm.ask_as(&expired, &request(&swarm.tokens().worker), 13, late_ms),
         Code::FailedPrecondition,
@@ -457,14 +457,14 @@ fn an_expired_certificate_renews_within_the_grace_and_after_approval_once() {
     swarm.ask_as(&caller(id, Role::Worker, false), &request(""), 14, late_ms).unwrap();
     let late_ms = swarm.node(id).certificate.expires_at.0 + 31 * DAY_MS;
 
-    // Let in, but not in time.
+    // The approval has expired.
     swarm.set_node(id, |node| node.certificate.approved_until = Some(Timestamp(late_ms)));
     check_refusal(swarm.ask_as(&expired, &request(""), 15, late_ms), Code::FailedPrecondition, "expired at");
-    // In time, and once.
+    // The approval is valid, and the renewal consumes it.
     swarm.set_node(id, |node| node.certificate.approved_until = Some(Timestamp(late_ms + 1)));
     assert_eq!(swarm.ask_as(&expired, &request(""), 16, late_ms), Ok(id));
     assert_eq!(swarm.node(id).certificate.approved_until, None);
-    // The answer was lost: the same request gets what was issued for it, and nothing new.
+    // A retry after a lost answer gets the same certificate.
     let chain = swarm.chain_of(id);
     assert_eq!(swarm.ask_as(&expired, &request(""), 17, late_ms), Ok(id));
     assert_eq!(swarm.chain_of(id), chain);
@@ -483,15 +483,15 @@ fn an_old_key_of_a_node_that_runs_opens_nothing() {
         let csr = pki::signing_request(&pki::generate_key(&mut SeededEntropy::new(seed))).unwrap();
         IssueRequest { csr, ..request("") }
     };
-    // The answer never came, so that the node asks again with what it has, and with another key.
+    // The first answer is lost, so the node retries with its expired certificate and a new key.
     swarm.ask_as(&expired, &fresh(60), 11, NOW_MS).unwrap();
     swarm.ask_as(&expired, &fresh(61), 12, NOW_MS).unwrap();
-    // It came. The next renewal is for who shows a certificate in force.
+    // Once the node uses its new certificate, the expired one can no longer renew.
     swarm.set_node(id, |node| node.certificate.in_use = true);
     let refusal = swarm.ask_as(&expired, &fresh(62), 13, NOW_MS);
     assert!(refusal.as_ref().unwrap_err().hint.contains(&format!("skep node approve {id}")), "{refusal:?}");
     check_refusal(refusal, Code::FailedPrecondition, "uses a newer certificate than this one");
-    // The node lost its newest files, says a person.
+    // An operator approves the node, as if it had lost its newest certificate.
     swarm.set_node(id, |node| node.certificate.approved_until = Some(Timestamp(NOW_MS + 1)));
     swarm.ask_as(&expired, &fresh(63), 14, NOW_MS).unwrap();
     let certificate = swarm.node(id).certificate;
@@ -522,7 +522,7 @@ fn who_must_be_approved_waits_and_renews_nothing() {
     check_refusal(refusal, Code::Unavailable, "waits until a person approves it");
     let refusal = swarm.ask_as(&caller(id, Role::Worker, false), &request(""), 11, NOW_MS);
     check_refusal(refusal, Code::Unavailable, "waits until a person approves it");
-    // The rule is for workers.
+    // The approval policy applies only to workers.
     let manager = swarm.join(&request(&swarm.tokens().manager), 12).unwrap();
     swarm.chain_of(manager);
 }
@@ -548,7 +548,7 @@ fn a_swarm_that_cannot_sign_takes_requests_and_keeps_what_nodes_have() {
     let refusal = status(&swarm.state, FIRST);
     assert!(!refusal.as_ref().unwrap_err().message.contains("SECRET"), "{refusal:?}");
     check_refusal(refusal, Code::Unavailable, "is not issued yet");
-    // Asking again for the same writes nothing.
+    // Repeating the request writes nothing.
     let revision = swarm.state.revision();
     check_refusal(swarm.ask_as(&asked_by, &request(""), 12, NOW_MS), Code::Unavailable, "is not issued yet");
     assert_eq!(swarm.state.revision(), revision);

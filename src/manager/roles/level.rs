@@ -1,7 +1,8 @@
-//! Raises the swarm's feature level once every manager has shown that it understands the new one.
+//! Raises the swarm's feature level once every manager supports the new level.
 //!
-//! A manager shows its level in the hello of each link. Learners count too: they apply the same entries. After the raise a
-//! manager of a lower level is turned away at its hello, before it can receive an entry that would stop it.
+//! A manager announces its level in the hello frame of each connection. Learners count too, because they apply the same
+//! entries. After the raise, an older manager is refused at its hello, before it can receive an entry that would make
+//! it stop.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -13,7 +14,7 @@ use crate::base::types::{Change, ChangeId, Code, Kind, NodeId, Object, Operation
 use crate::consensus::store::State;
 use crate::manager::term::{Effect, Event, LeaderLoop};
 
-/// The level that each manager showed in its last hello to this one. Clones share it.
+/// The feature level that each peer announced in its latest hello. Clones share the same map.
 #[derive(Clone, Debug, Default)]
 pub struct PeerLevels(Arc<Mutex<BTreeMap<NodeId, u32>>>);
 
@@ -22,14 +23,15 @@ impl PeerLevels {
         self.lock().insert(node, level);
     }
 
-    /// The members other than `here` that have not shown `needed`.
+    /// The members, other than `here`, that have not announced at least the level `needed`.
     pub fn below(&self, state: &State, here: NodeId, needed: u32) -> Vec<NodeId> {
         let levels = self.lock();
         let members = state.members().values().map(|member| member.node_id);
         members.filter(|node| *node != here && levels.get(node).is_none_or(|level| *level < needed)).collect()
     }
 
-    /// Forgets and returns the peers below the swarm's level. `swarm_level` is asked only if one of them is older than this build.
+    /// Removes and returns the peers below the swarm's level. Calls `swarm_level` only if a peer is older than this
+    /// build.
     pub fn take_below(&self, swarm_level: impl FnOnce() -> u32) -> Vec<NodeId> {
         if self.lock().values().all(|level| *level >= FEATURE_LEVEL) {
             return Vec::new();
@@ -56,7 +58,7 @@ pub fn admit(state: &State, level: u32) -> Result<(), Status> {
     Err(Status::new(Code::FailedPrecondition, message).with_hint("install the version that the other managers run"))
 }
 
-/// The leader's service.
+/// The leader's loop that raises the feature level.
 #[derive(Debug)]
 pub struct LevelRaiser {
     peers: PeerLevels,
@@ -86,7 +88,7 @@ impl LeaderLoop for LevelRaiser {
             return Vec::new();
         };
         let cluster = state.cluster().filter(|cluster| cluster.feature_level < FEATURE_LEVEL);
-        // A hello is no change of the store.
+        // Poll, because a hello does not change the store and so does not wake this loop.
         self.look_at_ms = cluster.map(|_| now_ms + LOOK_MS);
         let Some(cluster) = cluster.filter(|_| !self.is_under_way) else { return Vec::new() };
         let mut higher = (cluster.feature_level + 1..=FEATURE_LEVEL).rev();

@@ -43,23 +43,23 @@ mod tests;
 
 pub use phase::phase;
 
-/// What cannot be done now is tried again after this, as swarmkit does.
+/// The delay before a blocked step is retried, as in SwarmKit.
 pub const RETRY_MS: u64 = 5000;
-/// After a change that was refused because the node had changed.
+/// The delay before retrying a change that was refused because the node was updated concurrently.
 const REFUSED_MS: u64 = 500;
 
-/// The service, for one term.
+/// The leader's loop that reconciles roles. It lives for one Raft term.
 #[derive(Debug)]
 pub struct Roles {
     term: Term,
-    /// What is under way: whom it concerns, by token.
+    /// The steps in flight and their nodes, by effect token.
     under_way: BTreeMap<u64, (NodeId, Step)>,
-    /// What did not work, and when to try it again.
+    /// The nodes whose last step failed, with the reason and the time to retry.
     held: BTreeMap<NodeId, Held>,
-    /// Who was to lead instead and does not.
+    /// The managers to which a leadership transfer was already attempted.
     tried: BTreeSet<NodeId>,
     next_token: u64,
-    /// When to look again though nothing changes.
+    /// When to reconcile again even if the store has not changed.
     look_again_ms: Option<u64>,
 }
 
@@ -69,21 +69,21 @@ struct Held {
     why: String,
 }
 
-/// The next thing to do about a node.
+/// The next step towards a node's desired role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// It acts in this role from now on.
+    /// Set the node's actual role.
     SetRole(Role),
-    /// Take it out of the group.
+    /// Remove the node from the Raft group.
     TakeOut,
-    /// Hand leadership over: it leads, and is to be taken out.
+    /// Transfer leadership, because the node to remove from the Raft group is the leader.
     HandOver,
-    /// Remove its object.
+    /// Remove the node from the store.
     Forget,
 }
 
 impl Roles {
-    /// The service of `term`.
+    /// Creates the loop for the leader of `term`.
     pub const fn new(term: Term) -> Self {
         Self {
             term,
@@ -98,12 +98,12 @@ impl Roles {
     fn look(&mut self, now_ms: u64, state: &State, here: NodeId, reachable: &[NodeId]) -> Vec<Effect> {
         self.look_again_ms = None;
         if state.cluster().is_none() {
-            // The founder leads before its own node is in the store.
+            // The first manager becomes leader before its own node is in the store.
             return Vec::new();
         }
         let pending = pending(state, here);
         self.held.retain(|node, held| {
-            // Never further away than a pause, also when the clock was set back.
+            // Cap the delay, in case the clock was set back.
             held.until_ms = held.until_ms.min(now_ms.saturating_add(RETRY_MS));
             pending.iter().any(|(pending, _)| pending == node)
         });
@@ -131,9 +131,9 @@ impl Roles {
                 Step::TakeOut | Step::HandOver => {}
             }
         }
-        // Whoever leads next begins with the rest; so first what needs no new leader.
+        // Transfer leadership last, because it ends this loop. The next leader continues with the remaining steps.
         if pending.contains(&(here, Step::HandOver)) && !taking_out && free(self, &here) {
-            // One that was tried in this term would not do: it lags, or its disk is full.
+            // Prefer an untried manager. One that failed to take over may be lagging, or have a full disk.
             let successor = successor(state, here, reachable, &self.tried).or_else(|| {
                 self.tried.clear();
                 successor(state, here, reachable, &self.tried)
@@ -169,14 +169,15 @@ impl Roles {
                 let manager_until = node.revoked_until().unwrap_or_default();
                 let mut node = Node { role, manager_until, ..node.clone() };
                 if role == Role::Manager && manager_until.0 > 0 {
-                    // It was one before, and whoever lags takes its former certificate for what is left of that.
+                    // Force a former manager to renew. A lagging manager would treat the old certificate as a leftover
+                    // from before the demotion.
                     node.certificate.state = IssuanceState::Rotate;
                 }
                 vec![Operation::Update(Object::Node(Box::new(node)))]
             }
             Step::TakeOut | Step::HandOver => Vec::new(),
         };
-        // The same node at the same version is the same change, so that one whose outcome is not known is not made twice.
+        // Derive the id from the node's version, so that a retry after an unknown outcome is not applied twice.
         let id = [&node.id.0.to_le_bytes()[..], &version.0.to_le_bytes(), &self.term.0.to_le_bytes()].concat();
         Change {
             id: ChangeId(digest128(&[b"role", &id])),
@@ -196,8 +197,8 @@ impl Roles {
 
     fn ended(&mut self, now_ms: u64, token: u64, result: Ended) {
         let Some((node, step)) = self.under_way.remove(&token) else { return };
-        // What came of it may have been seen before this was told, and the node left out because of it. One that was refused is
-        // tried again as it is then, without haste.
+        // Reconcile again: the store's update may have arrived before this outcome, while the node was skipped as busy.
+        // After a refusal, pause first.
         let pause_ms = if matches!(result, Ended::Refused(_)) { REFUSED_MS } else { 0 };
         self.look_again_ms = Some(now_ms.saturating_add(pause_ms));
         match result {
@@ -210,7 +211,7 @@ impl Roles {
                     Step::HandOver => {}
                 }
             }
-            // It changed meanwhile, or the term is over.
+            // The node was updated concurrently, or the term has ended.
             Ended::Refused(_) => {}
             Ended::Declined(status) => self.hold(now_ms, node, status.message),
             Ended::Uncertain => self.hold(now_ms, node, "the outcome of the last step is unknown".to_owned()),
@@ -258,7 +259,7 @@ impl LeaderLoop for Roles {
     }
 }
 
-/// The next step of every node that is not as it should be, in order of their ids; those without an object come last.
+/// The next step for each node that needs one, in id order. Raft members without a node object come last.
 fn pending(state: &State, here: NodeId) -> Vec<(NodeId, Step)> {
     let members: BTreeMap<NodeId, &Member> = state.members().values().map(|member| (member.node_id, member)).collect();
     let out = |node: NodeId| if node == here { Step::HandOver } else { Step::TakeOut };
@@ -282,7 +283,7 @@ fn pending(state: &State, here: NodeId) -> Vec<(NodeId, Step)> {
     pending
 }
 
-/// Who should lead instead: a voter that can be reached and stays a manager.
+/// Chooses the next leader: a reachable voter that will remain a manager and is not in `tried`.
 fn successor(state: &State, here: NodeId, reachable: &[NodeId], tried: &BTreeSet<NodeId>) -> Option<NodeId> {
     let stays = |node_id: NodeId| {
         node(state, node_id).is_some_and(|node| {

@@ -1,10 +1,11 @@
-//! Where a node stands on its way from one role to another, in words.
+//! Describes the progress of a node's role change.
 
 use crate::base::types::object::{MembershipState, Node, NodeState};
 use crate::base::types::{MemberRole, Role};
 
-/// What the change of a node's role waits for, such as `promoting: catching up`; empty when it is what it should be.
-/// `member`: whether it votes and whether it leads, if it is a member of the Raft group.
+/// Describes the current phase of a role change, such as `promoting: catching up`. Empty if no change is in progress.
+///
+/// For a member of the Raft group, `member` holds its Raft role and whether it is the leader.
 pub fn phase(node: &Node, member: Option<(MemberRole, bool)>) -> &'static str {
     let leaves = node.spec.membership == MembershipState::Leaving;
     match (leaves, node.spec.desired_role, node.role, member) {
@@ -17,7 +18,7 @@ pub fn phase(node: &Node, member: Option<(MemberRole, bool)>) -> &'static str {
         (_, Role::Manager, Role::Manager, None) if node.certificate.role == Role::Worker => {
             "promoting: waiting for its certificate"
         }
-        // A recovery or a restore began without it.
+        // A recovery or restore left this manager out of the Raft group.
         (_, Role::Manager, Role::Manager, None) if node.status.state == NodeState::Down => {
             "not in the group: it was lost, or has to join anew"
         }

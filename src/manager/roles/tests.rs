@@ -1,4 +1,4 @@
-//! The service against a state that does what it asks, as raft and apply would.
+//! Tests of [`Roles`]. The harness applies its effects to a state, in place of Raft and the apply stage.
 
 use std::ops::{Deref, DerefMut};
 
@@ -58,7 +58,7 @@ impl Harness {
         assert!(self.swarm.state.apply_member_change(&MemberChange::Promote { raft_id }));
     }
 
-    /// Changes what is asked of a node.
+    /// Edits a node in the store.
     fn ask(&mut self, id: u128, change: impl FnOnce(&mut Node)) {
         self.set_node(NodeId(id), change);
     }
@@ -82,7 +82,7 @@ impl Harness {
         assert_eq!(self.roles.step(self.swarm.now_ms, Event::Outcome { token, result }), []);
     }
 
-    /// Does what is asked until nothing more is: the names of the steps. A transfer moves leadership.
+    /// Applies effects until there are no more, and returns their descriptions. A transfer changes the leader.
     fn settle(&mut self) -> Vec<String> {
         let mut steps = Vec::new();
         loop {
@@ -120,7 +120,7 @@ impl Harness {
     #[track_caller]
     fn settles(&mut self, expected: &[&str]) {
         assert_eq!(self.settle(), expected);
-        // What is as it should be wakes nobody.
+        // A converged loop sets no timer.
         assert_eq!(self.roles.next_deadline(), None);
     }
 
@@ -217,7 +217,7 @@ fn a_removed_manager_leaves_the_group_then_its_object_goes_and_its_certificate_i
     assert_eq!(swarm.state.standing(NodeId(3)), Standing::Removed);
     swarm.remove(1);
     swarm.settles(&["transfer to 2", "take out 1", "revoke 1 until 90000, forget 1"]);
-    // Its successor is alone now, and stays.
+    // The new leader is the last manager, so it is not removed.
     swarm.remove(2);
     assert_eq!(swarm.settle(), Vec::<String>::new());
     assert_eq!(swarm.phase(2), "removing: handing leadership over");
@@ -272,7 +272,7 @@ fn what_cannot_be_done_now_is_tried_again_after_a_pause_and_holds_nobody_else_up
     let [Effect::RemoveMember { token, node_id: NodeId(3) }] = effects[..] else { panic!("{effects:?}") };
     swarm.ended(token, Ended::Uncertain);
     assert_eq!((swarm.look(), swarm.roles.next_deadline()), (vec![], Some(1000 + RETRY_MS)));
-    // What needs no one's leave goes on meanwhile.
+    // A promotion needs no member removal, so it is not blocked.
     swarm.ask(11, |node| node.spec.desired_role = Role::Manager);
     assert_eq!(swarm.settle(), ["11 is a manager"]);
     swarm.now_ms += RETRY_MS;

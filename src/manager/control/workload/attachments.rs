@@ -1,7 +1,7 @@
 //! The resource API: a node attaches one of its own containers to a network, and detaches it.
 //!
-//! An attachment is a task without a service. A node repeats its request until the answer says that it is done, so each
-//! request either proposes the one change that is missing or tells how far the task is.
+//! An attachment is a task without a service. The node repeats its request until the answer is `Done`. Each request
+//! either proposes the required change or reports the task's progress.
 
 use super::super::write::{Reject, nodes_attempt_id};
 use super::networks::{self, check_attachments, is_attachment};
@@ -20,7 +20,7 @@ use crate::manager::allocator::networks::require;
 use crate::manager::encryption;
 use crate::transport::net::requests::Step;
 
-/// Decides on one attempt of a request of `node`, from a state that is confirmed to be current.
+/// Decides one attempt of `node`'s request. `state` must have been read after a read barrier.
 pub(crate) fn decide<W>(
     state: &State,
     node: NodeId,
@@ -30,7 +30,7 @@ pub(crate) fn decide<W>(
 ) -> Step<W> {
     let next = match &request.action {
         AttachmentAction::Attach { task, names, address } => {
-            // A node cannot choose the id of an object.
+            // Hash the id, so that a node cannot choose an object's id.
             let id =
                 ObjectId(crate::base::codec::digest128(&[b"attachment", &node.0.to_le_bytes(), &task.to_le_bytes()]));
             let addresses = address.iter().map(ToString::to_string).collect();
@@ -51,11 +51,11 @@ pub(crate) fn decide<W>(
     }
 }
 
-/// The answer to a request whose change ended so.
+/// Turns the outcome of the proposed change into the next step.
 pub(crate) fn ended<W>(outcome: &Outcome) -> Step<W> {
     match outcome {
         Outcome::Refused(Refusal::OutOfSequence { .. }) => Step::Rebuild,
-        // The next request sees what there is.
+        // The node asks again, and that request reads the result from the store.
         _ => Step::Answer(envelope::encode_v2(&AttachmentProgress::Waiting("it was requested".to_owned())).into()),
     }
 }
@@ -178,5 +178,5 @@ fn connects(task: &Task, network: ObjectId, container: &str) -> bool {
         && task.networks.iter().any(|attachment| attachment.network_id == network)
 }
 
-/// With those that have ended and are not deleted yet. It bounds what one node can make the managers store.
+/// Limits how much data one node can make the managers store. Ended attachments count until they are deleted.
 const MAX_NODE_ATTACHMENTS: usize = 1000;

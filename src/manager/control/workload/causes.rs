@@ -1,7 +1,8 @@
-//! Why a service has not converged, for readers without a login.
+//! Explains why a service has not converged, in a form that is safe for unauthenticated readers.
 //!
-//! The error of a task or a node may repeat a command, a path or the output of a health check. A [`Cause`] is `Copy` and has no
-//! lifetime, so it can hold only numbers and skep's own words. `explain` has the full text, for `service why`.
+//! The error of a task or node may reveal a command, a path or a health check's output. A [`Cause`] cannot: it is
+//! `Copy` and has no lifetime, so it holds only numbers and static text. `explain` gives the full text, for `service
+//! why`.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,7 @@ pub(super) enum Cause {
     NoAddress,
     TunnelFault,
     GivenUp(Ending),
-    /// Without an ending if the history no longer has the task.
+    /// Holds how the previous task ended, or `None` if that task is no longer in the history.
     Restarted(Option<Ending>),
     NoNode {
         obstacle: &'static str,
@@ -48,7 +49,8 @@ pub(super) enum Ending {
     Stopped,
 }
 
-/// Each cause with its number of tasks. Those of the whole service have none and come first; the most frequent follow.
+/// Returns each cause with the number of tasks that it affects. Service-wide causes come first, with a count of 0. The
+/// rest are sorted by descending count.
 pub(super) fn of(state: &State, now_ms: u64, service: &Service) -> Vec<(u64, Cause)> {
     let mut counts = BTreeMap::<Cause, u64>::new();
     of_tasks(state, now_ms, service).into_iter().for_each(|cause| *counts.entry(cause).or_default() += 1);
@@ -83,7 +85,7 @@ fn of_tasks(state: &State, now_ms: u64, service: &Service) -> Vec<Cause> {
         let node = task.node_id.and_then(|id| state.node(id));
         let cause = match holdup {
             Holdup::Unplaced => {
-                // Tasks with one spec have the same obstacles, unless a node or a volume ties them.
+                // Tasks with the same spec have the same obstacles, unless they are bound to a node or a volume.
                 let key = (task.spec_version, task.node_id, (!volumes::names(task).is_empty()).then_some(task.id));
                 let found = placements.entry(key).or_insert_with(|| obstacles(state, &loads, task));
                 causes.extend(found.iter().map(|cause| (task.id, *cause)));

@@ -8,7 +8,7 @@ use crate::base::types::{NodeId, ObjectId};
 use crate::consensus::store::State;
 use crate::manager::orchestrator::record::Record;
 
-/// The tasks of services without their history: those that have not ended, and the last one of each slot.
+/// The current tasks of all services: every task that has not ended, and the newest task of each slot.
 pub(super) struct Census<'a> {
     pub tasks: Vec<(&'a Task, Phase)>,
     services: BTreeMap<ObjectId, ServiceCounts>,
@@ -52,7 +52,7 @@ impl<'a> Census<'a> {
     }
 }
 
-/// `None` for a task that is only history.
+/// Classifies a task. Returns `None` for an ended task that is kept only as history.
 fn phase(task: &Task, is_last: bool, is_restart: bool, is_lost: bool) -> Option<Phase> {
     let is_kept = is_last && task.desired_state != TaskState::Remove;
     Some(match task.status.state {

@@ -1,4 +1,4 @@
-//! What a spec may ask of its node beyond a plain container: devices, privileges, and volumes for a process.
+//! Validates a spec's access to the host: devices, privileges, and the volumes of a process.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -31,7 +31,7 @@ pub(super) fn check(spec: &ServiceSpec) -> Checked {
     container.filter(|it| it.is_host()).map_or(Ok(()), process_mounts)
 }
 
-/// A process finds its volumes under the base names of their targets.
+/// Checks the mounts of a process. Each volume appears under its target's base name, so those must be distinct.
 fn process_mounts(spec: &ContainerSpec) -> Checked {
     let mut bases = BTreeSet::new();
     for mount in &spec.mounts {

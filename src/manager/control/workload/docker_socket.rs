@@ -1,6 +1,6 @@
 //! Refuses a spec that asks for a read-only Docker socket and would not get one.
 //!
-//! Only the spec is judged here. The node checks the mounts again, with its own paths, links and volumes.
+//! This module checks only the spec. The node checks the mounts again, against its own paths, symlinks and volumes.
 
 use super::validate::{Checked, demand};
 use crate::base::types::object::{MountKind, ServiceSpec};
@@ -11,7 +11,7 @@ use crate::base::types::workload::docker_socket::{
 pub(super) fn check(spec: &ServiceSpec) -> Checked {
     let container = spec.task.container();
     if !is_read_only(&spec.annotations.labels) {
-        // Other misplaced settings get a warning. This one would leave the task with the full socket.
+        // Other misplaced labels cause only a warning. This one is an error, because the task would get full access.
         let mut keys = spec.annotations.labels.keys().chain(container.iter().flat_map(|it| it.labels.keys()));
         let message = || format!("label {LABEL} is misplaced or misspelt, so the task would get the full socket");
         let hint = "it is a label of the service (--label, or deploy.labels), in lower case";

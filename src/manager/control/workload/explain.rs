@@ -1,4 +1,4 @@
-//! `service why` and `task why`. Counts and ages are computed here, on reading.
+//! The explanations of `service why` and `task why`. Counts and ages are computed at read time.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -86,7 +86,7 @@ struct Explainer<'a> {
     state: &'a State,
     now_ms: u64,
     loads: OnceCell<Loads>,
-    /// Tasks with one spec, and for one node or for any, have one explanation.
+    /// Caches explanations by spec version and assigned node, because tasks that share both have the same obstacles.
     placements: BTreeMap<(Option<Revision>, Option<NodeId>), String>,
     reasons: BTreeMap<String, Reason>,
 }
@@ -105,7 +105,7 @@ impl<'a> Explainer<'a> {
         self.add(Some(task), text);
     }
 
-    /// One reason for each way in which tasks end.
+    /// Groups crash loops by how their last task ended, and adds one reason per group.
     fn add_crash_loops(&mut self, crash_loops: Vec<CrashLoop<'_>>) {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for crash_loop in &crash_loops {
@@ -185,7 +185,7 @@ impl<'a> Explainer<'a> {
         }
     }
 
-    /// Such as `0 of 5 nodes: 3 lack node.labels.disk==ssd, 2 are drained`.
+    /// Explains why `task` is not scheduled, such as `0 of 5 nodes: 3 lack node.labels.disk==ssd, 2 are drained`.
     fn placement(&mut self, task: &Task) -> String {
         let (state, now_ms) = (self.state, self.now_ms);
         let loads = self.loads.get_or_init(|| Loads::of_state(state));
@@ -234,7 +234,7 @@ impl<'a> Explainer<'a> {
         self.placements.entry((task.spec_version, task.node_id)).or_insert_with(explain).clone()
     }
 
-    /// What concerns the whole service comes first, then what concerns the most tasks.
+    /// Sorts the reasons: those about the whole service first, then those that affect the most tasks.
     fn finish(self, summary: String) -> Explanation {
         let mut reasons = Vec::from_iter(self.reasons.into_values());
         reasons.sort_by_key(|reason| (reason.count > 0, std::cmp::Reverse(reason.count)));

@@ -8,7 +8,7 @@ use crate::base::types::workload::overview::Health;
 use crate::consensus::store::State;
 use crate::manager::orchestrator::progress;
 
-/// Looks at every task.
+/// Renders the gauges. Scans every task.
 pub(crate) fn gauges(state: &State, now_ms: u64) -> String {
     let mut text = String::new();
     let sample = |name: &str, count: usize| (format!("{{state=\"{name}\"}}"), count as i128);

@@ -7,7 +7,7 @@ use crate::base::types::{Change, ChangeId, Code, Kind, NodeId, Outcome, Status, 
 use crate::consensus::store::State;
 use crate::transport::net::requests::Step;
 
-/// Decides on one attempt of the request of `node`, from a state that is confirmed to be current.
+/// Decides one attempt of `node`'s request to leave. `state` must have been read after a read barrier.
 pub(crate) fn decide<W>(state: &State, node: NodeId, change: ChangeId, attempt: u32, now_ms: u64) -> Step<W> {
     let Some(stored) = state.get(Kind::Node, node.into()) else { return Step::Refuse(Status::removed(node)) };
     if state.member_of(node).is_some() {
@@ -23,7 +23,7 @@ pub(crate) fn decide<W>(state: &State, node: NodeId, change: ChangeId, attempt: 
     }
 }
 
-/// The answer to a request whose change ended so.
+/// Turns the outcome of the proposed change into the node's answer.
 pub(crate) fn ended<W>(outcome: &Outcome) -> Step<W> {
     match outcome {
         Outcome::Committed(_) => Step::Answer(envelope::encode_v2(&()).into()),

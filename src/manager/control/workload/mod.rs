@@ -1,7 +1,7 @@
 //! The requests of envelope version 2: services, tasks and networks.
 //!
-//! A write is decided like any other, on the leader's `net` thread, and costs at most a look at every service. A read may
-//! look at every task, so the node answers it from a snapshot on another thread.
+//! Like all writes, these are decided on the leader's `net` thread. A write scans at most all services. A read may scan
+//! all tasks, so the node answers it from a snapshot on another thread.
 
 pub(crate) mod attachments;
 mod causes;

@@ -50,11 +50,11 @@ pub(super) fn create(state: &State, id: ObjectId, spec: &NetworkSpec) -> Result<
     Ok(operations)
 }
 
-/// Frees the name at once. The allocator deletes the network when its last task has ended.
+/// Marks a network for removal, and frees its name at once. The allocator deletes it when its last task has ended.
 pub(super) fn remove(state: &State, reference: &str) -> Result<Vec<Operation>, Reject> {
     let mut network = find(state, reference).map_err(Reject::Precondition)?.into_owned();
     let id = network.id;
-    // The store wants a name. No user can choose this one.
+    // The store requires a name. A leading dot cannot collide with a user's network.
     let name = std::mem::replace(&mut network.spec.annotations.name, format!(".{id}"));
     if id == HOST_NETWORK_ID {
         let status = Status::new(Code::PermissionDenied, "host is a pre-defined network and cannot be removed");
@@ -94,7 +94,7 @@ pub(super) fn is_attachment(task: &Task) -> bool {
     task.service_id.is_none() && task.is_wanted() && !task.status.state.is_terminal()
 }
 
-/// By id, by name, or by an unambiguous id prefix.
+/// Finds a network by id, name or unique id prefix.
 pub(super) fn find<'a>(state: &'a State, reference: &str) -> Result<Cow<'a, Network>, Status> {
     let by_id = reference.parse().ok().and_then(|id| networks::get(state, id));
     if let Some(network) = by_id.or_else(|| networks::all(state).find(|it| it.name().eq_ignore_ascii_case(reference))) {
@@ -128,7 +128,7 @@ pub(super) fn list(state: &State, wanted: &Filter, after: Option<ObjectId>) -> R
     Ok(page)
 }
 
-/// What a spec may say of its networks, whatever the state is.
+/// Validates the network attachments of a task spec, independently of the store.
 pub(super) fn check_attachments(task: &TaskSpec) -> Checked {
     let (count, mut seen) = (task.networks.len(), BTreeSet::new());
     let message = || format!("network: {count} networks, and the limit is {MAX_TASK_NETWORKS} for a task");
@@ -235,7 +235,7 @@ fn check_subnet(config: &IpamConfig) -> Checked {
     Ok(())
 }
 
-/// Creating one looks at all of them.
+/// Limited because creating a network scans all existing networks.
 const MAX_NETWORKS: usize = 4096;
 const MAX_SPEC_BYTES: usize = 64 << 10;
 const MAX_NAME_LENGTH: usize = 63;

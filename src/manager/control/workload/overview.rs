@@ -14,7 +14,7 @@ use crate::consensus::store::State;
 use crate::manager::allocator::port_name;
 use crate::manager::orchestrator::progress;
 
-/// Looks at every task.
+/// Builds the summary. Scans every task.
 pub(super) fn overview(state: &State, now_ms: u64) -> Overview {
     let census = Census::take(state);
     let (mut tasks, mut by_node) = (PhaseCounts::default(), BTreeMap::<Option<NodeId>, PhaseCounts>::new());
@@ -130,7 +130,7 @@ const MAX_SERVICES: usize = 200;
 const MAX_NODES: usize = 200;
 const MAX_TILES: u64 = 1500;
 const MAX_TILES_IN_GROUP: u64 = 120;
-/// An explanation may look at every task.
+/// The maximum number of services to explain, because each explanation may scan every task.
 const MAX_EXPLAINED: usize = 20;
 const MAX_REASONS: usize = 3;
 const MAX_PORTS: usize = 8;

@@ -17,7 +17,7 @@ use crate::manager::orchestrator::record::Record;
 use crate::manager::scheduler::rebalance;
 use crate::manager::volumes;
 
-/// Answers from `state`. May look at every task of the swarm.
+/// Answers a read from `state`. May scan every task of the swarm.
 pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
     Ok(match what {
         WorkloadRead::Services { filter, after } => WorkloadAnswer::Services(services(state, now_ms, filter, *after)?),
@@ -124,7 +124,7 @@ fn running_tasks(state: &State, services: &[String], after: Option<ObjectId>) ->
     }))
 }
 
-/// `None` unless the task's program runs, as far as the store knows. The replaced tasks of a lost node do not count.
+/// Describes `task` if the store shows its program as running. Excludes a replaced task on a node that is down.
 pub(crate) fn running(state: &State, task: &Task) -> Option<RunningTask> {
     let runs = matches!(task.status.state, TaskState::Starting | TaskState::Running) && task.service_id.is_some();
     let node = state.node(task.node_id.filter(|_| runs)?)?;
@@ -140,7 +140,7 @@ pub(crate) fn running(state: &State, task: &Task) -> Option<RunningTask> {
     })
 }
 
-/// By the task's full name, which is its container's, or by the only container id with this prefix.
+/// Finds a task by its container's name, which is the task's full name, or by a unique prefix of the container id.
 fn task_of_container<'a>(state: &'a State, container: &str) -> Option<&'a Task> {
     if let Some((_, id)) = container.rsplit_once('.') {
         return state.task(id.parse().ok()?).filter(|task| task.full_name() == container);
@@ -154,7 +154,7 @@ fn task_of_container<'a>(state: &'a State, container: &str) -> Option<&'a Task> 
     found.next().filter(|_| found.next().is_none())
 }
 
-/// Whether one of the values matches, or there are none.
+/// Whether `values` is empty or has a matching value.
 fn any<T>(values: &[T], matches: impl Fn(&T) -> bool) -> bool {
     values.is_empty() || values.iter().any(matches)
 }
@@ -234,7 +234,7 @@ fn find_service<'a>(state: &'a State, reference: &str) -> Result<&'a Service, St
     state.service(find(state, Kind::Service, reference)?).ok_or_else(|| refusal::not_found(Kind::Service, reference))
 }
 
-/// By id or its prefix; as `SERVICE.SLOT` the newest task of the slot; or as `SERVICE.SLOT.ID`.
+/// Finds a task by id, id prefix or `SERVICE.SLOT.ID`. `SERVICE.SLOT` selects the newest task of the slot.
 fn find_task<'a>(state: &'a State, reference: &str) -> Result<&'a Task, Status> {
     let found = match reference.split('.').collect::<Vec<_>>()[..] {
         [service, slot] => {
@@ -249,5 +249,6 @@ fn find_task<'a>(state: &'a State, reference: &str) -> Result<&'a Task, Status> 
     found.ok_or_else(|| refusal::unresolved(state, Kind::Task, reference, &ResolveError::NotFound))
 }
 
-/// The change that marks the tasks holds them whole. Another rebalance moves the rest.
+/// The maximum total size of the tasks that one rebalance moves, because its change contains each task in full. The
+/// remaining tasks need another rebalance.
 const MOVED_BYTES: usize = 640 << 10;

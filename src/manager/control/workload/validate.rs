@@ -1,4 +1,4 @@
-//! What a service's spec may say, whatever the state is. Every message names the field.
+//! Validates a service's spec, independently of the store. Every error names the field.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::manager::orchestrator::record::MAX_ATTEMPTS_IN_WINDOW;
 use crate::manager::settings::{self, Settings};
 
 const MAX_NAME_LENGTH: usize = 63;
-/// Sums of reservations must not overflow.
+/// The maximum of any resource quantity, chosen so that sums of reservations cannot overflow.
 const MAX_QUANTITY: i64 = 1 << 50;
 const MIN_MEMORY_BYTES: i64 = 4 << 20;
 const MIN_NANO_CPUS: i64 = 1_000_000;
@@ -61,7 +61,7 @@ pub(crate) fn service(spec: &ServiceSpec) -> Checked {
     runtime(spec)
 }
 
-/// Docker's rule: a component of a DNS name, in which `_` is allowed too.
+/// Checks a service name by Docker's rule: a DNS label that may also contain `_`.
 fn name(name: &str) -> Checked {
     let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     let has_ends =
@@ -159,7 +159,7 @@ fn container(spec: &ContainerSpec) -> Checked {
     distinct("mount", spec.mounts.iter().map(|mount| mount.target.as_str()))?;
     let secrets = spec.secrets.iter().map(|it| (&it.secret_name, it.target.as_ref()));
     files("secret", secrets, spec.is_host())?;
-    // A config without a target is for the engine alone.
+    // A config without a target is used by the engine, and does not become a file.
     let configs = spec.configs.iter().filter(|it| spec.is_host() || it.target.is_some());
     files("config", configs.map(|it| (&it.config_name, it.target.as_ref())), spec.is_host())?;
     let test = spec.healthcheck.as_ref().map_or(&[][..], |check| &check.test);
@@ -184,7 +184,7 @@ fn container(spec: &ContainerSpec) -> Checked {
     Ok(())
 }
 
-/// A process finds its files under the base names of their targets.
+/// Checks the targets of secrets or configs. A process gets each file under its base name, so those must be distinct.
 fn files<'a>(kind: &str, files: impl Iterator<Item = (&'a String, Option<&'a FileTarget>)>, is_host: bool) -> Checked {
     let mut names = Vec::new();
     for (source, target) in files {
@@ -214,7 +214,7 @@ fn distinct<'a>(field: &str, mut targets: impl Iterator<Item = &'a str>) -> Chec
     }
 }
 
-/// Expands them for a task that the service could have.
+/// Checks the spec's templates by expanding them for a sample task.
 fn templates(spec: &ServiceSpec, container: &ContainerSpec) -> Checked {
     let task = Task { slot: 1, service_annotations: spec.annotations.clone(), ..Task::default() };
     let node = NodeFields { id: NodeId(1), hostname: "node".to_owned(), ..NodeFields::default() };
@@ -223,7 +223,7 @@ fn templates(spec: &ServiceSpec, container: &ContainerSpec) -> Checked {
     Context::new(&task, &node).expand_spec(&mut container.clone()).map_err(|why| invalid(why, hint))
 }
 
-/// A process has no container, so whatever would isolate it cannot be honoured.
+/// Checks the spec of a process task, and refuses the settings that need a container.
 fn process(task: &TaskSpec, spec: &ContainerSpec) -> Checked {
     let message = || "command: the image host has no command of its own".to_owned();
     let has_program = spec.command.iter().chain(&spec.args).next().is_some_and(|program| !program.is_empty());

@@ -23,7 +23,7 @@ use crate::manager::orchestrator::update;
 use crate::manager::{settings, volumes};
 use crate::transport::net::requests::Step;
 
-/// Decides on one attempt of a write. `outdated` names the managers that have not shown the workload level.
+/// Decides one attempt of a write. `outdated` lists the managers that are not known to support [`WORKLOAD_LEVEL`].
 pub(crate) fn decide<W>(
     state: &State,
     request: &WorkloadWriteRequest,
@@ -50,7 +50,7 @@ pub(crate) fn decide<W>(
     }
 }
 
-/// The answer to a write whose attempt ended so. `object` is the one that it wrote, if that is known.
+/// Turns the outcome of an attempt into the next step. `object` is the id of the written object, if known.
 pub(crate) fn ended<W>(
     state: &State,
     request: &WorkloadWriteRequest,
@@ -66,13 +66,13 @@ pub(crate) fn ended<W>(
         Outcome::Refused(refused @ (Refusal::Invalid(_) | Refusal::Exists { .. })) => {
             Step::Refuse(refusal::other(refused))
         }
-        // Another write came between. The next attempt sees it, and names the conflict if there still is one.
+        // A concurrent write interfered. The next attempt sees that write, and reports any remaining conflict.
         Outcome::Refused(_) => Step::Rebuild,
         Outcome::Forgotten => Step::Refuse(refusal::forgotten()),
     }
 }
 
-/// The object that a write was about, or 0 if it is gone.
+/// The id of the write's target, or 0 if that object no longer exists.
 fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) -> ObjectId {
     use WorkloadWrite::*;
     match &request.write {
@@ -217,12 +217,12 @@ fn find<'a>(state: &'a State, reference: &str, if_version: Option<Revision>) -> 
     state.service(stored.object.id()).ok_or_else(|| Reject::Precondition(refusal::not_found(Kind::Service, reference)))
 }
 
-/// A valid spec in which secrets and configs have their ids.
+/// Validates `spec`, and resolves the names of its secrets and configs to ids.
 fn checked_spec(state: &State, spec: &ServiceSpec) -> Result<ServiceSpec, Reject> {
     let mut spec = spec.clone();
-    // They are the allocator's, and come back with a spec that was read.
+    // The allocator owns the indices. A client that reads and edits a spec sends them back, so discard them.
     spec.annotations.indices.clear();
-    // The older place of the networks counts only if the newer one is empty, as in Docker.
+    // As in Docker, the deprecated `spec.networks` applies only if `spec.task.networks` is empty.
     let deprecated = std::mem::take(&mut spec.networks);
     if spec.task.networks.is_empty() {
         spec.task.networks = deprecated;
@@ -271,7 +271,7 @@ fn scaled(mode: ServiceMode, replicas: u64) -> Result<ServiceMode, Status> {
     }
 }
 
-/// A task that has ended or moved meanwhile is passed over.
+/// Marks `tasks` for a move to another node. Skips tasks that were stopped or replaced since the plan was made.
 fn mark_to_move(state: &State, service: &Service, tasks: &[ObjectId]) -> Vec<Operation> {
     let is_movable = matches!(service.spec.mode, ServiceMode::Replicated { .. });
     let tasks = tasks.iter().filter_map(|id| state.task(*id));
@@ -286,7 +286,7 @@ fn mark_to_move(state: &State, service: &Service, tasks: &[ObjectId]) -> Vec<Ope
     std::iter::once(exists).chain(marked).collect()
 }
 
-/// A write that asks for no more tasks than before is always allowed.
+/// Enforces the swarm's limits on the number and total size of tasks. A write that increases neither is always allowed.
 fn check_task_limit(state: &State, old: Option<&Service>, new: &Service) -> Result<(), Reject> {
     let desired = |service: &Service| match service.spec.mode {
         ServiceMode::Replicated { replicas } | ServiceMode::ReplicatedJob { total_completions: replicas, .. } => {
@@ -299,7 +299,7 @@ fn check_task_limit(state: &State, old: Option<&Service>, new: &Service) -> Resu
         let each = envelope::encoded_len(&(&service.spec.task, &service.spec.annotations));
         desired(service).saturating_mul(each as u64)
     };
-    // What the other services take, if the new one grows and the sum is too large.
+    // Returns the other services' total if this service grows and the sum exceeds `limit`.
     let excess = |measure: &dyn Fn(&Service) -> u64, limit: u64| {
         let others = || state.services().filter(|it| it.id != new.id).map(measure).fold(0, u64::saturating_add);
         (measure(new) > old.map_or(0, measure))
@@ -329,10 +329,10 @@ fn check_task_limit(state: &State, old: Option<&Service>, new: &Service) -> Resu
     Err(Reject::Precondition(Status::new(Code::InvalidArgument, message).with_hint(hint)))
 }
 
-/// Of all desired tasks together. Each manager holds them in memory, and their history too.
+/// The limit on the total size of all desired tasks' specs. Every manager keeps them in memory, plus the task history.
 const MAX_TASK_SPEC_MIB: u64 = 512;
 
-/// What a secret or config may be, whatever the state is.
+/// Validates a secret or config, independently of the store.
 pub(crate) fn check_data(
     kind: Kind,
     annotations: &Annotations,
@@ -349,7 +349,7 @@ pub(crate) fn check_data(
             Err(invalid(format!("template driver {:.80} is unknown", driver.name), "use `--template-driver golang`"))
         }
         Some(_) => template::check(data).map_err(|error| {
-            // The parser's message may quote the data.
+            // The parser's message may quote the data, so report only the line number for a secret.
             let why = if kind == Kind::Secret { format!("line {}", error.line) } else { error.to_string() };
             invalid(format!("the template is broken: {why}"), "correct it, or leave out --template-driver")
         }),
