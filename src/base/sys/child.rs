@@ -1,4 +1,4 @@
-//! Waits for the answer of a program, with a deadline.
+//! Reads the output of a child process, with a deadline.
 
 use std::io::{self, Read as _};
 use std::process::Child;
@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use super::time::{Instant, monotonic};
 
-/// The piped output of `child`, once it has exited. At the deadline it is killed, and the error is `TimedOut`.
+/// Waits for `child` to exit, and returns its piped output. At the deadline, kills it and returns `TimedOut`.
 pub fn output(mut child: Child, deadline: Instant) -> io::Result<Vec<u8>> {
     let output = read(&mut child, deadline);
     let _ = child.kill().and_then(|()| child.wait());
     output
 }
 
-/// Does not wait for the end of the pipe, which an agent that the program has started may keep open.
+/// Reads until the child exits, not until end of file: a daemon that the child started may keep the pipe open.
 fn read(child: &mut Child, deadline: Instant) -> io::Result<Vec<u8>> {
     let stdout = child.stdout.take().expect("the output is piped");
     rustix::io::ioctl_fionbio(&stdout, true)?;

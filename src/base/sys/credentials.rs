@@ -1,4 +1,4 @@
-//! Who is at the other end of a Unix socket.
+//! The credentials of a Unix socket's peer.
 
 #![allow(unsafe_code)]
 
@@ -16,7 +16,8 @@ pub struct Credentials {
     pub pid: Option<NonZeroI32>,
 }
 
-/// rustix has this call too, but its type cannot hold the pid 0 of a process that is out of sight.
+/// Reads `SO_PEERCRED`. rustix's version cannot represent pid 0, which the kernel reports for a peer outside our PID
+/// namespace.
 pub fn of_peer(socket: impl AsFd) -> io::Result<Credentials> {
     let mut peer = libc::ucred { pid: 0, uid: libc::uid_t::MAX, gid: libc::gid_t::MAX };
     let (socket, mut length) = (socket.as_fd().as_raw_fd(), size_of_val(&peer) as libc::socklen_t);

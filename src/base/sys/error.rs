@@ -1,4 +1,4 @@
-//! System errors as people read them.
+//! Formats system errors for users.
 
 use std::io;
 

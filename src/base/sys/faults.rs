@@ -1,16 +1,15 @@
-//! Faults that tests plant on purpose, to see whether the simulator's checkers find them.
+//! Fault injection: deliberate bugs that test whether the simulator's checkers detect them.
 //!
-//! `if planted(Fault::X)` stands where each fault would have been made. In a build without debug assertions the question
-//! is a constant `false` and nothing of it is left in the program. In a build with them it is answered for the asking
-//! thread alone, by a guard that only code can hold: there is no option, no variable of the environment and no command, so
-//! a daemon cannot be told to misbehave.
+//! `if planted(Fault::X)` marks the place of each bug. Without debug assertions, `planted` is a constant `false` and
+//! the bug is compiled out. With them, a guard value enables one fault for the current thread. No flag, environment
+//! variable or command does so, so a daemon cannot be told to misbehave.
 //!
-//! `tests/sim/planted.rs` says for each which checker catches it and after how many seeds.
+//! For each fault, `tests/sim/planted.rs` lists the checker that catches it and the number of seeds needed.
 
-/// Declares the enum and the list of all of it, so that neither can lack what the other has.
+/// Declares `Fault` and `Fault::ALL` from one list, which keeps them in sync.
 macro_rules! faults {
     ($($(#[$doc:meta])+ $name:ident,)+) => {
-        /// Something done wrong, in one place of the product.
+        /// A deliberate bug at one place in the code.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Fault {
             $($(#[$doc])+ $name,)+
@@ -27,21 +26,21 @@ faults! {
     // ---- the log and the snapshots ----
     /// A batch is reported as durable before its sync.
     WriteNotSynced,
-    /// A term and a vote without entries are not written.
+    /// A change of term or vote is not written unless entries accompany it.
     VoteNotWritten,
-    /// A segment is used before its name is durable.
+    /// A segment is used before its directory entry is durable.
     SegmentNameNotSynced,
-    /// A snapshot counts before its name is durable.
+    /// A snapshot is relied on before its directory entry is durable.
     SnapshotNameNotSynced,
     /// A batch holds a commit index beyond the entries written so far.
     CommitBeyondEntries,
-    /// The unfinished write of a crash stays where the log goes on.
+    /// A torn write from a crash is left in place when the log resumes.
     TornTailLeft,
-    /// Damage is taken for an unfinished write: it and all after it is cut off.
+    /// Corruption is mistaken for a torn write, so the log is truncated there.
     DamageCutOff,
-    /// Recovery does not see that entries were replaced.
+    /// Recovery ignores that entries were overwritten.
     TruncationForgotten,
-    /// The log is removed for a snapshot that it has not recorded.
+    /// The log is compacted for a snapshot that is not recorded in the log.
     SnapshotUnrecorded,
 
     // ---- agreement ----
@@ -51,41 +50,41 @@ faults! {
     LeaderOfUnsyncedTerm,
     /// A follower acknowledges entries before they are synced.
     AppendAnsweredBeforeSync,
-    /// A vote leaves before it is synced.
+    /// A vote is sent before it is synced.
     VoteAnsweredBeforeSync,
     /// Heartbeats are answered under a term that is not durable.
     HeartbeatOfUnsyncedTerm,
-    /// An installed snapshot is made durable without the term it came in.
+    /// An installed snapshot is made durable without the term in which it was received.
     SnapshotWithoutHardState,
     /// A membership change is applied before its commit is durable.
     MembershipBeforeCommitSynced,
-    /// A leader takes up a membership change when it proposes it.
+    /// A leader applies a membership change as soon as it proposes it.
     MembershipAtProposal,
-    /// Elections begin without asking first.
+    /// Elections start without a pre-vote.
     NoPreVote,
-    /// A leader that hears from no majority leads on.
+    /// A leader does not step down when it loses contact with the majority.
     NoCheckQuorum,
     /// Reads are answered from the local state at once.
     StaleRead,
-    /// A leader answers reads without asking whether it still leads.
+    /// A leader answers reads without confirming its leadership.
     LeaderReadsAlone,
-    /// A read is answered before the state has come to its index.
+    /// A read is answered before its read index has been applied.
     ReadBeforeApplied,
-    /// A read takes part in a round that began before it came.
+    /// A read joins a confirmation round that started before the read arrived.
     LateReadInRound,
-    /// A leader serves before it has applied what the terms before it committed.
+    /// A leader serves requests before it has applied the entries committed in earlier terms.
     ServesBeforeOwnTerm,
-    /// Votes are refused to a manager that joined while this one was cut off.
+    /// A manager refuses to vote for a candidate that joined while the manager was partitioned.
     StrangersNotHeard,
     /// A member that lost its log votes.
     EmptyLogVotes,
-    /// A vote that comes before one's own log is durable makes a leader.
+    /// A candidate counts votes, and can win, before its own log is durable.
     EarlyVotesTaken,
-    /// A member does not notice that its leader counts on entries it no longer has.
+    /// A member does not notice that it has lost entries that it acknowledged to the leader.
     LostLogUnnoticed,
-    /// A member that was rolled back takes part again.
+    /// A member whose data was rolled back is allowed to participate again.
     RolledBackWelcome,
-    /// A snapshot is sent that does not know its receiver.
+    /// A snapshot is sent although its member list lacks the receiver.
     SnapshotWithoutReceiver,
     /// A snapshot that did not arrive is never sent again.
     SnapshotFailureUntold,
@@ -93,29 +92,29 @@ faults! {
     SameElectionTimeouts,
     /// A candidate that was refused a vote waits for its next timeout.
     LostDuelWaits,
-    /// A leader whose process is gone is waited for as for one that is silent.
+    /// Followers wait for the election timeout even when they know that the leader's process is gone.
     LeaderDeathUnnoticed,
-    /// A leader whose disk has stalled leads on.
+    /// A leader whose disk has stalled does not step down.
     StalledLeaderStays,
-    /// A replica that a majority contradicts goes on.
+    /// A replica keeps running although its state differs from the majority's.
     DivergenceUnnoticed,
 
     // ---- roles ----
-    /// A manager is taken out of the group though those left have no majority that can be reached.
+    /// A manager is removed from the Raft group although no reachable majority remains.
     QuorumUnguarded,
-    /// A manager is written down as a worker before it has left the group.
+    /// A manager's role is set to worker before it has left the Raft group.
     WorkerWhileMember,
 
     // ---- a new history ----
-    /// A recovery keeps the history that it should end.
+    /// A recovery keeps the old lineage instead of starting a new one.
     LineageKept,
-    /// A recovery counts revisions on where the survivor's end.
+    /// A recovery continues from the surviving manager's last revision instead of skipping ahead.
     RevisionNotRaised,
-    /// What a recovery takes without knowing it to be committed keeps the revisions that it was given.
+    /// A recovery keeps the original revisions of entries that are not known to be committed.
     TailNotRaised,
-    /// A recovery leaves out what the survivor holds and does not know to be committed.
+    /// A recovery drops the surviving manager's entries beyond its commit index.
     RecoveredToCommit,
-    /// A recovery forgets which changes were made.
+    /// A recovery forgets the ids of applied changes.
     RecoveryForgetsChanges,
 
     // ---- the replicated state ----
@@ -125,33 +124,33 @@ faults! {
     AppliedTwice,
     /// A repeated change is carried out again.
     RepeatedChangeApplied,
-    /// Changes are forgotten that may still be repeated, without a word.
+    /// The ids of applied changes are silently forgotten while retries may still arrive.
     ChangeForgottenEarly,
-    /// A snapshot does not bring along which changes were made.
+    /// A snapshot omits the ids of applied changes.
     SnapshotForgetsChanges,
-    /// A refused change takes a revision.
+    /// A refused change consumes a revision.
     RefusalTakesRevision,
-    /// What a change did before the operation that refused it stays done.
+    /// The earlier operations of a refused change are not rolled back.
     RefusedChangeHalfDone,
-    /// An update does not look at the version it was made from.
+    /// An update does not check the version that it was based on.
     VersionUnchecked,
-    /// A change's demands are not looked at.
+    /// A change's preconditions are not checked.
     RequireUnchecked,
-    /// Two objects of a kind may have one name.
+    /// Two objects of the same kind may have the same name.
     NameUnchecked,
-    /// A renamed object is still found under its old name only.
+    /// The name index is not updated when an object is renamed.
     NameIndexStale,
     /// A change made for one term is carried out in another.
     TermUnchecked,
-    /// The raft id of a removed member is given to the next.
+    /// The Raft id of a removed member is reused.
     RaftIdReused,
 
     // ---- watching ----
     /// The events of a change come in the wrong order.
     EventsOutOfOrder,
-    /// Of a change with several events only the first is seen.
+    /// Only the first event of each change is delivered.
     EventsMissing,
-    /// A watcher is not told that a snapshot jumped over events.
+    /// A watcher is not told that installing a snapshot skipped events.
     WatchGapAtInstall,
 }
 
@@ -161,7 +160,7 @@ pub fn planted(fault: Fault) -> bool {
     PLANTED.get() == Some(fault)
 }
 
-/// Never, in a build without debug assertions.
+/// Always false in a build without debug assertions.
 #[cfg(not(debug_assertions))]
 pub const fn planted(_: Fault) -> bool {
     false
@@ -175,13 +174,13 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Fault>> = const { std::cell::Cell::new(None) };
 }
 
-/// Plants a fault in this thread, or none, until the guard is dropped. Only in builds with debug assertions.
+/// Sets or clears this thread's fault until the guard is dropped. Available only with debug assertions.
 #[cfg(debug_assertions)]
 pub fn plant(fault: Option<Fault>) -> Planted {
     Planted { before: PLANTED.replace(fault), here: std::marker::PhantomData }
 }
 
-/// While it lives, a fault is planted. It stays in the thread that made it.
+/// A guard that keeps a fault planted. It is not `Send`, because the fault is thread-local.
 #[cfg(debug_assertions)]
 #[derive(Debug)]
 #[must_use = "the fault goes with the guard"]

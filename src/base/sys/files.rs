@@ -1,8 +1,8 @@
-//! Files, behind a trait so that a test can put a disk that lies in their place.
+//! File access behind a trait, so that tests can substitute a simulated, faulty disk.
 //!
-//! Paths are real paths for [`RealDisk`] and mere names for a simulated disk. Nothing here buffers: what
-//! [`File::write_at`] wrote survives a crash only after [`File::sync_data`], what [`Disk::create`], [`Disk::rename`] and
-//! [`Disk::remove`] did only after [`Disk::sync_dir`].
+//! Paths are real for [`RealDisk`], and only names for a simulated disk. This module does no buffering. Data from
+//! [`File::write_at`] is durable only after [`File::sync_data`]. The effects of [`Disk::create`], [`Disk::rename`] and
+//! [`Disk::remove`] are durable only after [`Disk::sync_dir`].
 
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -15,33 +15,33 @@ use rustix::io::Errno;
 
 use super::time::monotonic;
 
-/// What offset, length and address of a direct write are multiples of. Less would do on most disks, which then read the rest
-/// of their physical sector first.
+/// The alignment of a direct write's offset, length and buffer. Most disks accept less, but must then read the rest of
+/// the physical sector before they write it.
 pub const DIRECT_ALIGN: usize = 4096;
 
-/// A directory tree that can lose what was not synced.
+/// A directory tree whose unsynced changes may be lost in a crash.
 pub trait Disk: Send + Sync + std::fmt::Debug {
     /// Creates a new file, mode 0600; an error when it exists.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>>;
-    /// Opens an existing file for writes past the page cache (`O_DIRECT`, see [`DIRECT_ALIGN`]), which need a sync like
-    /// others. `None` where that cannot be had.
+    /// Opens an existing file for writes that bypass the page cache (`O_DIRECT`, see [`DIRECT_ALIGN`]). Such writes
+    /// still need a sync. Returns `None` if direct I/O is unavailable.
     fn open_direct(&self, path: &Path) -> Option<Arc<dyn File>> {
         let _ = path;
         None
     }
-    /// Renames over whatever stands at `to`.
+    /// Renames a file, replacing any file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Names of the files in a directory, in order; subdirectories are left out.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
-    /// Creates a directory and its parents, mode 0700; done already is fine.
+    /// Creates a directory and its parents with mode 0700. Succeeds if the directory exists.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
     /// Makes creations, renames and removals in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Bytes that may still be written where `dir` is; no end of them on a simulated disk without a size.
+    /// The free space on the file system of `dir`, or `u64::MAX` if it has no size limit.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         let _ = dir;
         Ok(u64::MAX)
@@ -52,12 +52,12 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
 pub trait File: Send + Sync + std::fmt::Debug {
     /// Writes all of `bytes` at `offset`.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Fills `bytes` from `offset`; an error when the file ends before.
+    /// Fills `bytes` from `offset`. Fails if the file is too short.
     fn read_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
-    /// Makes what was written durable. After an error the file's unsynced contents are unknown: the caller stops.
+    /// Makes earlier writes durable. After an error the unsynced contents are unknown, so the caller must stop.
     fn sync_data(&self) -> io::Result<()>;
-    /// Has the disk begin with what was written here, without waiting until it is done; the page cache may drop it then, and
-    /// at once what the disk has already. A hint, best given for whole pages.
+    /// Starts writing this range to the disk without waiting, and lets the page cache drop pages that are clean. This
+    /// is only a hint, and works best on whole pages.
     fn write_back(&self, offset: u64, len: u64) {
         let _ = (offset, len);
     }
@@ -69,7 +69,7 @@ pub trait File: Send + Sync + std::fmt::Debug {
     }
     /// Reserves space for `len` bytes and makes the file that long; an error when the disk is full.
     fn allocate(&self, len: u64) -> io::Result<()>;
-    /// Cuts or extends the file.
+    /// Truncates or extends the file.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// The operating system's file, for mapping; a simulated disk has none.
     fn os_file(&self) -> Option<&std::fs::File> {
@@ -77,7 +77,7 @@ pub trait File: Send + Sync + std::fmt::Debug {
     }
 }
 
-/// For reading and writing; for reading alone where the disk can no longer be written, so that it can be looked at.
+/// Opens a file for reading and writing. On a read-only file system, opens it read-only so that it can be inspected.
 fn open_existing(path: &Path) -> io::Result<std::fs::File> {
     match std::fs::OpenOptions::new().read(true).write(true).open(path) {
         Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => std::fs::File::open(path),
@@ -85,8 +85,8 @@ fn open_existing(path: &Path) -> io::Result<std::fs::File> {
     }
 }
 
-/// ext4 and XFS (statfs(2)), which take out of the page cache what a reader brought there during a direct write. Others may go
-/// on showing what stood there before.
+/// The statfs(2) types of ext4 and XFS. They invalidate pages that a reader cached during a direct write. Other file
+/// systems may keep returning the old data.
 const COHERENT: [FsWord; 2] = [0xef53, 0x5846_5342];
 
 /// The operating system's files.
@@ -145,7 +145,7 @@ impl Disk for RealDisk {
         if stat.f_blocks == 0 {
             return Ok(u64::MAX);
         }
-        // Without what is set aside for root: a manager need not be root.
+        // Exclude the blocks reserved for root, because a manager may run as another user.
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
 }
@@ -153,8 +153,10 @@ impl Disk for RealDisk {
 /// How long to wait for a file descriptor.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Opens a file. While the process or the machine has no descriptor left it waits: nothing was done yet, connections that end
-/// give some back, and a log that fails for this would end a manager because it has many clients.
+/// Calls `open`, and retries while the process or the system is out of file descriptors.
+///
+/// A retry is safe because nothing was written yet, and closing connections free descriptors. Failing instead would be
+/// fatal to the log, so a manager could stop merely because it has many clients.
 fn patiently(mut open: impl FnMut() -> io::Result<std::fs::File>) -> io::Result<std::fs::File> {
     let mut until = None;
     loop {
@@ -191,7 +193,7 @@ impl File for RealFile {
     }
 
     fn write_back(&self, offset: u64, len: u64) {
-        // The kernel begins to write dirty pages that it is told nobody needs.
+        // `POSIX_FADV_DONTNEED` makes the kernel start writing the dirty pages.
         let _ = rustix::fs::fadvise(&self.0, offset, std::num::NonZeroU64::new(len), rustix::fs::Advice::DontNeed);
     }
 
@@ -201,7 +203,7 @@ impl File for RealFile {
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         match rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, len) {
-            // Some file systems cannot reserve: there only what is written has its place.
+            // This file system cannot preallocate, so reserve the space by writing zeros.
             Err(Errno::OPNOTSUPP) => {
                 let zeros = vec![0; 1 << 20];
                 let mut end = self.len()?;
@@ -225,8 +227,7 @@ impl File for RealFile {
     }
 }
 
-/// Replaces `path` by `bytes` so that a crash leaves either the old or the new contents, never a part: a temporary file
-/// beside it, synced, renamed, the directory synced.
+/// Atomically replaces the contents of `path`: a crash leaves either the old or the new contents.
 pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let dir = path.parent().map_or_else(PathBuf::new, Path::to_path_buf);
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
@@ -242,7 +243,7 @@ pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     disk.sync_dir(&dir)
 }
 
-/// The whole of a small file.
+/// Reads a small file into memory.
 pub fn read(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
     let file = disk.open(path)?;
     let len = usize::try_from(file.len()?).map_err(io::Error::other)?;

@@ -1,22 +1,22 @@
-//! Values that take long to drop.
+//! Drops large values on a background thread.
 //!
-//! The last clone of a state of a million objects has to look at each of them, a tenth of a second and more in which the
-//! thread that held it does nothing else. Threads that others wait for leave that to one that is made for it. Which clone is
-//! the last nobody knows before: of a large state every one that a stream held goes this way, at the cost of a thread.
+//! Dropping the last clone of a state with a million objects visits each object, which takes 100 ms or more. Threads
+//! that serve others must not stall for that long. The last clone is not known in advance, so every clone of a large
+//! state that a stream holds is dropped this way, at the cost of one thread each.
 
 use std::ops::{Deref, DerefMut};
 
 use super::thread;
 
-/// Dropped by a background thread of its own if that takes long, and at once otherwise.
+/// A wrapper that drops its value on a new background thread if the drop is expected to be slow.
 pub struct Heavy<T: Send + 'static> {
-    /// Always there until it is dropped.
+    /// `Some` until `drop` takes it.
     value: Option<T>,
     takes_long: bool,
 }
 
 impl<T: Send + 'static> Heavy<T> {
-    /// A value, and whether it is worth a thread to drop it.
+    /// Wraps `value`. It is dropped in the background only if `takes_long` is true.
     pub const fn new(value: T, takes_long: bool) -> Self {
         Self { value: Some(value), takes_long }
     }
@@ -28,7 +28,7 @@ impl<T: Send + 'static> Drop for Heavy<T> {
         if self.takes_long
             && let Err(error) = thread::spawn_background("reaper", move || drop(value))
         {
-            // It went with the thread that could not be made.
+            // The failed spawn has dropped the closure, and the value with it.
             debug!("memory was given back in place: {error}");
         }
     }

@@ -1,11 +1,12 @@
-//! What the system allows this process.
+//! The resource limits of this process.
 
 use std::os::fd::{AsFd, AsRawFd as _};
 
 use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
 
-/// Lets this process open `wanted` files and sockets at a time, or as many as it may: shells and service managers begin with
-/// 1024 for the sake of programs that use `select`. Gives what is allowed now; where it is too few, opening one fails.
+/// Raises the limit on open files to `wanted`, or to the hard limit if that is lower. Returns the resulting limit.
+///
+/// Shells and service managers set the soft limit to 1024, for programs that use `select`.
 pub fn allow_open_files(wanted: u64) -> u64 {
     let before = getrlimit(Resource::Nofile);
     let limit = raised(before, wanted);
@@ -14,8 +15,9 @@ pub fn allow_open_files(wanted: u64) -> u64 {
     now.current.unwrap_or(u64::MAX)
 }
 
-/// Whether a new descriptor of the daemon is one of the last, which clients and workers must leave to the log, snapshots,
-/// other managers and the operator. The system gives out the lowest free number, so the last ones are the highest.
+/// Whether a new descriptor falls in the reserve that clients and workers must not use. The reserve is for the log,
+/// snapshots, other managers and the operator. The kernel assigns the lowest free number, so a high number means that
+/// few are left.
 pub(crate) fn is_kept_back(descriptor: &impl AsFd) -> bool {
     let allowed = allow_open_files(0);
     u64::from(descriptor.as_fd().as_raw_fd().unsigned_abs()) >= allowed - KEPT_BACK.min(allowed / 2)
@@ -23,18 +25,20 @@ pub(crate) fn is_kept_back(descriptor: &impl AsFd) -> bool {
 
 const KEPT_BACK: u64 = 128;
 
-/// Keeps the memory of this process, with the keys in it, from being written to a disk when it crashes.
+/// Disables core dumps, which would write this process's keys to disk.
 pub fn forbid_core_dumps() {
-    // The kernel ignores a limit of 0 when it pipes dumps to a program. A limit of 1 stops those too, and no file fits into it.
+    // The kernel ignores a limit of 0 when it pipes dumps to a program. A limit of 1 disables piped dumps, and is too
+    // small for a dump file.
     let limit = Rlimit { current: Some(1), ..getrlimit(Resource::Core) };
-    // The hard limit may be 0. The flag is second choice, because it also hides /proc/PID/fd from the process's own user.
+    // `setrlimit` fails if the hard limit is 0. Clearing the dumpable flag is only the fallback, because it also hides
+    // /proc/PID/fd from the process's own user.
     let result = setrlimit(Resource::Core, limit).or_else(|_| set_dumpable_behavior(DumpableBehavior::NotDumpable));
     if let Err(error) = result {
         warn!("cannot disable core dumps: {error}");
     }
 }
 
-/// `limit`, raised to `wanted` as far as its maximum lets it.
+/// Raises the soft limit to `wanted`, capped by the hard limit.
 fn raised(limit: Rlimit, wanted: u64) -> Rlimit {
     let allowed = limit.maximum.map_or(wanted, |maximum| wanted.min(maximum));
     Rlimit { current: limit.current.map(|current| current.max(allowed)), ..limit }
@@ -52,7 +56,7 @@ mod tests {
         assert_eq!(check(Some(1024), None, 65_536), Some(65_536));
         assert_eq!(check(Some(1024), Some(4096), 10), Some(1024));
         assert_eq!(check(None, None, 65_536), None);
-        // Whatever it is here, this asks for nothing.
+        // Asking for 0 only reads the current limit.
         assert!(allow_open_files(0) > 0);
     }
 

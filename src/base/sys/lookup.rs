@@ -80,7 +80,7 @@ fn resolve(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     load_no_modules();
     let own = || (name, port).to_socket_addrs().map(Vec::from_iter);
     let others = || Some(addresses(&getent("ahosts", name, HOST_TIMEOUT)?, port)).filter(|found| !found.is_empty());
-    // Such a name belongs to mDNS, and a name server may take seconds to say that it does not know it.
+    // Try mDNS first for a `.local` name, because a DNS server may take seconds to reject it.
     match name.trim_end_matches('.').to_ascii_lowercase().ends_with(".local") {
         true => others().map_or_else(own, Ok),
         false => own().or_else(|error| others().ok_or(error)),
@@ -92,7 +92,7 @@ fn addresses(output: &str, port: u16) -> Vec<SocketAddr> {
     let address = |line: &str| {
         let word = line.split_whitespace().next()?;
         word.split('%').next()?.parse::<IpAddr>().ok()?;
-        // The C library reads the link in `fe80::1%eth0`.
+        // Use the C library, which can parse the interface name in `fe80::1%eth0`.
         (word, port).to_socket_addrs().ok()?.next()
     };
     let mut found = Vec::from_iter(output.lines().filter_map(address));
@@ -100,7 +100,7 @@ fn addresses(output: &str, port: u16) -> Vec<SocketAddr> {
     found
 }
 
-/// The shim asks for each task that it starts, so an answer is kept for a while.
+/// Looks up an account with `getent`. Results are cached, because the shim asks for every task that it starts.
 fn account(database: &'static str, name: &str) -> Option<String> {
     let key = (database, name.to_owned());
     if let Some((_, line)) = recent_accounts().get(&key) {
@@ -111,7 +111,7 @@ fn account(database: &'static str, name: &str) -> Option<String> {
     line
 }
 
-/// By database and name: when the answer expires, and the answer.
+/// Cached lookups by database and name, each with its expiry time.
 type Answers = BTreeMap<(&'static str, String), (Instant, Option<String>)>;
 
 fn recent_accounts() -> MutexGuard<'static, Answers> {
@@ -127,7 +127,7 @@ fn getent(database: &str, key: &str, timeout: Duration) -> Option<String> {
         "initgroups" => "group",
         other => other,
     };
-    // `getent` would take the key for an option. Not every version knows `--`.
+    // `getent` would parse a key with a leading dash as an option, and some versions do not support `--`.
     if key.is_empty() || key.starts_with('-') || !has_other_sources(&SWITCH_FILES.into_iter().find_map(read)?, line) {
         return None;
     }
@@ -151,10 +151,10 @@ fn read(path: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&fs::read(path).ok()?).into_owned())
 }
 
-/// The second is openSUSE's default.
+/// The locations of `nsswitch.conf`. openSUSE keeps its default in the second.
 const SWITCH_FILES: [&str; 2] = ["/etc/nsswitch.conf", "/usr/etc/nsswitch.conf"];
 const PROGRAMS: [&str; 3] = ["/usr/bin/getent", "/bin/getent", "/run/current-system/sw/bin/getent"];
-/// Avahi waits 5 s for a family of addresses that a host lacks.
+/// Longer than the 5 s that Avahi waits when a host lacks an IPv4 or IPv6 address.
 const HOST_TIMEOUT: Duration = Duration::from_secs(8);
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCOUNT_LIFETIME: Duration = Duration::from_secs(10);

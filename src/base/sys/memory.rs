@@ -1,25 +1,25 @@
-//! Fresh memory from the kernel in larger steps than the allocator takes it.
+//! Makes the allocator request memory from the kernel in larger steps, to save system calls.
 
 use std::cell::Cell;
 use std::hint::black_box;
 
-/// Bytes of growth after which the next step is taken.
+/// The growth, in bytes, that triggers the next preallocation.
 const STEP: usize = 64 << 10;
-/// Bytes that are taken then: what the growth of a step takes with its bookkeeping, and less than what glibc maps apart or
-/// gives back at once (128 KiB each).
+/// The size of a preallocation. It covers one [`STEP`] plus allocator overhead, and stays below glibc's mmap and trim
+/// thresholds (128 KiB each).
 const AHEAD: usize = 112 << 10;
 
 thread_local! {
-    /// What this thread keeps more since its last step: glibc's arenas belong to threads.
+    /// This thread's growth since its last preallocation. Thread-local, because glibc's arenas are.
     static GROWN: Cell<usize> = const { Cell::new(0) };
 }
 
-/// This thread keeps about so many bytes more. Whoever says so of memory that grows without end keeps the allocator ahead.
+/// Reports that this thread has retained about `bytes` more memory. Call it for data that keeps growing.
 ///
-/// glibc gives a thread that is not the first one an arena, and lets that grow page by page: a system call for each 4 KiB,
-/// which hold six or seven resources of 256 bytes. A larger block, asked for and given back, leaves its room at the arena's
-/// end. It is not touched, so that what is not used takes no memory. Where there is room already it costs a malloc and a
-/// free, and with another allocator no more than those do there.
+/// glibc grows the arena of a non-main thread page by page. That is one system call per 4 KiB, or per six or seven
+/// resources of 256 bytes. Allocating and freeing a larger block extends the arena in one call. The block is never
+/// touched, so its unused pages take no physical memory. If the arena already has room, or with another allocator, the
+/// cost is one malloc and one free.
 pub fn grown(bytes: usize) {
     let grown = GROWN.get() + bytes;
     if grown < STEP {

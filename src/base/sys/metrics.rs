@@ -33,17 +33,17 @@ pub struct Gauge(Arc<Level>);
 #[derive(Debug, Default)]
 struct Level {
     value: AtomicU64,
-    /// What the value cannot pass; zero when nobody has said.
+    /// The value's upper bound, or zero if none was set.
     limit: AtomicU64,
 }
 
 impl Gauge {
-    /// Notes what the value cannot pass.
+    /// Records the value's upper bound, such as a queue's capacity. The gauge does not enforce it.
     pub fn set_limit(&self, limit: u64) {
         self.0.limit.store(limit, Relaxed);
     }
 
-    /// What the value cannot pass; zero when nobody has said.
+    /// The value's upper bound, or zero if none was set.
     pub fn limit(&self) -> u64 {
         self.0.limit.load(Relaxed)
     }
@@ -58,14 +58,14 @@ impl Gauge {
         self.0.value.fetch_add(amount, Relaxed);
     }
 
-    /// Takes `amount` away.
+    /// Subtracts `amount`.
     pub fn sub(&self, amount: u64) {
         self.0.value.fetch_sub(amount, Relaxed);
     }
 
     /// The value now.
     pub fn get(&self) -> u64 {
-        // A queue's depth is raised by the sender and lowered by the receiver without a lock between them.
+        // A queue's sender and receiver update its depth without a lock, so treat a value that wrapped below zero as 0.
         let value = self.0.value.load(Relaxed);
         if value > u64::MAX / 2 { 0 } else { value }
     }
@@ -82,12 +82,12 @@ const BUCKETS: usize = 26;
 struct Buckets {
     counts: [AtomicU64; BUCKETS],
     sum_us: AtomicU64,
-    /// The buckets of the last durations, each with one more than its number: zero is none.
+    /// A ring of the latest samples, each stored as its bucket index plus one. Zero marks an empty slot.
     last: [AtomicU8; LAST],
     next: AtomicUsize,
 }
 
-/// Durations that [`Histogram::recent_median_us`] looks at.
+/// The number of samples that [`Histogram::recent_median_us`] uses.
 const LAST: usize = 32;
 
 impl Histogram {
@@ -101,8 +101,8 @@ impl Histogram {
         self.0.last[place].store(bucket as u8 + 1, Relaxed);
     }
 
-    /// The upper bound, in microseconds, of the median's bucket of the last few dozen durations; zero when there are none. What
-    /// is true of a year says little of today.
+    /// The median of the last few dozen samples in microseconds, rounded up to its bucket's bound, or zero without
+    /// samples. An all-time median would hide a recent slowdown.
     pub fn recent_median_us(&self) -> u64 {
         let mut last = self.0.last.each_ref().map(|bucket| bucket.load(Relaxed));
         last.sort_unstable();
@@ -162,7 +162,7 @@ impl Metrics {
         self.gauge(&format!("skep_queue_depth{{queue=\"{queue}\"}}"))
     }
 
-    /// Every queue: its name, what waits in it and what fits.
+    /// The name, depth and capacity of every queue.
     pub fn queues(&self) -> Vec<(String, u64, u64)> {
         let depth = |(name, metric): (&String, &Metric)| match metric {
             Metric::Gauge(gauge) => {
@@ -192,7 +192,7 @@ impl Metrics {
         self.render_with(&[""])
     }
 
-    /// As [`Self::render`], of the metrics whose names begin with one of `prefixes`.
+    /// Like [`Self::render`], but only for metrics whose names begin with one of `prefixes`.
     pub(crate) fn render_with(&self, prefixes: &[&str]) -> String {
         let mut text = String::new();
         let mut last_family = String::new();

@@ -1,4 +1,4 @@
-//! The Prometheus text format: help lines, and the successors of deprecated names.
+//! The Prometheus text format: help lines, and the replacements for deprecated metric names.
 
 use std::fmt::{Display, Write as _};
 
@@ -14,7 +14,8 @@ pub(crate) fn write_header(text: &mut String, family: &str, kind: &str) {
     let _ = writeln!(text, "# TYPE {family} {kind}");
 }
 
-/// Writes a family of gauges, each with its labels in braces, and the family's successor if it is deprecated.
+/// Writes a family of gauges. Each sample is a label set in braces and a value. A deprecated family is also written
+/// under its new name.
 pub(crate) fn write_gauges(text: &mut String, family: &str, samples: &[(String, i128)]) {
     write_family(text, family, "gauge", samples.iter().map(|(labels, value)| (labels, value)));
     write_successor(text, family, samples);
@@ -27,7 +28,7 @@ pub(super) fn write_successor(text: &mut String, family: &str, samples: &[(Strin
     }
 }
 
-/// Writes nothing without samples.
+/// Writes a family's header and samples, or nothing if there are no samples.
 pub(crate) fn write_family<'a>(
     text: &mut String,
     family: &str,

@@ -1,4 +1,5 @@
-//! Requests to the kernel over netlink(7), and its notices of changes. A socket belongs to the namespace it was opened in.
+//! Kernel requests and change notifications over netlink(7). A socket belongs to the network namespace in which it was
+//! opened.
 //!
 //! Not here: what the messages of each family mean.
 
@@ -31,8 +32,8 @@ impl Netlink {
         Ok(Self(socket))
     }
 
-    /// Lists the objects of a kind, and gives the body of each message to `read`. A list that has changed while the kernel
-    /// sent it may lack an object, and is asked for again.
+    /// Lists the objects of a kind, and parses each message body with `read`. Retries if the list changed during the
+    /// dump, because an object may then be missing.
     pub fn dump<T>(&self, kind: u16, body: &[u8], read: impl Fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
         let mut found = Vec::new();
         for _ in 0..DUMP_ATTEMPTS {
@@ -54,21 +55,21 @@ impl Netlink {
         self.call(kind, libc::NLM_F_ACK | libc::NLM_F_CREATE, body, |_| {}).map(drop)
     }
 
-    /// Makes the socket receive the notices of the groups in this mask.
+    /// Subscribes the socket to the notifications of the multicast groups in the bit mask `groups`.
     pub fn subscribe(self, groups: u32) -> io::Result<Self> {
         rustix::net::bind(&self.0, &SocketAddrNetlink::new(0, groups))?;
         Ok(self)
     }
 
-    /// Discards the notices that have come, and returns whether there were any. It does not wait.
+    /// Discards pending notifications without blocking, and returns whether there were any.
     pub fn take_notices(&self) -> bool {
-        // `NOBUFS` stands for notices that were lost.
+        // `NOBUFS` means that notifications were lost, so it counts as one.
         let take =
             || matches!(rustix::net::recv(&self.0, &mut [0; 1], RecvFlags::DONTWAIT), Ok(_) | Err(Errno::NOBUFS));
         (0..MAX_NOTICES).take_while(|_| take()).count() > 0
     }
 
-    /// Returns whether the answers are consistent.
+    /// Sends a request, and passes each reply to `on_answer`. Returns false if a concurrent change interrupted a dump.
     fn call(&self, kind: u16, flags: i32, body: &[u8], mut on_answer: impl FnMut(&[u8])) -> io::Result<bool> {
         let (length, flags) = ((HEADER_BYTES + body.len()) as u32, (libc::NLM_F_REQUEST | flags) as u16);
         let request = [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], body].concat();
@@ -95,7 +96,7 @@ impl Netlink {
     }
 }
 
-/// The value of an attribute. `path` leads to it through the attributes that it is nested in.
+/// The value of a nested attribute. `path` lists the attribute types from the outermost to the innermost.
 pub fn value<'a>(attributes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
     path.iter().try_fold(attributes, |inner, kind| find(inner, *kind)?.get(4..))
 }
@@ -110,7 +111,7 @@ pub fn text(attributes: &[u8], path: &[u16]) -> String {
     String::from_utf8_lossy(value(attributes, path).unwrap_or_default()).trim_end_matches('\0').to_owned()
 }
 
-/// An attribute with its header.
+/// Finds the attribute of type `wanted`, and returns it including its header.
 pub fn find(mut attributes: &[u8], wanted: u16) -> Option<&[u8]> {
     loop {
         let &[a, b, c, d] = attributes.first_chunk()?;
@@ -135,12 +136,12 @@ pub fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// `nlmsghdr`.
+/// The size of `nlmsghdr`.
 const HEADER_BYTES: usize = 16;
-/// The kernel fills no datagram of a dump beyond this.
+/// The largest datagram that the kernel sends in a dump.
 const MAX_DATAGRAM_BYTES: usize = 32_768;
 const DUMP_ATTEMPTS: usize = 5;
-/// More than a socket's buffer holds.
+/// The most notifications discarded in one call. A socket's buffer holds fewer.
 const MAX_NOTICES: usize = 4096;
 const PATIENCE: Duration = Duration::from_secs(5);
 

@@ -1,10 +1,10 @@
 //! Bounded queues that never block their sender, each with a depth gauge.
 //!
-//! The bound is a counter, because a bounded channel allocates all its slots at once, and these queues are nearly
-//! always empty.
+//! A counter enforces the bound on an unbounded channel. A bounded channel would allocate all its slots up front, and
+//! these queues are nearly always empty.
 //!
-//! The channel's own blocking receive spins and yields first, which on a small machine takes the processor from the
-//! sender. A receiver here sleeps at once, and a sender wakes it only if it sleeps.
+//! The channel's own blocking receive spins and yields first, which on a small machine takes CPU time from the sender.
+//! A receiver here parks at once, and a sender unparks it only if it is parked.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex};
@@ -15,11 +15,11 @@ use crossbeam_channel::TryRecvError;
 use super::metrics::Gauge;
 use super::time::{Instant, monotonic};
 
-// Released names.
+// An alias that keeps the name of earlier releases working.
 #[doc(hidden)]
 pub use self::Notifier as Bell;
 
-/// The queue was full; here is what was not queued.
+/// The queue was full. Holds the rejected item.
 #[derive(Debug)]
 pub struct Full<T>(pub T);
 
@@ -47,7 +47,7 @@ impl<T> Clone for Sender<T> {
 
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
-        // The last one gone is something to wake up for.
+        // Close the channel before the wake-up, so that the receiver notices when the last sender is gone.
         self.channel = None;
         self.bed.visitors.fetch_sub(1, Ordering::SeqCst);
         self.bed.wake();
@@ -55,15 +55,15 @@ impl<T> Drop for Sender<T> {
 }
 
 impl<T> Sender<T> {
-    /// Queues `item`, or gives it back when the queue is full. An item sent after the receiver has gone is dropped:
-    /// its thread has stopped, and so does the sender's soon.
+    /// Queues `item`, or returns it if the queue is full. If the receiver is gone, the item is silently dropped: the
+    /// receiving thread has stopped, and the sending thread will stop soon.
     pub fn try_send(&self, item: T) -> Result<(), Full<T>> {
         self.put(item)?;
         self.bed.wake();
         Ok(())
     }
 
-    /// As [`Self::try_send`], and wakes nobody.
+    /// Like [`Self::try_send`], but does not wake the receiver.
     pub fn put(&self, item: T) -> Result<(), Full<T>> {
         if self.bed.queued.fetch_add(1, Ordering::Relaxed) >= self.capacity {
             self.bed.queued.fetch_sub(1, Ordering::Relaxed);
@@ -71,7 +71,7 @@ impl<T> Sender<T> {
         }
         self.depth.add(1);
         if self.channel().send(item).is_err() {
-            // Nobody takes anything out of it any more.
+            // The receiver is gone, so the item was dropped.
             self.bed.queued.fetch_sub(1, Ordering::Relaxed);
             self.depth.sub(1);
         }
@@ -83,7 +83,7 @@ impl<T> Sender<T> {
         self.bed.wake();
     }
 
-    /// Does the same for somebody who sends nothing.
+    /// Returns a handle that can wake the receiver but cannot send.
     pub fn waker(&self) -> Waker {
         Waker(self.bed.clone())
     }
@@ -119,7 +119,8 @@ impl Waker {
     }
 }
 
-/// The receiving end. One thread waits on it; where a stage takes from it (`sys::stage`), whoever is in that does.
+/// The receiving end of a queue. Only one thread may block on it. If the queue feeds a stage (`sys::stage`), the thread
+/// that is running the stage takes the items.
 #[derive(Debug)]
 pub struct Receiver<T> {
     channel: crossbeam_channel::Receiver<T>,
@@ -127,20 +128,20 @@ pub struct Receiver<T> {
     bed: Arc<Bed>,
 }
 
-/// What a wait on a queue ended with.
+/// The result of waiting on a queue.
 #[derive(Debug)]
 pub enum Received<T> {
     /// An item.
     Item(T),
     /// The deadline passed.
     TimedOut,
-    /// All senders are gone: the order to stop.
+    /// All senders are gone, which tells the receiver to stop.
     Closed,
 }
 
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
-        // What nobody will take does not wait any more, as far as the metrics are concerned.
+        // Drain the queue, so that the depth gauge no longer counts its items.
         while self.try_recv().is_some() {}
     }
 }
@@ -168,16 +169,16 @@ impl<T> Receiver<T> {
         self.channel.is_empty()
     }
 
-    /// Whether all senders are gone: the order to stop.
+    /// Whether all senders are gone, which tells the receiver to stop.
     pub fn is_closed(&self) -> bool {
         self.bed.visitors.load(Ordering::SeqCst) == 0
     }
 
-    /// Waits until there is an item, and leaves it; false once there is none and all senders are gone.
+    /// Waits for an item without removing it. Returns false if the queue is empty and all senders are gone.
     pub fn wait(&self) -> bool {
         let look = || match self.channel.is_empty() {
             false => Some(true),
-            // What the last one sent before it went is seen by now.
+            // Check again, because the last sender may have sent an item just before it was dropped.
             true if self.is_closed() => Some(!self.channel.is_empty()),
             true => None,
         };
@@ -222,27 +223,27 @@ pub fn bounded<T>(capacity: usize, depth: Gauge) -> (Sender<T>, Receiver<T>) {
     )
 }
 
-/// Where the one thread that takes from a queue, or listens to a bell, sleeps while there is nothing.
+/// Parks and unparks the single thread that waits on a queue or a [`Notifier`].
 #[derive(Debug, Default)]
 struct Bed {
-    /// Senders of the queue that are left.
+    /// The number of live senders of the queue.
     visitors: AtomicUsize,
-    /// Items in the queue, and ones that are being put there.
+    /// The number of queued items, including sends in progress.
     queued: AtomicUsize,
     asleep: AtomicBool,
     sleeper: Mutex<Option<Thread>>,
 }
 
 impl Bed {
-    /// Asks `look` until it finds something, asleep in between; `None` once the deadline has passed.
+    /// Calls `look` until it returns a value, and parks between calls. Returns `None` at the deadline.
     fn sleep_until<R>(&self, deadline: Option<Instant>, look: impl Fn() -> Option<R>) -> Option<R> {
         if let Some(found) = look() {
             return Some(found);
         }
         *self.sleeper.lock().expect("no code panics while it holds this lock") = Some(std::thread::current());
         loop {
-            // The sleeper says that it sleeps and looks once more, a sender queues and asks whether anybody sleeps: with
-            // both in one order either the one sees the item or the other the sleeper.
+            // Avoid a lost wake-up. The receiver sets `asleep`, then checks the queue. A sender queues, then checks
+            // `asleep`. The fences guarantee that at least one side sees the other's write.
             self.asleep.store(true, Ordering::SeqCst);
             fence(Ordering::SeqCst);
             let found = look();
@@ -258,7 +259,7 @@ impl Bed {
         }
     }
 
-    /// Wakes the sleeper, if it sleeps.
+    /// Unparks the waiting thread, if there is one.
     fn wake(&self) {
         fence(Ordering::SeqCst);
         if self.asleep.load(Ordering::Relaxed) && self.asleep.swap(false, Ordering::SeqCst) {
@@ -287,7 +288,7 @@ impl<T> Default for Latest<T> {
 }
 
 impl<T> Latest<T> {
-    /// Replaces the value; true when the slot was empty, so that the reader must be woken.
+    /// Replaces the value. Returns true if the slot was empty, in which case the caller must wake the reader.
     pub fn put(&self, value: T) -> bool {
         self.lock().replace(value).is_none()
     }
@@ -302,8 +303,8 @@ impl<T> Latest<T> {
     }
 }
 
-/// Wakes a thread that has several queues: senders ring after they have queued, the thread waits on the bell and then
-/// looks at every queue in its own order. Rings while one is pending cost nothing and wake nobody twice.
+/// Wakes a thread that reads several queues. A sender queues its item, then calls [`Notifier::ring`]. The woken thread
+/// checks every queue in its own order. Pending notifications coalesce into one wake-up.
 #[derive(Debug)]
 pub struct Notifier(Arc<BellState>);
 
@@ -311,16 +312,16 @@ pub struct Notifier(Arc<BellState>);
 #[derive(Debug)]
 pub struct Waiter(Arc<BellState>);
 
-/// What a bell and its waiter share.
+/// The state that notifiers share with their waiter.
 #[derive(Debug)]
 struct BellState {
     rung: AtomicBool,
-    /// Bells that are left.
+    /// The number of live notifiers.
     bells: AtomicUsize,
     bed: Bed,
 }
 
-/// A bell and its waiter.
+/// Creates a connected [`Notifier`] and [`Waiter`].
 pub fn bell() -> (Notifier, Waiter) {
     let belfry = Arc::new(BellState { rung: AtomicBool::new(false), bells: AtomicUsize::new(1), bed: Bed::default() });
     (Notifier(belfry.clone()), Waiter(belfry))
@@ -350,7 +351,7 @@ impl Drop for Notifier {
 }
 
 impl Waiter {
-    /// Waits for a ring until `deadline`. False once every bell is gone.
+    /// Waits for a notification or for `deadline`. Returns false once all notifiers are gone.
     pub fn wait_until(&self, deadline: Instant) -> bool {
         let BellState { rung, bells, bed } = &*self.0;
         let heard = || {

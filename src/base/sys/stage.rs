@@ -1,16 +1,17 @@
-//! A stage of the pipeline that is not tied to its thread: whoever has work for it may do the work.
+//! A pipeline stage that any thread with work for it may run.
 //!
-//! A hop to a thread that sleeps takes longer than most stages need for one small write, and most of its processor time
-//! besides. A thread that has queued something runs the stage itself when nobody else is at it ([`Stage::try_run`]); when
-//! somebody is, that one looks again before it leaves. So one thread at a time is in the stage, none ever waits for another
-//! there, and nothing that was queued before a call is left lying.
+//! For one small write, waking a sleeping thread costs more latency and CPU time than most stages' own work. A thread
+//! that has queued work therefore runs the stage itself if it is idle ([`Stage::try_run`]). If another thread is
+//! running the stage, that thread checks for new work before it returns.
 //!
-//! What may run there must not block, for the thread that it runs on has other things to do.
+//! Only one thread runs the stage at a time, `try_run` never waits, and no work queued before the call is missed.
+//!
+//! A stage must not block, because it may run on a thread that has other duties.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Mutex, MutexGuard, TryLockError};
 
-/// The stage's state while it is in service, and a note that somebody has work for it.
+/// A stage's state, present between [`Stage::begin`] and [`Stage::end`], and a flag for pending work.
 pub struct Stage<T> {
     state: Mutex<Option<T>>,
     due: AtomicBool,
@@ -29,21 +30,23 @@ impl<T> std::fmt::Debug for Stage<T> {
 }
 
 impl<T> Stage<T> {
-    /// Takes `state` into service.
+    /// Starts the stage with `state`.
     pub fn begin(&self, state: T) {
         *self.lock() = Some(state);
     }
 
-    /// Ends the service. What is queued from then on is nobody's.
+    /// Stops the stage and returns its state. Work that is queued later is not processed.
     pub fn end(&self) -> Option<T> {
         self.lock().take()
     }
 
-    /// Runs `turn` here and now, again as long as others had work meanwhile; false when another thread is at it, or this
-    /// one further up its stack, who sees to it, or when the stage is not in service.
+    /// Runs `turn` on this thread, and repeats it while other threads signal more work.
+    ///
+    /// Returns false if the stage is stopped or already running, possibly further up this thread's stack. A running
+    /// call then does the work.
     pub fn try_run(&self, mut turn: impl FnMut(&mut T)) -> bool {
         self.due.store(true, SeqCst);
-        // Whoever holds the lock when this fails has not looked at `due` for the last time yet.
+        // If `try_lock` fails, no work is lost: the lock's holder checks `due` again after it unlocks.
         while self.due.load(SeqCst) {
             let mut state = match self.state.try_lock() {
                 Ok(state) => state,
@@ -58,8 +61,8 @@ impl<T> Stage<T> {
         true
     }
 
-    /// Runs `turn` once the thread that is at it, if any, is done; what it gave the last time. `None` when the stage is not
-    /// in service. For the stage's own thread, which has nothing else to do.
+    /// Waits for the stage to be free, then runs `turn` until no work is pending. Returns the last result, or `None` if
+    /// the stage is stopped. Meant for the stage's own thread, which may block.
     pub fn run<R>(&self, mut turn: impl FnMut(&mut T) -> R) -> Option<R> {
         loop {
             let mut state = self.lock();

@@ -35,13 +35,13 @@ impl Thread {
     }
 }
 
-/// How much less of a busy processor a thread of [`spawn_background`] gets (`nice`): about a tenth of what another does.
+/// The nice value of background threads. On a busy CPU, they get about a tenth of a normal thread's time.
 const BACKGROUND_NICE: i32 = 10;
 
 /// As [`spawn`], for work that nobody waits for, such as writing a snapshot: on a busy machine the other threads come first.
 pub fn spawn_background(name: &str, body: impl FnOnce() + Send + 'static) -> std::io::Result<Thread> {
     spawn(name, move || {
-        // Linux takes the calling thread for its id zero. Lowering oneself is always allowed.
+        // On Linux, id 0 selects the calling thread. Lowering its priority needs no privilege.
         if let Err(error) = rustix::process::setpriority_process(None, BACKGROUND_NICE) {
             debug!("a background thread keeps its priority: {error}");
         }
@@ -49,13 +49,17 @@ pub fn spawn_background(name: &str, body: impl FnOnce() + Send + 'static) -> std
     })
 }
 
-/// Items of a [`pipe`] that wait: enough for either side to go on while the other waits for its processor. Their memory is free
-/// afterwards, but seldom given back to the kernel.
+/// The capacity of a [`pipe`]. It lets one side continue while the other waits for a CPU. It is small because freed
+/// items are seldom returned to the kernel.
 const PIPE_ITEMS: usize = 8;
 
-/// Calls `each` for every item that `make` hands over, until it says `false`. Gives what `make` came to, and whether `each` never
-/// said so. `make` runs a few items ahead on another thread, if one can be had, and learns by `false` that no more are taken. In the
-/// place of an item that it hands over it finds a new one, or one as `each` left it, to use its room again.
+/// Streams items from the producer `make` to the consumer `each`, until either one stops.
+///
+/// `make` runs a few items ahead on another thread, or on this one if spawning fails. It emits each item through a
+/// callback, which returns false after `each` has returned false. The callback swaps the item for a default or an
+/// already consumed one, so that buffers are reused.
+///
+/// Returns the result of `make`, and whether `each` accepted every item.
 pub fn pipe<T: Send + Default, R: Send>(
     name: &str,
     mut make: impl FnMut(&mut dyn FnMut(&mut T) -> bool) -> R + Send,
@@ -67,7 +71,7 @@ pub fn pipe<T: Send + Default, R: Send>(
         let maker = std::thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, make).ok()?;
         let taken = waiting.iter().all(|mut item| {
             let taken = each(&mut item);
-            // The last few find nobody there any more.
+            // This fails for the last few items, because the producer has finished.
             let _ = used.try_send(item);
             taken
         });
@@ -90,13 +94,13 @@ fn unpiped<T, R>(
     (made, taken)
 }
 
-/// Ends the process: what this node would do next could not be trusted.
+/// Logs `why` and aborts the process. For errors after which the node's behaviour cannot be trusted.
 pub fn abort(why: &str) -> ! {
     last_words(why);
     std::process::abort();
 }
 
-/// Says why the process ends, also where the program around the node has no logger.
+/// Logs why the process is ending. Falls back to standard error if the embedding program has no logger.
 pub fn last_words(why: &str) {
     error!("{why}");
     if !log::log_enabled!(target: &crate::logging::target(module_path!()), log::Level::Error) {
@@ -104,15 +108,15 @@ pub fn last_words(why: &str) {
     }
 }
 
-/// Starts a thread. A panic in it ends the process, whatever the build profile: the other threads would go on serving
-/// from a state that nobody maintains any more.
+/// Starts a thread. A panic in it aborts the process in every build profile. Otherwise the remaining threads would keep
+/// serving state that is no longer updated.
 pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> std::io::Result<Thread> {
     let (running, done) = bounded::<()>(0);
     let label = name.to_owned();
     let handle = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
         let _running = running;
         if std::panic::catch_unwind(std::panic::AssertUnwindSafe(body)).is_err() {
-            // The panic hook has printed message and place.
+            // The panic hook has already printed the message and its location.
             eprintln!("skep: thread {label} panicked: the process stops, because a node without it cannot be trusted");
             std::process::abort();
         }

@@ -52,8 +52,10 @@ pub fn monotonic() -> Instant {
     Instant(u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// The wall clock now, in milliseconds since 1970-01-01 UTC; zero when it is set before that. While it was never set
-/// ([`distrust_before`]) no earlier than what [`set_floor`] was told.
+/// The wall clock, in milliseconds since 1970-01-01 UTC, or zero for an earlier time.
+///
+/// While the system clock appears unset (see [`distrust_before`]), the result is at least the floor from [`set_floor`]
+/// plus the time elapsed since that call.
 pub fn wall_ms() -> u64 {
     let floor = FLOOR_MS.load(Relaxed);
     let system = system_ms().saturating_add_signed(wound_ms());
@@ -70,9 +72,10 @@ pub(crate) fn correction_ms() -> u64 {
     wall_ms().saturating_sub(system_ms().saturating_add_signed(wound_ms()))
 }
 
-/// It is this late at least, in milliseconds since 1970: a machine without a battery for its clock begins in 1970 at each
-/// start, and knows better by what it has written down. From now on [`wall_ms`] goes on from here, until the system's
-/// clock has been set. An earlier floor than the present one changes nothing.
+/// Sets a lower bound for [`wall_ms`], in milliseconds since 1970. Has no effect if `wall_ms` is already later.
+///
+/// A machine without a clock battery boots in 1970, but can take a later time from its saved data. `wall_ms` then
+/// counts up from that time until the system clock is set.
 pub fn set_floor(floor_ms: u64) {
     if floor_ms > wall_ms() {
         FLOOR_SET.store(monotonic().as_nanos(), Relaxed);
@@ -80,15 +83,15 @@ pub fn set_floor(floor_ms: u64) {
     }
 }
 
-/// A system clock that shows an earlier time than this was never set; one that shows a later one is right, whatever the floor
-/// is: that may have come from a clock that was ahead.
+/// Treats the system clock as unset while it is earlier than `possible_ms`. A later system time overrides the floor,
+/// because the floor may have come from a clock that was fast.
 pub fn distrust_before(possible_ms: u64) {
     UNSET_BEFORE_MS.store(possible_ms, Relaxed);
 }
 
 static UNSET_BEFORE_MS: AtomicU64 = AtomicU64::new(u64::MAX);
 static FLOOR_MS: AtomicU64 = AtomicU64::new(0);
-/// When it was set, on the monotonic clock.
+/// The monotonic time at which the floor was set, in nanoseconds.
 static FLOOR_SET: AtomicU64 = AtomicU64::new(0);
 
 /// The system's clock.
@@ -98,15 +101,15 @@ fn system_ms() -> u64 {
         .map_or(0, |elapsed| u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Winds the wall clock of this process forward: certificates age by so much at once. For tests, in builds with debug
-/// assertions only; there is no option and no variable of the environment for it.
+/// Advances this process's wall clock, for example to age certificates in a test. Available only with debug assertions,
+/// and through no flag or environment variable.
 #[cfg(debug_assertions)]
 #[doc(hidden)]
 pub fn wind(by: Duration) {
     WOUND_MS.fetch_add(i64::try_from(by.as_millis()).unwrap_or(i64::MAX), Relaxed);
 }
 
-/// Has the wall clock of this process begin in 1970, as a machine without a battery for it. For tests, as [`wind`].
+/// Resets this process's wall clock to 1970, as on a machine without a clock battery. For tests only, like [`wind`].
 #[cfg(debug_assertions)]
 #[doc(hidden)]
 pub fn unset() {
@@ -116,7 +119,7 @@ pub fn unset() {
 #[cfg(debug_assertions)]
 static WOUND_MS: AtomicI64 = AtomicI64::new(0);
 
-/// How far tests have wound the wall clock. That stands for time that has passed, not for a step.
+/// The offset that tests have added to the wall clock. It simulates elapsed time, not a clock step.
 #[cfg(debug_assertions)]
 pub(crate) fn wound_ms() -> i64 {
     WOUND_MS.load(Relaxed)

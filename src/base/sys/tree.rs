@@ -1,7 +1,9 @@
-//! Recursive removal that stays inside one mount and follows no link. skep has no other (`tests/removal.rs`).
+//! Recursive removal that stays inside one mount and follows no symlink. All recursive removal in skep uses this
+//! module, which `tests/removal.rs` enforces.
 //!
-//! The tree may belong to a task that changes it meanwhile. So every call is relative to a descriptor, and a directory is
-//! checked after it is opened. Only the current directory is held open, so the depth of the tree costs no descriptors.
+//! A task may change the tree during the removal. Every system call is therefore relative to a descriptor, and each
+//! directory is checked after it is opened. Only the current directory stays open, so a deep tree needs no extra
+//! descriptors.
 
 use std::ffi::{CStr, CString};
 use std::io;
@@ -14,13 +16,13 @@ use rustix::io::Errno;
 
 /// Deletes `path` and all below it, read-only directories included. A path that does not exist is no error.
 ///
-/// A mount point stays, with its contents and the directories above it; so does `path` if it is one. All else is deleted,
-/// and the error names the first entry that stayed.
+/// Mount points are kept, with their contents and parent directories, even if `path` itself is one. Everything else is
+/// deleted, and the error names the first entry that was kept.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     remove_with(path, mount_id)
 }
 
-/// Returns the id of the mount that a descriptor is on. The device would not do: a bind mount has that of its source.
+/// Returns the mount id of a descriptor. A device number is not enough, because a bind mount shares it with its source.
 type MountId = fn(&OwnedFd) -> io::Result<u64>;
 
 fn remove_with(path: &Path, mount_id: MountId) -> io::Result<()> {
@@ -40,7 +42,7 @@ fn remove_with(path: &Path, mount_id: MountId) -> io::Result<()> {
 struct Walk {
     mount: u64,
     mount_id: MountId,
-    /// The directory of the last level.
+    /// The current directory, which is the last of `levels`.
     dir: OwnedFd,
     /// From the parent of the tree down to the current directory.
     levels: Vec<Level>,
@@ -74,17 +76,18 @@ impl Walk {
         Ok(())
     }
 
-    /// Enters a subdirectory, and deletes all in it but the directories that are not empty.
+    /// Enters a subdirectory and deletes its entries. Non-empty directories are queued for later.
     fn descend(&mut self, name: &CStr) -> io::Result<()> {
         let (dir, stat) = self.open(name)?;
         if stat.st_mode & 0o700 != 0o700 {
-            // `fchmod` refuses a handle, and the name may be a link by now. A failure shows in the calls below.
+            // Go through /proc: `fchmod` rejects an `O_PATH` descriptor, and the name may have become a symlink. If
+            // this fails, the calls below report the error.
             let _ = rustix::fs::chmod(format!("/proc/self/fd/{}", dir.as_raw_fd()), Mode::RWXU);
         }
         let entries = Dir::new(openat(&dir, c".", HANDLE.difference(OFlags::PATH), Mode::empty())?)?;
         self.dir = dir;
         self.levels.push(Level { name: name.to_owned(), stat, pending: Vec::new() });
-        // After a failed read the directory is not empty, which is reported.
+        // A read error leaves entries behind, so the later `rmdir` fails and reports it.
         for entry in entries.map_while(Result::ok).filter(|entry| ![c".", c".."].contains(&entry.file_name())) {
             self.unlink(entry.file_name());
         }
@@ -100,7 +103,8 @@ impl Walk {
         Ok((dir, stat))
     }
 
-    /// A mount point answers `EBUSY` here, so a share whose server is down is not touched.
+    /// Deletes an entry, or queues it if it is a non-empty directory. A mount point fails with `EBUSY` without being
+    /// opened, so an unreachable network share is never accessed.
     fn unlink(&mut self, name: &CStr) {
         let removed = match unlinkat(&self.dir, name, AtFlags::empty()) {
             Err(Errno::ISDIR) => unlinkat(&self.dir, name, AtFlags::REMOVEDIR),
@@ -113,7 +117,7 @@ impl Walk {
         }
     }
 
-    /// Records that an entry of the current directory stays.
+    /// Records that an entry of the current directory could not be deleted.
     fn note(&mut self, name: &CStr, error: &io::Error) {
         if self.first_error.is_some() || error.kind() == io::ErrorKind::NotFound {
             return;
@@ -135,14 +139,14 @@ fn mount_id(dir: &OwnedFd) -> io::Result<u64> {
     }
 }
 
-/// For kernels before 5.8. Works since 3.15.
+/// The fallback for kernels before 5.8, whose `statx` has no mount id. Works since 3.15.
 fn mount_id_from_proc(dir: &OwnedFd) -> io::Result<u64> {
     let text = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", dir.as_raw_fd())).unwrap_or_default();
     let id = text.lines().find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse().ok());
     id.ok_or_else(|| io::Error::other("cannot tell mount points from directories: /proc/self/fdinfo is unreadable"))
 }
 
-/// Opens a directory without any right to it.
+/// Flags that open a directory without needing any permission on it.
 const HANDLE: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 #[cfg(test)]
@@ -180,7 +184,7 @@ mod tests {
                 rustix::fs::mkdirat(&dir, c"deep", Mode::RWXU).unwrap();
                 dir = openat(&dir, c"deep", HANDLE, Mode::empty()).unwrap();
             }
-            // The kernel walks the cached entries below a directory at each `rmdir`.
+            // An open descriptor keeps the whole chain cached, and the kernel would walk it at each `rmdir`.
             drop(dir);
             remove_with(&top.path().join("deep"), source).unwrap();
             assert_eq!(fs::read_dir(top.path()).unwrap().count(), 0);

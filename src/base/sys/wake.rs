@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
-/// An event descriptor. Clones share it; any thread wakes, and one thread waits.
+/// An eventfd, shared by its clones. Any thread may wake it, and one thread waits on it.
 #[derive(Clone, Debug)]
 pub struct Wake(Arc<OwnedFd>);
 
@@ -16,9 +16,9 @@ impl Wake {
         Ok(Self(Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?)))
     }
 
-    /// Ends the present or the next [`Self::wait`].
+    /// Ends the current or the next [`Self::wait`].
     pub fn wake(&self) {
-        // Fails only when the counter is full, and then the thread is woken already.
+        // This fails only if the counter is full, and then a wake-up is already pending.
         let _ = rustix::io::write(&*self.0, &1_u64.to_ne_bytes());
     }
 
@@ -35,7 +35,7 @@ impl Wake {
     }
 }
 
-/// For a thread that polls several sockets. It calls [`Wake::wait`] when this is readable.
+/// Lets a thread poll this together with several sockets. When it is readable, call [`Wake::wait`] to reset it.
 impl AsFd for Wake {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()

@@ -1,4 +1,4 @@
-//! One client of the benchmark: a socket that is never waited for.
+//! The non-blocking connection of one benchmark client.
 
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
@@ -17,7 +17,7 @@ pub struct Connection {
     token: Token,
     received: Vec<u8>,
     unsent: Vec<u8>,
-    /// Whether the loop was asked to tell when the socket takes bytes again.
+    /// Whether the socket is registered for writability.
     waits_to_write: bool,
     next_stream: u32,
 }
@@ -33,7 +33,7 @@ impl Connection {
         Ok(Self { socket, token, received, unsent, waits_to_write: false, next_stream: 1 })
     }
 
-    /// Opens a stream with a request and gives its number.
+    /// Sends a request on a new stream, and returns the stream's number.
     pub fn request(&mut self, registry: &Registry, body: &[u8]) -> io::Result<u32> {
         let stream = self.next_stream;
         self.next_stream = stream.checked_add(2).unwrap_or(1);
@@ -41,13 +41,13 @@ impl Connection {
         Ok(stream)
     }
 
-    /// Sends a frame as far as the socket takes it.
+    /// Queues a frame, and writes as much as the socket accepts.
     pub fn send(&mut self, registry: &Registry, kind: FrameKind, stream: u32, body: &[u8]) -> io::Result<()> {
         frame::write(&mut self.unsent, kind, 0, stream, body);
         self.flush(registry)
     }
 
-    /// Sends what is left.
+    /// Writes queued bytes until none are left or the socket would block.
     pub fn flush(&mut self, registry: &Registry) -> io::Result<()> {
         let mut sent = 0;
         let blocked = loop {
@@ -71,7 +71,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads all that is there, by way of `chunk`.
+    /// Reads all available bytes, using `chunk` as a scratch buffer.
     pub fn fill(&mut self, chunk: &mut [u8]) -> io::Result<()> {
         loop {
             match self.socket.read(chunk) {
@@ -79,7 +79,7 @@ impl Connection {
                 Ok(count) => {
                     self.received.extend_from_slice(&chunk[..count]);
                     if count < chunk.len() {
-                        // That was all; what comes later is an event of its own.
+                        // A short read means that the socket is drained. Later data triggers a new event.
                         return Ok(());
                     }
                 }
@@ -90,19 +90,19 @@ impl Connection {
         }
     }
 
-    /// Takes what has arrived, to be looked at with [`next_frame`] and given back with what is left of it.
+    /// Takes the receive buffer for parsing with [`next_frame`]. Return it with [`Self::give_back`].
     pub fn take(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.received)
     }
 
-    /// Gives back what [`take`](Self::take) took, of which `used` bytes are done with.
+    /// Restores the buffer from [`Self::take`], and discards its first `used` bytes.
     pub fn give_back(&mut self, mut received: Vec<u8>, used: usize) {
         received.drain(..used);
         self.received = received;
     }
 }
 
-/// The next frame, if it has arrived whole; takes it off `received`.
+/// Removes and returns the first frame of `received`, if that frame is complete.
 pub fn next_frame<'a>(received: &mut &'a [u8]) -> io::Result<Option<(Header, &'a [u8])>> {
     let Some((head, rest)) = received.split_first_chunk::<HEADER>() else { return Ok(None) };
     let header = Header::decode(head, MAX_FRAME_BYTES).map_err(io::Error::other)?;

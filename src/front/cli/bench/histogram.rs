@@ -1,9 +1,9 @@
-//! Latencies in log-linear buckets, after HdrHistogram: each power of two is cut into 128 equal parts, so that a
-//! reported value differs from the recorded one by less than 1 %, in 60 KiB whatever the number of values.
+//! Latencies in log-linear buckets, as in HdrHistogram. Each power of two has 128 equal buckets, so the error is below
+//! 1 %. A histogram takes 60 KiB, regardless of the number of values.
 
-/// Parts of each power of two.
+/// The number of buckets for each power of two.
 const PARTS: u64 = 128;
-/// `PARTS` as a power of two.
+/// The base-2 logarithm of `PARTS`.
 const PARTS_LOG2: u32 = PARTS.trailing_zeros();
 /// The first `2 * PARTS` values have buckets of their own, and each further power of two has `PARTS`.
 const BUCKETS: usize = (64 - PARTS_LOG2 as usize) * PARTS as usize + PARTS as usize;
@@ -40,7 +40,7 @@ impl Histogram {
         self.max
     }
 
-    /// The smallest value that at least `fraction` of the values do not exceed, within 1 %; zero without values.
+    /// The `fraction` quantile, accurate to 1 %, or zero if the histogram is empty.
     pub fn quantile(&self, fraction: f64) -> u64 {
         let wanted = ((self.total as f64 * fraction).ceil() as u64).clamp(1, self.total.max(1));
         let mut seen = 0;
@@ -53,8 +53,8 @@ impl Histogram {
         0
     }
 
-    /// Few enough counts to look at: two ranges for each power of two, from the smallest value to the largest, each as the
-    /// first value beyond it and how many are in it.
+    /// Merges the buckets into bars for display: two for each power of two, from the smallest value to the largest.
+    /// Returns each bar's exclusive upper bound and count.
     pub fn bars(&self) -> Vec<(u64, u64)> {
         let mut bars: Vec<(u64, u64)> = Vec::new();
         let buckets = self.counts[..=bucket(self.max)].iter().enumerate();
@@ -70,7 +70,7 @@ impl Histogram {
         bars
     }
 
-    /// Adds the counts of another one.
+    /// Merges `other` into this histogram.
     pub fn add(&mut self, other: &Self) {
         for (mine, theirs) in self.counts.iter_mut().zip(&other.counts) {
             *mine += theirs;

@@ -1,28 +1,28 @@
-//! What was made of bytes that many watchers get alike.
+//! A cache that avoids decoding the same watch item once for each watcher.
 
-/// Bodies that are kept: the changes of some tenths of a second.
+/// The number of cache slots: enough for the changes of a few tenths of a second.
 const PLACES: usize = 4096;
-/// The longest of them.
+/// The size of the largest body that is cached.
 const LONGEST: usize = 1024;
-/// Bytes that choose a body's place; a change's revision is among them.
+/// The number of leading bytes that are hashed to choose a slot. They include the change's revision.
 const HEAD: usize = 16;
 
-/// Values by the bodies they were decoded from, as long as no other body takes the place. To decode a change for each of its
-/// watchers takes processor from the managers that are measured.
+/// A direct-mapped cache from frame bodies to decoded values. Decoding a change for each of its watchers would take CPU
+/// time from the managers under test.
 pub struct Seen<T>(Vec<Option<(Box<[u8]>, T)>>);
 
 impl<T: Copy> Seen<T> {
-    /// With nothing in it.
+    /// Creates an empty cache.
     pub fn new() -> Self {
         Self(vec![None; PLACES])
     }
 
-    /// What was put here for exactly these bytes.
+    /// Returns the value cached for exactly these bytes.
     pub fn get(&self, body: &[u8]) -> Option<T> {
         self.0[place(body)].as_ref().filter(|(known, _)| **known == *body).map(|(_, value)| *value)
     }
 
-    /// Keeps it, if the body is short.
+    /// Caches `value` unless `body` is too long. Evicts the slot's previous entry.
     pub fn put(&mut self, body: &[u8], value: T) {
         if body.len() <= LONGEST {
             self.0[place(body)] = Some((body.into(), value));

@@ -1,4 +1,4 @@
-//! The driver against a manager that answers everything.
+//! Tests of the driver against a mock manager.
 
 #![allow(clippy::unwrap_used)]
 
@@ -20,13 +20,13 @@ struct State {
     connections: usize,
     changes: BTreeSet<ChangeId>,
     names: BTreeSet<String>,
-    /// How often each object was written over, and with what.
+    /// How often each object was overwritten.
     written_over: BTreeMap<String, u64>,
     payloads: BTreeSet<Vec<u8>>,
     reads: u64,
-    /// Connection, stream, and the beginnings of names that it wants.
+    /// Each watcher's connection, stream number and name prefixes.
     watchers: Vec<(UnixStream, u32, Vec<String>)>,
-    /// Every so many writes one is refused.
+    /// Refuse every nth write.
     refuse_every: Option<usize>,
 }
 
@@ -127,7 +127,7 @@ fn drive(work: Work, clients: usize, total: u64, refuse_every: Option<usize>) ->
     drive_groups(work, clients, total, refuse_every, (1, 0))
 }
 
-/// `watch` is groups and unfiltered watchers.
+/// `watch` holds the number of groups and the number of unfiltered watchers.
 fn drive_groups(
     work: Work,
     clients: usize,
@@ -160,7 +160,7 @@ fn plan() -> Plan {
     }
 }
 
-/// Runs a plan against a manager that is a thread per connection.
+/// Runs a plan against a mock manager with one thread per connection.
 fn drive_plan(plan: Plan, refuse_every: Option<usize>) -> (Measured, Arc<Mutex<State>>) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("skep.sock");
@@ -190,8 +190,8 @@ fn a_rate_is_not_exceeded_and_waiting_for_a_client_counts() {
     let (measured, _) = drive_plan(Plan { clients: 8, total: 51, rate: Some(500), ..plan() }, None);
     assert_eq!((measured.writes.total(), measured.errors), (51, 0));
     assert!(measured.elapsed >= Duration::from_millis(100), "the last was due then: {:?}", measured.elapsed);
-    // One client cannot keep this up: whatever the machine, half of the operations wait for a thousand others. Without the
-    // wait they would take a two-thousandth of the time, the wide margin is for a pause at the end.
+    // One client cannot sustain this rate on any machine, so the median operation queues behind a thousand others. If
+    // queueing were not counted, the median would be 1/2000 of the run. The wide margin allows for a late stall.
     let (measured, _) = drive_plan(Plan { total: 2000, rate: Some(10_000_000), ..plan() }, None);
     let (median, elapsed) = (measured.writes.quantile(0.5), measured.elapsed.as_micros() as u64);
     assert!(median >= elapsed / 100, "{median} of {elapsed} µs");
@@ -244,7 +244,7 @@ fn every_watcher_gets_every_change() {
 #[test]
 fn a_watcher_of_one_group_gets_its_share_and_an_unfiltered_one_everything() {
     let (measured, _) = drive_groups(Work::Watch, 10, 4 * 60 + 2 * 120, None, (5, 2));
-    // Two of ten watchers want any one change, and two want all.
+    // Each change reaches two of the ten filtered watchers, and both unfiltered ones.
     assert_eq!((measured.writes.total(), measured.deliveries.total(), measured.errors), (120, 480, 0));
 }
 

@@ -20,13 +20,13 @@ const FIRST: NodeId = NodeId(1);
 const HOURS: Duration = Duration::from_secs(2 * 3600);
 const STEP_MS: u64 = 500;
 
-/// A node as it is on its own machine.
+/// A node's local state.
 struct Machine {
     identity: NodeIdentity,
-    /// The roots it was given.
+    /// The roots that the node trusts.
     roots: String,
     up: bool,
-    /// Certificates never reach its disk.
+    /// Whether the node fails to save new certificates.
     stuck: bool,
 }
 
@@ -53,7 +53,7 @@ impl DerefMut for Harness {
 }
 
 impl Harness {
-    /// One manager and so many workers, all of them up.
+    /// A swarm of `nodes` running nodes: one manager, and the rest workers.
     fn of(nodes: u128) -> Self {
         // The handshakes of TLS read the real clock.
         let now_ms = wall_ms();
@@ -85,7 +85,7 @@ impl Harness {
         self.machines.insert(id, Machine { identity, roots, up: true, stuck: false });
     }
 
-    /// What the authority does when a node asks.
+    /// Issues a new certificate to a node, as the CA would.
     fn certify(&mut self, id: NodeId) -> NodeIdentity {
         let root = signer(&self.cluster()).unwrap();
         let key = pki::generate_key(&mut self.entropy);
@@ -105,7 +105,7 @@ impl Harness {
         NodeIdentity::new(&chain, key).unwrap()
     }
 
-    /// Every node that is up says what it uses, if that is news.
+    /// Every running node reports its certificate's issuer, if that has changed.
     fn report_all(&mut self) {
         let up: Vec<NodeId> = self.machines.iter().filter(|(_, machine)| machine.up).map(|(id, _)| *id).collect();
         for id in up {
@@ -161,7 +161,7 @@ impl Harness {
         outcome
     }
 
-    /// The service looks, its changes are committed, and every node that is up does its part; a moment passes.
+    /// Runs one pass of the loop, commits its changes, lets the running nodes respond, and advances the clock.
     fn step(&mut self) {
         for (token, change) in self.look() {
             self.end(token, change);
@@ -206,7 +206,7 @@ impl Harness {
         self.progress().waiting.iter().map(|(id, _)| id.0).collect()
     }
 
-    /// Every two nodes that are up connect to each other.
+    /// Checks that every pair of running nodes completes a TLS handshake.
     #[track_caller]
     fn check_connections(&self) {
         let up = || self.machines.iter().filter(|(_, machine)| machine.up);
@@ -218,7 +218,7 @@ impl Harness {
         }
     }
 
-    /// The swarm's root is this one, with its tokens, and every node that is up has a certificate of it and nothing else.
+    /// Checks that `new` and its tokens are installed, and that every running node's certificate verifies against it.
     #[track_caller]
     fn check_ended(&self, new: &NewRoot) {
         let root_ca = &self.cluster().root_ca;
@@ -235,7 +235,7 @@ impl Harness {
     }
 }
 
-/// Whom the server meets when the client dials it.
+/// Performs a TLS handshake, and returns the client's node id as the server sees it.
 fn connect(client: &Machine, server: &Machine, server_id: NodeId) -> Result<NodeId, rustls::Error> {
     let config = pki::client_config(Some(&client.identity), pki::Trust::Roots(client.roots.clone())).unwrap();
     let mut dialer = rustls::ClientConnection::new(config, pki::server_name(server_id)).unwrap();
@@ -272,7 +272,7 @@ fn every_node_moves_while_all_stay_connected_and_the_new_root_takes_over() {
     swarm.check_ended(&new);
     assert_ne!(swarm.cluster().root_ca.join_tokens, before.join_tokens);
     assert!(left_behind.verify(&new.certificate, swarm.now_ms).is_err());
-    // Whoever joins now is signed by the new root alone, and known to everybody.
+    // A node that joins now gets a certificate from the new root alone, and all nodes accept it.
     swarm.join(NodeId(5), Role::Worker);
     swarm.check_connections();
     assert_eq!(swarm.look(), []);
@@ -309,7 +309,7 @@ fn a_deadline_is_set_for_whoever_is_not_told_yet_and_for_nobody_else() {
     swarm.now_ms += BATCH_PAUSE_MS;
     let changes = swarm.look();
     assert_eq!((changes.len(), swarm.service.next_deadline()), (1, None));
-    // Until it is known what became of it, the one that is told is not told again.
+    // The node is not asked again while its change is in flight.
     assert_eq!(swarm.look(), []);
 }
 
@@ -340,7 +340,7 @@ fn a_node_that_is_removed_or_skipped_holds_nothing_up() {
         swarm.finish();
         swarm.step();
         swarm.check_ended(&new);
-        // It comes back with what it had: nobody knows it any more.
+        // If the node returns, its old certificate is no longer trusted.
         let back = &swarm.machines[&NodeId(3)];
         assert!(back.identity.verify(&swarm.cluster().root_ca.certificate, swarm.now_ms).is_err());
     }
@@ -397,7 +397,7 @@ fn three_rotations_in_a_row_end_at_the_last_root() {
         swarm.step();
     }
     swarm.check_ended(&new);
-    // And three that each come to their end.
+    // Then run three rotations to completion.
     for seed in 13..16 {
         new = swarm.rotate(seed, &[]);
         swarm.finish();

@@ -1,4 +1,4 @@
-//! The gate and the janitor.
+//! Tests of the rate limiter and the garbage collector.
 
 use super::*;
 use crate::base::types::MemberChange;
@@ -9,18 +9,18 @@ use crate::manager::ca::gc::{
 use crate::manager::ca::rate_limiter::{MAX_MANAGERS_UNDER_WAY, MAX_UNDER_WAY};
 use crate::manager::term::{Effect, Ended, Event, LeaderLoop};
 
-/// The janitor of a leader that has led for a while.
+/// A garbage collector whose term began long ago.
 fn janitor(seed: u64) -> GarbageCollector {
     let mut janitor = GarbageCollector::new(Box::new(SeededEntropy::new(seed)), Skew::default());
     janitor.begun_ms = 0;
     janitor
 }
 
-/// Lets a janitor look until it has nothing more to do now; gives what it changed, and when it wants to look again.
+/// Runs a garbage collector until it is idle. Returns the number of changes and its next deadline.
 fn clean(swarm: &mut Swarm, now_ms: u64) -> (usize, Option<u64>) {
     let mut janitor = janitor(now_ms);
     let mut changed = 0;
-    // Looks further apart than it bundles changes, by a clock that this test owns.
+    // Advance the simulated clock by more than the minimum interval between passes.
     for at_ms in (now_ms..).step_by(1000) {
         let effects = janitor.step(at_ms, Event::Look { state: &swarm.state, here: FIRST, reachable: &[FIRST] });
         if effects.is_empty() {
@@ -49,7 +49,7 @@ fn what_waited_for_a_broken_authority_is_signed_when_it_works_again() {
     let next = pki::generate_key(&mut SeededEntropy::new(50));
     let asked = IssueRequest { csr: pki::signing_request(&next).unwrap(), ..request("") };
     swarm.ask_as(&caller(FIRST, Role::Manager, false), &asked, 11, NOW_MS).unwrap();
-    // The permission stays until it is used.
+    // The approval is kept until a certificate is issued.
     assert_eq!(swarm.node(FIRST).certificate.approved_until, Some(Timestamp(NOW_MS + 1)));
     assert_eq!(clean(&mut swarm, NOW_MS).0, 0);
 
@@ -87,7 +87,7 @@ fn a_stored_request_that_cannot_be_read_fails_for_good() {
     });
     assert_eq!(clean(&mut swarm, NOW_MS).0, 1);
     check_refusal(status(&swarm.state, FIRST), Code::FailedPrecondition, "CSR Decode failed");
-    // The next request of its node is taken like any other.
+    // The node's next request is handled normally.
     swarm.ask_as(&caller(FIRST, Role::Manager, false), &request(""), 10, NOW_MS).unwrap();
     swarm.chain_of(FIRST);
 }
@@ -109,7 +109,7 @@ fn who_asked_and_never_came_is_forgotten() {
     let is_there = |swarm: &Swarm, id| node_of(&swarm.state, id).is_some();
     assert!(!is_there(&swarm, silent) && is_there(&swarm, came) && is_there(&swarm, member) && is_there(&swarm, FIRST));
     assert!(is_there(&swarm, waiting));
-    // Its certificate is still in force: other managers must not take it for one that they do not know yet.
+    // The removed manager's certificate is still valid. Without a revocation, it could pass for a newly joined manager.
     assert!(swarm.state.is_revoked(silent));
     assert_eq!(clean(&mut swarm, NOW_MS + WAITING_JOIN_MS), (1, None));
     assert!(!is_there(&swarm, waiting) && !swarm.state.is_revoked(waiting));
@@ -164,7 +164,7 @@ fn a_node_that_comes_while_it_is_being_forgotten_stays() {
     };
     let effects = look(&mut janitor, &swarm, late_ms);
     let [Effect::Propose { token, change }] = effects.as_slice() else { panic!("{effects:?}") };
-    // What is under way is not asked for again.
+    // A change in flight is not proposed again.
     assert_eq!(look(&mut janitor, &swarm, late_ms + 1000), []);
     swarm.set_node(id, |node| node.certificate.reported_issuer = "seen".to_owned());
     let outcome = swarm.commit(change);
@@ -190,7 +190,7 @@ fn many_changes_are_one_look_and_no_work_is_lost() {
     assert!((1..100).contains(&first), "{first}");
     assert_eq!(look(&mut janitor, late_ms + 1), 0);
     assert_eq!(janitor.next_deadline(), Some(late_ms + 500));
-    // A clock that was set back does not silence it.
+    // Setting the clock back does not stall the collector.
     assert_eq!(look(&mut janitor, late_ms - 1000), 0);
     assert_eq!(clean(&mut swarm, late_ms).0, 100);
 }
@@ -201,7 +201,7 @@ fn a_token_that_ended_is_removed_a_day_later() {
     let (text, token) = swarm.make_token(Role::Worker, Some(NOW_MS + 1000), Some(1));
     let end_ms = NOW_MS + 1000 + ENDED_TOKEN_MS;
     assert_eq!(clean(&mut swarm, end_ms - 1), (0, Some(end_ms)));
-    // Used up counts from its last use.
+    // For a used-up token, the day counts from its last use.
     let joined = swarm.join(&request(&text), 10).unwrap();
     swarm.set_node(joined, |node| node.certificate.reported_issuer = "seen".to_owned());
     assert_eq!(clean(&mut swarm, end_ms - 1001), (0, Some(end_ms - 1000)));
@@ -241,7 +241,7 @@ fn a_token_that_leaked_does_not_fill_the_store() {
     let (mut swarm, _) = Swarm::founded();
     let mut gate = RateLimiter::default();
     let asked = request(&swarm.tokens().worker);
-    // Copies of one certificate: signing thousands would only take time.
+    // Copy one node, because signing thousands of certificates would slow the test.
     let id = swarm.join(&asked, 1).unwrap();
     let node = swarm.node(id);
     let (mut let_in, mut now_ms) = (0, 1_000_000);
@@ -260,7 +260,7 @@ fn a_token_that_leaked_does_not_fill_the_store() {
     assert_eq!(usize::try_from(let_in).unwrap() + 1, MAX_UNDER_WAY);
     check_refusal(Err::<(), _>(refusal.clone()), Code::ResourceExhausted, "have not connected");
     assert!(refusal.hint.contains("skep token rotate"));
-    // As soon as some have come, others may.
+    // Each completed join makes room for another.
     swarm.set_node(id, |node| node.certificate.reported_issuer = "seen".to_owned());
     gate.admit(&swarm.state, Role::Worker, now_ms + 1000).unwrap();
     assert_eq!(gate.admit(&swarm.state, Role::Worker, now_ms + 1000).unwrap_err().code, Code::ResourceExhausted);
@@ -279,12 +279,12 @@ fn a_crowd_that_never_came_keeps_nobody_out_for_long_and_a_few_have_their_hour()
         }
         assert_eq!(clean(&mut swarm, NOW_MS + CROWDED_JOIN_MS - 1).0, 0);
         clean(&mut swarm, NOW_MS + CROWDED_JOIN_MS);
-        // The founder stays in any case.
+        // Do not count the first manager, which is never removed.
         assert_eq!(swarm.state.count(Kind::Node) - 1, left, "of {workers}");
     };
     let half = MAX_UNDER_WAY / 2;
     check(half as u128 - 1, Role::Worker, half - 1);
-    // No more than are needed to be no crowd any more, and what is under way with them.
+    // Early removal stops below half of the limit, and overshoots by at most one batch.
     let (mut swarm, _) = Swarm::founded();
     let node = swarm.join(&request(&swarm.tokens().worker), 1).map(|id| swarm.node(id)).unwrap();
     for id in 1..MAX_UNDER_WAY as u128 {
@@ -294,7 +294,7 @@ fn a_crowd_that_never_came_keeps_nobody_out_for_long_and_a_few_have_their_hour()
     clean(&mut swarm, NOW_MS + CROWDED_JOIN_MS);
     let left = swarm.state.count(Kind::Node) - 1;
     assert!((half - 40..half).contains(&left), "{left}");
-    // A manager's certificate that is forgotten is remembered as revoked.
+    // Managers are not removed early, because each removal stores a revocation.
     check(half as u128 + 1, Role::Manager, half + 1);
 }
 
@@ -318,7 +318,7 @@ fn a_node_writes_of_itself_at_a_bounded_rate_and_holds_up_no_other() {
         |node: u128, now_ms: u64, count: u64| (0..count).filter(|_| gate.write(NodeId(node), now_ms).is_ok()).count();
     assert_eq!((writes(1, 5000, 100), writes(1, 5000, 1), writes(2, 5000, 5)), (30, 0, 5));
     assert_eq!((writes(1, 6999, 1), writes(1, 7000, 5)), (0, 1));
-    // Nodes that have been quiet are forgotten, and one that was not is none of them.
+    // Idle nodes are pruned, but node 1 keeps its depleted bucket.
     for node in 10..20_000 {
         assert_eq!(writes(node, 7000 + node as u64, 1), 1);
     }

@@ -1,4 +1,4 @@
-//! Join tokens: whom they admit, and until when.
+//! Tests of admission by join token.
 
 use super::*;
 
@@ -17,16 +17,16 @@ fn only_a_current_token_of_this_swarm_admits() {
     let bytes = IssueRequest { token: Sensitive(vec![0xff; 85]), ..request("") };
     check_refusal(swarm.join(&bytes, 10), Code::InvalidArgument, "A valid join token");
 
-    // Rotated: the old one is refused, the new one admits, the other role's is as it was.
+    // After a rotation, only the new manager token works. The worker token is unaffected.
     let joined = swarm.join(&request(&tokens.manager), 20).unwrap();
     swarm.set_cluster(|cluster| cluster.root_ca.join_tokens.manager = other.clone());
     check_refusal(swarm.join(&request(&tokens.manager), 21), Code::InvalidArgument, "A valid join token");
     swarm.join(&request(&other), 22).unwrap();
     swarm.join(&request(&tokens.worker), 23).unwrap();
-    // Who has joined needs none of them.
+    // A node that has joined renews without a token.
     assert_eq!(swarm.ask_as(&caller(joined, Role::Manager, false), &request(""), 24, NOW_MS), Ok(joined));
 
-    // An empty stored token is no token; it must not admit whoever sends none.
+    // An empty stored token must not match a request without a token.
     swarm.set_cluster(|cluster| cluster.root_ca.join_tokens.worker.clear());
     check_refusal(swarm.join(&request(""), 25), Code::InvalidArgument, "A valid join token");
 }
@@ -35,7 +35,7 @@ fn only_a_current_token_of_this_swarm_admits() {
 fn a_token_with_conditions_gives_labels_and_admits_as_many_as_it_says() {
     let (mut swarm, _) = Swarm::founded();
     let (text, token) = swarm.make_token(Role::Worker, Some(NOW_MS + 1000), Some(2));
-    // Both ask before either is committed, and a third that will not find a use left.
+    // Three requests are decided before any is committed, but the token has only two uses.
     let decide = |swarm: &Swarm, change: u128| {
         let asked = IssueRequest { change: ChangeId(change), ..request(&text) };
         let entropy = &mut SeededEntropy::new(change as u64);
@@ -56,7 +56,7 @@ fn a_token_with_conditions_gives_labels_and_admits_as_many_as_it_says() {
         assert_eq!(node.role, Role::Worker);
     }
     assert!(node_of(&swarm.state, node_of_change(ChangeId(12))).is_none());
-    // A repeated request takes no second use and is not refused for want of one.
+    // A retry succeeds without consuming another use.
     assert_eq!(swarm.commit(&changes[0]), first);
     let refusal = swarm.join(&request(&text), 13);
     assert!(refusal.as_ref().unwrap_err().hint.contains("skep token create --role worker"));
@@ -71,7 +71,7 @@ fn a_token_with_conditions_ends_and_can_be_removed() {
     assert_eq!((swarm.node(joined).role, swarm.token(token).unwrap().uses_left), (Role::Manager, None));
     let refusal = swarm.ask_as(&Caller::Anonymous, &request(&text), 11, NOW_MS + 1000);
     check_refusal(refusal, Code::FailedPrecondition, "the join token expired at 2026-01-01T00:00:01.000Z");
-    // The leader's clock may have gone on between decision and proposal: apply looks again, at the change's own time.
+    // The token may expire between decision and proposal, so apply checks it again at the change's timestamp.
     let asked = IssueRequest { change: ChangeId(12), ..request(&text) };
     let entropy = &mut SeededEntropy::new(1);
     let decided = issue(&swarm.state, &Caller::Anonymous, &asked, NOW_MS, entropy, &mut |_| Ok(())).unwrap();
@@ -98,7 +98,7 @@ fn a_token_of_another_root_or_with_another_secret_admits_nobody() {
     ] {
         check_refusal(swarm.join(&request(&wrong), 10), Code::InvalidArgument, "A valid join token");
     }
-    // The id alone, without the secret's digest, is nothing.
+    // A matching id is not enough: the secret's digest must match too.
     let mut stored = swarm.token(token).unwrap();
     stored.secret_digest = Sensitive::default();
     swarm.write(vec![Operation::Update(stored.into())]);

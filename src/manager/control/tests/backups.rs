@@ -1,4 +1,4 @@
-//! Backups, part by part.
+//! Tests of backup streams.
 
 use super::*;
 use crate::base::sys::time::Instant;

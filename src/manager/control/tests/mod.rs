@@ -1,4 +1,4 @@
-//! Tests of the service as a whole: a store, a log of one's own, and requests as they arrive.
+//! Tests of the whole control service. The harness sends encoded requests, and applies their changes in place of Raft.
 
 mod backups;
 mod nodes;
@@ -89,13 +89,13 @@ impl Harness {
         self.state.write(|state| append(state, change))
     }
 
-    /// A request for `write` under a change id of its own.
+    /// Wraps `write` in a request with a fresh change id.
     fn request(&mut self, write: Write) -> WriteRequest {
         self.changes += 1;
         WriteRequest { change: ChangeId(self.changes), after: self.view(State::revision), write }
     }
 
-    /// Carries a request to its end.
+    /// Runs a request through all its steps, and returns the final answer.
     fn send(&self, request: &WriteRequest) -> Result<(ObjectId, Revision), Status> {
         let incoming = incoming(Call::Write, envelope::encode(request));
         let mut attempt = 0;
@@ -110,7 +110,7 @@ impl Harness {
                 Step::Propose(change) => {
                     let outcome = self.commit(&change);
                     let step = self.control.ended(&incoming, change.written(), &outcome);
-                    // What was kept of the proposal and what the store says of the change are the same answer.
+                    // The answer must be the same whether the object's id comes from the proposal or from the store.
                     let found = self.control.ended(&incoming, None, &outcome);
                     assert_eq!(format!("{step:?}"), format!("{found:?}"), "{request:?}");
                     step
@@ -169,7 +169,7 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// What raft says in a group of `voters` voters, all reachable, led by this one if it leads at all.
+/// A Raft report for `voters` reachable voters. It has a leader only if `state` makes this node the leader.
 fn report(state: RaftState, voters: u64) -> RaftReport {
     let members: Vec<Member> = (1..=voters)
         .map(|id| Member {

@@ -1,9 +1,9 @@
-//! What may be asked of a node, and what is said when it may not.
+//! Tests of node updates and removals, and of their refusals.
 
 use super::*;
 use crate::base::types::object::{Availability, IssuanceState, MembershipState, NodeState};
 
-/// Managers 1 to `managers`, voters with nodes `m1` and so on, and the worker `w` with id 9; all can be reached.
+/// A swarm with the reachable voters `m1`, `m2` and so on, and the worker `w` with id 9.
 fn swarm(managers: u64) -> Harness {
     let mut swarm = Harness::new();
     let nodes = (1..=managers).map(|id| (u128::from(id), format!("m{id}"), Role::Manager));
@@ -88,7 +88,6 @@ fn roles_labels_and_availability_are_written_down_as_wanted() {
 fn a_swarm_keeps_a_manager_and_a_majority() {
     swarm(1).check(demote("m1"), LAST);
     swarm(1).check(rm("m1", true), "FailedPrecondition: attempting to remove the last manager of the swarm");
-    // How many managers, who can be reached, who is demoted, and what becomes of it.
     for (managers, reachable, demoted, expected) in [
         (2, &[1, 2][..], "m2", "ok"),
         (3, &[1, 2, 3], "m1", "ok"),
@@ -103,7 +102,7 @@ fn a_swarm_keeps_a_manager_and_a_majority() {
         let mut swarm = swarm(managers);
         swarm.reach(reachable);
         swarm.check(demote(demoted), expected);
-        // What may not be demoted may not be removed by force either.
+        // The quorum check also applies to a forced removal.
         if expected == QUORUM {
             swarm.check(rm(demoted, true), expected);
         }
@@ -123,7 +122,7 @@ fn the_last_two_managers_cannot_be_demoted_both_by_two_who_do_not_know_of_each_o
     assert!(matches!(swarm.commit(&changes[0]), Outcome::Committed(_)));
     let outcome = swarm.commit(&changes[1]);
     assert!(matches!(outcome, Outcome::Refused(Refusal::OutOfSequence { .. })), "{outcome:?}");
-    // Its caller hears why, by way of another attempt.
+    // The request is rebuilt, and its second attempt reports the reason.
     let step =
         swarm.control.ended(&incoming(Call::Write, envelope::encode(&requests[1])), changes[1].written(), &outcome);
     assert!(matches!(step, Step::Rebuild), "{step:?}");
@@ -143,7 +142,7 @@ fn only_a_node_that_is_down_and_no_manager_is_removed_without_force() {
     swarm.apply(vec![Operation::Update(ready.into())]);
     swarm.check(rm("w", false), "FailedPrecondition: node w is not down and can't be removed");
     swarm.check(rm("w", true), "ok");
-    // Its disk may have been stolen.
+    // A forced removal revokes the certificate, because the node's disk may have been stolen.
     assert_eq!(swarm.view(|state| (state.standing(NodeId(9)), state.revocations())), (Standing::Removed, 1));
     swarm.check(rm("w", true), "NotFound: node w not found");
 }
@@ -156,10 +155,10 @@ fn a_manager_that_is_removed_leaves_the_group_first_and_one_that_was_none_yet_go
     assert_eq!((node.spec.membership, node.spec.desired_role), (MembershipState::Leaving, Role::Worker));
     assert_eq!(swarm.view(|state| state.standing(NodeId(3))), Standing::Manager, "it votes until it is taken out");
     swarm.check(role("m3", Role::Manager), "FailedPrecondition: node m3 is being removed");
-    // Asked again, it is the same.
+    // The removal is idempotent.
     swarm.check(rm("m3", true), "ok");
 
-    // Promoted, with a certificate, and it never joined.
+    // A promoted node that has a manager certificate but never joined the Raft group.
     let mut promoted = swarm.node(NodeId(9));
     promoted.spec.desired_role = Role::Manager;
     promoted.role = Role::Manager;

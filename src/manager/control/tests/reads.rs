@@ -1,4 +1,4 @@
-//! Lists, inspections, tokens, orders and their rules.
+//! Tests of lists, inspections, token queries and membership requests.
 
 use std::collections::BTreeSet;
 
@@ -90,7 +90,7 @@ fn a_page_counts_objects_too_and_hidden_data_does_not_fill_it() {
 #[test]
 fn pages_of_what_a_filter_lets_through_are_full_and_end() {
     let mut swarm = Harness::new();
-    // Every third is of the other kind; the last one has the last id that there is.
+    // Every third resource has the kind `other`. The last resource has the highest possible id.
     let resource = |number: u128| {
         let id = if number == 2999 { u128::MAX } else { number << 110 };
         let kind = if number.is_multiple_of(3) { "other" } else { "most" };
@@ -236,7 +236,7 @@ fn reads_are_linearizable_unless_they_are_local_or_may_be_stale() {
     assert_eq!(decide(&swarm, false, list(), true), "answer");
     assert_eq!(decide(&swarm, true, list(), false), "answer");
     assert_eq!(decide(&swarm, false, missing(), true), "refuse");
-    // Before it has joined, a node knows nothing but itself.
+    // A joining node answers only queries about itself.
     swarm.control.context.raft.state = RaftState::Joining;
     assert_eq!(decide(&swarm, true, list(), false), "refuse");
     assert_eq!(decide(&swarm, false, QueryKind::Status, false), "answer");
@@ -313,14 +313,14 @@ fn a_manager_speaks_for_itself_only() {
     let unknown = order(&swarm, &by(manager(9), Call::Join, join(1)));
     assert!(unknown.starts_with("refuse if confirmed PermissionDenied: node"), "{unknown}");
 
-    // A node that was removed asks in vain, whoever passes its call on.
+    // A removed node is refused, even if another manager forwards its call.
     let revoke = Operation::Revoke { node: NodeId(3), until: Timestamp(u64::MAX) };
     let remove = Operation::Remove { kind: Kind::Node, id: NodeId(3).into(), version: None };
     assert!(matches!(swarm.apply(vec![revoke, remove]), Outcome::Committed(_)));
     let removed = Incoming { forwarded: true, ..by(manager(3), Call::Join, join(1)) };
     assert!(order(&swarm, &removed).starts_with("refuse PermissionDenied: node"), "{}", order(&swarm, &removed));
-    // A manager that lags does not know those who came while it did, and says of nobody that it was removed before a round
-    // has shown it; raft's own calls it answers in the meantime.
+    // A lagging manager may not know a new node, so it reports a removal only after a read barrier. Raft's own calls
+    // are exempt from this check.
     for call in Call::ALL {
         let request = by(manager(9), call, vec![0]);
         let between_managers = matches!(call, Call::Snapshot | Call::ResolveAddress | Call::Health);

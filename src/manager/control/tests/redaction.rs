@@ -1,4 +1,4 @@
-//! Nothing secret leaves, by any way out.
+//! Tests that no list, inspection or watch reveals a secret.
 
 use super::*;
 use crate::base::types::api::{Filter, WatchRequest};
@@ -7,7 +7,7 @@ use crate::base::types::object::{
 };
 use crate::transport::net::requests::Pull;
 
-/// Found in no output. Its bytes and text are the same, so that it shows in every encoding.
+/// Stands in for every secret, and must appear in no output. It is ASCII, so it is recognisable in every encoding.
 const MARKER: &str = "HIDE-ME-0123456789";
 
 fn marker() -> Sensitive {
@@ -87,9 +87,9 @@ fn no_encoding_of_a_redacted_object_holds_a_secret() {
         clean(&envelope::encode(&redacted), kind.name());
         clean(serde_json::to_string(&redacted).unwrap().as_bytes(), kind.name());
         clean(format!("{redacted:?}").as_bytes(), kind.name());
-        // Debug of the object itself goes to logs.
+        // Logs may contain the `Debug` output of an unredacted object.
         clean(format!("{object:?}").as_bytes(), kind.name());
-        // What is left is the object as it was.
+        // Redaction keeps the id, metadata and name.
         assert_eq!((redacted.id(), redacted.meta(), redacted.name()), (object.id(), object.meta(), object.name()));
     }
 }
@@ -128,6 +128,6 @@ fn no_answer_or_watch_shows_a_secret() {
             parts += 1;
         }
     }
-    // Two that saw begin, two changes and a mark; two that saw a snapshot of five kinds and its end.
+    // The two early watches get `Begin`, two changes and a mark. The two late ones get five snapshot parts and `Begin`.
     assert_eq!(parts, 2 * 4 + 2 * 6);
 }

@@ -55,7 +55,7 @@ fn status_names_state_and_leader() {
     swarm.control.context.raft = report(RaftState::Joining, 0);
     assert_eq!(status(&swarm).state, "joining");
 
-    // The store does not know this node before it has the swarm's state.
+    // Until this node is in the store, its name comes from the context.
     let swarm = Harness::new();
     assert_eq!(status(&swarm).name, "m1");
 }
@@ -109,17 +109,17 @@ fn certificates_are_signed_at_the_time_that_most_managers_agree_on() {
     let check = |offsets: &[i64], expected: i64| {
         let mut context = Harness::ready().control.context;
         let links = offsets.iter().zip(2..).map(|(offset, id)| LinkReport { clock_offset_ms: *offset, ..link(id) });
-        // What was not measured since the last connection says nothing.
+        // A link that has not been measured since it connected is ignored.
         let unmeasured = LinkReport { rtt_us: 0, clock_offset_ms: 50 * DAY_MS, ..link(9) };
         context.links = links.chain([unmeasured]).collect();
         assert_eq!(clock_skew_ms(&context), expected, "{offsets:?}");
     };
     check(&[], 0);
-    // Nobody knows which of two is right.
+    // With two managers, neither clock has a majority.
     check(&[-2 * DAY_MS], 0);
     check(&[-2 * DAY_MS, -2 * DAY_MS - 5], -2 * DAY_MS);
     check(&[-2 * DAY_MS, 7], 0);
-    // By a machine that is behind they must still be good for itself.
+    // A forward correction is capped, so that the certificate is already valid by the signer's own slow clock.
     check(&[DAY_MS, 2 * DAY_MS, 3 * DAY_MS], 23 * 3_600_000);
     check(&[60_000, 61_000], 0);
 }
@@ -180,7 +180,7 @@ fn a_lost_majority_is_explained() {
     assert!(
         told(|context| context.raft.last_leader = None).unwrap().message.contains("no leader has been known for 12s")
     );
-    // There is hope.
+    // No error with a reachable majority or a known leader, or before this node has joined.
     assert_eq!(told(|context| context.raft.reachable.push(NodeId(2))), None);
     assert_eq!(told(|context| context.raft.leader = Some(RaftId(2))), None);
     assert_eq!(told(|context| context.raft.state = RaftState::Joining), None);
@@ -201,7 +201,7 @@ fn a_leader_that_cannot_begin_for_a_full_disk_says_so() {
     assert!(status.hint.starts_with("free space there, or start m3 at 10.0.0.3:4242 again;"), "{status:?}");
     let Ok(Answer::Status(shown)) = swarm.ask(QueryKind::Status) else { panic!() };
     assert!(shown.warnings.contains(&status.message), "{shown:?}");
-    // A disk that is low takes entries; the third has room; or it has begun.
+    // No error if the disk is only low, if the third manager is reachable, or if the leader already serves.
     let full = std::mem::take(&mut swarm.control.context.full_disks);
     assert_eq!(told(&swarm), None);
     swarm.control.context.full_disks = full;
@@ -225,7 +225,7 @@ fn a_manager_that_a_later_history_turns_away_is_not_told_to_recover() {
     let status = told(&format!("{OUTLIVED}: why"));
     assert!(status.message.ends_with("turns this manager away: why"), "{status:?}");
     assert!(!status.hint.contains("skep recover") && status.hint.contains("move /var/lib/skep away"), "{status:?}");
-    // Another reason is told, and the others may be gone all the same.
+    // Any other notice is shown too, but the hint still offers recovery, because the other managers may be lost.
     let status = told("manager m2 rejected this node: another version");
     assert!(status.message.ends_with("another version") && status.hint.contains("skep recover"), "{status:?}");
 }

@@ -1,4 +1,4 @@
-//! Replacing the root: what is refused, and what becomes of what is not.
+//! Tests of requests for a root rotation, and of its reports.
 
 use super::*;
 use crate::base::pki::{self, RootCa};
@@ -21,7 +21,7 @@ fn load(root: &NewRoot) -> RootCa {
     RootCa::load(&root.certificate, text(&root.key)).unwrap()
 }
 
-/// A root that a person made with openssl or the like.
+/// A root certificate and key, as a user might create with openssl.
 fn made(change: impl FnOnce(&mut rcgen::CertificateParams)) -> (String, String) {
     let key = rcgen::KeyPair::generate().unwrap();
     let pem = made_with(&key, change);
@@ -281,7 +281,7 @@ fn nodes_can_be_skipped_while_a_rotation_goes_on() {
     let stop = "FailedPrecondition: skipping 2 of 3 voting managers would leave 1, and 2 are needed";
     swarm.check_refused(rotate_to(&root(3), &["m2"], true), stop);
     swarm.check_refused(rotate_to(&root(4), &["m1", "m2"], false), stop);
-    // Another target has a list of its own.
+    // A new target starts with a new skip list.
     swarm.write(rotate_to(&root(4), &["m2"], false)).unwrap();
     assert_eq!(swarm.rotation().skip, [NodeId(2)].into());
 }

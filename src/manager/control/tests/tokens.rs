@@ -74,7 +74,7 @@ fn a_token_is_rotated_for_one_role_and_a_repeated_request_makes_no_other() {
     assert_eq!(first.0, ClusterId(5).into());
     let tokens = swarm.view(|state| state.cluster().unwrap().root_ca.join_tokens.clone());
     assert_eq!((tokens.worker, tokens.manager), (made(2).to_string(), made(1).to_string()));
-    // Another rotation, and then the first request once more.
+    // Rotate again, then repeat the first request.
     swarm.write(Write::RotateToken { role: Role::Worker, token: sensitive(&made(3)) }).unwrap();
     assert_eq!(swarm.send(&request), Ok(first));
     assert_eq!(swarm.view(|state| state.cluster().unwrap().root_ca.join_tokens.worker.clone()), made(3).to_string());
@@ -113,14 +113,13 @@ fn a_token_with_conditions_is_made_listed_and_removed() {
     let mut swarm = swarm();
     let token = made(4);
     let (id, revision) = swarm.write(create(&token, Some(3_600_000), Some(5))).unwrap();
-    // The change's revision and the object's id.
     assert_eq!(id, token.object_id());
     let found = stored(&swarm, id).unwrap();
     assert_eq!((found.expires_at, found.uses_left), (Some(Timestamp(NOW_MS + 3_600_000)), Some(5)));
     assert_eq!((found.role, found.meta.version), (Role::Worker, revision));
     assert_eq!(found.secret_digest.0, token.secret_digest());
 
-    // Found by id, by the beginning of it, and by label; nothing tells the secret or its digest.
+    // The token is found by label and by id prefix. No answer contains its secret or the secret's digest.
     let filter =
         |label: &str| Filter { labels: [("zone".to_owned(), Some(label.to_owned()))].into(), ..Filter::default() };
     let Ok(Answer::Objects { objects, .. }) = swarm.ask(QueryKind::List(Kind::Token, filter("a"), None)) else {
@@ -159,7 +158,7 @@ fn a_token_with_conditions_is_made_listed_and_removed() {
     assert_eq!(status.hint, "`skep token ls` lists them");
     assert_eq!(swarm.write(Write::RemoveToken { token: id.to_string() }).unwrap().0, id);
     assert_eq!(stored(&swarm, id), None);
-    // A standing token has no object: it is rotated.
+    // The swarm's two default tokens are not objects, so they can be rotated but not removed.
     refused(swarm.write(Write::RemoveToken { token: "worker".to_owned() }), Code::NotFound, "token worker not found");
 }
 
@@ -195,7 +194,7 @@ fn approval_accepts_who_waits_and_lets_back_in_who_expired() {
     approve(&mut swarm, &ObjectId(2).to_string()).unwrap();
     assert_eq!(node(&swarm, 2).certificate.approved_until, Some(Timestamp(NOW_MS + 24 * 3_600_000)));
 
-    // A certificate in force does not mean that the node has it.
+    // Approval also works if the stored certificate is valid, because the node may have lost it.
     approve(&mut swarm, "m3").unwrap();
     assert!(node(&swarm, 3).certificate.approved_until.is_some());
     refused(approve(&mut swarm, "m4"), Code::NotFound, "node m4 not found");

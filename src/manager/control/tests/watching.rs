@@ -1,4 +1,4 @@
-//! Watches, part by part.
+//! Tests of watch streams.
 
 use super::*;
 use crate::base::types::api::{Action, Filter, WatchItem, WatchRequest};
@@ -22,7 +22,7 @@ impl Watcher {
         self.watch.has_news(&swarm.control.store().news(Revision(0), u64::MAX))
     }
 
-    /// Everything there is to tell now, in words.
+    /// Pulls all available items, and compares their descriptions with `expected`.
     #[track_caller]
     fn check(&mut self, swarm: &Harness, expected: &str) {
         let mut words = Vec::new();
@@ -99,7 +99,7 @@ fn a_snapshot_that_is_looked_for_in_many_objects_lets_others_be_served() {
         }
     }
     assert_eq!(items, ["snapshot wanted".to_owned(), format!("begin {begun}")]);
-    // With one value in the filter 942 are looked at in a turn.
+    // With one filter value, each pull scans 942 objects.
     assert_eq!(searches.iter().filter(|found| **found == 0).count(), 15_000 / 942);
     assert_eq!(searches.len(), 25_000 / 942 - 1);
     let kinds = vec![Kind::Node];
@@ -165,7 +165,7 @@ fn a_watch_begins_with_a_snapshot_and_goes_on_without_a_gap() {
     swarm.create_config("web");
     swarm.write(extension("dish")).unwrap();
     let mut watcher = Watcher::begin(&swarm, WatchRequest::default());
-    // What comes between the beginning and the first pull is an event, not part of the snapshot.
+    // A change between the start of the watch and its first pull is an event, not part of the snapshot.
     swarm.create_config("db");
     watcher.check(&swarm, "snapshot web; snapshot dish; begin 2; 3: +db; mark 3");
     swarm.write(label(Kind::Config, "db", &[("a", "1")], None)).unwrap();
@@ -201,7 +201,7 @@ fn a_filter_shows_what_enters_and_what_leaves_it() {
     let mut watcher = Watcher::begin(&swarm, request);
     watcher.check(&swarm, "begin 0");
     swarm.create_config("web");
-    // Nothing matched; how far that is, is told.
+    // Nothing matched, but a mark reports the progress.
     watcher.check(&swarm, "mark 1");
     swarm.write(label(Kind::Config, "web", &[("tier", "1")], None)).unwrap();
     swarm.write(secret("tier")).unwrap();
@@ -275,7 +275,7 @@ fn what_a_watcher_does_not_want_is_passed_without_a_pull() {
     watcher.check(&swarm, "19: +c; mark 20");
     assert!(!watcher.has_news(&swarm));
     assert!(!watcher.watch.has_news(&some), "it is ahead of these");
-    // Comparing takes time: then a pull does it, of which a turn makes only so many.
+    // An id prefix is slow to compare, so `has_news` leaves the filter to a pull, and pulls are limited per turn.
     watcher.watch = {
         let filter = Filter { id_prefixes: vec!["a".to_owned()], ..Filter::default() };
         let request = WatchRequest { filter, skip_snapshot: true, ..WatchRequest::default() };
@@ -297,7 +297,7 @@ fn what_the_ring_no_longer_holds_ends_the_watch() {
         swarm.create_config(&format!("c{number}"));
     }
     slow.check(&swarm, "end OutOfRange");
-    // Whether there was anything for it among them nobody can say.
+    // The watch for secrets ends too, because the evicted changes might have matched it.
     assert!(of_others.has_news(&swarm));
     of_others.check(&swarm, "end OutOfRange");
     let from = |lineage, revision| WatchRequest { from: Some((lineage, revision)), ..WatchRequest::default() };
@@ -388,7 +388,7 @@ fn what_comes_between_the_news_and_the_pull_is_told_after_the_next_news() {
     swarm.create_config("c");
     watcher.check(&swarm, "2: +b");
     assert!(watcher.has_news(&swarm));
-    // News that pass while its receiver takes nothing are not lost.
+    // Changes that arrive before the next pull are not lost.
     swarm.create_config("d");
     assert!(watcher.has_news(&swarm));
     watcher.check(&swarm, "3: +c; 4: +d");
@@ -425,7 +425,7 @@ fn news_wait_only_while_they_are_few_and_no_change_can_push_them_out_of_the_ring
     for (first, second, may_wait, told) in [
         (1, 1, false, "1: +c0; 2: +c1; mark 2"),
         (100_000, 100_000, true, "3: +c2; 4: +c3"),
-        // Too large to be among any news.
+        // The second change is too large for a batch of recent changes.
         (1, 1_000_000, true, "5: +c4; 6: +c5"),
     ] {
         assert!(create(&mut swarm, first, true).is_none());

@@ -1,10 +1,10 @@
-//! What may be written, and what a repeated or contended write is answered.
+//! Tests of writes: validation, retries and conflicts.
 
 use super::*;
 use crate::base::types::api::Autolock;
 use crate::base::types::object::{SecretReference, Service};
 
-/// Each write's verdict: `ok`, or how it is refused. The text given is the beginning of the whole.
+/// Sends each write, and checks that its result (`ok`, or the error) starts with the expected text.
 fn check(swarm: &mut Harness, script: Vec<(Write, &str)>) {
     for (number, (write, expected)) in script.into_iter().enumerate() {
         let shown = format!("{write:?}");
@@ -160,7 +160,7 @@ fn what_a_service_uses_stays() {
 
 #[test]
 fn what_must_hold_is_checked_again_when_the_change_is_applied() {
-    // Each: what is there, the write, what another writer does between decision and log, and the verdict.
+    // Each case has the setup, the write, a concurrent change that commits first, and the expected error.
     type Race = (Vec<Write>, Write, fn(&Harness) -> Vec<Operation>, &'static str);
     fn of(swarm: &Harness, kind: Kind, name: &str) -> ObjectId {
         swarm.view(|state| state.by_name(kind, name).unwrap().object.id())
@@ -248,7 +248,7 @@ fn what_must_hold_is_checked_again_when_the_change_is_applied() {
             panic!("{request:?}: {outcome:?}")
         };
         assert_eq!(verdict::<()>(&Err(status.clone())), expected);
-        // The log's word stays: a repeated request gets it again.
+        // The refusal is remembered, so a repeated request gets it again.
         assert_eq!(swarm.send(&request), Err(status));
     }
 }
@@ -282,11 +282,11 @@ fn a_conflict_with_another_writer_is_built_again_and_repeats_the_same() {
     let outcome = swarm.commit(&first);
     assert!(matches!(outcome, Outcome::Refused(Refusal::OutOfSequence { .. })), "{outcome:?}");
 
-    // Whoever carries the request on finds that its first attempt was refused, and makes the second.
+    // The resent request finds that its first attempt was refused, and makes a second one.
     assert_eq!(swarm.send(&request), Ok((id, Revision(3))));
     let labels = swarm.view(|state| state.get(Kind::Config, id).unwrap().object.labels().clone());
     assert_eq!(labels, map(&[("mine", "1"), ("theirs", "1")]));
-    // Asked again, after more changes too: the same answer, and nothing is written twice.
+    // A retry after further changes gets the same answer, and writes nothing.
     swarm.write(label(Kind::Config, "web", &[("mine", "2")], None)).unwrap();
     assert_eq!(swarm.send(&request), Ok((id, Revision(3))));
     assert_eq!(swarm.view(State::revision), Revision(4));
@@ -304,9 +304,9 @@ fn a_repeated_write_gets_the_first_answer_whatever_came_after() {
     assert_eq!(swarm.send(&removal), Ok((id, Revision(2))));
     swarm.create_config("web");
     assert_eq!(swarm.send(&create), Ok((id, created)));
-    // The name means another object now; the events still say which one was removed.
+    // The name now belongs to another object, but the events still identify the removed one.
     assert_eq!(swarm.send(&removal), Ok((id, Revision(2))));
-    // A refusal that the log gave is remembered too; one that never reached the log is decided anew.
+    // Only refusals from the apply stage are remembered. This request never reaches the log, so it is decided again.
     let refused = swarm.request(config("web"));
     assert_eq!(swarm.send(&refused).unwrap_err().code, Code::AlreadyExists);
     swarm.write(remove(Kind::Config, "web", None)).unwrap();
@@ -464,7 +464,7 @@ fn the_unlock_key_is_the_first_one_given_until_it_is_rotated_or_the_lock_is_off(
                 "InvalidArgument: an unlock key must have 32 bytes",
             ),
             (autolock(Autolock::On { key: key(1) }), "ok"),
-            // People have written the first one down.
+            // Enabling autolock again keeps the first key, which operators have saved.
             (autolock(Autolock::On { key: key(2) }), "ok"),
         ],
     );

@@ -13,19 +13,19 @@ use crate::transport::client::{AssignmentStream, Client, ClientError, Session, T
 /// What a node needs to join.
 #[derive(Debug)]
 pub struct Swarm {
-    /// The name of the executor, and the beginning of the nodes' names.
+    /// The executor's name, which is also the prefix of the nodes' names.
     pub name: String,
     pub managers: Vec<String>,
-    /// PEM.
+    /// The root certificate, in PEM.
     pub root: String,
     pub token: Sensitive,
 }
 
-/// A node without connections. It keeps what it has got, so that a failed attempt is not repeated whole.
+/// Connects one simulated node. It remembers the completed steps, so that a retry does not repeat them.
 #[derive(Debug)]
 pub struct Dialer {
     pub number: usize,
-    /// Counts its attempts, each of which goes to the next manager.
+    /// The number of attempts so far. Each attempt uses the next manager.
     attempts: usize,
     certificate: Option<Certificate>,
     has_reported: bool,

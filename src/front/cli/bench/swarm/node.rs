@@ -19,7 +19,8 @@ use crate::worker::tasks::{Effect, LeaseRequest, Machine};
 pub struct SimulatedNode {
     machine: Machine,
     tasks: BTreeMap<ObjectId, Pretended>,
-    /// The tasks that are the first of their slot. A slot that fails twice would wait as a crash loop.
+    /// The tasks that are the first in their slot. Only these are made to fail, because a second failure in a slot
+    /// would trigger the crash-loop backoff.
     firsts: Vec<ObjectId>,
     pub link: Option<Link>,
     period: Duration,
@@ -29,7 +30,7 @@ pub struct SimulatedNode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pretended {
     Started,
-    /// The managers have stored that it runs.
+    /// The managers have recorded the task as running.
     Confirmed,
     Ended,
 }
@@ -55,13 +56,13 @@ impl SimulatedNode {
         self.link = Some(link);
     }
 
-    /// Returns false if no task that is the first of its slot runs here.
+    /// Fails one running task from `firsts`. Returns false if there is none.
     pub fn fail_a_task(&mut self, counts: &mut Counts) -> bool {
         let running = self.firsts.iter().copied().find(|id| self.tasks.get(id) == Some(&Pretended::Confirmed));
         running.inspect(|id| self.end(*id, TaskState::Failed, counts)).is_some()
     }
 
-    /// Does what is due, and returns when to do so again.
+    /// Handles readable sockets and expired timers, and returns the next deadline.
     pub fn serve(&mut self, now: Instant, readable: Readable, counts: &mut Counts) -> Result<Instant, ClientError> {
         let Some(mut link) = self.link.take() else { return Ok(now + self.period) };
         let served = self.exchange(&mut link, now, readable, counts);
@@ -84,7 +85,7 @@ impl SimulatedNode {
                 self.machine.lease_answered(request, is_granted);
             }
         }
-        // The first round starts and stops tasks, and the second takes note of that.
+        // The first round starts and stops tasks, and the second processes their new statuses.
         for _ in 0..2 {
             self.machine.decide(now, wall_ms()).into_iter().for_each(|effect| self.carry_out(effect, counts));
         }
