@@ -113,7 +113,7 @@ impl<T> Sender<T> {
 pub struct Waker(Arc<Bed>);
 
 impl Waker {
-    /// Wakes it, if it sleeps.
+    /// Wakes the receiver if it is waiting.
     pub fn wake(&self) {
         self.0.wake();
     }
