@@ -76,7 +76,12 @@ impl Ended {
 
 /// Runs a command to its end. Its three standard streams are pipes; it is killed when it takes too long.
 #[track_caller]
-pub fn run_to_end(mut command: Command, input: &[u8]) -> Ended {
+pub fn run_to_end(command: Command, input: &[u8]) -> Ended {
+    run_within(PATIENCE, command, input)
+}
+
+#[track_caller]
+pub fn run_within(patience: Duration, mut command: Command, input: &[u8]) -> Ended {
     let begin = Instant::now();
     let mut child = command.spawn().unwrap();
     let (stdout, stderr) = (collect(child.stdout.take()), collect(child.stderr.take()));
@@ -84,7 +89,7 @@ pub fn run_to_end(mut command: Command, input: &[u8]) -> Ended {
     let input = input.to_vec();
     // A command that refuses before it reads closes the pipe.
     let feeder = std::thread::spawn(move || drop(stdin.write_all(&input)));
-    let status = wait(&mut child, PATIENCE);
+    let status = wait(&mut child, patience);
     if status.is_none() {
         let _ = child.kill();
         let _ = child.wait();

@@ -25,8 +25,7 @@ fn a_download_of_20_seconds_lives_through_an_update() {
 fn a_download_of_20_seconds_lives_through_an_update_on_an_engine() {
     let Some(lan) = Lan::start().filter(|_| needs::tool("dockerd")) else { return };
     let m = lan.host_with("m", Runtime::Runc);
-    m.spawn("engine", "dockerd --data-root $PWD/engine --exec-opt native.cgroupdriver=cgroupfs");
-    m.until("docker version");
+    m.start_engine();
     check(&m, "--engine-socket /run/docker.sock", Duration::from_secs(20));
     m.kill("engine", "TERM");
 }

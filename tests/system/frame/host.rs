@@ -1,19 +1,18 @@
 //! One machine: namespaces for the network, mounts, processes and the host name.
 
 use std::cell::RefCell;
+use std::fmt::Debug;
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
-use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{OUTSIDE, REGISTRY, Runtime};
-use crate::command::{Ended, PATIENCE, eventually, run_to_end};
+use super::{Network, OUTSIDE, REGISTRY, Runtime};
+use crate::command::{Ended, PATIENCE, eventually, run_within};
 
 /// Its `/etc` is a copy that a test may change. `/run`, `/var/tmp` and `/dev/shm` are empty.
 ///
@@ -21,6 +20,9 @@ use crate::command::{Ended, PATIENCE, eventually, run_to_end};
 pub struct Host {
     pub name: String,
     pub address: Ipv4Addr,
+    /// How long a script may run, and how long the host waits for a condition.
+    pub patience: Duration,
+    runtime: Runtime,
     /// `unshare`. Its child is process 1 of the host, which ends when its input is closed.
     holder: Child,
     init: u32,
@@ -44,33 +46,25 @@ impl Host {
         let dir = tempfile::Builder::new().prefix("skep-host").tempdir().unwrap();
         fs::create_dir(dir.path().join("bin")).unwrap();
         std::os::unix::fs::symlink(binary(), dir.path().join("bin/skep")).unwrap();
-        let (other, cgroups) = match runtime {
-            Runtime::Crun => ("runc", HIDE_CGROUP2),
-            Runtime::Runc => ("crun", ""),
-        };
-        let script = format!(
-            r#"for dir in /run /var/tmp /dev/shm; do mount -t tmpfs tmpfs $dir; done; chmod 755 /run
-            mkdir -p /run/.etc/upper /run/.etc/work
-            mount -t overlay -o lowerdir=/etc,upperdir=/run/.etc/upper,workdir=/run/.etc/work overlay /etc
-            rm -rf /etc/resolv.conf /etc/skep /etc/docker; mkdir /etc/docker
-            echo 'nameserver {OUTSIDE}' >/etc/resolv.conf
-            printf '127.0.0.1 localhost {name}\n{OUTSIDE} registry.test\n' >/etc/hosts
-            echo '{{"insecure-registries": ["{REGISTRY}"]}}' >/etc/docker/daemon.json
-            for path in /usr/local/sbin /usr/local/bin /usr/sbin /usr/bin; do
-                [ ! -f $path/{other} ] || mount --bind /dev/null $path/{other}
-            done
-            {cgroups}
-            hostname {name}; ip link set lo up; touch ready; exec catatonit -- cat"#
-        );
-        let mut command = Command::new("unshare");
-        command.args("--net --mount --uts --ipc --pid --fork --kill-child --mount-proc sh -ec".split(' ')).arg(script);
-        let mut holder = command.current_dir(dir.path()).stdin(Stdio::piped()).spawn().unwrap();
-        let init = eventually("the host has its namespaces", || {
-            assert!(holder.try_wait().unwrap().is_none(), "cannot create the namespaces of {name}");
-            let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", holder.id())).ok()?;
-            children.trim().parse().ok().filter(|_| dir.path().join("ready").exists())
-        });
-        Self { name: name.to_owned(), address, holder, init, programs: RefCell::default(), dir }
+        let (holder, init) = boot(name, dir.path(), runtime);
+        Self {
+            name: name.to_owned(),
+            address,
+            patience: PATIENCE,
+            runtime,
+            holder,
+            init,
+            programs: RefCell::default(),
+            dir,
+        }
+    }
+
+    /// Kills every process, and makes new namespaces. Only the files below [`Self::path`] stay.
+    #[track_caller]
+    pub(super) fn restart(&mut self) {
+        self.power_off();
+        (self.holder, self.init) = boot(&self.name, self.path(), self.runtime);
+        self.sh("cd /proc/sys/kernel/random; cat uuid >/run/boot_id; mount --bind /run/boot_id boot_id").ok();
     }
 
     /// A directory that is deleted with the host. It has the same path inside and outside.
@@ -98,25 +92,56 @@ impl Host {
 
     #[track_caller]
     pub fn sh_with_input(&self, script: &str, input: &[u8]) -> Ended {
+        self.run(self.patience, script, input)
+    }
+
+    /// As [`Self::sh`], for a script that may outlast the host's patience.
+    #[track_caller]
+    pub fn sh_within(&self, patience: Duration, script: &str) -> Ended {
+        self.run(patience, script, b"")
+    }
+
+    #[track_caller]
+    fn run(&self, patience: Duration, script: &str, input: &[u8]) -> Ended {
         // A script that outlived `nsenter` would be adopted outside the host, which cannot end until it is reaped there.
-        let limit_s = PATIENCE.as_secs() - 2;
+        let limit_s = patience.as_secs() - 2;
         let mut command = self.command(&format!("exec timeout --verbose -s KILL {limit_s} sh -ec {}", quote(script)));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        run_to_end(command, input)
+        run_within(patience, command, input)
     }
 
     /// Repeats a script until it succeeds, and returns its output.
     #[track_caller]
     pub fn until(&self, script: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + self.patience;
         loop {
             let ended = self.sh(script);
             if ended.code == Some(0) {
                 return ended.ok();
             }
-            assert!(Instant::now() < deadline, "on {}, not within {PATIENCE:?}: {script}\n{ended:?}", self.name);
+            assert!(Instant::now() < deadline, "on {}, not within {:?}: {script}\n{ended:?}", self.name, self.patience);
             std::thread::sleep(PAUSE);
         }
+    }
+
+    /// Repeats `look` until it returns `expected`.
+    #[track_caller]
+    pub fn until_eq<T: PartialEq<E> + Debug, E: Debug>(&self, expected: E, mut look: impl FnMut() -> T) {
+        let deadline = Instant::now() + self.patience;
+        loop {
+            let found = look();
+            if found == expected {
+                return;
+            }
+            assert!(Instant::now() < deadline, "not {expected:?} within {:?}, but {found:?}", self.patience);
+            std::thread::sleep(2 * PAUSE);
+        }
+    }
+
+    /// Installs another `skep`, as a package does. The shim executes its own path again when its daemon restarts.
+    #[track_caller]
+    pub fn install(&self, binary: &Path) {
+        self.sh(&format!("install {} bin/next; mv bin/next bin/skep", quote(binary.to_str().unwrap()))).ok();
     }
 
     /// `line` is read by the shell.
@@ -172,12 +197,11 @@ impl Host {
 
     /// Runs `body` on a thread in the host's network.
     pub fn inside<T: Send>(&self, body: impl FnOnce() -> T + Send) -> T {
-        let namespace = File::open(format!("/proc/{}/ns/net", self.init)).unwrap();
-        let run = || {
-            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-            body()
-        };
-        std::thread::scope(|scope| scope.spawn(run).join().unwrap())
+        self.network().run(body)
+    }
+
+    pub fn network(&self) -> Network {
+        Network::of(self, 1)
     }
 
     /// A script in the host, with nothing of the test's environment.
@@ -203,11 +227,18 @@ impl Host {
         }
     }
 
+    fn power_off(&mut self) {
+        // When process 1 has ended, so have all others.
+        let _ = self.holder.wait();
+        self.programs.take().into_iter().for_each(|mut program| drop(program.wait()));
+        self.remove_cgroups();
+    }
+
     /// Cgroups belong to the machine, and outlive the namespaces.
     fn remove_cgroups(&self) {
         let tasks = entries(self.path()).flat_map(|data_dir| entries(&data_dir.join("shim/tasks")));
         let mut find = Command::new("find");
-        find.args(["/sys/fs/cgroup", "-depth", "-type", "d", "(", "-false"]);
+        find.args(["/sys/fs/cgroup", "-depth", "-type", "d", "(", "-path", &format!("*/{}*", self.engine_cgroup())]);
         for task in tasks {
             find.args(["-o", "-path", &format!("*/skep-task-{}*", task.file_name().unwrap().to_string_lossy())]);
         }
@@ -221,11 +252,41 @@ impl Drop for Host {
         if std::thread::panicking() {
             self.print_logs();
         }
-        // When process 1 has ended, so have all others.
-        let _ = self.holder.wait();
-        self.programs.take().into_iter().for_each(|mut program| drop(program.wait()));
-        self.remove_cgroups();
+        self.power_off();
     }
+}
+
+/// Returns `unshare`, and the pid of its child.
+#[track_caller]
+fn boot(name: &str, dir: &Path, runtime: Runtime) -> (Child, u32) {
+    let (other, cgroups) = match runtime {
+        Runtime::Crun => ("runc", HIDE_CGROUP2),
+        Runtime::Runc => ("crun", ""),
+    };
+    let script = format!(
+        r#"for dir in /run /var/tmp /dev/shm; do mount -t tmpfs tmpfs $dir; done; chmod 755 /run
+        mkdir -p /run/.etc/upper /run/.etc/work
+        mount -t overlay -o lowerdir=/etc,upperdir=/run/.etc/upper,workdir=/run/.etc/work overlay /etc
+        rm -rf /etc/resolv.conf /etc/skep /etc/docker; mkdir /etc/docker
+        echo 'nameserver {OUTSIDE}' >/etc/resolv.conf
+        printf '127.0.0.1 localhost {name}\n{OUTSIDE} registry.test\n' >/etc/hosts
+        echo '{{"insecure-registries": ["{REGISTRY}"]}}' >/etc/docker/daemon.json
+        for path in /usr/local/sbin /usr/local/bin /usr/sbin /usr/bin; do
+            [ ! -f $path/{other} ] || mount --bind /dev/null $path/{other}
+        done
+        {cgroups}
+        hostname {name}; ip link set lo up; touch ready; exec catatonit -- cat"#
+    );
+    let mut command = Command::new("unshare");
+    command.args("--net --mount --uts --ipc --pid --fork --kill-child --mount-proc sh -ec".split(' ')).arg(script);
+    let mut holder = command.current_dir(dir).stdin(Stdio::piped()).spawn().unwrap();
+    let init = eventually("the host has its namespaces", || {
+        assert!(holder.try_wait().unwrap().is_none(), "cannot create the namespaces of {name}");
+        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", holder.id())).ok()?;
+        children.trim().parse().ok().filter(|_| dir.join("ready").exists())
+    });
+    fs::remove_file(dir.join("ready")).unwrap();
+    (holder, init)
 }
 
 fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {

@@ -8,23 +8,31 @@
 //! m.skep(&format!("service create -q --name box {IMAGE} sleep 1000")).ok();
 //! ```
 //!
-//! What needs systemd, a firewall or AppArmor runs in a [`Guest`].
+//! A [`Swarm`] is three such hosts, with or without dockerd. What needs systemd, a firewall or AppArmor runs in a [`Guest`].
 //!
 //! Dropping a host kills all that runs in it, also when a test has failed. The end of its logs is printed then.
 
 // No test file uses all of it.
 #![allow(dead_code)]
 
+mod docker;
 mod guest;
 mod host;
+mod load;
 mod mirror;
+mod network;
+mod swarm;
 
 use std::cell::Cell;
 use std::net::Ipv4Addr;
 
+pub use self::docker::Container;
 pub use self::guest::Guest;
 pub use self::host::{Host, binary, quote};
+pub use self::load::Load;
 pub use self::mirror::Mirror;
+pub use self::network::Network;
+pub use self::swarm::{Containers, Swarm};
 pub use crate::command::eventually;
 use crate::needs;
 
@@ -79,9 +87,38 @@ impl Lan {
     pub fn host_with(&self, name: &str, runtime: Runtime) -> Host {
         self.hosts.set(self.hosts.get() + 1);
         let host = Host::start(name, Ipv4Addr::new(10, 90, 0, self.hosts.get()), runtime);
-        self.connect(&host, "eth0");
-        host.sh(&format!("ip address add {}/24 dev eth0; ip route add default via {OUTSIDE}", host.address)).ok();
+        self.plug_in(&host);
         host
+    }
+
+    /// Cuts the host's power and boots it. It keeps the files below [`Host::path`], and starts no program.
+    #[track_caller]
+    pub fn reboot(&self, host: &mut Host) {
+        let mac = host.sh("ip -json link show eth0").json()[0]["address"].clone();
+        host.sh("ip link delete eth0").ok();
+        host.restart();
+        self.plug_in(host);
+        host.sh(&format!("ip link set eth0 address {mac}")).ok();
+    }
+
+    /// Sets the bridge's end of the host's `eth0` to `up` or `down`.
+    #[track_caller]
+    pub fn set_link(&self, host: &Host, state: &str) {
+        self.outside.sh(&format!("ip link set {}-eth0 {state}", host.name)).ok();
+    }
+
+    /// Serves DNS on an address of [`Self::outside`]. The only name is `outside.test`, which has that address.
+    #[track_caller]
+    pub fn serve_dns(&self, address: Ipv4Addr) {
+        self.outside.write("dns.py", include_str!("dns.py"));
+        self.outside.spawn(&format!("dns-{address}"), &format!("python3 dns.py {address}"));
+        self.outside.until(&format!("busybox nslookup -type=a outside.test {address}"));
+    }
+
+    #[track_caller]
+    fn plug_in(&self, host: &Host) {
+        self.connect(host, "eth0");
+        host.sh(&format!("ip address add {}/24 dev eth0; ip route add default via {OUTSIDE}", host.address)).ok();
     }
 
     /// Gives a host a link to the bridge, without an address. The bridge's end is named `HOST-LINK`.
