@@ -1,4 +1,4 @@
-//! A node on its machine: its address, its sockets, its journal, its shutdown and its leaving. `scripts/check-vm` has the
+//! A node on its machine: its address, its sockets, its journal, its shutdown and its leaving. `tests/system/guests` has the
 //! checks that need systemd.
 
 use std::fs;

@@ -1,5 +1,5 @@
 //! `skep install`, `uninstall` and `node add` with real ssh and real firewalls. A script stands in for systemd, whose own part
-//! `scripts/check-vm` checks.
+//! `guests` checks.
 
 use crate::command::Ended;
 use crate::frame::{Host, Lan};

@@ -1,4 +1,4 @@
-//! A lived-in virtual machine of `scripts/vm`.
+//! A virtual machine of `scripts/vm`.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::{Mirror, quote};
 use crate::command::Ended;
+use crate::needs;
 
 /// It has a new disk, and is deleted when it is dropped. With `VM_KEEP=1` it is taken as it is, and left running.
 ///
@@ -15,21 +16,41 @@ pub struct Guest {
     pub name: String,
     pub address: String,
     number: u8,
-    mirror_port: u16,
+    kind: Kind,
 }
 
 impl Guest {
-    /// Boots guest 1 or 2. The first time, that builds its image.
+    /// Whether the machine has root and the programs that run a guest.
+    pub fn can_run() -> bool {
+        needs::condition(rustix::process::geteuid().is_root(), "root")
+            && ["qemu-system-x86_64", "ssh"].into_iter().all(needs::tool)
+    }
+
+    /// Boots the lived-in guest 1 or 2. The first time, that builds its image.
     #[track_caller]
     pub fn start(number: u8, mirror: &Mirror) -> Self {
-        let (name, address) = (format!("vm{number}"), format!("198.51.100.{number}"));
-        let guest = Self { name, address, number, mirror_port: mirror.port };
+        let guest = Self::new(number, Kind::LivedIn { mirror_port: mirror.port });
         if !is_kept() {
             guest.vm(&["down", "--wipe"]).ok();
         }
-        guest.vm(&["up"]).ok();
+        guest.boot();
         guest.root("systemctl is-system-running --wait || systemctl --failed").ok();
         guest
+    }
+
+    /// Boots guest 1 or 2 with Docker and without a firewall. Its disk is new also with `VM_KEEP=1`.
+    #[track_caller]
+    pub fn with_engine(number: u8) -> Self {
+        let guest = Self::new(number, Kind::Engine);
+        guest.vm(&["down", "--wipe"]).ok();
+        guest.boot();
+        guest
+    }
+
+    /// A relative path is below root's home.
+    #[track_caller]
+    pub fn write(&self, path: &str, text: &str) {
+        self.root(&format!("printf %s {} >{}", quote(text), quote(path))).ok();
     }
 
     /// Copies a file of this machine into the guest.
@@ -41,7 +62,7 @@ impl Guest {
     /// Runs a script as root to its end, which is the first command that fails.
     #[track_caller]
     pub fn root(&self, script: &str) -> Ended {
-        self.vm(&["run", &format!("timeout {} sh -ec {}", PATIENCE.as_secs(), quote(script))])
+        self.run(&mut self.command(script), script)
     }
 
     /// Runs a script as the operator, who may use sudo, in that user's home.
@@ -69,12 +90,56 @@ impl Guest {
         self.vm(&["reboot"]).ok();
     }
 
+    /// What the guest has not written to its disk is lost.
+    #[track_caller]
+    pub fn cut_power(&self) {
+        self.vm(&["power-cut"]).ok();
+    }
+
+    /// Waits until commands can run. Services may still be starting.
+    #[track_caller]
+    pub fn boot(&self) {
+        self.vm(&["up"]).ok();
+    }
+
+    /// Shuts the guest down cleanly, and boots it on other hardware, which it keeps until it loses power.
+    #[track_caller]
+    pub fn resize(&self, memory_mib: u32, processors: u32) {
+        self.vm(&["down"]).ok();
+        let hardware = [("VM_MEMORY", format!("{memory_mib}M")), ("VM_CPUS", processors.to_string())];
+        self.run(self.vm_command(&["up"]).envs(hardware), "up").ok();
+    }
+
+    /// A script of root, for a test that reads its output while it runs.
+    pub fn command(&self, script: &str) -> Command {
+        self.vm_command(&["run", &format!("timeout {} sh -ec {}", SCRIPT_LIMIT.as_secs(), quote(script))])
+    }
+
+    fn new(number: u8, kind: Kind) -> Self {
+        Self { name: format!("vm{number}"), address: format!("198.51.100.{number}"), number, kind }
+    }
+
     fn vm(&self, arguments: &[&str]) -> Ended {
-        let (began, mut command) = (Instant::now(), Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/vm")));
-        command.env("VM_KIND", "lived-in").env("VM_MIRROR_PORT", self.mirror_port.to_string());
-        let output = command.arg(self.number.to_string()).args(arguments).stdin(Stdio::null()).output().unwrap();
+        self.run(&mut self.vm_command(arguments), &arguments.join(" "))
+    }
+
+    fn vm_command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/vm"));
+        match self.kind {
+            Kind::LivedIn { mirror_port } => {
+                command.env("VM_KIND", "lived-in").env("VM_MIRROR_PORT", mirror_port.to_string())
+            }
+            Kind::Engine => command.env("VM_KIND", "engine"),
+        };
+        command.arg(self.number.to_string()).args(arguments).stdin(Stdio::null());
+        command
+    }
+
+    fn run(&self, command: &mut Command, title: &str) -> Ended {
+        let began = Instant::now();
+        let output = command.output().unwrap();
         let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        eprintln!("{:>4} s {} {:.120}", began.elapsed().as_secs(), self.name, arguments.join(" "));
+        eprintln!("{:>4} s {} {title:.120}", began.elapsed().as_secs(), self.name);
         Ended { code: output.status.code(), stdout, stderr, took: began.elapsed() }
     }
 }
@@ -90,10 +155,17 @@ impl Drop for Guest {
     }
 }
 
+/// `VM_KIND` of `scripts/vm`.
+enum Kind {
+    LivedIn { mirror_port: u16 },
+    Engine,
+}
+
 pub(super) fn is_kept() -> bool {
     std::env::var_os("VM_KEEP").is_some()
 }
 
 /// An emulated guest is slow.
 const PATIENCE: Duration = Duration::from_secs(600);
+const SCRIPT_LIMIT: Duration = Duration::from_secs(1200);
 const PAUSE: Duration = Duration::from_secs(2);

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# The checks of scripts/check-vm, which copies this file into a guest and calls one function at a time.
-# The guest has no lib.sh.
+# The checks of scenarios.rs, which copies this file into a guest and calls one function at a time.
 set -Eeu
 trap 'echo "failed in line $LINENO: $BASH_COMMAND"' ERR
 [[ $(hostname) = vm[12] ]] || { echo "this file runs only in a guest of scripts/vm" >&2; exit 2; }

@@ -1,4 +1,6 @@
-//! The README on two lived-in virtual machines, as a user with sudo and without Docker.
+//! The README on two lived-in virtual machines, as a user with sudo and without Docker. [`scenarios`] has the guests with Docker.
+
+mod scenarios;
 
 use std::path::PathBuf;
 
@@ -45,9 +47,7 @@ fn the_readme_runs_a_site_that_outlasts_the_upkeep_of_its_machines() {
 #[test]
 #[ignore = "slow"]
 fn containers_of_the_last_release_keep_running_through_the_upgrade() {
-    let built = || PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("../compat/117a0db/skep");
-    let old = std::env::var_os("SKEP_OLD_BIN").map_or_else(built, PathBuf::from);
-    assert!(old.exists(), "`scripts/compat 117a0db` builds {}", old.display());
+    let old = released_binary("117a0db");
     let mirror = Mirror::start();
     let guest = Guest::start(2, &mirror);
     prepare(&guest);
@@ -73,6 +73,14 @@ fn containers_of_the_last_release_keep_running_through_the_upgrade() {
     guest.root(KILL_SHIM).ok();
     assert_eq!(guest.until("skep exec new.1 wget -qO- web"), WELCOME);
     assert!(task_pids(&guest).contains(&new));
+}
+
+/// `SKEP_OLD_BIN`, or the binary that `scripts/compat` has built from that commit.
+fn released_binary(commit: &str) -> PathBuf {
+    let built = || PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("../compat/{commit}/skep"));
+    let old = std::env::var_os("SKEP_OLD_BIN").map_or_else(built, PathBuf::from);
+    assert!(old.exists(), "`scripts/compat {commit}` builds {}", old.display());
+    old
 }
 
 /// What the operator does before `skep install`.
