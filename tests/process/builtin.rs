@@ -303,7 +303,7 @@ fn a_pushed_image_runs_and_is_reached_on_both_executors() {
     let task = site.tasks("web -f node=m2 -f state=running").remove(0);
     let name = format!("{}.{}", task["name"].as_str().unwrap(), task["id"].as_str().unwrap());
     assert_eq!(site.docker(&format!("exec -i {name} sh -c 'cat; echo $VERSION'"), b"is ").ok(), "is two");
-    let sleeper = format!("sleep 98{}", std::process::id());
+    let sleeper = super::reach::unique_sleep();
     let mut docker = site.host.docker_command();
     docker.env("DOCKER_HOST", format!("unix://{}/docker.sock", node.dir.display()));
     let mut client = docker.args(["exec", &name]).args(sleeper.split(' ')).spawn().unwrap();

@@ -110,14 +110,14 @@ fn collect(stream: Option<impl Read + Send + 'static>) -> JoinHandle<String> {
 }
 
 pub fn wait(child: &mut Child, patience: Duration) -> Option<ExitStatus> {
-    let deadline = Instant::now() + patience;
+    let began = Instant::now();
     loop {
         if let Some(status) = child.try_wait().unwrap() {
             return Some(status);
         }
-        if Instant::now() >= deadline {
+        if began.elapsed() >= patience {
             return None;
         }
-        std::thread::sleep(Duration::from_millis(2));
+        std::thread::sleep((began.elapsed() / 8).clamp(Duration::from_millis(2), Duration::from_millis(50)));
     }
 }

@@ -29,9 +29,11 @@ fn ten_leaders_killed_under_load_lose_nothing() {
 fn a_manager_that_is_killed_with_a_long_log_starts_with_the_same_state_as_the_others() {
     let mut swarm = Swarm::of(3);
     let leader = swarm.leader();
-    // Enough for a replay on two threads.
-    let load = ["bench", "write", "--total", "21000", "--clients", "32", "--size", "16", "--keep"];
-    assert_eq!(swarm.managers[leader].json(&load)["errors"], 0);
+    // Enough for a replay on two threads. In parts, because each command has a time limit.
+    let load = ["bench", "write", "--total", "3000", "--clients", "32", "--size", "16", "--keep"];
+    for _ in 0..7 {
+        assert_eq!(swarm.managers[leader].json(&load)["errors"], 0);
+    }
     swarm.managers[leader].kill();
     swarm.managers[leader].start();
     swarm.votes(leader);

@@ -58,11 +58,16 @@ pub fn check_exec(node: &Manager, target: &str) {
     let echoed = node.skep_with_input(text.as_bytes(), &["exec", target, "cat"]);
     assert!(echoed.stdout == text, "{} bytes: {}", echoed.stdout.len(), echoed.stderr);
 
-    let sleeper = format!("sleep 99{}", std::process::id());
+    let sleeper = unique_sleep();
     let (client, _) = Background::start(node, &format!("exec {target} sh -c '{sleeper} & echo; {sleeper}'"));
     eventually("both programs run", || (count(&sleeper) == 2).then_some(()));
     drop(client);
     eventually("a killed client leaves no process", || (count(&sleeper) == 0).then_some(()));
+}
+
+/// A command line that no other test runs, for [`count`].
+pub fn unique_sleep() -> String {
+    format!("sleep 99{}", rustix::thread::gettid().as_raw_nonzero())
 }
 
 /// How many processes of this machine have that command line.
