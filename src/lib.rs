@@ -130,7 +130,10 @@
 //! | `front/stack` | Compose files: reading, merging and checking them, and deploying them through `client` |
 //! | `front/docker_api` | the Docker Engine API, over `client`; passes the rest to the node's engine |
 //! | `front/web` | the status page: Raft and the swarm, live in a browser |
-//! | `front/cli` | what a person types and reads |
+//! | `front/command` | what all commands share: flags, the connection, input, output, exit codes |
+//! | `front/daemon` | `skep run` and `skep shim`: a node with its executors, Docker API, logger and signals |
+//! | `front/install` | `skep install` and `uninstall`: the node as a service of systemd |
+//! | `front/cli` | the grammar of the command line, and the commands that operate a swarm |
 //! | `simulation` | tests only: services and tasks on a virtual clock, with a checker for each promise |
 
 // First, so that every module sees its macros.

@@ -8,13 +8,6 @@ use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 
 use super::bench::args::BenchCommand;
-use super::common::args::Common;
-use super::common::format::FormatArg;
-use super::common::unlock_key::UnlockArgs;
-use super::daemon::args::RunArgs;
-use super::daemon::install::{InstallArgs, UninstallArgs};
-use super::daemon::shim::ShimArgs;
-use super::daemon::shutdown::ShutdownArgs;
 use super::recovery::args::{BackupCommand, DebugCommand, RecoverArgs, SnapshotCommand, WalCommand};
 use super::swarm::ca::CaCommand;
 use super::swarm::cluster::ClusterCommand;
@@ -32,6 +25,13 @@ use super::workload::reach::top::TopArgs;
 use super::workload::service::{ServiceCommand, TaskCommand};
 use super::workload::stack::StackCommand;
 use super::workload::volume::VolumeCommand;
+use crate::front::command::args::Common;
+use crate::front::command::format::FormatArg;
+use crate::front::command::unlock_key::UnlockArgs;
+use crate::front::daemon::args::RunArgs;
+use crate::front::daemon::shim::ShimArgs;
+use crate::front::daemon::shutdown::ShutdownArgs;
+use crate::front::install::{InstallArgs, UninstallArgs};
 
 /// Docker Swarm mode in one binary: run services across a group of machines
 #[derive(Clone, Debug, Parser)]

@@ -1,5 +1,4 @@
-//! What a person types and reads: the grammar of the command line, tables and JSON, exit codes, and the daemon's
-//! surroundings (logger, signals, service manager).
+//! What a person types and reads: the grammar of the command line, and the commands that operate a swarm.
 //!
 //! [`main`] is the whole of the binary. Most commands are a conversation with a running manager over its control socket,
 //! through [`crate::transport::client`]. `run` is the daemon itself; `recover`, `backup inspect`, `backup restore`, `wal` and
@@ -19,18 +18,14 @@
 //!
 //! A log that the disk cannot deliver (SIGBUS) ends `run` with the file, the offset and exit code 5.
 //!
-//! The logger, the signal handlers and the service manager's notifications are set up here and nowhere else: a program
-//! that embeds a node has its own.
-//!
-//! Not here: decisions. Whether a name is valid or a change allowed is for the manager to say; the command line refuses
+//! Not here: the daemon (`front::daemon`), the installer (`front::install`), what all commands share (`front::command`),
+//! and decisions. Whether a name is valid or a change allowed is for the manager to say; the command line refuses
 //! only what cannot be sent.
 //!
 //! A part may import only from parts above it.
 //!
 //! | part | charter |
 //! |---|---|
-//! | `common` | what the commands share |
-//! | `daemon` | `run`, `shim`, `shutdown`, `install` |
 //! | `workload` | `service`, `task`, `network`, `stack`, `image`, `volume`, `exec`, `port-forward`, `top` |
 //! | `recovery` | `backup`, `recover`, `wal`, `snapshot`, `doctor`, `debug` |
 //! | `swarm` | `status`, `node`, `cluster`, `token`, `ca`, `raft`, `secret` and the other stored objects |
@@ -45,11 +40,16 @@ use std::process::ExitCode;
 use clap::CommandFactory as _;
 
 use crate::base::types::Kind;
+use crate::front::command::context::{CommandContext, require_local};
+use crate::front::command::exit::{DONE, Ended};
+pub use crate::front::command::exit::{Exit, Failure};
+use crate::front::command::output::{self, Output};
+use crate::front::command::{escape, journal, unlock_key};
+pub use crate::front::daemon::lifecycle::{Daemon, Options, Stopped};
+use crate::front::{daemon, install};
 use crate::worker::oci;
 
 mod bench;
-mod common;
-mod daemon;
 #[doc(hidden)]
 pub mod fuzz;
 mod grammar;
@@ -58,12 +58,6 @@ mod review;
 mod swarm;
 mod workload;
 
-use common::context::CommandContext;
-use common::exit::{DONE, Ended};
-pub use common::exit::{Exit, Failure};
-use common::output::{self, Output};
-use common::{escape, journal, unlock_key};
-pub use daemon::lifecycle::{Daemon, Options, Stopped};
 use grammar::{Cli, Command};
 use recovery::args::DebugCommand;
 use workload::reach::exec;
@@ -122,7 +116,7 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         run(&mut context).and_then(|exit| context.out.flush().and(Ok(exit)))
     };
     if command.is_local() {
-        common::context::require_local(common)?;
+        require_local(common)?;
     }
     let ended = match command {
         Command::Exec(_) => unreachable!("it has exit codes of its own, so `main` runs it"),
@@ -133,8 +127,8 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         Command::DialStdio => daemon::dial_stdio::run(common),
         Command::Run(args) => daemon::start::run_node(common, args),
         Command::Shim(args) => daemon::shim::run(common, args),
-        Command::Install(args) => offline(&|out| daemon::install::install(common, args, out)),
-        Command::Uninstall(args) => offline(&|out| daemon::install::uninstall(common, args, out)),
+        Command::Install(args) => offline(&|out| install::install(common, args, out)),
+        Command::Uninstall(args) => offline(&|out| install::uninstall(common, args, out)),
         Command::Shutdown(args) => daemon::shutdown::run(common, args, output()),
 
         Command::Service(command) => return workload::service::service(common, command, output()),

@@ -1,4 +1,4 @@
-//! The values of flags in Docker's syntax, which allows more than skep's own flags do (`cli::parse`).
+//! The values of flags in Docker's syntax, which allows more than skep's own flags do (`command::parse`).
 
 use std::net::IpAddr;
 

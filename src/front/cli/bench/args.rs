@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use crate::front::cli::common::parse;
+use crate::front::command::parse;
 
 #[derive(Clone, Debug, Args)]
 pub struct BenchArgs {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::{Map, Value, json};
 
 use crate::base::types::api::{Answer, Call, Diagnosis};
-use crate::front::cli::common::exit::Failure;
+use crate::front::command::exit::Failure;
 use crate::transport::client::Client;
 
 /// One manager at one moment: ever growing numbers by name.
@@ -25,7 +25,7 @@ impl Sample {
     pub fn take(socket: &Path, timeout: Duration) -> Result<Self, Failure> {
         match Client::local(socket, timeout)?.call(Call::Diagnose, &(), timeout)? {
             Answer::Diagnosis(diagnosis) => Ok(Self::of(&diagnosis)),
-            _ => Err(crate::front::cli::common::context::unexpected()),
+            _ => Err(crate::front::command::context::unexpected()),
         }
     }
 

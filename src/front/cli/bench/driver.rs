@@ -23,7 +23,7 @@ use crate::base::types::api::{
 use crate::base::types::limits::MAX_FRAME_BYTES;
 use crate::base::types::object::Sensitive;
 use crate::base::types::{ChangeId, Code, Kind, Object, Revision, Status};
-use crate::front::cli::common::exit::Failure;
+use crate::front::command::exit::Failure;
 
 /// Runs the plan to its end, or until it is told to stop.
 pub fn drive(plan: &Plan) -> Result<Measured, Failure> {

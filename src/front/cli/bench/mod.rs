@@ -17,13 +17,13 @@ use std::time::Duration;
 use args::{BenchArgs, BenchCommand, WatchBenchArgs, WriteBenchArgs};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
-use super::common::args::Common;
-use super::common::context::{default_socket, unexpected};
-use super::common::exit::{Exit, Failure};
-use super::common::output::{Output, tell};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::types::api::{Answer, Write};
 use crate::base::types::{Kind, ObjectId};
+use crate::front::command::args::Common;
+use crate::front::command::context::{default_socket, unexpected};
+use crate::front::command::exit::{Exit, Failure};
+use crate::front::command::output::{Output, tell};
 use crate::transport::client::Client;
 
 pub mod args;

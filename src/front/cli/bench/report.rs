@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{Histogram, Measured, Plan, Work};
-use crate::front::cli::common::exit::Failure;
-use crate::front::cli::common::output::{Output, table};
+use crate::front::command::exit::Failure;
+use crate::front::command::output::{Output, table};
 
 /// Characters of a histogram's longest bar.
 const BAR: u64 = 40;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::front::cli::common::passphrase::PassphraseArgs;
-use crate::front::cli::common::unlock_key::UnlockArgs;
+use crate::front::command::passphrase::PassphraseArgs;
+use crate::front::command::unlock_key::UnlockArgs;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum BackupCommand {

@@ -20,10 +20,10 @@ use crate::base::sys::files::RealDisk;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::api::{Answer, QueryKind};
 use crate::base::types::{Code, Kind};
-use crate::front::cli::common::args::Common;
-use crate::front::cli::common::exit::{Ended, Exit, Failure};
-use crate::front::cli::common::objects;
-use crate::front::cli::common::output::Output;
+use crate::front::command::args::Common;
+use crate::front::command::exit::{Ended, Exit, Failure};
+use crate::front::command::objects;
+use crate::front::command::output::Output;
 use crate::transport::client::Client;
 
 const README: &str = "\

@@ -13,10 +13,10 @@ pub use checks::{Finding, Severity, examine};
 
 use serde_json::{Value, json};
 
-use crate::front::cli::common::args::Common;
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::{Ended, Exit};
-use crate::front::cli::common::output::{Output, Written};
+use crate::front::command::args::Common;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{Ended, Exit};
+use crate::front::command::output::{Output, Written};
 
 /// Runs `skep doctor`.
 pub fn run(common: &Common, out: &mut Output) -> Ended {

@@ -4,13 +4,13 @@ use serde_json::{Value, json};
 
 use super::args::RecoverArgs;
 use crate::base::types::MemberRole;
-use crate::front::cli::common::args::Common;
-use crate::front::cli::common::context::data_dir;
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::{Ended, Exit};
-use crate::front::cli::common::output::Output;
-use crate::front::cli::common::{address, question, unlock_key};
-use crate::front::cli::daemon::run::STOPPED_FILE;
+use crate::front::command::args::Common;
+use crate::front::command::context::data_dir;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{Ended, Exit};
+use crate::front::command::output::Output;
+use crate::front::command::{address, question, unlock_key};
+use crate::front::daemon::run::STOPPED_FILE;
 use crate::node::recover::{Basis, Found, Recovered, Recovery};
 
 /// `skep recover`.

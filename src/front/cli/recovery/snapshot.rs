@@ -11,10 +11,10 @@ use crate::base::sys::files::RealDisk;
 use crate::base::types::{Code, Kind};
 use crate::consensus::store::{SnapshotDecoder, State};
 use crate::consensus::wal::{SnapshotFile, WalError};
-use crate::front::cli::common::args::Common;
-use crate::front::cli::common::exit::{Ended, Exit, Failure};
-use crate::front::cli::common::output::Output;
-use crate::front::cli::common::unlock_key;
+use crate::front::command::args::Common;
+use crate::front::command::exit::{Ended, Exit, Failure};
+use crate::front::command::output::Output;
+use crate::front::command::unlock_key;
 use crate::node::repair::data_keys;
 
 /// `skep snapshot inspect`.
@@ -98,7 +98,7 @@ fn show(out: &mut Output, mut value: Value, state: &State) -> Result<(), Failure
     }));
     lines.extend(kinds.map(|kind| format!("  {kind}  {} objects, {} bytes", state.count(kind), state.bytes(kind))));
     for line in lines {
-        out.line(&crate::front::cli::common::escape::clean(&line))?;
+        out.line(&crate::front::command::escape::clean(&line))?;
     }
     Ok(())
 }

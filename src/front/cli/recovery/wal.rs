@@ -12,10 +12,10 @@ use crate::base::sys::files::RealDisk;
 use crate::base::types::Code;
 use crate::consensus::wal::repair::{CutOff, Plan};
 use crate::consensus::wal::{Found, WalError, inspect};
-use crate::front::cli::common::exit::{Ended, Exit, Failure};
-use crate::front::cli::common::output::{Output, Written};
-use crate::front::cli::common::question;
-use crate::front::cli::common::unlock_key::{self, UnlockArgs};
+use crate::front::command::exit::{Ended, Exit, Failure};
+use crate::front::command::output::{Output, Written};
+use crate::front::command::question;
+use crate::front::command::unlock_key::{self, UnlockArgs};
 use crate::node::repair::{self, Repair};
 
 /// `skep wal`.

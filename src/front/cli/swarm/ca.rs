@@ -14,13 +14,13 @@ use crate::base::types::api::{
     Answer, Call, NewRoot, QueryKind, RootCaReport, RootCertificate, RotationNode, RotationReport, Write,
 };
 use crate::base::types::object::Standing;
-use crate::front::cli::common::args::{Common, WriteArgs};
-use crate::front::cli::common::context::{CommandContext, unexpected};
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::{Ended, Exit, Failure};
-use crate::front::cli::common::nodes::resolve_all;
-use crate::front::cli::common::output::{Output, Written, table, tell};
-use crate::front::cli::common::text::TextFile;
+use crate::front::command::args::{Common, WriteArgs};
+use crate::front::command::context::{CommandContext, unexpected};
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{Ended, Exit, Failure};
+use crate::front::command::nodes::resolve_all;
+use crate::front::command::output::{Output, Written, table, tell};
+use crate::front::command::text::TextFile;
 use crate::transport::client::SshTarget;
 use crate::transport::client::{given_root, own_root};
 

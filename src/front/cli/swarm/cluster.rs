@@ -9,12 +9,12 @@ use super::unlock;
 use crate::base::types::api::{Autolock, Write};
 use crate::base::types::object::Kind;
 use crate::base::types::workload::wire::WorkloadWrite;
-use crate::front::cli::common::args::{VersionArg, WriteArgs, boolean};
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::exit::{DONE, Ended, Failure};
-use crate::front::cli::common::output::{tell, tell_first};
-use crate::front::cli::common::parse;
-use crate::front::cli::common::steps::{inspect, milliseconds, show_written, write_and_show};
+use crate::front::command::args::{VersionArg, WriteArgs, boolean};
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::{tell, tell_first};
+use crate::front::command::parse;
+use crate::front::command::steps::{inspect, milliseconds, show_written, write_and_show};
 use crate::front::syntax::values;
 
 #[derive(Clone, Debug, Subcommand)]

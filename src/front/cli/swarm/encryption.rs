@@ -14,11 +14,11 @@ use crate::base::types::object::{Node, NodeState};
 use crate::base::types::workload::tunnel::{Encryption, Settings};
 use crate::base::types::workload::wire::{EncryptionChange, WorkloadWrite};
 use crate::base::types::{Code, Kind, NodeId, Object, Revision};
-use crate::front::cli::common::args::boolean;
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::Failure;
-use crate::front::cli::common::output::{tell, warn};
+use crate::front::command::args::boolean;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::{tell, warn};
 use crate::manager::encryption::{carries_traffic, faults, laggards, lasting_obstacle, peer, refuse_if_any};
 use crate::transport::client::Written;
 

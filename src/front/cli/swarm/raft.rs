@@ -9,12 +9,12 @@ use crate::base::sys::time::monotonic;
 use crate::base::types::MemberRole;
 use crate::base::types::api::{Admin, Answer, Call, QueryKind, RaftReport, RaftState};
 use crate::base::types::duration::short_duration;
-use crate::front::cli::common::context::{CommandContext, unexpected};
-use crate::front::cli::common::exit::{DONE, Ended, Failure};
-use crate::front::cli::common::nodes::resolve_self;
-use crate::front::cli::common::output::{table, tell, warn, word};
-use crate::front::cli::daemon::shutdown;
 use crate::front::cli::recovery::bundle;
+use crate::front::command::context::{CommandContext, unexpected};
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::nodes::resolve_self;
+use crate::front::command::output::{table, tell, warn, word};
+use crate::front::daemon::shutdown;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum RaftCommand {

@@ -9,13 +9,13 @@ use crate::base::types::api::Write;
 use crate::base::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
 use crate::base::types::object::{Annotations, ConfigSpec, Driver, Kind, SecretSpec, Sensitive};
 use crate::base::types::workload::wire::WorkloadWrite;
-use crate::front::cli::common::args::{LsArgs, ObjectArg, ObjectsArg, RmArgs, VersionArg, WriteArgs, keyword};
-use crate::front::cli::common::context::{CommandContext, read_data};
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::{Ended, Failure};
-use crate::front::cli::common::output::warn;
-use crate::front::cli::common::steps::{inspect, ls, pairs, rm, show_written, write_and_show};
-use crate::front::cli::common::{labels, parse};
+use crate::front::command::args::{LsArgs, ObjectArg, ObjectsArg, RmArgs, VersionArg, WriteArgs, keyword};
+use crate::front::command::context::{CommandContext, read_data};
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{Ended, Failure};
+use crate::front::command::output::warn;
+use crate::front::command::steps::{inspect, ls, pairs, rm, show_written, write_and_show};
+use crate::front::command::{labels, parse};
 use crate::front::syntax::values;
 
 #[derive(Clone, Debug, Subcommand)]

@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 
 use crate::base::types::api::{Answer, CertificateReport, QueryKind, RaftState, StatusReport};
 use crate::base::types::duration::short_duration;
-use crate::front::cli::common::context::{CommandContext, unexpected};
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::{Ended, Exit};
-use crate::front::cli::common::output::{micros, table, word};
+use crate::front::command::context::{CommandContext, unexpected};
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{Ended, Exit};
+use crate::front::command::output::{micros, table, word};
 
 /// `skep status`.
 pub fn status(context: &mut CommandContext) -> Ended {

@@ -14,11 +14,11 @@ use crate::base::sys::time::wall_ms;
 use crate::base::types::api::{Answer, QueryKind, Write};
 use crate::base::types::object::{Kind, Sensitive};
 use crate::base::types::{Code, Object, ObjectId, Role, Timestamp};
-use crate::front::cli::common::args::{LsArgs, ObjectsArg, RoleArg, WriteArgs};
-use crate::front::cli::common::context::{CommandContext, unexpected};
-use crate::front::cli::common::exit::{Ended, Exit, Failure};
-use crate::front::cli::common::steps::{ids, inspect, list, milliseconds, pairs};
-use crate::front::cli::common::{objects, parse, several};
+use crate::front::command::args::{LsArgs, ObjectsArg, RoleArg, WriteArgs};
+use crate::front::command::context::{CommandContext, unexpected};
+use crate::front::command::exit::{Ended, Exit, Failure};
+use crate::front::command::steps::{ids, inspect, list, milliseconds, pairs};
+use crate::front::command::{objects, parse, several};
 use crate::front::syntax::values;
 
 #[derive(Clone, Debug, Subcommand)]

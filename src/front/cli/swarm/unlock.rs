@@ -8,10 +8,10 @@ use crate::base::sys::entropy::OsEntropy;
 use crate::base::types::api::{Answer, Call, QueryKind, UnlockRequest, Write};
 use crate::base::types::object::Sensitive;
 use crate::base::types::{Code, Revision};
-use crate::front::cli::common::args::WriteArgs;
-use crate::front::cli::common::context::{CommandContext, unexpected};
-use crate::front::cli::common::exit::{Ended, Exit, Failure};
-use crate::front::cli::common::output::tell_first;
+use crate::front::command::args::WriteArgs;
+use crate::front::command::context::{CommandContext, unexpected};
+use crate::front::command::exit::{Ended, Exit, Failure};
+use crate::front::command::output::tell_first;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum UnlockKeyCommand {
@@ -127,9 +127,9 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::front::cli::common::output::Output;
     use crate::front::cli::grammar::{Cli, Command};
     use crate::front::cli::swarm::cluster::cluster;
+    use crate::front::command::output::Output;
     use crate::node::{Config, Node};
 
     #[test]

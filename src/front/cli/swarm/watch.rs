@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 use crate::base::types::api::{Action, Answer, Filter, QueryKind, WatchItem, WatchRequest};
 use crate::base::types::object::Kind;
 use crate::base::types::{Code, Object, Revision};
-use crate::front::cli::common::context::{CommandContext, unexpected};
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::{DONE, Ended, Failure};
-use crate::front::cli::common::output::{Written, is_read};
-use crate::front::cli::common::{objects, parse};
 use crate::front::cli::workload::service::rows;
+use crate::front::command::context::{CommandContext, unexpected};
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::{Written, is_read};
+use crate::front::command::{objects, parse};
 
 #[derive(Clone, Debug, Args)]
 pub struct WatchArgs {

@@ -18,12 +18,12 @@ use crate::base::types::workload::stream::VolumeAction;
 use crate::base::types::workload::volumes::VolumeSummary;
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, Kind, NodeId, Object};
-use crate::front::cli::common::args::WriteArgs;
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::{DONE, Ended, Failure};
-use crate::front::cli::common::output::warn;
-use crate::front::cli::common::question;
+use crate::front::command::args::WriteArgs;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::warn;
+use crate::front::command::question;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum VolumeCommand {

@@ -23,10 +23,10 @@ use crate::base::types::object::{
 };
 use crate::base::types::workload::MAX_DESIRED_TASKS;
 use crate::base::types::{Code, Kind, ObjectId, Role, Status};
-use crate::front::cli::common::args::Common;
-use crate::front::cli::common::context::{CommandContext, unexpected};
-use crate::front::cli::common::exit::{Exit, Failure};
-use crate::front::cli::common::output::{Output, tell};
+use crate::front::command::args::Common;
+use crate::front::command::context::{CommandContext, unexpected};
+use crate::front::command::exit::{Exit, Failure};
+use crate::front::command::output::{Output, tell};
 use crate::manager::settings::duration::label_ms;
 use crate::transport::client::{Client, ClientError};
 

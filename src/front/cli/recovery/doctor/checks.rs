@@ -4,7 +4,7 @@ use super::facts::{DirFacts, Facts, JOINING, ManagerFacts, NoReport};
 use crate::base::types::MemberRole;
 use crate::base::types::api::{DiskLevel, DiskSpace, MemberReport, StatusReport};
 use crate::base::types::duration::short_duration;
-use crate::front::cli::common::exit::Exit;
+use crate::front::command::exit::Exit;
 use crate::manager::control::{OUTLIVED, even_managers};
 use crate::node::DUPLICATE_STATE;
 

@@ -14,12 +14,12 @@ use crate::base::sys::time::wall_ms;
 use crate::base::types::api::{Answer, Call, Diagnosis, MemberReport, QueryKind, RaftState, StatusReport};
 use crate::base::types::{Code, Status};
 use crate::consensus::wal::Found;
-use crate::front::cli::common::args::Common;
-use crate::front::cli::common::context;
-use crate::front::cli::common::exit::Failure;
-use crate::front::cli::daemon::install::OPTIONS_FILE;
-use crate::front::cli::daemon::run::STOPPED_FILE;
 use crate::front::cli::recovery::wal;
+use crate::front::command::args::Common;
+use crate::front::command::context;
+use crate::front::command::exit::Failure;
+use crate::front::daemon::run::STOPPED_FILE;
+use crate::front::install::OPTIONS_FILE;
 use crate::node::{repair, retired_logs};
 use crate::transport::client::Client;
 use crate::worker::docker::Discovery;
@@ -436,7 +436,7 @@ mod tests {
 
     use super::*;
     use crate::base::types::api::Admin;
-    use crate::front::cli::common::output::Output;
+    use crate::front::command::output::Output;
     use crate::node::{Config, Node};
 
     #[test]

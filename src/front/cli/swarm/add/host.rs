@@ -4,9 +4,9 @@ use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 
 use crate::base::types::Code;
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::Failure;
-use crate::front::cli::daemon::install::{progress, refusal};
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::front::install::{progress, refusal};
 use crate::transport::client::{SSH_FAILED, SshStage, SshUser};
 
 pub struct Host<'a> {

@@ -2,8 +2,8 @@
 
 use std::io::{self, IsTerminal as _};
 
-use crate::front::cli::common::exit::Failure;
-use crate::front::cli::daemon::install::refusal;
+use crate::front::command::exit::Failure;
+use crate::front::install::refusal;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Machine {

@@ -13,10 +13,10 @@ use crate::base::types::workload::pushed::{self, ImageSummary};
 use crate::base::types::workload::stream::Request;
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, Timestamp};
-use crate::front::cli::common::args::Common;
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::exit::{DONE, Ended, Failure};
-use crate::front::cli::common::output::Output;
+use crate::front::command::args::Common;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::Output;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ImageCommand {

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use crate::base::types::workload::network::OVERLAY_DRIVER;
-use crate::front::cli::common::args::WriteArgs;
-use crate::front::cli::common::format::FormatArg;
-use crate::front::cli::common::parse::{self, FilterTerm};
+use crate::front::command::args::WriteArgs;
+use crate::front::command::format::FormatArg;
+use crate::front::command::parse::{self, FilterTerm};
 use crate::front::syntax::values;
 
 #[derive(Clone, Debug, Subcommand)]

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use super::args::ContainerArgs;
 use crate::base::http::{Body, Request, Response, encode_path};
 use crate::base::types::Code;
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::{DONE, Ended, Failure};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::docker_api::SOCKET_FILE;
 use crate::transport::client::{SshTarget, connect_unix};
 

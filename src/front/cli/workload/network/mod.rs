@@ -15,14 +15,14 @@ use crate::base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
 use crate::base::types::workload::tunnel::{Encryption, Settings};
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, Kind, Object};
-use crate::front::cli::common::args::WriteArgs;
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::exit::{DONE, Ended, Failure};
-use crate::front::cli::common::format::rows;
-use crate::front::cli::common::objects::SHORT_ID;
-use crate::front::cli::common::output::warn;
-use crate::front::cli::common::steps::{ids, pairs};
-use crate::front::cli::common::{parse, several};
+use crate::front::command::args::WriteArgs;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::format::rows;
+use crate::front::command::objects::SHORT_ID;
+use crate::front::command::output::warn;
+use crate::front::command::steps::{ids, pairs};
+use crate::front::command::{parse, several};
 use crate::manager::settings;
 
 pub fn network(context: &mut CommandContext, command: &NetworkCommand) -> Ended {

@@ -21,12 +21,12 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::object::Task;
 use crate::base::types::workload::stream::{ExecSpec, Message, TaskAction, exit_code_of_failed_start};
 use crate::base::types::{Code, Status};
-use crate::front::cli::common::args::{Common, boolean};
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::exit::Failure;
-use crate::front::cli::common::output::{Output, tell};
-use crate::front::cli::common::terminal::{self, RawMode};
 use crate::front::cli::workload::service::cannot;
+use crate::front::command::args::{Common, boolean};
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::{Output, tell};
+use crate::front::command::terminal::{self, RawMode};
 use crate::transport::client::of_manager;
 use crate::transport::stream::{Stream, unexpected};
 

@@ -16,10 +16,10 @@ use crate::base::sys::thread;
 use crate::base::types::object::Task;
 use crate::base::types::workload::stream::{Message, TaskAction};
 use crate::base::types::{Code, Status};
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::exit::{Ended, Exit, Failure};
-use crate::front::cli::common::output::warn;
 use crate::front::cli::workload::service::cannot;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{Ended, Exit, Failure};
+use crate::front::command::output::warn;
 use crate::transport::client::{Dialer, of_manager};
 use crate::transport::stream::{join_socket, unexpected};
 

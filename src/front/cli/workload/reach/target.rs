@@ -3,9 +3,9 @@
 use crate::base::types::Code;
 use crate::base::types::object::TaskState;
 use crate::base::types::workload::{TaskFilter, TaskSummary};
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::Failure;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
 
 pub struct Target {
     pub task: TaskSummary,

@@ -13,11 +13,11 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGWINCH};
 
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::size::binary_size;
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::{DONE, Ended, Failure};
-use crate::front::cli::common::output::{table, warn};
-use crate::front::cli::common::terminal::{self, RawMode};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::{table, warn};
+use crate::front::command::terminal::{self, RawMode};
 use crate::transport::client::{Figures, UsageReport, UsageSampler};
 
 #[derive(Clone, Debug, Args)]

@@ -4,10 +4,10 @@ use clap::{Args, Subcommand};
 
 use super::spec::{CreateFlags, UpdateFlags};
 use crate::base::types::object::TaskState;
-use crate::front::cli::common::args::{LsArgs, VersionArg, WriteArgs};
-use crate::front::cli::common::exit::Failure;
-use crate::front::cli::common::format::FormatArg;
-use crate::front::cli::common::parse::{self, FilterTerm};
+use crate::front::command::args::{LsArgs, VersionArg, WriteArgs};
+use crate::front::command::exit::Failure;
+use crate::front::command::format::FormatArg;
+use crate::front::command::parse::{self, FilterTerm};
 use crate::front::syntax::values;
 
 #[derive(Clone, Debug, Subcommand)]

@@ -10,12 +10,12 @@ use crate::base::sys::time::monotonic;
 use crate::base::types::object::ServiceSpec;
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, ObjectId, Revision};
-use crate::front::cli::common::args::WriteArgs;
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::Failure;
-use crate::front::cli::common::output::{tell, warn};
-use crate::front::cli::daemon::install::firewall::warn_of_closed_ports;
+use crate::front::command::args::WriteArgs;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::{tell, warn};
+use crate::front::install::firewall::warn_of_closed_ports;
 use crate::manager::control::workload::login;
 use crate::transport::client::Written;
 

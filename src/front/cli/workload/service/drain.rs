@@ -7,8 +7,8 @@ use super::{WaitArgs, cannot};
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
 use crate::base::types::workload::TaskFilter;
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::exit::Failure;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
 use crate::transport::client::Client;
 
 /// Waits until every task on the node has ended.

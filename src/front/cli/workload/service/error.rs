@@ -1,10 +1,10 @@
-//! Exit code 7. [`Exit`](crate::front::cli::common::exit::Exit) is a released, exhaustive enum and cannot gain a variant for it.
+//! Exit code 7. [`Exit`](crate::front::command::exit::Exit) is a released, exhaustive enum and cannot gain a variant for it.
 
 use serde_json::{Value, json};
 
 use crate::base::types::ObjectId;
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::Failure;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
 
 /// Why a command failed.
 #[derive(Debug)]

@@ -15,9 +15,9 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::Revision;
 use crate::base::types::object::{Service, Task, TaskState};
 use crate::base::types::workload::{Reason, TaskFilter, TaskSummary};
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::output::{tell, warn};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::output::{tell, warn};
 
 /// Watches one service.
 pub struct FailureWatch {

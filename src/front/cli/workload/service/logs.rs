@@ -13,11 +13,11 @@ use time::macros::format_description;
 use super::args::LogArgs;
 use crate::base::types::ObjectId;
 use crate::base::types::workload::{LogLine, LogStream, TaskFilter};
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::escape::is_unsafe;
-use crate::front::cli::common::exit::Failure;
-use crate::front::cli::common::objects::SHORT_ID;
-use crate::front::cli::common::output::{Output, Written, is_read, warn};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::is_unsafe;
+use crate::front::command::exit::Failure;
+use crate::front::command::objects::SHORT_ID;
+use crate::front::command::output::{Output, Written, is_read, warn};
 use crate::transport::client::{Client, LogEvent, LogOptions};
 
 /// Prints the lines of the tasks that match.

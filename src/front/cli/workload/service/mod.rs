@@ -22,11 +22,11 @@ pub use error::CommandError;
 pub use read::node_ps;
 
 use crate::base::types::workload::TaskFilter;
-use crate::front::cli::common::args::Common;
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::{Exit, Failure};
-use crate::front::cli::common::output::Output;
+use crate::front::command::args::Common;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{Exit, Failure};
+use crate::front::command::output::Output;
 
 /// `skep service`.
 pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result<Exit, CommandError> {
@@ -58,7 +58,7 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
             read::tasks(&mut open()?, TaskFilter { services: services.clone(), ..TaskFilter::default() }, list)?;
         }
         ServiceCommand::Inspect { services } => {
-            return Ok(crate::front::cli::common::several::show(&mut open()?, services, read::service_document)?);
+            return Ok(crate::front::command::several::show(&mut open()?, services, read::service_document)?);
         }
         ServiceCommand::Why(arg) => why::service(&mut open()?, &arg.service)?,
         ServiceCommand::Logs { service, options } => {
@@ -74,7 +74,7 @@ pub fn task(context: &mut CommandContext, command: &TaskCommand) -> Result<Exit,
     match command {
         TaskCommand::Ls(args) => read::tasks(context, TaskFilter::default(), args)?,
         TaskCommand::Inspect { tasks } => {
-            return crate::front::cli::common::several::show(context, tasks, read::task_document);
+            return crate::front::command::several::show(context, tasks, read::task_document);
         }
         TaskCommand::Why(arg) => why::task(context, &arg.task)?,
         TaskCommand::Logs { task, options } => {

@@ -2,8 +2,8 @@
 
 use crate::base::types::object::ServiceSpec;
 use crate::base::types::workload::volumes::{self, VolumeSummary};
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::output::warn;
+use crate::front::command::context::CommandContext;
+use crate::front::command::output::warn;
 
 /// Whether a new service has a local volume that nothing keeps its tasks with.
 pub fn is_loose(spec: &ServiceSpec) -> bool {

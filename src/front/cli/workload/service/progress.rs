@@ -4,8 +4,8 @@ use std::io::{IsTerminal as _, Write as _, stderr};
 use std::time::Duration;
 
 use crate::base::sys::time::{Instant, monotonic};
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::output::tell;
+use crate::front::command::escape::clean;
+use crate::front::command::output::tell;
 
 pub struct Progress {
     style: Style,

@@ -13,13 +13,13 @@ use crate::base::types::object::{Node, NodeState, TaskState};
 use crate::base::types::workload::capabilities::ExecutorState;
 use crate::base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
 use crate::base::types::{Kind, NodeId, Object};
-use crate::front::cli::common::args::LsArgs;
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::exit::Failure;
-use crate::front::cli::common::nodes::resolve_self;
-use crate::front::cli::common::output::word;
-use crate::front::cli::common::steps::ids;
-use crate::front::cli::common::{format, objects, parse};
+use crate::front::command::args::LsArgs;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
+use crate::front::command::nodes::resolve_self;
+use crate::front::command::output::word;
+use crate::front::command::steps::ids;
+use crate::front::command::{format, objects, parse};
 
 pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failure> {
     let filter = parse::filters(&args.filter)?;
@@ -236,7 +236,7 @@ const MAX_NAMED_NODES: usize = 32;
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::front::cli::common::parse::FilterTerm;
+    use crate::front::command::parse::FilterTerm;
 
     #[test]
     fn a_filter_narrows_the_labels_of_the_scope_and_never_replaces_them() {

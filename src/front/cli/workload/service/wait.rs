@@ -13,9 +13,9 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::object::{Service, TaskState, UpdateState};
 use crate::base::types::workload::{Convergence, ServiceSummary, TaskFilter, TaskSummary};
 use crate::base::types::{Code, ObjectId, Revision};
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::exit::{Exit, Failure};
-use crate::front::cli::common::output::warn;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{Exit, Failure};
+use crate::front::command::output::warn;
 use crate::manager::{scheduler, settings};
 use crate::transport::client::{Client, ClientError};
 

@@ -10,9 +10,9 @@ use super::{cannot, logs};
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
 use crate::base::types::workload::{Explanation, Reason, TaskFilter, TaskSummary};
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::escape::clean;
-use crate::front::cli::common::exit::Failure;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
 
 /// The end of one task's output.
 #[derive(Serialize)]

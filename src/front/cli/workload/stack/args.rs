@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::front::cli::common::args::LsArgs;
-use crate::front::cli::common::format::FormatArg;
 use crate::front::cli::workload::service::{LogArgs, TaskListArgs, WaitArgs};
+use crate::front::command::args::LsArgs;
+use crate::front::command::format::FormatArg;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum StackCommand {

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use super::args::FileArgs;
 use crate::base::types::{Code, Status};
-use crate::front::cli::common::context::read_data;
-use crate::front::cli::common::exit::Failure;
-use crate::front::cli::common::text::TextFile;
 use crate::front::cli::workload::service::spec::environment;
+use crate::front::command::context::read_data;
+use crate::front::command::exit::Failure;
+use crate::front::command::text::TextFile;
 use crate::front::stack::{Dialect, Files, Input, MAX_FILE_BYTES, Project, Source, Warnings};
 
 /// `name` is the stack's, if the command has one.

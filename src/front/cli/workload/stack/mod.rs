@@ -12,12 +12,12 @@ use super::service::{CommandError, cannot, logs, read};
 use crate::base::types::Code;
 use crate::base::types::api::Filter;
 use crate::base::types::workload::{ServiceSummary, TaskFilter};
-use crate::front::cli::common::args::Common;
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::exit::{Exit, Failure};
-use crate::front::cli::common::format::{FormatArg, rows};
-use crate::front::cli::common::output::{Output, warn};
-use crate::front::cli::common::parse::FilterTerm;
+use crate::front::command::args::Common;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{Exit, Failure};
+use crate::front::command::format::{FormatArg, rows};
+use crate::front::command::output::{Output, warn};
+use crate::front::command::parse::FilterTerm;
 use crate::front::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
 
 pub use args::StackCommand;

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::invalid;
-use crate::front::cli::common::exit::Failure;
-use crate::front::cli::common::text::TextFile;
+use crate::front::command::exit::Failure;
+use crate::front::command::text::TextFile;
 
 /// The variables of `files` and then those of `flags`, as `NAME=VALUE`. Later ones override earlier ones.
 pub fn variables(files: &[PathBuf], flags: &[String], warnings: &mut Vec<String>) -> Result<Vec<String>, Failure> {

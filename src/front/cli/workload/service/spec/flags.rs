@@ -11,7 +11,7 @@ use crate::base::types::object::{
     Ulimit, UpdateOrder,
 };
 use crate::base::types::workload::devices::Device;
-use crate::front::cli::common::parse;
+use crate::front::command::parse;
 use crate::front::syntax::mounts;
 use crate::front::syntax::ports::{self, Ports};
 use crate::front::syntax::values::{self, FileReference, Words};

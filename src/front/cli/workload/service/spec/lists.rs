@@ -10,7 +10,7 @@ use crate::base::types::object::{
     ConfigReference, ContainerSpec, DnsConfig, EndpointSpec, FileTarget, GenericResource, Placement,
     ResourceRequirements, ResourceReservations, SecretReference, ServiceSpec,
 };
-use crate::front::cli::common::exit::Failure;
+use crate::front::command::exit::Failure;
 use crate::front::syntax::ports::Ports;
 use crate::front::syntax::values::{self, FileReference};
 use crate::manager::settings::limits;

@@ -21,7 +21,7 @@ pub use flags::{CreateFlags, UpdateFlags};
 use crate::base::types::Code;
 use crate::base::types::object::{ContainerSpec, Runtime, ServiceSpec};
 use crate::base::types::workload::devices::HostAccess;
-use crate::front::cli::common::exit::Failure;
+use crate::front::command::exit::Failure;
 use crate::manager::settings::limits;
 
 /// The spec of a new service, and warnings for the user. Reads the files that the flags name.

@@ -3,7 +3,7 @@
 use crate::base::types::ObjectId;
 use crate::base::types::object::{NetworkAttachmentConfig, ServiceSpec};
 use crate::base::types::workload::network::BRIDGE_NETWORK;
-use crate::front::cli::common::exit::Failure;
+use crate::front::command::exit::Failure;
 use crate::front::syntax::values::{fields, pair};
 use crate::manager::settings::warnings::BRIDGE_WITH_OTHERS;
 

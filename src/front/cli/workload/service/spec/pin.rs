@@ -7,8 +7,8 @@ use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::{ContainerSpec, Runtime, ServiceSpec};
 use crate::base::types::workload::image::{added_digest, is_pinned, pinned};
-use crate::front::cli::common::context::CommandContext;
-use crate::front::cli::common::exit::Failure;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
 use crate::worker::image::resolve_digest;
 
 /// Whether `SKEP_RESOLVE_IMAGE=never` turns the look-ups in registries off, as on a machine that reaches no registry.

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::invalid;
 use crate::base::types::base64;
 use crate::base::types::object::Sensitive;
-use crate::front::cli::common::exit::Failure;
-use crate::front::cli::common::text::TextFile;
+use crate::front::command::exit::Failure;
+use crate::front::command::text::TextFile;
 use crate::worker::image::{Reference, entries_for, stored_registry_auth};
 
 /// The value of `ContainerSpec::registry_auth` for `image`.

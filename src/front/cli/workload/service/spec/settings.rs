@@ -6,7 +6,7 @@ use crate::base::types::object::{
     ContainerSpec, Driver, EndpointSpec, HealthConfig, Placement, ResourceLimits, ResourceRequirements,
     ResourceReservations, RestartPolicy, ServiceMode, ServiceSpec, UpdateConfig,
 };
-use crate::front::cli::common::exit::Failure;
+use crate::front::command::exit::Failure;
 
 impl Settings {
     pub(super) fn apply(&self, spec: &mut ServiceSpec) -> Result<(), Failure> {

@@ -1,0 +1,199 @@
+//! Reads the unlock key: from a file, a descriptor, a credential of the service manager, or a terminal.
+
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Read, Write as _};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
+use zeroize::Zeroizing;
+
+use super::exit::Failure;
+use super::text::{TextFile, open_descriptor};
+use crate::base::pki::{UNLOCK_KEY_PREFIX, UnlockKey};
+use crate::base::types::Code;
+
+/// Where to read the unlock key. It is never an argument, because arguments are visible in `ps`.
+#[derive(Clone, Debug, Default, Args)]
+pub struct UnlockArgs {
+    /// The file that holds the unlock key, or `-` for standard input; read only when the manager is locked
+    #[arg(long, value_name = "FILE|-", conflicts_with = "unlock_key_fd")]
+    pub unlock_key_file: Option<PathBuf>,
+    /// The open file descriptor to read the unlock key from
+    #[arg(long, value_name = "N")]
+    pub unlock_key_fd: Option<u32>,
+}
+
+/// The name of the credential that systemd hands to the service (systemd.exec(5), `LoadCredentialEncrypted=`).
+const CREDENTIAL: &str = "skep-unlock-key";
+/// An unlock key has 52 characters; a file that is much longer is another file.
+const MAX_BYTES: usize = 1024;
+
+/// The unlock key that a command was given: in a file, through a descriptor, or by the service manager. Nobody is asked.
+pub fn given(args: &UnlockArgs) -> Result<Option<UnlockKey>, Failure> {
+    let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
+    let (file, shown) = match (&args.unlock_key_file, args.unlock_key_fd) {
+        (Some(path), _) if path == Path::new("-") => return read(&mut io::stdin().lock(), "standard input").map(Some),
+        (Some(path), _) => (File::open(path), path.display().to_string()),
+        (None, Some(descriptor)) => (open_descriptor(descriptor), format!("descriptor {descriptor}")),
+        (None, None) => match credentials.map(|dir| dir.join(CREDENTIAL)).filter(|path| path.exists()) {
+            Some(path) => (File::open(&path), path.display().to_string()),
+            None => return Ok(None),
+        },
+    };
+    let mut file =
+        file.map_err(|error| Failure::internal(format!("cannot read the unlock key from {shown}: {error}")))?;
+    read(&mut file, &shown).map(Some)
+}
+
+/// As [`given`]; a person at a terminal is asked if there is none and the directory is locked.
+pub fn given_or_asked(args: &UnlockArgs, dir: &Path) -> Result<Option<UnlockKey>, Failure> {
+    if !crate::node::is_locked(dir) {
+        return Ok(None);
+    }
+    match given(args)? {
+        None if io::stdin().is_terminal() => ask().map(Some),
+        given => Ok(given),
+    }
+}
+
+/// The key on standard input, or what a person types there unseen.
+fn ask() -> Result<UnlockKey, Failure> {
+    let stdin = io::stdin();
+    if !stdin.is_terminal() {
+        return read(&mut stdin.lock(), "standard input");
+    }
+    let _ = write!(io::stderr(), "Unlock key: ");
+    let _ = io::stderr().flush();
+    let typed = {
+        let _quiet = Quiet::begin(&stdin)
+            .map_err(|error| Failure::internal(format!("cannot turn off the terminal's echo: {error}")))?;
+        type_line(&mut stdin.lock())
+    };
+    let _ = writeln!(io::stderr());
+    let typed = typed.ok_or_else(|| Failure::refused(Code::FailedPrecondition, "no unlock key was typed"))?;
+    parse(&typed, "what was typed")
+}
+
+/// A terminal that shows nothing and hands over each byte, signals' too, so that it is put right whatever is typed.
+struct Quiet<T: AsFd> {
+    terminal: T,
+    before: Termios,
+}
+
+impl<T: AsFd> Quiet<T> {
+    fn begin(terminal: T) -> io::Result<Self> {
+        let before = tcgetattr(&terminal)?;
+        let mut quiet = before.clone();
+        quiet.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
+        tcsetattr(&terminal, OptionalActions::Flush, &quiet)?;
+        Ok(Self { terminal, before })
+    }
+}
+
+impl<T: AsFd> Drop for Quiet<T> {
+    fn drop(&mut self) {
+        let _ = tcsetattr(&self.terminal, OptionalActions::Flush, &self.before);
+    }
+}
+
+/// What terminals send for Ctrl-C, Ctrl-D, the two keys that erase, and Ctrl-U.
+const INTERRUPT: u8 = 0x03;
+const END: u8 = 0x04;
+const ERASE: u8 = 0x7f;
+const BACKSPACE: u8 = 0x08;
+const KILL: u8 = 0x15;
+
+/// A line from a terminal that hands over each byte; `None` when it was given up.
+fn type_line(input: &mut impl Read) -> Option<Zeroizing<Vec<u8>>> {
+    let mut line = Zeroizing::new(Vec::with_capacity(MAX_BYTES));
+    loop {
+        let mut byte = [0; 1];
+        if input.read(&mut byte).ok()? == 0 {
+            return None;
+        }
+        match byte[0] {
+            b'\n' | b'\r' => return Some(line),
+            INTERRUPT | END => return None,
+            ERASE | BACKSPACE => drop(line.pop()),
+            KILL => line.clear(),
+            byte if line.len() < MAX_BYTES => line.push(byte),
+            _ => {}
+        }
+    }
+}
+
+fn read(input: &mut impl Read, shown: &str) -> Result<UnlockKey, Failure> {
+    let mut text = Zeroizing::new(Vec::with_capacity(MAX_BYTES + 1));
+    input
+        .take(MAX_BYTES as u64)
+        .read_to_end(&mut text)
+        .map_err(|error| Failure::internal(format!("cannot read the unlock key from {shown}: {error}")))?;
+    parse(&text, shown)
+}
+
+/// Nothing of the text is in the failure: it may be a key with a typing error.
+fn parse(text: &[u8], shown: &str) -> Result<UnlockKey, Failure> {
+    let parsed = TextFile::decode(shown.to_owned(), text).ok().map(|file| file.value().trim().parse::<UnlockKey>());
+    let why = match parsed {
+        Some(Ok(key)) => return Ok(key),
+        Some(Err(error)) => error.to_string(),
+        None => "it is not text".to_owned(),
+    };
+    let message = format!("{shown} holds no unlock key: {why}");
+    Err(Failure::refused(Code::InvalidArgument, message)
+        .with_hint(format!("give the key that `skep unlock-key show` prints: {UNLOCK_KEY_PREFIX}…")))
+}
+
+/// The key for `skep unlock`.
+pub fn key_to_unlock_with(args: &UnlockArgs) -> Result<UnlockKey, Failure> {
+    let attempted = || "cannot unlock this manager".to_owned();
+    let key = match given(args) {
+        Ok(Some(key)) => Ok(key),
+        Ok(None) => ask(),
+        Err(failure) => Err(failure),
+    };
+    key.map_err(|failure| failure.while_attempting(attempted))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::front::command::exit::Exit;
+
+    const TEXT: &str = "SWMKEY-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8";
+
+    #[test]
+    fn a_key_is_read_from_a_file_and_nothing_of_another_text_is_shown() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("key");
+        let attempt = |text: &str| {
+            std::fs::write(&path, text).unwrap();
+            given(&UnlockArgs { unlock_key_file: Some(path.clone()), unlock_key_fd: None })
+        };
+        assert_eq!(attempt(&format!("{TEXT}\n")).unwrap().unwrap().to_text().as_str(), TEXT);
+        assert_eq!(attempt(&format!("\u{feff}\r\n{TEXT} \r\n\r\n")).unwrap().unwrap().to_text().as_str(), TEXT);
+        let failure = attempt(&TEXT[..50]).unwrap_err();
+        assert_eq!(failure.exit, Exit::Refused);
+        assert!(!failure.text().contains("AAECAw") && failure.hint.contains("unlock-key show"), "{failure:?}");
+        assert_eq!(attempt(&"x".repeat(5000)).unwrap_err().exit, Exit::Refused);
+        let missing = UnlockArgs { unlock_key_file: Some(dir.path().join("none")), unlock_key_fd: None };
+        assert_eq!(given(&missing).unwrap_err().exit, Exit::Internal);
+    }
+
+    #[test]
+    fn a_typed_line_is_mended_and_given_up_as_on_any_terminal() {
+        let check = |typed: &[u8], expected: Option<&[u8]>| {
+            assert_eq!(type_line(&mut &typed[..]).as_deref().map(Vec::as_slice), expected, "{typed:?}");
+        };
+        check(b"abc\n", Some(b"abc"));
+        check(b"abd\x7fc\r", Some(b"abc"));
+        check(b"xyz\x15abc\n", Some(b"abc"));
+        check(b"\x08\n", Some(b""));
+        check(b"abc\x03", None);
+        check(b"abc\x04", None);
+        check(b"abc", None);
+    }
+}

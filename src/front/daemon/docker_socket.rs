@@ -1,0 +1,99 @@
+//! Opens the Docker API of `skep run`.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::lifecycle::{self, Daemon, Options};
+use super::socket_links::{self, SocketLinks};
+use crate::front::command::exit::Failure;
+use crate::front::docker_api::{self, Containers, SOCKET_FILE};
+use crate::node::{self, SocketName};
+
+/// The socket of a node's Docker API. Dropping it removes the file, if it was made.
+pub struct DockerSocket {
+    path: PathBuf,
+    /// `--docker-socket` was given, so a failure to listen is fatal.
+    is_named: bool,
+    is_listening: bool,
+    links: SocketLinks,
+}
+
+impl DockerSocket {
+    pub fn new(flag: Option<&Path>, data_dir: &Path) -> Self {
+        let path = flag.map_or_else(|| data_dir.join(SOCKET_FILE), Path::to_owned);
+        Self { path: absolute(&path), is_named: flag.is_some(), is_listening: false, links: SocketLinks::default() }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Starts a node, and serves the Docker API beside it.
+    ///
+    /// A socket outside the data directory is bound first, so that a bad path leaves no new swarm behind. One inside is bound
+    /// when the node holds the directory's lock: once it has started, or waits for a person.
+    pub fn start_node(
+        &mut self,
+        options: Options,
+        tasks: node::Options,
+        containers: Containers,
+        while_waiting: &mut dyn FnMut(&str),
+    ) -> Result<Arc<dyn Daemon>, Failure> {
+        let control_socket = options.socket.clone().unwrap_or_else(|| options.data_dir.join("skep.sock"));
+        let is_outside = !self.path.starts_with(absolute(&options.data_dir));
+        // The data directory is closed to the group.
+        let group = options.socket_group.clone().filter(|_| is_outside);
+        let dir = options.data_dir.clone();
+        socket_links::remove_stale(&dir);
+        let sockets = [
+            (crate::front::command::context::SOCKET_FILE, absolute(&control_socket)),
+            (SOCKET_FILE, self.path.clone()),
+        ];
+        let api = docker_api::Options::new(control_socket, group.is_some(), containers);
+        let mut pending = Some(api.refusing_exec(tasks.streams.refuses_exec));
+        if let Some(api) = pending.take_if(|_| is_outside) {
+            self.listen(group.as_deref(), api)?;
+        }
+        let mut listen = || {
+            pending.take().map_or(Ok(()), |api| self.listen(group.as_deref(), api))?;
+            sockets.iter().for_each(|(name, socket)| self.links.add(dir.join(name), socket));
+            Ok(())
+        };
+        let mut listening = Ok(());
+        let daemon = lifecycle::start(options, tasks, &mut |what| {
+            listening = listening.clone().and(listen());
+            while_waiting(what);
+        })?;
+        listening.and(listen()).map(|()| daemon)
+    }
+
+    fn listen(&mut self, group: Option<&str>, api: docker_api::Options) -> Result<(), Failure> {
+        let name = SocketName { noun: "the Docker API's socket", flag: "--docker-socket" };
+        match node::bind_private_socket(&self.path, group, name) {
+            Ok(listener) => {
+                self.is_listening = true;
+                docker_api::serve(listener, api)
+                    .map_err(|error| Failure::internal(format!("cannot start a thread: {error}")))
+            }
+            Err(error) if self.is_named => Err(error.into()),
+            // The node worked without this socket before there was one.
+            Err(error) => {
+                warn!("{}: {}; the node runs without the Docker API ({})", error.what, error.why, error.hint);
+                Ok(())
+            }
+        }
+    }
+}
+
+impl Drop for DockerSocket {
+    fn drop(&mut self) {
+        if self.is_listening {
+            // The next start replaces a file that is left.
+            let _ = std::fs::remove_file(&self.path);
+        }
+    }
+}
+
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}

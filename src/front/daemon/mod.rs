@@ -1,0 +1,34 @@
+//! The processes of a node: `skep run` and `skep shim`, and the commands that systemd and ssh run beside them.
+//!
+//! The logger, the signal handlers and the service manager's notifications are set up here and nowhere else: a program
+//! that embeds a node has its own.
+//!
+//! A part may import only from parts above it.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `logger` | the daemon's logger |
+//! | `notify` | messages to the service manager |
+//! | `socket_links` | links from the default paths of the sockets |
+//! | `lifecycle` | starts and stops the node |
+//! | `docker_socket` | opens the Docker API |
+//! | `executors` | the flags that choose how tasks run |
+//! | `args` | the other flags of `run` |
+//! | `run` | signals, logger and service manager around the node |
+//! | `start` | `skep run` |
+//! | `shim` | `skep shim` |
+//! | `dial_stdio` | `skep dial-stdio`, the far end of `--socket ssh://` |
+//! | `shutdown` | `skep shutdown` |
+
+pub mod args;
+pub mod dial_stdio;
+pub mod docker_socket;
+pub mod executors;
+pub mod lifecycle;
+pub mod logger;
+pub mod notify;
+pub mod run;
+pub mod shim;
+pub mod shutdown;
+pub mod socket_links;
+pub mod start;

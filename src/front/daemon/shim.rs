@@ -1,0 +1,60 @@
+//! `skep shim`.
+
+use std::path::Path;
+
+use clap::Args;
+
+use super::logger;
+use crate::base::types::Code;
+use crate::front::command::args::Common;
+use crate::front::command::context::data_dir;
+use crate::front::command::exit::{Ended, Exit, Failure};
+use crate::node;
+use crate::worker::docker;
+use crate::worker::network::firewall;
+use crate::worker::shim::layout::Layout;
+use crate::worker::shim::{self, ServeOptions};
+
+#[derive(Clone, Debug, Args)]
+pub struct ShimArgs {
+    /// Stop the shim and all tasks of the data directory, and wait until they have ended
+    #[arg(long, conflicts_with_all = ["stay", "connected"])]
+    stop: bool,
+    /// Keep running without tasks and without a daemon, as under a service manager
+    #[arg(long)]
+    stay: bool,
+    /// Standard input is a connection to the daemon
+    #[arg(long, hide = true)]
+    connected: bool,
+}
+
+/// `skep shim`.
+pub fn run(common: &Common, args: &ShimArgs) -> Ended {
+    let dir = data_dir(common)?;
+    logger::install(if args.stop { log::LevelFilter::Warn } else { log::LevelFilter::Info });
+    let (verb, result) = match args.stop {
+        true => ("stop", stop_all(&dir)),
+        false => ("run", shim::serve(&dir, ServeOptions { is_connected: args.connected, stays: args.stay })),
+    };
+    result.map(|()| Exit::Done).map_err(|error| {
+        let failure = match error.kind() {
+            std::io::ErrorKind::AddrInUse => Failure::refused(Code::FailedPrecondition, error.to_string())
+                .with_hint("`skep shim --stop` stops it and its tasks"),
+            _ => Failure::internal(error.to_string()),
+        };
+        failure.while_attempting(|| format!("cannot {verb} the shim of {}", dir.display()))
+    })
+}
+
+/// A daemon that runs keeps its containers. Processes are stopped even if the engine does not answer.
+fn stop_all(data_dir: &Path) -> std::io::Result<()> {
+    let lock = docker::has_records(data_dir).then(|| node::lock_data_dir(data_dir).ok()).flatten();
+    let removed = lock.map_or(Ok(()), |_lock| docker::remove_containers(data_dir));
+    // Stopping the shim may change the working directory.
+    let data_dir = std::path::absolute(data_dir)?;
+    shim::stop(&data_dir).and(removed)?;
+    if !docker::has_records(&data_dir) {
+        firewall::remove(&Layout::of(&data_dir).network());
+    }
+    Ok(())
+}

@@ -1,0 +1,56 @@
+//! `skep shutdown`: stops the tasks of a node whose machine is about to go down.
+
+use std::process::Command;
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::base::sys::time::monotonic;
+use crate::base::types::Code;
+use crate::front::command::args::Common;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::Output;
+
+#[derive(Clone, Debug, Args)]
+pub struct ShutdownArgs {
+    /// Do nothing unless systemd is shutting the machine down
+    #[arg(long, hide = true)]
+    if_system_stops: bool,
+}
+
+/// `skep shutdown`.
+pub fn run(common: &Common, args: &ShutdownArgs, out: Output) -> Ended {
+    if args.if_system_stops && !is_system_stopping() {
+        return DONE;
+    }
+    let mut context = CommandContext::open(common, out)?;
+    stop_tasks(&mut context).map_err(|it| it.while_attempting(|| "cannot stop this node's tasks".to_owned()))?;
+    match context.out.json {
+        true => context.out.document(&json!({ "node_id": context.client.hello().node_id }))?,
+        false => context.out.line("the tasks have stopped; this node takes new ones after a restart of its daemon")?,
+    };
+    context.out.flush().and(DONE)
+}
+
+/// Returns when the tasks have ended. Without `--timeout`, only their grace periods limit the wait.
+pub fn stop_tasks(context: &mut CommandContext) -> Result<(), Failure> {
+    let deadline = monotonic() + context.timeout;
+    while !context.client.shut_down(context.timeout)? {
+        if context.is_limited && monotonic() >= deadline {
+            return Err(Failure::refused(Code::DeadlineExceeded, "some are still in their grace period")
+                .with_hint("they go on stopping; repeat the command to wait for them"));
+        }
+        std::thread::sleep(POLL);
+    }
+    Ok(())
+}
+
+const POLL: Duration = Duration::from_millis(100);
+
+/// Whether systemd is shutting the machine down.
+fn is_system_stopping() -> bool {
+    let shown = Command::new("systemctl").args(["show", "--property=SystemState", "--value"]).output();
+    shown.is_ok_and(|shown| shown.stdout.trim_ascii() == b"stopping")
+}

@@ -1,0 +1,188 @@
+//! Opens the swarm's own ports in the machine's ufw or firewalld, and closes them again.
+//!
+//! A new node gets its rules unasked, and an existing one only on request. From then on they follow the node's flags. A rule that
+//! the operator has made is neither changed nor removed.
+//!
+//! Published ports stay the operator's to open, so [`warn_of_closed_ports`] says what to type.
+//!
+//! Not here: the forwarding of the packets of containers (`worker::network`).
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use self::program::{Action, Firewall};
+use self::rules::Rule;
+pub use self::rules::Source;
+use super::options::Flags;
+use super::sudo::as_root;
+use crate::base::sys::lookup;
+use crate::base::types::object::{EndpointSpec, PortConfig, Protocol, PublishMode};
+use crate::front::command::context::{CommandContext, SYSTEM_DATA_DIR};
+use crate::front::command::exit::Failure;
+use crate::front::command::output::warn;
+use crate::front::command::{address, advertise};
+use crate::node;
+use crate::transport::client::SshTarget;
+use crate::worker::executor::container::protocol_name;
+use crate::worker::shim;
+
+mod program;
+mod rules;
+
+/// What skep has done to a firewall.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Opened {
+    firewall: Firewall,
+    /// Where the swarm's nodes are.
+    sources: BTreeSet<Source>,
+    /// The ports of other programs in the range of task ports.
+    spared: BTreeSet<u16>,
+    wanted: BTreeSet<Rule>,
+    /// The wanted rules that the firewall did not have.
+    added: BTreeSet<Rule>,
+}
+
+impl Opened {
+    pub fn is_closed(&self) -> bool {
+        self.wanted.is_empty()
+    }
+
+    /// Removes skep's rules. The next [`Plan::follow`] adds them again.
+    pub fn close(&mut self) -> Result<(), Failure> {
+        self.wanted.clear();
+        self.firewall.change(Action::Remove, &std::mem::take(&mut self.added))
+    }
+}
+
+/// A change of the firewall.
+pub struct Plan {
+    pub opened: Opened,
+    add: BTreeSet<Rule>,
+    remove: Option<(Firewall, BTreeSet<Rule>)>,
+}
+
+impl Plan {
+    /// Opens all that is closed, for the node's neighbours and `further` sources. `None` if no firewall is active.
+    pub fn open(before: Option<&Opened>, flags: &Flags, further: &[Source]) -> Result<Option<Self>, Failure> {
+        let own = own_addresses(flags);
+        let Some((firewall, _)) = Firewall::active(link_of(&own).as_deref(), &own) else { return Ok(None) };
+        let subnets = node::addresses().unwrap_or_default().into_iter().filter(|it| own.contains(&it.addr()));
+        let managers = flags.get("join").map(resolve).unwrap_or_default().into_iter().map(Source::from);
+        let earlier = before.iter().flat_map(|it| &it.sources);
+        let sources = subnets.filter_map(Source::of_neighbours).chain(managers).chain(earlier.chain(further).copied());
+        let mut spared = &rules::used_task_ports(flags) - &shim::assigned_ports(Path::new(SYSTEM_DATA_DIR));
+        spared.extend(before.iter().flat_map(|it| &it.spared));
+        let sources = Source::merged(sources);
+        let wanted = rules::wanted(flags, &sources, &spared);
+        let opened = Opened { firewall, sources, spared, wanted, added: BTreeSet::new() };
+        Self::towards(before, opened, &BTreeSet::new()).map(Some)
+    }
+
+    /// Follows a change of the flags, or `further` sources. A rule that the operator has deleted does not come back.
+    pub fn follow(before: &Opened, flags: &Flags, further: &[Source]) -> Result<Option<Self>, Failure> {
+        let sources = Source::merged(before.sources.iter().chain(further).copied());
+        let wanted = rules::wanted(flags, &sources, &before.spared);
+        if wanted == before.wanted {
+            return Ok(None);
+        }
+        Self::towards(Some(before), Opened { sources, wanted, ..before.clone() }, &before.wanted).map(Some)
+    }
+
+    fn towards(before: Option<&Opened>, mut opened: Opened, settled: &BTreeSet<Rule>) -> Result<Self, Failure> {
+        let add = opened.firewall.lacking(&opened.wanted - settled)?;
+        let kept =
+            before.filter(|it| it.firewall == opened.firewall).map(|it| &it.added & &opened.wanted).unwrap_or_default();
+        opened.added = &kept | &add;
+        Ok(Self { opened, add, remove: before.map(|it| (it.firewall.clone(), &it.added - &kept)) })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.add.is_empty() && self.remove.as_ref().is_none_or(|(_, rules)| rules.is_empty())
+    }
+
+    /// Returns lines for the operator.
+    pub fn apply(&self) -> Result<Vec<String>, Failure> {
+        let firewall = &self.opened.firewall;
+        firewall.change(Action::Add, &self.add)?;
+        let mut lines =
+            Vec::from_iter(rules::describe(&self.add).map(|ports| format!("opened in {firewall}: {ports}")));
+        if let Some((former, rules)) = &self.remove {
+            former.change(Action::Remove, rules)?;
+            lines.extend(rules::describe(rules).map(|ports| format!("removed from {former}: {ports}")));
+        }
+        Ok(lines)
+    }
+
+    pub fn undo(&self) -> Result<(), Failure> {
+        self.opened.firewall.change(Action::Remove, &self.add)?;
+        self.remove.iter().try_for_each(|(former, rules)| former.change(Action::Add, rules))
+    }
+
+    /// What stays closed, and what to type.
+    pub fn advice(&self) -> [String; 2] {
+        let (admit, allow) = (admit_command("ADDRESS"), self.opened.firewall.allow_command("80/tcp"));
+        [
+            format!("for a node at any other address, run here: {admit}"),
+            format!("for each published port, such as that of `-p 80:80`, run here: {allow}"),
+        ]
+    }
+}
+
+pub fn admit_command(address: &str) -> String {
+    as_root(&format!("skep install --open-firewall {address}"))
+}
+
+/// Warns of each ingress port that this machine's firewall has no rule for. Only root on a node can ask its firewall.
+pub fn warn_of_closed_ports<'a>(context: &CommandContext, endpoints: impl IntoIterator<Item = &'a EndpointSpec>) {
+    let of = |port: &PortConfig| {
+        let number = u16::try_from(port.published_port).ok().filter(|number| *number > 0)?;
+        (port.publish_mode == PublishMode::Ingress && port.protocol != Protocol::Sctp)
+            .then_some((number, port.protocol))
+    };
+    let ports = BTreeSet::from_iter(endpoints.into_iter().flat_map(|endpoint| &endpoint.ports).filter_map(of));
+    if ports.is_empty() || !rustix::process::geteuid().is_root() || SshTarget::parse(&context.socket).is_some() {
+        return;
+    }
+    let Some((firewall, listing)) = Firewall::active(link_of(&own_addresses(&Flags::default())).as_deref(), &[]) else {
+        return;
+    };
+    for (number, protocol) in
+        ports.into_iter().filter(|(number, protocol)| !firewall.mentions(&listing, *number, *protocol))
+    {
+        let port = format!("{number}/{}", protocol_name(protocol));
+        let command = firewall.allow_command(&port);
+        let remedy = format!("to let other machines in, run on each node with that firewall: {command}");
+        warn(context.out.json, &format!("{firewall} has no rule for {port}; {remedy}"));
+    }
+}
+
+/// Those at which other nodes reach this one, as the daemon will choose them.
+fn own_addresses(flags: &Flags) -> Vec<IpAddr> {
+    let (local, first) = (advertise::interfaces(), node::first_advertised(Path::new(SYSTEM_DATA_DIR)));
+    let mut named =
+        [flags.get("advertise"), flags.get("listen"), first.as_deref()].into_iter().flatten().flat_map(resolve);
+    match named.find(|ip| local.contains(ip)) {
+        Some(ip) => vec![ip],
+        None => advertise::first_candidates(
+            flags.get("listen").unwrap_or_default(),
+            flags.get("join").map(complete).as_deref(),
+        ),
+    }
+}
+
+fn link_of(addresses: &[IpAddr]) -> Option<String> {
+    node::link_addresses().ok()?.into_iter().find(|it| addresses.contains(&it.ip)).map(|it| it.link)
+}
+
+fn resolve(address: &str) -> Vec<IpAddr> {
+    lookup::socket_addresses(&complete(address)).into_iter().flatten().map(|it| it.ip()).collect()
+}
+
+/// `HOST:PORT`. The daemon says what is wrong with an address, and warns of a URL.
+fn complete(text: &str) -> String {
+    let bare = text.split_once("://").map_or(text, |(_, rest)| rest.trim_end_matches('/'));
+    address::complete("", bare, Some(address::DEFAULT_PORT), false).unwrap_or_default()
+}

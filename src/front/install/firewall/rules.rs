@@ -1,0 +1,209 @@
+//! Which ports a node opens, and to whom.
+//!
+//! TLS and WireGuard authenticate the other end, so their ports are open to all. VXLAN and the ports of tasks do not, so they
+//! are open only to where the swarm's nodes are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+use std::{fmt, fs};
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::complete;
+use crate::base::types::object::Protocol;
+use crate::base::types::workload::{addresses, tunnel};
+use crate::front::command::address;
+use crate::front::install::options::Flags;
+use crate::worker::executor::container::protocol_name;
+
+/// Admits packets to a range of ports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Rule {
+    /// `None` for everybody.
+    pub from: Option<Source>,
+    pub first: u16,
+    pub last: u16,
+    pub protocol: Protocol,
+}
+
+impl Rule {
+    /// The port, or both ends with a separator.
+    pub fn ports(&self, separator: char) -> String {
+        if self.first == self.last { self.first.to_string() } else { format!("{}{separator}{}", self.first, self.last) }
+    }
+}
+
+/// An address or a subnet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Source(IpNet);
+
+impl Source {
+    /// The subnet of one of this machine's addresses, unless it is public. A hoster's other customers share a public one.
+    pub(super) fn of_neighbours(own: IpNet) -> Option<Self> {
+        let is_private = NOT_PUBLIC.iter().flat_map(|it| it.parse::<IpNet>()).any(|it| it.contains(&own.trunc()));
+        (is_private && own.prefix_len() < own.max_prefix_len()).then(|| Self(own.trunc()))
+    }
+
+    /// Without those that another contains, and those that name no other machine.
+    pub(super) fn merged(sources: impl Iterator<Item = Self>) -> BTreeSet<Self> {
+        let is_remote = |it: &Self| !it.0.addr().is_loopback() && !it.0.addr().is_unspecified();
+        let all = BTreeSet::from_iter(sources.filter(is_remote));
+        all.iter().filter(|it| !all.iter().any(|other| other != *it && other.0.contains(&it.0))).copied().collect()
+    }
+
+    pub(super) const fn is_ipv4(self) -> bool {
+        matches!(self.0, IpNet::V4(_))
+    }
+}
+
+impl From<IpAddr> for Source {
+    fn from(ip: IpAddr) -> Self {
+        Self(ip.to_canonical().into())
+    }
+}
+
+impl FromStr for Source {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)) {
+            Ok(network) if network.addr().is_unspecified() => {
+                Err("these ports must not be open to everybody".to_owned())
+            }
+            Ok(network) if network == network.trunc() => Ok(Self(network)),
+            Ok(network) => {
+                Err(format!("write {} for the subnet, or {} for one address", network.trunc(), network.addr()))
+            }
+            Err(_) => Err("expected IP addresses and subnets, such as 10.0.5.7,10.0.6.0/24".to_owned()),
+        }
+    }
+}
+
+impl TryFrom<String> for Source {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Source> for String {
+    fn from(source: Source) -> Self {
+        source.to_string()
+    }
+}
+
+/// One address has no prefix length, as ufw lists it.
+impl fmt::Display for Source {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.prefix_len() == self.0.max_prefix_len() { self.0.addr().fmt(out) } else { self.0.fmt(out) }
+    }
+}
+
+/// A worker gets the port of a manager too, because it may be promoted.
+pub fn wanted(flags: &Flags, sources: &BTreeSet<Source>, spared: &BTreeSet<u16>) -> BTreeSet<Rule> {
+    let listen = flags.get("listen").map(complete).unwrap_or_default();
+    if listen.starts_with("localhost:") || listen.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback()) {
+        return BTreeSet::new();
+    }
+    let one = |from, port, protocol| Rule { from, first: port, last: port, protocol };
+    let mut rules = BTreeSet::from([one(None, address::port(&listen).unwrap_or(address::DEFAULT_PORT), Protocol::Tcp)]);
+    if flags.get("executor") == Some("none") {
+        return rules;
+    }
+    let tunnel_port = flags.get("tunnel-port").and_then(|port| port.parse().ok()).unwrap_or(tunnel::DEFAULT_PORT);
+    rules.insert(one(None, tunnel_port, Protocol::Udp));
+    let ports = Vec::from_iter(task_ports(flags).filter(|port| !spared.contains(port)));
+    for from in sources.iter().copied().map(Some) {
+        rules.insert(one(from, VXLAN_PORT, Protocol::Udp));
+        for run in ports.chunk_by(|port, next| port + 1 == *next) {
+            let (first, last) = (run[0], run[run.len() - 1]);
+            rules.extend([Protocol::Tcp, Protocol::Udp].map(|protocol| Rule { from, first, last, protocol }));
+        }
+    }
+    rules
+}
+
+/// The ports in the range of task ports on which a program listens, such as MongoDB's 27017.
+pub fn used_task_ports(flags: &Flags) -> BTreeSet<u16> {
+    let tables =
+        ["tcp", "tcp6", "udp", "udp6"].into_iter().flat_map(|name| fs::read_to_string(format!("/proc/net/{name}")));
+    let range = task_ports(flags);
+    tables.flat_map(|table| listening_ports(&table)).filter(|port| range.contains(port)).collect()
+}
+
+/// Those of the sockets without a peer in a table of `/proc/net`.
+fn listening_ports(table: &str) -> Vec<u16> {
+    let port = |line: &str| {
+        let [_, local, remote, ..] = *line.split_whitespace().collect::<Vec<_>>() else { return None };
+        u16::from_str_radix(local.rsplit_once(':')?.1, 16).ok().filter(|_| remote.ends_with(":0000"))
+    };
+    table.lines().filter_map(port).collect()
+}
+
+fn task_ports(flags: &Flags) -> RangeInclusive<u16> {
+    let given = flags.get("task-ports").and_then(|range| range.split_once('-'));
+    given
+        .and_then(|(first, last)| Some(first.parse().ok()?..=last.parse().ok()?))
+        .unwrap_or(addresses::DEFAULT_TASK_PORTS)
+}
+
+/// One text for each source.
+pub fn describe(rules: &BTreeSet<Rule>) -> impl Iterator<Item = String> + use<> {
+    let mut ports = BTreeMap::<_, Vec<String>>::new();
+    for rule in rules {
+        ports.entry(rule.from).or_default().push(format!("{}/{}", rule.ports('-'), protocol_name(rule.protocol)));
+    }
+    ports
+        .into_iter()
+        .map(|(from, ports)| format!("{} for {}", ports.join(" "), from.map_or("everybody".to_owned(), String::from)))
+}
+
+const VXLAN_PORT: u16 = 4789;
+/// Private (RFC 1918, RFC 4193), shared (RFC 6598), and for documentation and tests (RFC 5737, RFC 2544, RFC 3849).
+const NOT_PUBLIC: [&str; 10] = [
+    "10.0.0.0/8",
+    "172.16.0.0/12",
+    "192.168.0.0/16",
+    "fc00::/7",
+    "100.64.0.0/10",
+    "192.0.2.0/24",
+    "198.51.100.0/24",
+    "203.0.113.0/24",
+    "198.18.0.0/15",
+    "2001:db8::/32",
+];
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn check(flags: &str, own: &str, further: &[&str], spared: &[u16]) -> Vec<String> {
+        let flags = Flags::of_run(shlex::split(flags).unwrap()).unwrap();
+        let sources = further.iter().map(|it| it.parse().unwrap()).chain(Source::of_neighbours(own.parse().unwrap()));
+        describe(&wanted(&flags, &Source::merged(sources), &spared.iter().copied().collect())).collect()
+    }
+
+    #[test]
+    fn ports_without_authentication_are_open_only_to_a_private_subnet_and_to_named_nodes() {
+        let (all, nodes) = ("4242/tcp 4243/udp for everybody", "4789/udp 20000-29999/tcp 20000-29999/udp for");
+        assert_eq!(check("", "10.0.0.7/24", &["10.0.0.1"], &[]), [all, &format!("{nodes} 10.0.0.0/24")]);
+        assert_eq!(check("", "11.0.0.7/20", &[], &[]), [all]);
+        assert_eq!(check("", "11.0.0.7/20", &["11.0.0.1", "127.0.0.1"], &[]), [all, &format!("{nodes} 11.0.0.1")]);
+        assert!("0.0.0.0/0".parse::<Source>().is_err() && "10.0.0.7/24".parse::<Source>().is_err());
+    }
+
+    #[test]
+    fn the_rules_follow_the_flags_and_spare_the_ports_of_other_programs() {
+        let flags = "--listen 10.0.0.7:5000 --tunnel-port 5001 --task-ports 7-10";
+        let nodes = "7/tcp 7/udp 9-10/tcp 9-10/udp 4789/udp for 10.0.0.0/24";
+        assert_eq!(check(flags, "10.0.0.7/24", &[], &[8]), ["5000/tcp 5001/udp for everybody", nodes]);
+        assert_eq!(check("--executor none", "10.0.0.7/24", &[], &[]), ["4242/tcp for everybody"]);
+        assert!(check("--listen 127.0.0.1", "10.0.0.7/24", &[], &[]).is_empty());
+    }
+}

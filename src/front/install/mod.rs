@@ -1,0 +1,104 @@
+//! A node as a service of systemd: `skep install`, `skep uninstall` and `skep node add`.
+//!
+//! `install` compares the machine with what it should be, and changes the difference. That one path is a first installation,
+//! an upgrade, a change of flags, and the takeover of a node that was installed by hand.
+//!
+//! | file | has |
+//! |---|---|
+//! | `plan` | the daemon's flags, from the stored and the given ones |
+//! | `apply` | the steps of an installation, and their rollback |
+//! | `options`, `units` | the contents of the options file and of the units |
+//! | `exceptions` | the files that make needrestart and the network managers leave skep alone |
+//! | `firewall` | the swarm's ports in ufw or firewalld |
+//! | `registries` | the settings for registries that `node add` brings |
+//! | `packages`, `sudo` | missing packages, and the link that `sudo skep` needs |
+//! | `record` | what `uninstall` must know of all that |
+//! | `changes` | writes that can be undone |
+//! | `systemd`, `requirements` | questions to the machine |
+//! | `uninstall` | `skep uninstall` |
+//!
+//! Invariants: a running shim is never restarted, so no task is. The binary keeps its path, because the shim executes that path
+//! in an upgrade. The options of a member have `--existing`. A join token is in no argument of a program that is started here.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::base::types::Code;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::tell;
+use crate::front::daemon::args::RunArgs;
+
+mod apply;
+mod changes;
+mod exceptions;
+pub mod firewall;
+pub mod options;
+mod packages;
+mod plan;
+mod record;
+pub mod registries;
+mod requirements;
+mod sudo;
+mod systemd;
+mod uninstall;
+mod units;
+
+pub use apply::{admit_nodes, install};
+pub use uninstall::uninstall;
+
+#[derive(Clone, Debug, Args)]
+// `--http` may be among the stored flags.
+#[command(mut_arg("ui", |ui| ui.requires(clap::builder::Resettable::Reset)))]
+pub struct InstallArgs {
+    /// Open the control socket and the Docker socket to this group, which is created if needed; its members can run
+    /// anything as root
+    #[arg(long, value_name = "GROUP", conflicts_with = "socket_group")]
+    group: Option<String>,
+    /// Install the packages that containers need, without asking
+    #[arg(long)]
+    install_packages: bool,
+    /// Open the swarm's ports in ufw or firewalld, as the first installation does; also for nodes at these addresses or in
+    /// these subnets
+    #[arg(long, value_name = "CIDR,...", num_args = 0..=1, value_delimiter = ',')]
+    open_firewall: Option<Vec<firewall::Source>>,
+    /// Leave the firewall as it is
+    #[arg(long, conflicts_with = "open_firewall")]
+    no_firewall: bool,
+    /// The file that `skep node add` has brought
+    #[arg(long, value_name = "FILE", hide = true)]
+    registry_settings: Option<PathBuf>,
+    #[command(flatten)]
+    run: RunArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct UninstallArgs {
+    /// Also leave the swarm, and delete the data directory, the options and the volumes that skep has created here
+    #[arg(long)]
+    purge: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+    /// Go on if the swarm may lose its majority, or if the container engine does not answer
+    #[arg(long)]
+    force: bool,
+}
+
+/// Progress is for people. With `--json`, standard error has only warnings and the error.
+pub fn progress(json: bool, step: &str) {
+    if !json {
+        tell(step);
+    }
+}
+
+pub fn refusal(why: impl Into<String>, hint: impl Into<String>) -> Failure {
+    Failure::refused(Code::FailedPrecondition, why).with_hint(hint)
+}
+
+const CONFIG_DIR: &str = "/etc/skep";
+pub const OPTIONS_FILE: &str = "/etc/skep/options";
+/// Exists only until the node has joined.
+const TOKEN_FILE: &str = "/etc/skep/token";
+/// This program, also after its file was replaced.
+pub const OWN_BINARY: &str = "/proc/self/exe";

@@ -1,0 +1,175 @@
+//! What tasks will need of the machine. Nothing here fails an installation: a node without containers still runs processes.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::options::Flags;
+use super::packages::Package;
+use crate::front::command::context::SYSTEM_DATA_DIR;
+use crate::node;
+use crate::worker::executor::choice::ContainerKind;
+use crate::worker::network::sandbox::passage;
+
+#[derive(Debug, Default)]
+pub struct Missing {
+    pub packages: Vec<Package>,
+    /// For what no package gives.
+    pub warnings: Vec<String>,
+}
+
+/// `root` is the machine's `/`.
+pub fn missing(flags: &Flags, root: &Path) -> Missing {
+    let (machine, mut missing) = (Machine(root), Missing::default());
+    if flags.get("executor") != Some("none") && machine.lacks_memory_controller() {
+        missing.warnings.push(NO_MEMORY_CONTROLLER.to_owned());
+    }
+    match machine.container_kind(flags) {
+        None => return missing,
+        Some(ContainerKind::Engine) => {
+            let remedy = machine.engine_remedy(flags);
+            missing.warnings.extend(remedy.map(|remedy| format!("this node cannot run containers yet: {remedy}")));
+        }
+        Some(ContainerKind::Builtin) => {
+            missing.packages.extend(machine.missing_runtime());
+            missing.warnings.extend(machine.is_user_namespace().then(|| USER_NAMESPACE.to_owned()));
+            let chains = if root == Path::new("/") { passage::closed_chains() } else { Vec::new() };
+            for chain in chains {
+                missing.warnings.push(format!("{chain} will cut containers off: {}", chain.remedy()));
+            }
+        }
+    }
+    let tools = [("ip", Package::Iproute), ("nft", Package::Nftables)].into_iter();
+    missing.packages.extend(tools.filter(|(program, _)| !machine.has(program)).map(|(_, package)| package));
+    missing
+}
+
+struct Machine<'a>(&'a Path);
+
+impl Machine<'_> {
+    /// What the daemon will choose once nothing is missing.
+    fn container_kind(&self, flags: &Flags) -> Option<ContainerKind> {
+        let (socket, data_dir) = (flags.get("engine-socket"), self.path(SYSTEM_DATA_DIR));
+        let has_engine =
+            || self.has_engine_socket() || self.has("dockerd") || self.has("podman") || self.path(SNAP).exists();
+        match flags.get("containers").unwrap_or("auto").to_ascii_lowercase().as_str() {
+            _ if flags.get("executor").is_some_and(|names| !names.contains("docker")) => None,
+            "builtin" => Some(ContainerKind::Builtin),
+            kind if kind == "none" || socket == Some("none") => None,
+            "engine" => Some(ContainerKind::Engine),
+            _ => ContainerKind::load(&data_dir).or_else(|| {
+                let is_builtin = socket.is_none() && !has_engine() && node::has_current_defaults(&data_dir);
+                Some(if is_builtin { ContainerKind::Builtin } else { ContainerKind::Engine })
+            }),
+        }
+    }
+
+    fn engine_remedy(&self, flags: &Flags) -> Option<&'static str> {
+        match flags.get("engine-socket").map(|path| path.trim_start_matches("unix://")) {
+            Some(path) => (!self.path(path).exists()).then_some("start the engine that --engine-socket names"),
+            None if self.has_engine_socket() => None,
+            None if self.has("dockerd") => Some("run `systemctl enable --now docker`"),
+            None if self.has("podman") => Some("run `systemctl enable --now podman.socket`"),
+            None if self.path(SNAP).exists() => Some("run `snap start docker`"),
+            None => Some("install the package docker.io or podman, or give `--containers builtin`"),
+        }
+    }
+
+    /// crun, unless the distribution's is too old or the machine has cgroups of version 1, which crun may refuse.
+    fn missing_runtime(&self) -> Option<Package> {
+        let release = self.read("/etc/os-release");
+        let has_old_crun = OLD_CRUN.iter().any(|name| release.contains(&format!("_CODENAME={name}")));
+        let fits_crun = !has_old_crun && self.path(CONTROLLERS).exists();
+        match (self.has("crun"), self.has("runc")) {
+            (false, false) => Some(if fits_crun { Package::Crun } else { Package::Runc }),
+            (true, false) if has_old_crun => Some(Package::Runc),
+            _ => None,
+        }
+    }
+
+    fn lacks_memory_controller(&self) -> bool {
+        match fs::read_to_string(self.path(CONTROLLERS)) {
+            Ok(controllers) => !controllers.split_whitespace().any(|name| name == "memory"),
+            Err(_) => self.read("/proc/cgroups").lines().any(|line| line.starts_with("memory") && line.ends_with('0')),
+        }
+    }
+
+    /// The first namespace maps every id to itself.
+    fn is_user_namespace(&self) -> bool {
+        let map = self.read("/proc/self/uid_map");
+        !map.is_empty() && !map.split_whitespace().eq(["0", "0", "4294967295"])
+    }
+
+    fn has_engine_socket(&self) -> bool {
+        ["/run/docker.sock", "/run/podman/podman.sock"].iter().any(|socket| self.path(socket).exists())
+    }
+
+    fn has(&self, program: &str) -> bool {
+        SERVICE_PATH.iter().any(|dir| self.path(dir).join(program).is_file())
+    }
+
+    fn read(&self, path: &str) -> String {
+        fs::read_to_string(self.path(path)).unwrap_or_default()
+    }
+
+    fn path(&self, path: &str) -> PathBuf {
+        self.0.join(path.trim_start_matches('/'))
+    }
+}
+
+/// Where systemd has a service look for programs.
+const SERVICE_PATH: [&str; 6] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
+const SNAP: &str = "/snap/bin/docker";
+/// It exists only with cgroups of version 2.
+const CONTROLLERS: &str = "/sys/fs/cgroup/cgroup.controllers";
+/// Debian 11 and Ubuntu 22.04 have crun 0.17, and Ubuntu 20.04 has none.
+const OLD_CRUN: [&str; 3] = ["bullseye", "focal", "jammy"];
+const NO_MEMORY_CONTROLLER: &str = "memory limits have no effect, because the kernel's memory controller is off: add \
+    cgroup_enable=memory to the kernel's command line (/boot/firmware/cmdline.txt on a Raspberry Pi), and reboot";
+const USER_NAMESPACE: &str = "this machine is a user namespace, such as an unprivileged LXC guest, where built-in containers \
+    may not start: use a virtual machine, install Docker here, or give `--containers none`";
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    /// `files` are `PATH` or `PATH:CONTENTS`. Returns the packages, and then the warnings.
+    fn check(flags: &str, files: &[&str]) -> String {
+        let root = tempfile::tempdir().unwrap();
+        for file in
+            ["sys/fs/cgroup/cgroup.controllers:cpu memory", "proc/self/uid_map:  0  0 4294967295\n"].iter().chain(files)
+        {
+            let (path, contents) = file.split_once(':').unwrap_or((file, ""));
+            fs::create_dir_all(root.path().join(path).parent().unwrap()).unwrap();
+            match contents.strip_prefix("->") {
+                Some(target) => std::os::unix::fs::symlink(target, root.path().join(path)).unwrap(),
+                None => fs::write(root.path().join(path), contents).unwrap(),
+            }
+        }
+        let found = missing(&Flags::of_run(shlex::split(flags).unwrap()).unwrap(), root.path());
+        format!("{:?}{}", found.packages, found.warnings.join("\n"))
+    }
+
+    #[test]
+    fn an_engine_or_the_flags_decide_which_packages_are_missing() {
+        assert_eq!(check("", &[]), "[Crun, Iproute, Nftables]");
+        assert_eq!(check("", &["bin/runc", "bin/ip"]), "[Nftables]");
+        assert_eq!(check("", &["run/docker.sock", "bin/ip"]), "[Nftables]");
+        assert_eq!(check("--containers builtin", &["run/docker.sock", "bin/ip", "bin/nft"]), "[Crun]");
+        assert_eq!(check("", &["etc/os-release:VERSION_CODENAME=jammy", "bin/ip", "bin/nft"]), "[Runc]");
+        assert_eq!([check("--executor process", &[]), check("--containers none", &[])], ["[]", "[]"]);
+    }
+
+    #[test]
+    fn a_stopped_engine_matters_only_to_a_node_that_uses_it() {
+        let files = ["bin/dockerd", "bin/crun", "bin/ip", "bin/nft", "var/lib/skep/container-executor:->builtin"];
+        assert!(check("", &files[..4]).ends_with("run `systemctl enable --now docker`"));
+        assert_eq!(check("", &files), "[]");
+    }
+
+    #[test]
+    fn a_kernel_that_limits_containers_is_named() {
+        assert!(check("", &["sys/fs/cgroup/cgroup.controllers:cpu pids"]).contains("cgroup_enable=memory"));
+        assert!(check("", &["proc/self/uid_map:0 100000 65536"]).contains("user namespace"));
+    }
+}

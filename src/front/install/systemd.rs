@@ -1,0 +1,142 @@
+//! Calls of `systemctl` and `journalctl`.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+
+use rustix::fs::{FlockOperation, flock};
+
+use super::refusal;
+use super::units::{DAEMON, UNIT_DIR, Unit};
+use crate::base::types::Code;
+use crate::front::command::args::Common;
+use crate::front::command::context::SYSTEM_DATA_DIR;
+use crate::front::command::exit::Failure;
+
+/// Checks that this process can manage the units. Until the result is dropped, no other `install` or `uninstall` runs.
+pub fn lock(common: &Common) -> Result<File, Failure> {
+    if common.data_dir.as_ref().is_some_and(|dir| dir != Path::new(SYSTEM_DATA_DIR)) {
+        return Err(Failure::usage(format!("the service keeps its data in {SYSTEM_DATA_DIR}"))
+            .with_hint("leave out --data-dir and SKEP_DATA_DIR; to use another disk, mount it there"));
+    }
+    // The test of sd_booted(3).
+    if !Path::new("/run/systemd/system").is_dir() {
+        return Err(refusal("this machine does not run systemd", "have its service manager start `skep run`"));
+    }
+    lock_units()
+}
+
+/// The lock of [`lock`], for root.
+pub fn lock_units() -> Result<File, Failure> {
+    if !rustix::process::geteuid().is_root() {
+        return Err(Failure::refused(Code::PermissionDenied, "it needs root").with_hint("run the command with sudo"));
+    }
+    let dir = File::open(UNIT_DIR).map_err(|error| Failure::internal(format!("cannot open {UNIT_DIR}: {error}")))?;
+    flock(&dir, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
+        Failure::refused(Code::Unavailable, "another `skep install` or `skep uninstall` is running")
+            .with_hint("wait until it has ended")
+    })?;
+    // A lost ssh connection must not leave the daemon stopped. Registering fails only for signals that cannot be caught.
+    let _ = signal_hook::flag::register(signal_hook::consts::SIGHUP, Arc::default());
+    Ok(dir)
+}
+
+/// Runs a program to its end, out of reach of the terminal's signals, and returns its output.
+pub fn run(program: impl AsRef<OsStr>, arguments: &[&str]) -> Result<String, Failure> {
+    output(Command::new(program).args(arguments))
+}
+
+/// As [`run`]. The output is not translated, because some of it is parsed.
+pub fn output(command: &mut Command) -> Result<String, Failure> {
+    let words = [command.get_program()].into_iter().chain(command.get_args());
+    let line = words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ");
+    // Python, and so ufw, puts `LANGUAGE` first.
+    let output = command.env("LC_ALL", "C").env_remove("LANGUAGE").stdin(Stdio::null()).process_group(0).output();
+    let output = output.map_err(|error| Failure::internal(format!("cannot run `{line}`: {error}")))?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    match output.status.success() {
+        true => Ok(text(&output.stdout)),
+        false => Err(Failure::internal(format!("`{line}` failed: {}", text(&output.stderr).replace('\n', " ")))),
+    }
+}
+
+pub fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
+    run("systemctl", arguments).map(drop)
+}
+
+/// What systemd knows of a unit.
+#[derive(Clone, Debug)]
+pub struct UnitState {
+    /// Its main process, while it has one.
+    pub pid: Option<u32>,
+    pub is_active: bool,
+    pub is_enabled: bool,
+    pub needs_reload: bool,
+    /// Its command line, with the drop-ins applied and the variables not expanded.
+    pub command: String,
+}
+
+impl UnitState {
+    pub fn of(unit: Unit) -> Result<Self, Failure> {
+        let properties = "--property=MainPID,ActiveState,UnitFileState,NeedDaemonReload,ExecStart";
+        let shown = run("systemctl", &["show", properties, unit.name])?;
+        let get = |key: &str| shown.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default();
+        let command = get("ExecStart=").split(" ; ").find_map(|field| field.strip_prefix("argv[]="));
+        Ok(Self {
+            pid: get("MainPID=").parse().ok().filter(|pid| *pid > 0),
+            is_active: get("ActiveState=") == "active",
+            is_enabled: get("UnitFileState=") == "enabled",
+            needs_reload: get("NeedDaemonReload=") == "yes",
+            command: command.unwrap_or_default().to_owned(),
+        })
+    }
+}
+
+/// A position in the journal.
+pub struct Cursor(Option<String>);
+
+impl Cursor {
+    pub fn now() -> Self {
+        let shown = run("journalctl", &["--quiet", "--lines=1", "--output=cat", "--show-cursor"]).unwrap_or_default();
+        Self(shown.rsplit_once("-- cursor: ").map(|(_, cursor)| cursor.to_owned()))
+    }
+
+    /// Why the daemon has ended since then.
+    pub fn daemon_error(&self) -> Failure {
+        // Without it the last lines may be missing, which the hint allows for.
+        let _ = run("journalctl", &["--sync"]);
+        let since = self.0.as_ref().map_or("--lines=20".to_owned(), |cursor| format!("--cursor={cursor}"));
+        let lines = run("journalctl", &["--quiet", "--output=cat", "--unit", DAEMON.name, &since]);
+        error_in(&lines.unwrap_or_default())
+    }
+}
+
+/// The daemon's own error with its hint, or else the last lines, in which systemd says what happened.
+fn error_in(journal: &str) -> Failure {
+    let lines: Vec<&str> = journal.lines().collect();
+    let is_error = |line: &&str| line.starts_with("skep: ") && !line.starts_with("skep: warning: ");
+    let (why, hint) = match lines.iter().rposition(is_error) {
+        Some(at) => {
+            (lines[at]["skep: ".len()..].to_owned(), lines.get(at + 1).and_then(|it| it.strip_prefix("hint: ")))
+        }
+        None => (lines[lines.len().saturating_sub(LAST_LINES)..].join(" "), None),
+    };
+    Failure::internal(format!("the daemon did not start: {why}")).with_hint(hint.unwrap_or("see `journalctl -u skep`"))
+}
+
+const LAST_LINES: usize = 5;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_daemons_error_is_found_among_the_lines_of_systemd() {
+        let found = error_in("Starting\nskep: the port is in use\nhint: choose another\nFailed\nskep: warning: odd");
+        assert_eq!(found.text(), "skep: the daemon did not start: the port is in use\nhint: choose another\n");
+        assert!(error_in("skep.service: Failed at step GROUP").message.ends_with("Failed at step GROUP"));
+    }
+}

@@ -1,0 +1,251 @@
+//! `skep uninstall`. What can be refused comes before the first task stops, and the binary goes last, so that a run that has
+//! failed can be repeated.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::changes::Changes;
+use super::options::{self, Flags};
+use super::record::Record;
+use super::systemd::{self, UnitState, systemctl};
+use super::units::{self, DAEMON};
+use super::{CONFIG_DIR, OPTIONS_FILE, OWN_BINARY, TOKEN_FILE, UninstallArgs, exceptions, progress, refusal, sudo};
+use crate::base::sys::time::monotonic;
+use crate::base::sys::tree;
+use crate::base::types::api::{Admin, Answer, Filter, QueryKind, RaftState};
+use crate::base::types::{Code, Kind, Role};
+use crate::front::command::args::{Common, WriteArgs};
+use crate::front::command::context::{CommandContext, SYSTEM_DATA_DIR, unexpected};
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::{Output, warn};
+use crate::front::command::{nodes, question};
+use crate::front::daemon::shutdown;
+use crate::node;
+use crate::worker::docker::{Discovery, Leftovers};
+use crate::worker::oci::volumes::Volumes;
+
+/// `skep uninstall`.
+pub fn uninstall(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended {
+    remove_node(common, args, out).map_err(|failure| failure.while_attempting(|| "cannot uninstall".to_owned()))
+}
+
+/// What the swarm loses with this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    Worker,
+    /// One of several.
+    Manager,
+    /// The swarm ends with the node, or the node has none.
+    Alone,
+}
+
+fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended {
+    let _lock = systemd::lock(common)?;
+    let (dir, binary, json) = (Path::new(SYSTEM_DATA_DIR), units::binary(), common.json);
+    let is_installed = DAEMON.path().exists();
+    let was_installed = is_installed || Path::new(OPTIONS_FILE).exists();
+    if !(is_installed || args.purge && (was_installed || dir.exists())) {
+        return report(out, false, "skep is not installed as a service");
+    }
+    // A unit with another data directory is not ours to remove.
+    DAEMON.local_settings(&fs::read_to_string(DAEMON.path()).unwrap_or_default(), &binary)?;
+    let flags = options::read(&fs::read_to_string(OPTIONS_FILE).unwrap_or_default()).unwrap_or_default();
+    let unless_forced = |failure: Failure| match args.force {
+        true => {
+            warn(json, &failure.message);
+            Ok(())
+        }
+        false => Err(Failure { hint: format!("{}; --force goes on all the same", failure.hint), ..failure }),
+    };
+    let record = Record::load().or_else(|it| unless_forced(it).map(|()| Record::default()))?;
+    let mut daemon = connect(common, &flags);
+    if daemon.is_some() && UnitState::of(DAEMON)?.pid.is_none() {
+        return Err(refusal(format!("a daemon that is not skep.service uses {SYSTEM_DATA_DIR}"), "stop it first"));
+    }
+    let standing = standing(daemon.as_mut(), is_installed).or_else(|it| unless_forced(it).map(|()| Standing::Alone))?;
+    let leftovers = find_leftovers(&flags).or_else(|it| unless_forced(it).map(|()| Leftovers::default()))?;
+    let volumes = [leftovers.volumes(), &Volumes::of(dir).names()].concat();
+    question::ask(&consequences(args, standing, &volumes), args.yes, json, std::io::stdin().lock())?;
+
+    // The question may have outlasted the connection.
+    let mut has_left = false;
+    if let Some(daemon) = &mut connect(common, &flags) {
+        if standing == Standing::Manager {
+            progress(json, "leaving the managers");
+            demote(daemon).or_else(unless_forced)?;
+        }
+        progress(json, "stopping the tasks");
+        // What this misses is stopped below, without notice to the swarm.
+        let _ = shutdown::stop_tasks(daemon);
+        has_left = args.purge && standing != Standing::Alone && daemon.admin(&Admin::Leave { force: false }).is_ok();
+    }
+    stop(DAEMON)?;
+    progress(json, "removing containers, networks and rules");
+    let stopped = systemd::run(OWN_BINARY, &["shim", "--stop", "--data-dir", SYSTEM_DATA_DIR]);
+    stopped.map(drop).or_else(|it| unless_forced(it.with_hint("start the engine and skep, and repeat the command")))?;
+    leftovers.remove(args.purge).iter().for_each(|warning| warn(json, warning));
+    restore_machine(record, &binary, args.purge, json)?;
+    remove_units(args.purge)?;
+    if args.purge {
+        node::purge(dir).iter().for_each(|warning| warn(json, warning));
+        remove_options()?;
+    }
+    if was_installed && binary != Path::new(units::PACKAGED_BINARY) {
+        remove(&binary)?;
+    }
+    let mut summary = match args.purge {
+        true => "skep is uninstalled, and its data is deleted".to_owned(),
+        false => format!("skep is uninstalled; `skep install` brings the node back from {SYSTEM_DATA_DIR}"),
+    };
+    if standing != Standing::Alone && !has_left {
+        summary.push_str("\nif `skep node ls` on a manager still lists this node, `skep node rm NODE` removes it");
+    }
+    report(out, true, &summary)
+}
+
+/// The installed daemon, whatever `--socket` and the environment name.
+fn connect(common: &Common, flags: &Flags) -> Option<CommandContext> {
+    let common = Common {
+        socket: flags.get("socket").into_iter().map(PathBuf::from).collect(),
+        timeout: if common.is_limited { common.timeout } else { PATIENCE },
+        stale: false,
+        ..common.clone()
+    };
+    CommandContext::open(&common, Output::new(Box::new(std::io::sink()), common.json)).ok()
+}
+
+/// Refuses if the other nodes would have no manager, or if that cannot be ruled out.
+fn standing(daemon: Option<&mut CommandContext>, is_installed: bool) -> Result<Standing, Failure> {
+    let dir = Path::new(SYSTEM_DATA_DIR);
+    if node::is_worker(dir) {
+        return Ok(Standing::Worker);
+    }
+    if !is_installed || !node::is_member(dir) || !node::has_raft_log(dir) {
+        return Ok(Standing::Alone);
+    }
+    let unknown = |why: &str| {
+        let why = format!("this node is a manager, and it is not known whether the swarm needs it: {why}");
+        refusal(why, "start the managers that are down, this one or others; `skep doctor` names them")
+    };
+    let daemon = daemon.ok_or_else(|| unknown("its daemon does not answer"))?;
+    let all = daemon.client.list_as(Kind::Node, &Filter::default(), false, daemon.timeout, drop);
+    match (all.map_err(|it| unknown(&it.into_status().message))?.len(), nodes::member_reports(daemon)?.len()) {
+        (..=1, _) => Ok(Standing::Alone),
+        (_, 2..) => Ok(Standing::Manager),
+        (count, _) => Err(refusal(
+            format!("this is the only manager of a swarm of {count} nodes"),
+            "promote another with `skep node promote NODE`, or remove the others with `skep node rm NODE`",
+        )),
+    }
+}
+
+/// The leader refuses a demotion that would cost the majority.
+fn demote(daemon: &mut CommandContext) -> Result<(), Failure> {
+    let id = daemon.client.hello().node_id.to_string();
+    daemon.write(&WriteArgs { change_id: None }, nodes::role_of(id, Role::Worker))?;
+    let deadline = monotonic() + daemon.timeout;
+    while monotonic() < deadline {
+        let Answer::Status(status) = daemon.query(QueryKind::Status)? else { return Err(unexpected()) };
+        if status.role == RaftState::Worker && status.manager.is_some() && node::is_worker(Path::new(SYSTEM_DATA_DIR)) {
+            return Ok(());
+        }
+        std::thread::sleep(POLL);
+    }
+    Err(Failure::refused(Code::DeadlineExceeded, "the demotion of this manager has not finished")
+        .with_hint("repeat the command when `skep status` shows a worker"))
+}
+
+fn find_leftovers(flags: &Flags) -> Result<Leftovers, Failure> {
+    let discovery = match flags.get("engine-socket") {
+        Some("none") => return Ok(Leftovers::default()),
+        Some(socket) => Discovery::at(vec![socket.trim_start_matches("unix://").into()]),
+        None => Discovery::usual(),
+    };
+    let own = Path::new(SYSTEM_DATA_DIR).join(crate::front::docker_api::SOCKET_FILE);
+    Leftovers::find(&discovery.skipping(own), Path::new(SYSTEM_DATA_DIR))
+        .map_err(|why| refusal(format!("cannot remove this node's containers: {why}"), "start the engine"))
+}
+
+fn consequences(args: &UninstallArgs, standing: Standing, volumes: &[String]) -> String {
+    let mut text = "This stops all tasks of this node, and removes its containers and skep's units.".to_owned();
+    text.push_str(match (args.purge, standing) {
+        (false, Standing::Manager) => "\nThe node becomes a worker. Its data directory and its volumes stay.",
+        (false, _) => "\nIts data directory and its volumes stay.",
+        (true, Standing::Alone) => "\nIt DELETES the swarm with its services and secrets: skep's files in ",
+        (true, _) => "\nThe node leaves the swarm. It DELETES skep's files in ",
+    });
+    if args.purge {
+        text.push_str(&format!("{SYSTEM_DATA_DIR}."));
+        text.extend(volumes.iter().map(|name| format!("\nIt DELETES the volume {}.", clean(name))));
+    }
+    text
+}
+
+fn stop(unit: units::Unit) -> Result<(), Failure> {
+    if unit.path().exists() { systemctl(&["stop", unit.name]) } else { Ok(()) }
+}
+
+/// The settings for registries are options, and so are the sources that the firewall has admitted. Both stay unless `purges`.
+///
+/// No program is told to read its files again: an exception for links that are gone has no effect.
+fn restore_machine(mut record: Record, binary: &Path, purges: bool, json: bool) -> Result<(), Failure> {
+    if let Some(Err(failure)) = record.firewall.as_mut().map(|opened| opened.close()) {
+        warn(json, &format!("skep's rules may stay in the firewall: {}", failure.message));
+    }
+    exceptions::ALL.iter().try_for_each(|exception| remove(Path::new(exception.path)))?;
+    record.remove_directories();
+    if fs::read_link(sudo::LINK).is_ok_and(|target| target == binary) {
+        remove(Path::new(sudo::LINK))?;
+    }
+    if purges {
+        for name in std::mem::take(&mut record).registry_files {
+            remove(&Path::new(CONFIG_DIR).join(&name))?;
+            // They stay if they have other files.
+            name.ancestors().skip(1).for_each(|dir| drop(fs::remove_dir(Path::new(CONFIG_DIR).join(dir))));
+        }
+    }
+    record.save(&mut Changes::default())
+}
+
+/// An operator's drop-ins are options, and stay unless `purges`.
+fn remove_units(purges: bool) -> Result<(), Failure> {
+    for unit in units::ALL {
+        stop(unit)?;
+        // These fail for a unit that is masked or not loaded.
+        let _ = (systemctl(&["reset-failed", unit.name]), systemctl(&["disable", "--no-reload", unit.name]));
+    }
+    for unit in units::ALL.into_iter().filter(|unit| purges || !unit.is_masked()) {
+        remove(&unit.path())?;
+        if purges {
+            remove(&unit.drop_in_dir())?;
+        }
+    }
+    for path in units::scope_drop_ins().into_iter().chain([units::group_drop_in()]) {
+        remove(&path)?;
+        // It stays if it has other drop-ins.
+        let _ = path.parent().map(fs::remove_dir);
+    }
+    systemctl(&["daemon-reload"])
+}
+
+fn remove_options() -> Result<(), Failure> {
+    [TOKEN_FILE, OPTIONS_FILE].into_iter().try_for_each(|file| remove(Path::new(file)))?;
+    // It stays if it has files of the operator.
+    let _ = fs::remove_dir(CONFIG_DIR);
+    Ok(())
+}
+
+fn remove(path: &Path) -> Result<(), Failure> {
+    tree::remove(path).map_err(|error| Failure::internal(format!("cannot remove {}: {error}", path.display())))
+}
+
+fn report(out: &mut Output, is_changed: bool, summary: &str) -> Ended {
+    if out.json { out.document(&json!({ "changed": is_changed })) } else { out.line(summary) }.and(DONE)
+}
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(200);
