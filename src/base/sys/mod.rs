@@ -22,6 +22,7 @@ pub(crate) mod lookup;
 pub mod memory;
 pub mod metrics;
 pub(crate) mod metrics_text;
+pub(crate) mod mutex;
 pub(crate) mod netlink;
 pub mod queue;
 pub mod stage;

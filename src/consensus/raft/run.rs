@@ -15,7 +15,7 @@ use std::sync::atomic::{
     AtomicBool, AtomicU64,
     Ordering::{Relaxed, SeqCst},
 };
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +27,7 @@ use super::machine::{Durable, Machine};
 use super::{Applied, Effects, Event, FetchSnapshot, Leadership, Outgoing, Replicated, Reply, Report, Stop};
 use crate::base::sys::heavy::Heavy;
 use crate::base::sys::metrics::{Counter, Gauge, Histogram, Metrics};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::queue::{self, Notifier, Receiver, Sender, Waiter, Waker};
 use crate::base::sys::stage::Stage;
 use crate::base::sys::thread::{self, Thread};
@@ -132,10 +133,6 @@ struct Shared {
     journal: Mutex<Journal>,
     turns: AtomicU64,
     stop: AtomicBool,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no code panics while it holds this lock")
 }
 
 impl Shared {

@@ -1,10 +1,11 @@
 //! A JSON document that is made on demand and shared by all browsers.
 
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,8 +46,4 @@ impl Cache {
     fn latest(&self) -> Option<(Instant, Document)> {
         lock(&self.latest).clone()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no code panics while it holds this lock")
 }

@@ -9,9 +9,9 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::workload::pushed::Blob;
-use crate::worker::executor::pool::lock;
 use crate::worker::image::{Digest, Hasher, check_space};
 
 /// In the data directory.

@@ -1,10 +1,11 @@
 //! A manager's metrics of workloads: the `monitor` thread, and an observer among the leader's controllers.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::base::sys::metrics::{Gauge, Histogram, Metrics};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::queue::{Received, Sender, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::{monotonic, wall_ms};
@@ -42,10 +43,6 @@ impl Monitor {
     pub fn append_to(&self, page: &mut String) {
         page.push_str(&lock(&self.text));
     }
-}
-
-fn lock(text: &Mutex<String>) -> MutexGuard<'_, String> {
-    text.lock().expect("no code panics while it holds this lock")
 }
 
 /// Measures the time from a task's creation to its assignment. It writes nothing.

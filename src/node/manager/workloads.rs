@@ -10,6 +10,7 @@ use super::leader::LeaderHandle;
 use super::monitor::Monitor;
 use super::streams::Rendezvous;
 use crate::base::codec::envelope;
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::api::Call;
 use crate::base::types::workload::WORKLOAD_LEVEL;
@@ -201,10 +202,6 @@ impl Drop for AssignmentFeed {
     fn drop(&mut self) {
         lock(&self.assignments).close(self.stream);
     }
-}
-
-fn lock(assignments: &SharedAssignments) -> MutexGuard<'_, Assignments<StreamId>> {
-    assignments.lock().expect("no code panics while it holds this lock")
 }
 
 pub fn decode<T: DeserializeOwned>(request: &Incoming) -> Result<T, Status> {

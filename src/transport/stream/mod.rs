@@ -19,7 +19,7 @@ mod transfer;
 use std::io::{self, Read as _, Write as _};
 use std::net::Shutdown;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
@@ -27,6 +27,7 @@ use socket2::Socket;
 pub use transfer::{join_socket, relay};
 
 use crate::base::sys::error::describe;
+use crate::base::sys::mutex::lock;
 use crate::base::types::workload::stream::{CHUNK_BYTES, Message};
 use crate::base::types::{Code, Status};
 
@@ -294,10 +295,6 @@ pub fn decode(body: &[u8]) -> Result<Message, Status> {
     use bincode::Options as _;
     let options = bincode::options().with_fixint_encoding().with_limit(MAX_MESSAGE_BYTES as u64);
     options.deserialize(body).map_err(|_| unexpected())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no code panics while it holds this lock")
 }
 
 /// Four keep-alives may be missed.

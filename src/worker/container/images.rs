@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::monotonic;
 use crate::base::sys::wake::Wake;
 use crate::base::types::object::{ContainerSpec, Sensitive, Task};
@@ -11,7 +12,7 @@ use crate::base::types::workload::image::{self, without_digest};
 use crate::base::types::workload::pushed;
 use crate::worker::executor::NodeInfo;
 use crate::worker::executor::access::ManagerSlot;
-use crate::worker::executor::pool::{Limits, Pool, lock};
+use crate::worker::executor::pool::{Limits, Pool};
 use crate::worker::image::{LayerJob, Layers, Lease, PullError, Pushed, Store};
 use crate::worker::oci::bundle::IMAGES_DIR;
 use crate::worker::oci::job::Job;

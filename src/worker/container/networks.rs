@@ -7,12 +7,12 @@ use std::sync::Mutex;
 use ipnet::Ipv4Net;
 
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::mutex::lock;
 use crate::base::types::ObjectId;
 use crate::base::types::object::Task;
 use crate::base::types::workload::network::{Overlay, overlays_of, parse_address};
 use crate::worker::executor::NodeInfo;
 use crate::worker::executor::container::{Binding, Description};
-use crate::worker::executor::pool::lock;
 use crate::worker::network::dns::RESOLVER;
 use crate::worker::network::driver::NetworksClient;
 use crate::worker::network::name_files::{self, NameSettings};

@@ -11,8 +11,8 @@ use serde_json::Value;
 use super::engine::{Engine, EngineError, if_found, text};
 use super::load;
 use crate::base::http::encode_path;
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::Instant;
-use crate::worker::executor::pool::lock;
 
 #[derive(Default)]
 pub struct Collector {

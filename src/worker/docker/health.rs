@@ -6,10 +6,10 @@ use std::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::engine::{Engine, text};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::wall_ms;
 use crate::worker::executor::events::ContainerEvent;
 use crate::worker::executor::health::HealthCheck;
-use crate::worker::executor::pool::lock;
 
 /// Part of a task's record, so a new field needs a default.
 #[derive(Clone, Debug, Serialize, Deserialize)]

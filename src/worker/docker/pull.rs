@@ -12,12 +12,13 @@ use super::engine::{Engine, EngineError, if_found, text};
 use super::load;
 use super::table::Shared;
 use crate::base::http::{Query, Request, encode_path};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::object::{ContainerSpec, Sensitive, Task};
 use crate::base::types::workload::{image, pushed};
 use crate::base::types::{ObjectId, base64};
 use crate::worker::executor::access::ManagerSlot;
-use crate::worker::executor::pool::{Limits, Pool, await_pull, lock};
+use crate::worker::executor::pool::{Limits, Pool, await_pull};
 use crate::worker::image::{Pushed, Reference, is_for_registry};
 
 pub struct Pulls {

@@ -14,10 +14,11 @@ use super::networks::Networks;
 use super::pull::Pulls;
 use super::record::{Record, Records};
 use super::task::{Next, Order, Step, Task};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
-use crate::worker::executor::pool::{Limits, Pool, lock};
+use crate::worker::executor::pool::{Limits, Pool};
 use crate::worker::executor::{NodeInfo, Reporter};
 use crate::worker::shim::ShimHandle;
 

@@ -4,7 +4,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::pool::lock;
+use crate::base::sys::mutex::lock;
 use crate::base::types::workload::stream::Request;
 use crate::base::types::{Code, Status};
 use crate::transport::client::Dialer;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-use super::pool::lock;
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::Instant;
 use crate::base::sys::wake::Wake;
 use crate::base::types::ObjectId;

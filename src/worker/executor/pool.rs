@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::base::sys::mutex::lock;
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
 
@@ -141,10 +142,6 @@ pub fn await_pull(
             ControlFlow::Continue(_) => std::thread::sleep(Duration::from_millis(20)),
         }
     }
-}
-
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no code panics while it holds this lock")
 }
 
 /// A healthy engine starts a container in well under this time.

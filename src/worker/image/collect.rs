@@ -14,8 +14,8 @@ use super::job::LayerJob;
 use super::layout;
 use super::store::{State, Store, Usage};
 use crate::base::sys::error::describe;
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic};
-use crate::worker::executor::pool::lock;
 
 impl Store {
     /// Deletes images that have neither a lease nor an id in `in_use`: those unused for a week, more while the disk is low,

@@ -26,9 +26,9 @@ use super::reference::Reference;
 use super::registry::Patience;
 use super::source::{Chosen, KeptManifests, Source};
 use super::store::{Image, Lease, State, Store, Usage};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Sensitive;
-use crate::worker::executor::pool::lock;
 
 impl Store {
     /// Asks the registry what `name` stands for, and fetches what the store lacks of it.

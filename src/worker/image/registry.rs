@@ -16,8 +16,8 @@ use super::credentials::Login;
 use super::error::{PullError, printable};
 use super::settings::{Endpoint, Settings};
 use super::transport::{self, Response, Transport, header, origin, read_body};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic};
-use crate::worker::executor::pool::lock;
 
 /// How long the caller waits.
 #[derive(Clone, Default)]

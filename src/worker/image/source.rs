@@ -15,9 +15,9 @@ use super::reference::Reference;
 use super::registry::{Patience, Registry};
 use super::settings::{Endpoint, Settings, SettingsDirs};
 use super::transport::header;
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Sensitive;
-use crate::worker::executor::pool::lock;
 
 /// What a name stands for in its registry: an index, or the manifest of one image.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -21,8 +21,8 @@ use super::settings::SettingsDirs;
 use super::source::KeptManifests;
 use crate::base::sys::error::describe;
 use crate::base::sys::files::{RealDisk, replace};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::worker::executor::pool::lock;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {

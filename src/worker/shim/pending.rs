@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mio::unix::SourceFd;
@@ -18,6 +18,7 @@ use rustix::event::{EventfdFlags, eventfd};
 
 use super::spec::ProcessSpec;
 use super::volumes::{self, Source};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::ObjectId;
@@ -175,10 +176,6 @@ fn resolve(mut spec: ProcessSpec, announce: impl Fn(String) -> Result<(), String
         volumes.push(source.map_err(|why| format!("mount {}: {why}", mount.target))?);
     }
     Ok(Ready { spec, credentials, home, volumes })
-}
-
-fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
-    progress.lock().expect("no code panics while it holds this lock")
 }
 
 /// A shorter wait of a starting task is not worth a write to the swarm's log.

@@ -17,6 +17,7 @@ use super::streams::{StreamOptions, Streams};
 use super::tunnel::Tunnel;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::metrics::Metrics;
+use crate::base::sys::mutex::lock;
 use crate::base::sys::queue::{Full, Receiver, Sender, bounded};
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
@@ -31,7 +32,6 @@ use crate::base::types::{Code, ObjectId, Status};
 use crate::transport::client::{AssignmentStream, Client, ClientError};
 use crate::worker::executor::access::Helpers;
 use crate::worker::executor::permits::uptime;
-use crate::worker::executor::pool::lock;
 use crate::worker::executor::{Detach, Executor, NodeInfo, Reporter};
 
 /// The way to the manager that serves this node now.

@@ -15,12 +15,12 @@ use super::super::json::model;
 use super::{Handler, builtin, remote};
 use crate::base::http::{self, Frame};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::thread;
 use crate::base::types::Status;
 use crate::base::types::workload::stream::{ExecSpec, Message, TaskAction, WindowSize, exit_code_of_failed_start};
 use crate::transport::client::of_manager;
 use crate::transport::stream::Stream;
-use crate::worker::executor::pool::lock;
 use crate::worker::tasks::reach;
 
 model! {

@@ -35,6 +35,7 @@ use super::event_sink::Completion;
 use crate::base::sys::credentials;
 use crate::base::sys::limits::{allow_open_files, is_kept_back};
 use crate::base::sys::metrics::{Gauge, Metrics};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::queue::{Received, Receiver, Sender, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::{monotonic, wall_ms};
@@ -48,7 +49,6 @@ use crate::transport::client::Dialer;
 use crate::transport::net::{Credentials, Handover, NetHandle, PageRequest};
 use crate::transport::stream::{Stream, unexpected};
 use crate::worker::agent::SharedIdentity;
-use crate::worker::executor::pool::lock;
 use crate::worker::linux::budget::{Claim, Pool};
 
 /// What the threads of all streams share.

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::metrics::Gauge;
+use crate::base::sys::mutex::lock;
 use crate::base::sys::queue::{Receiver, Sender, bounded};
 use crate::base::types::NodeId;
 use crate::base::types::workload::stream::TaskUsage;
 use crate::base::types::workload::wire::Assignment;
 use crate::transport::stream::Stream;
-use crate::worker::executor::pool::lock;
 
 /// Clones share it. No method blocks.
 #[derive(Clone, Debug, Default)]

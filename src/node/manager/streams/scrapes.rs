@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::Server;
 use crate::base::sys::metrics_text::{CONTENT_TYPE, write_family};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::queue::Receiver;
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
@@ -14,7 +15,6 @@ use crate::base::types::workload::stream::TaskUsage;
 use crate::base::types::workload::wire::RunningTask;
 use crate::manager::control::workload::running;
 use crate::transport::net::PageRequest;
-use crate::worker::executor::pool::lock;
 use crate::worker::linux::budget::Pool;
 
 pub fn spawn(server: Arc<Server>, requests: Receiver<PageRequest>) -> io::Result<()> {

@@ -13,10 +13,10 @@ use serde_json::json;
 
 use super::files;
 use crate::base::http::Request;
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::worker::docker::engine::{Engine, EngineError};
 use crate::worker::executor::NodeInfo;
-use crate::worker::executor::pool::lock;
 use crate::worker::network::name_files::NameSettings;
 use crate::worker::network::overlay::node_tag;
 use crate::worker::network::resolv_conf::ResolvConf;

@@ -21,13 +21,13 @@ use super::{Member, Networks, bridges};
 use crate::base::http::encode_path;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::error::describe;
+use crate::base::sys::mutex::lock;
 use crate::base::types::ObjectId;
 use crate::base::types::object::DnsConfig;
 use crate::base::types::workload::network::Overlay;
 use crate::worker::docker::engine::{Engine, EngineError, if_found, text};
 use crate::worker::docker::start::Obstacle;
 use crate::worker::docker::view::EngineNetworks;
-use crate::worker::executor::pool::lock;
 use crate::worker::network::name_files::{self, NameSettings};
 use crate::worker::network::resolv_conf::ResolvConf;
 

@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -14,6 +14,7 @@ use rustix::event::{PollFlags, Timespec, epoll};
 
 use super::dial::{Dialer, Link, Swarm};
 use super::node::{Readable, SimulatedNode};
+use crate::base::sys::mutex::lock;
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::sys::wake::Wake;
@@ -224,10 +225,6 @@ impl Server {
             self.serve(number, Readable::Neither);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no code panics while it holds this lock")
 }
 
 const DIALERS: usize = 8;
