@@ -78,8 +78,8 @@
 //! ## Layers
 //!
 //! The folders form seven groups. A folder may import only from folders above it in this table; `tests/layers.rs` reads
-//! the table and enforces that. Public paths and log targets leave the group out: `consensus::raft` is exported as
-//! `skep::raft`.
+//! the table and enforces that. Nor does `worker` import from `manager`: the two meet only in `node`. Public paths and
+//! log targets leave the group out: `consensus::raft` is exported as `skep::raft`.
 //!
 //! | folder | charter |
 //! |---|---|
@@ -90,6 +90,7 @@
 //! | `base/pki` | keys, certificates, tokens, sealing: pure functions of bytes, time and entropy |
 //! | `base/http` | blocking HTTP/1.1 for both ends of the Docker Engine API |
 //! | `base/template` | Go templates in specs, secrets and configs |
+//! | `base/image` | names and digests of images, logins to registries, the floor of free space |
 //! | `consensus/wal` | the log and snapshot files; knows index and term, not contents |
 //! | `consensus/store` | tables, indexes, read snapshots, transactions, watch |
 //! | `consensus/apply` | committed entries to store; deterministic, exactly once, the one writer |
@@ -98,18 +99,6 @@
 //! | `transport/net` | sockets, TLS, frames, peers, routing by call and role; knows no service |
 //! | `transport/stream` | connections of their own for exec, forwarded ports and blobs, on blocking threads |
 //! | `transport/client` | a blocking caller for the command line, for joining, and for embedders |
-//! | `worker/executor` | the `Executor` trait, and what all executors share: health, status, files, draining |
-//! | `worker/linux` | processes, cgroups, users, `/proc`, the directories of tasks |
-//! | `worker/network` | the data path: the proxy of published ports, overlays, DNS |
-//! | `worker/image` | references, the registry client, and the store of unpacked images |
-//! | `worker/oci` | builds a container from an image, and starts it with crun or runc |
-//! | `worker/shim` | the parent process of tasks, which outlives the daemon |
-//! | `worker/process` | the executor for the image `host` |
-//! | `worker/container` | the built-in executor for containers |
-//! | `worker/docker` | the executor for containers on the node's Docker or Podman engine |
-//! | `worker/helper` | the shim's short-lived children: privileged jobs, and exec, ports and usage in any task |
-//! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
-//! | `worker/agent` | keeps a node's identity alive: certificate, roots, role; talks to the managers for a worker |
 //! | `manager/term` | the services of a leader: what each is told and may ask for |
 //! | `manager/controller` | the loops of a leader over services and tasks: their trait, and the machine that runs them |
 //! | `manager/constraint` | placement constraints |
@@ -125,6 +114,18 @@
 //! | `manager/roles` | the service that makes a node's role what was asked: promotion, demotion, removal |
 //! | `manager/dispatcher` | the service that nodes keep a session with: their role, their roots, the managers |
 //! | `manager/logbroker` | passes reads of task logs to the node that has them |
+//! | `worker/executor` | the `Executor` trait, and what all executors share: health, status, files, draining |
+//! | `worker/linux` | processes, cgroups, users, `/proc`, the directories of tasks |
+//! | `worker/network` | the data path: the proxy of published ports, overlays, DNS |
+//! | `worker/image` | the registry client, and the store of unpacked images |
+//! | `worker/oci` | builds a container from an image, and starts it with crun or runc |
+//! | `worker/shim` | the parent process of tasks, which outlives the daemon |
+//! | `worker/process` | the executor for the image `host` |
+//! | `worker/container` | the built-in executor for containers |
+//! | `worker/docker` | the executor for containers on the node's Docker or Podman engine |
+//! | `worker/helper` | the shim's short-lived children: privileged jobs, and exec, ports and usage in any task |
+//! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
+//! | `worker/agent` | keeps a node's identity alive: certificate, roots, role; talks to the managers for a worker |
 //! | `node` | wires all of it: start, leader term, shutdown order |
 //! | `front/syntax` | Docker's syntax for sizes, durations, ports and mounts, in flags, filters and stack files |
 //! | `front/stack` | Compose files: reading, merging and checking them, and deploying them through `client` |

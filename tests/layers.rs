@@ -158,6 +158,16 @@ fn no_folder_names_one_below_it() {
     });
 }
 
+/// The table forbids the other direction.
+#[test]
+fn a_worker_names_nothing_of_a_manager() {
+    let manager = split("manager");
+    check("what workers and managers share belongs in src/base", |source| {
+        let paths = if source.module[0] == "worker" { source.all_paths() } else { Vec::new() };
+        paths.iter().filter(|path| path.starts_with(&manager)).map(|path| path.join("::")).collect()
+    });
+}
+
 #[test]
 fn no_part_of_a_folder_names_one_below_it() {
     for root in LAYERED {

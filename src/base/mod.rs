@@ -2,6 +2,7 @@
 
 pub mod codec;
 pub(crate) mod http;
+pub(crate) mod image;
 pub mod pki;
 pub mod sys;
 pub(crate) mod template;

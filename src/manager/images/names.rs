@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::image::digest::Digest;
+use crate::base::image::reference::Reference;
 use crate::base::types::object::{Meta, PackedResource, Task, TaskSpec};
 use crate::base::types::workload::pull;
 use crate::base::types::workload::pushed::{self, Blob, ImageSummary, KIND, PushedImage, Version};
 use crate::base::types::workload::stream::LEVEL;
 use crate::base::types::{Code, Expect, Kind, NodeId, Object, ObjectId, Operation, Revision, Selector, Status};
 use crate::consensus::store::State;
-use crate::worker::image::{Digest, Reference};
 
 /// The pushed image with the name and tag of `reference`, whatever digest follows.
 pub fn find(state: &State, reference: &str) -> Option<PushedImage> {

@@ -9,9 +9,11 @@ use serde_json::{Value, json};
 
 use super::engine::{Engine, EngineError, text};
 use crate::base::http::Query;
+use crate::base::image::digest::Digest;
+use crate::base::image::reference::Reference;
 use crate::base::types::object::{ContainerSpec, Task};
 use crate::base::types::workload::pushed;
-use crate::worker::image::{Digest, Export, Pushed, Reference};
+use crate::worker::image::{Export, Pushed};
 
 /// The name of a task's image on the engine.
 pub fn name(task: &Task, spec: &ContainerSpec) -> String {

@@ -12,6 +12,8 @@ use super::engine::{Engine, EngineError, if_found, text};
 use super::load;
 use super::table::Shared;
 use crate::base::http::{Query, Request, encode_path};
+use crate::base::image::login::is_for_registry;
+use crate::base::image::reference::Reference;
 use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::object::{ContainerSpec, Sensitive, Task};
@@ -19,7 +21,7 @@ use crate::base::types::workload::{image, pushed};
 use crate::base::types::{ObjectId, base64};
 use crate::worker::executor::access::ManagerSlot;
 use crate::worker::executor::pool::{Limits, Pool, await_pull};
-use crate::worker::image::{Pushed, Reference, is_for_registry};
+use crate::worker::image::Pushed;
 
 pub struct Pulls {
     pub pool: Pool,

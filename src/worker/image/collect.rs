@@ -9,10 +9,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::digest::Digest;
 use super::job::LayerJob;
 use super::layout;
 use super::store::{State, Store, Usage};
+use crate::base::image::digest::Digest;
+use crate::base::image::space;
 use crate::base::sys::error::describe;
 use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic};
@@ -21,7 +22,7 @@ impl Store {
     /// Deletes images that have neither a lease nor an id in `in_use`: those unused for a week, more while the disk is low,
     /// and all after a pull has failed for lack of space. Blocks while files are deleted.
     pub fn collect(&self, in_use: &BTreeSet<Digest>) {
-        if let Err(error) = self.collect_at(monotonic(), in_use, &|| layout::is_low_on_space(&self.dir)) {
+        if let Err(error) = self.collect_at(monotonic(), in_use, &|| space::is_low_on_space(&self.dir)) {
             warn!("cannot delete unused images: {}", describe(&error));
         }
     }

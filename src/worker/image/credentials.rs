@@ -9,24 +9,14 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::error::PullError;
-use super::reference::{DOCKER_HUB, Reference};
-use super::settings::{SettingsDirs, read_json, without_scheme};
+use super::settings::{SettingsDirs, read_json};
+use crate::base::image::login::{Login, is_for_registry, normal_host, without_scheme};
+use crate::base::image::reference::{DOCKER_HUB, Reference};
 use crate::base::sys::child;
 use crate::base::sys::error::describe;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::base64;
 use crate::base::types::object::Sensitive;
-
-/// Unset fields are empty.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Login {
-    pub username: String,
-    pub password: String,
-    /// Exchanged for a token, in place of the password.
-    pub identity_token: String,
-    /// Sent to the registry as it is.
-    pub registry_token: String,
-}
 
 /// What `docker login` has stored in `config_dir` for an image's registry, in the form of a spec's `registry_auth`.
 pub fn stored_registry_auth(config_dir: &Path, image: &str) -> Result<Option<Sensitive>, PullError> {
@@ -58,32 +48,14 @@ pub fn entries_for<'a>(table: &'a Value, host: &str, repository: &str) -> Vec<(&
     entries
 }
 
-/// Whether two hosts or URLs name one registry.
-pub fn is_same_registry(left: &str, right: &str) -> bool {
-    let [left, right] = [left, right].map(|it| normal_host(normal_host(it).trim_end_matches(":443")));
-    left.eq_ignore_ascii_case(right)
-}
-
-/// False if a spec's `registry_auth` names another registry. Managers before 0.4.0 kept it when the image changed.
-pub fn is_for_registry(credentials: &Sensitive, registry: &str) -> bool {
-    let fields = decode(credentials).unwrap_or_default();
-    let address = field(&fields, "serveraddress");
-    address.is_empty() || is_same_registry(address, registry)
-}
-
-/// Docker's client also sends a `registry_auth` when it has no login.
-pub fn holds_login(credentials: &Sensitive) -> bool {
-    decode(credentials).and_then(|fields| Login::from_fields(&fields)?.if_set()).is_some()
-}
-
 impl Login {
-    /// Reads the Engine API's `X-Registry-Auth`: JSON in base64 of either alphabet. `None` if it holds no login, or one for
-    /// another host than `registry`, as it does after a service has got an image from elsewhere.
+    /// Reads a spec's `registry_auth`. `None` if it holds no login, or one for another host than `registry`, as it does
+    /// after a service has got an image from elsewhere.
     pub fn from_spec(credentials: &Sensitive, registry: &str) -> Result<Option<Self>, PullError> {
         if credentials.0.trim_ascii().is_empty() || !is_for_registry(credentials, registry) {
             return Ok(None);
         }
-        let login = decode(credentials).and_then(|fields| Self::from_fields(&fields));
+        let login = Self::decode(credentials);
         let why = "the registry credentials are malformed; send them again with `--with-registry-auth`";
         login.map(Self::if_set).ok_or_else(|| PullError::Invalid(why.to_owned()))
     }
@@ -98,17 +70,6 @@ impl Login {
         let deadline = deadline.unwrap_or_else(|| monotonic() + HELPER_TIMEOUT);
         let mut dirs = dirs.dirs.iter().chain(&dirs.docker_cli);
         dirs.find_map(|dir| Self::from_dir(dir, host, repository, deadline).transpose()).transpose()
-    }
-
-    /// The base64 of `USER:PASSWORD`, if there is a password.
-    pub fn basic(&self) -> Option<String> {
-        (!self.password.is_empty()).then(|| base64::encode(format!("{}:{}", self.username, self.password).as_bytes()))
-    }
-
-    /// A registry may quote what it was sent.
-    pub fn redact(&self, text: &str) -> String {
-        let secrets = [&self.basic().unwrap_or_default(), &self.identity_token, &self.registry_token, &self.password];
-        secrets.iter().filter(|it| !it.is_empty()).fold(text.to_owned(), |text, secret| text.replace(*secret, "***"))
     }
 
     fn from_dir(dir: &Path, host: &str, repository: &str, deadline: Instant) -> Result<Option<Self>, PullError> {
@@ -128,17 +89,6 @@ impl Login {
             }
         }
         asked
-    }
-
-    /// `None` if `auth` is malformed.
-    fn from_fields(fields: &Value) -> Option<Self> {
-        let text = |key: &str| field(fields, key).to_owned();
-        let (mut username, mut password) = (text("username"), text("password"));
-        if password.is_empty() && !text("auth").is_empty() {
-            let pair = String::from_utf8(base64::decode(text("auth").trim())?).ok()?;
-            (username, password) = pair.split_once(':').map(|(name, secret)| (name.to_owned(), secret.to_owned()))?;
-        }
-        Some(Self { username, password, identity_token: text("identitytoken"), registry_token: text("registrytoken") })
     }
 
     fn from_helper(helper: &str, address: &str, deadline: Instant) -> Result<Option<Self>, PullError> {
@@ -163,35 +113,12 @@ impl Login {
             _ => Err(failed(&format!("gave no login; try `echo {address} | {program} get`"))),
         }
     }
-
-    fn if_set(self) -> Option<Self> {
-        [&self.password, &self.identity_token, &self.registry_token].iter().any(|it| !it.is_empty()).then_some(self)
-    }
-}
-
-fn decode(credentials: &Sensitive) -> Option<Value> {
-    let text = String::from_utf8_lossy(credentials.0.trim_ascii()).replace('-', "+").replace('_', "/");
-    serde_json::from_slice(&base64::decode(&text)?).ok()
-}
-
-/// Empty if it is missing. Like Go, it ignores the case of the key.
-fn field<'a>(fields: &'a Value, key: &str) -> &'a str {
-    let found = fields.as_object().into_iter().flatten().find(|(name, _)| name.eq_ignore_ascii_case(key));
-    found.and_then(|(_, value)| value.as_str()).unwrap_or_default()
 }
 
 /// Whether this is the daemon under its unit, where a helper fails that works in root's shell.
 fn is_home_hidden() -> bool {
     let is_denied = |error: std::io::Error| error.kind() == std::io::ErrorKind::PermissionDenied;
     rustix::process::geteuid().is_root() && std::fs::read_dir("/root").is_err_and(is_denied)
-}
-
-/// The keys of a config file are hosts or URLs, and Docker Hub has several.
-fn normal_host(address: &str) -> &str {
-    match without_scheme(address).split('/').next().unwrap_or_default() {
-        "index.docker.io" | "registry-1.docker.io" | "registry.hub.docker.com" => DOCKER_HUB,
-        host => host,
-    }
 }
 
 fn server_address(host: &str) -> &str {

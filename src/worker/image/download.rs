@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ureq::http::Method;
 
-use super::digest::Hasher;
 use super::error::{PullError, cannot};
-use super::layout::{SPACE_CHECK_BYTES, check_space};
 use super::manifest::Descriptor;
 use super::registry::{FIRST_PAUSE, Patience, Registry};
 use super::source::{Source, check_digest};
 use super::transport::{header, unreachable};
+use crate::base::image::digest::Hasher;
+use crate::base::image::space::{SPACE_CHECK_BYTES, check_space};
 
 /// On success the file is the blob. `size_bytes` follows the file's size, for progress.
 pub fn download(source: &Source, blob: &Descriptor, path: &Path, size_bytes: &AtomicU64) -> Result<(), PullError> {

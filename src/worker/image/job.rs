@@ -15,10 +15,10 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use super::archive::invalid;
-use super::digest::{Digest, Hasher, chain_id};
 use super::error::{PullError, is_full};
 use super::manifest::MAX_LAYER_BYTES;
 use super::{layer, layout};
+use crate::base::image::digest::{Digest, Hasher, chain_id};
 use crate::base::sys::error::describe;
 use crate::base::sys::tree;
 use crate::worker::linux::programs;

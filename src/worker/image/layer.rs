@@ -17,7 +17,7 @@ use rustix::io::Errno;
 
 use super::archive::{Archive, Entry, Kind, invalid};
 use super::error::printable;
-use super::layout::{SPACE_CHECK_BYTES, check_space};
+use crate::base::image::space::{SPACE_CHECK_BYTES, check_space};
 use crate::base::sys::error::describe;
 use crate::base::sys::tree;
 use crate::worker::linux::user::is_in_user_namespace;

@@ -4,10 +4,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::config::{ImageConfig, nullable};
-use super::digest::Digest;
 use super::error::{PullError, printable};
 use super::json;
 use super::platform::Platform;
+use crate::base::image::digest::Digest;
 
 /// Without all four, a registry answers 404 or chooses a platform itself.
 pub const ACCEPT: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \

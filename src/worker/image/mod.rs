@@ -15,13 +15,11 @@
 //! | part | charter |
 //! |---|---|
 //! | `error` | why a pull or a look-up failed |
-//! | `digest` | SHA-256 digests and chain ids |
 //! | `json` | reads JSON as Go does |
-//! | `reference` | the names of images |
 //! | `platform` | which images this machine runs |
 //! | `config` | an image's defaults for its containers |
 //! | `manifest` | indexes, manifests and configuration blobs |
-//! | `layout` | the store's directories, and its floor of free space |
+//! | `layout` | the store's directories |
 //! | `archive` | reads tar |
 //! | `layer` | writes the entries of an archive into a layer |
 //! | `job` | the privileged work: unpacking and deleting |
@@ -48,7 +46,6 @@ mod collect;
 mod config;
 mod credentials;
 mod dial;
-mod digest;
 mod download;
 mod error;
 pub mod fuzz;
@@ -61,7 +58,6 @@ mod platform;
 mod proxy;
 mod pull;
 mod pushed;
-mod reference;
 mod registry;
 mod saved;
 mod settings;
@@ -74,14 +70,12 @@ mod tls;
 mod transport;
 
 pub use config::ImageConfig;
-pub use credentials::{entries_for, holds_login, is_for_registry, is_same_registry, stored_registry_auth};
-pub use digest::{Digest, Hasher};
+pub use credentials::{entries_for, stored_registry_auth};
 pub use error::PullError;
 pub use job::{LayerJob, Layers, run_job};
-pub use layout::{check_space, layer_dir};
+pub use layout::layer_dir;
 pub use platform::Platform;
 pub use pushed::{Export, Pushed};
-pub use reference::Reference;
 pub use saved::{Saved, SavedImage};
 pub use settings::SettingsDirs;
 pub use source::{resolve, resolve_digest};

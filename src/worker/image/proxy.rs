@@ -8,7 +8,7 @@ use ureq::Proxy;
 
 use super::config::nullable;
 use super::error::PullError;
-use super::reference::{bare_host, is_loopback, split_port};
+use crate::base::image::reference::{bare_host, is_loopback, split_port};
 
 /// The key `proxies` of `daemon.json`. Unset fields are empty.
 #[derive(Clone, Default, Deserialize)]

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
 
-use super::digest::{Digest, chain_id};
 use super::download::download;
 use super::error::{PullError, cannot};
 use super::job::{LayerJob, unpack_error};
@@ -22,10 +21,12 @@ use super::layout;
 use super::manifest::{ConfigBlob, Descriptor};
 use super::platform::Platform;
 use super::pushed::Pushed;
-use super::reference::Reference;
 use super::registry::Patience;
 use super::source::{Chosen, KeptManifests, Source};
 use super::store::{Image, Lease, State, Store, Usage};
+use crate::base::image::digest::{Digest, chain_id};
+use crate::base::image::reference::Reference;
+use crate::base::image::space;
 use crate::base::sys::mutex::lock;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Sensitive;
@@ -121,8 +122,8 @@ impl Origin {
         source.copy(&blob.digest, blob.size, |piece| {
             let size = size_bytes.fetch_add(piece.len() as u64, Relaxed);
             if size >= check_at {
-                layout::check_space(path, blob.size - size)?;
-                check_at = size + layout::SPACE_CHECK_BYTES;
+                space::check_space(path, blob.size - size)?;
+                check_at = size + space::SPACE_CHECK_BYTES;
             }
             file.write_all(piece)
         })

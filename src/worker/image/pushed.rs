@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::digest::{Digest, Hasher};
 use super::error::{PullError, cannot};
 use super::manifest::{self, ConfigBlob, Descriptor, MAX_MANIFEST_BYTES, Manifest};
 use super::platform::Platform;
 use super::registry::Patience;
 use super::source::Chosen;
+use crate::base::image::digest::{Digest, Hasher};
 use crate::base::sys::time::monotonic;
 use crate::base::types::workload::stream::{Message, Request};
 use crate::base::types::{Code, Status};

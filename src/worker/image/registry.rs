@@ -12,10 +12,10 @@ use serde_json::Value;
 use ureq::http::{Method, Uri};
 
 use super::challenge::{self, Challenge};
-use super::credentials::Login;
 use super::error::{PullError, printable};
 use super::settings::{Endpoint, Settings};
 use super::transport::{self, Response, Transport, header, origin, read_body};
+use crate::base::image::login::Login;
 use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic};
 

@@ -16,11 +16,11 @@ use serde_json::{Value, json};
 
 use super::archive::{Archive, Kind};
 use super::config::nullable;
-use super::digest::{Digest, Hasher};
 use super::error::printable;
 use super::job::decompressed;
 use super::manifest::{ConfigBlob, MAX_CONFIG_BYTES, Manifest};
 use super::platform::Platform;
+use crate::base::image::digest::{Digest, Hasher};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::error::describe;
 use crate::base::types::workload::pushed::{Blob, Version};

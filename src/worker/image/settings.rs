@@ -15,7 +15,8 @@ use super::config::nullable;
 use super::error::{PullError, cannot};
 use super::layout::entries;
 use super::proxy::Proxies;
-use super::reference::{DOCKER_HUB, bare_host, is_host, is_loopback};
+use crate::base::image::login::without_scheme;
+use crate::base::image::reference::{DOCKER_HUB, bare_host, is_host, is_loopback};
 use crate::base::sys::lookup;
 
 /// Where a node's settings and logins are.
@@ -140,10 +141,6 @@ impl Settings {
         let files = self.dirs.dirs.iter().flat_map(of_dir);
         files.filter(|path| path.extension().is_some_and(|it| it == extension)).collect()
     }
-}
-
-pub fn without_scheme(url: &str) -> &str {
-    url.split_once("://").map_or(url, |(_, rest)| rest)
 }
 
 /// `None` for a file that is missing, empty, or closed to this user. An error quotes nothing of the file.

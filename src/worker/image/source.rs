@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use ureq::http::Method;
 
-use super::credentials::Login;
-use super::digest::Digest;
 use super::error::{PullError, printable};
 use super::manifest::{self, ACCEPT, ConfigBlob, Descriptor, MAX_MANIFEST_BYTES, Manifest};
 use super::platform::Platform;
-use super::reference::Reference;
 use super::registry::{Patience, Registry};
 use super::settings::{Endpoint, Settings, SettingsDirs};
 use super::transport::header;
+use crate::base::image::digest::Digest;
+use crate::base::image::login::Login;
+use crate::base::image::reference::Reference;
 use crate::base::sys::mutex::lock;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Sensitive;

@@ -12,13 +12,13 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::config::ImageConfig;
-use super::digest::Digest;
 use super::job::Layers;
 use super::layout;
 use super::platform::Platform;
-use super::reference::Reference;
 use super::settings::SettingsDirs;
 use super::source::KeptManifests;
+use crate::base::image::digest::Digest;
+use crate::base::image::reference::Reference;
 use crate::base::sys::error::describe;
 use crate::base::sys::files::{RealDisk, replace};
 use crate::base::sys::mutex::lock;

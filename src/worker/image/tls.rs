@@ -23,8 +23,8 @@ use zeroize::Zeroizing;
 
 use super::dial::time_left;
 use super::error::{PullError, cannot};
-use super::reference::bare_host;
 use super::settings::Settings;
+use crate::base::image::reference::bare_host;
 
 /// Wraps a connection in TLS, if its URL asks for that.
 #[derive(Debug)]

@@ -15,8 +15,8 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid
 use rustix::io::Errno;
 
 use super::paths::{open_below, path_of};
+use crate::base::image::space::check_space;
 use crate::base::sys::tree;
-use crate::worker::image::check_space;
 use crate::worker::linux::spawn::close;
 
 /// Gives an empty volume the files, the owner and the mode of the image's directory `source`.

@@ -2,8 +2,9 @@
 //!
 //! Reads do not show a login, so a spec that was read and edited has none, and an update must carry it over.
 
+use crate::base::image::login::{holds_login, is_same_registry};
+use crate::base::image::reference::Reference;
 use crate::base::types::object::{ContainerSpec, Runtime, Service, ServiceSpec};
-use crate::worker::image::{Reference, holds_login, is_same_registry};
 
 /// Gives a spec without a login the one that the service has, or had before its last update, for the same registry.
 pub(super) fn carry_over(old: &Service, new: &mut ServiceSpec) {

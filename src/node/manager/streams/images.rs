@@ -6,6 +6,7 @@ use std::time::Duration;
 use crossbeam_channel::unbounded;
 
 use super::{Requester, Server, local_user};
+use crate::base::image::digest::Hasher;
 use crate::base::sys::error::describe;
 use crate::base::sys::time::monotonic;
 use crate::base::types::workload::pushed::Blob;
@@ -13,7 +14,6 @@ use crate::base::types::workload::stream::{Message, Request};
 use crate::base::types::{Code, MemberRole, NodeId, Status};
 use crate::manager::images::names;
 use crate::transport::stream::{Stream, naming, relay, unexpected};
-use crate::worker::image::Hasher;
 
 impl Server {
     pub(super) fn receive_push(&self, stream: &Stream, blobs: &[Blob]) -> Result<(), Status> {

@@ -3,11 +3,13 @@
 use serde_json::json;
 
 use super::{assert_fails, entry, file, pax};
+use crate::base::image::digest::Digest;
+use crate::base::image::reference::Reference;
 use crate::base::types::object::{ContainerSpec, HealthConfig};
 use crate::worker::executor::health::HealthCheck;
 use crate::worker::image::archive::Archive;
 use crate::worker::image::manifest::{ConfigBlob, Manifest};
-use crate::worker::image::{Digest, ImageConfig, Platform, Reference, challenge, fuzz};
+use crate::worker::image::{ImageConfig, Platform, challenge, fuzz};
 
 #[test]
 fn a_name_is_completed_as_docker_does() {

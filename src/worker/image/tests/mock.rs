@@ -10,7 +10,8 @@ use std::thread;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
-use crate::worker::image::{Digest, Platform};
+use crate::base::image::digest::Digest;
+use crate::worker::image::Platform;
 
 pub struct Mock {
     pub host: String,

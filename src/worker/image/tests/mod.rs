@@ -17,9 +17,9 @@ use serde_json::Value;
 use tar::{EntryType, Header};
 use tempfile::TempDir;
 
-use super::digest::chain_id;
 use super::settings::SettingsDirs;
 use super::{LayerJob, Layers, Lease, PullError, Store, layer_dir, layout, run_job};
+use crate::base::image::digest::{Digest, chain_id};
 use crate::base::types::base64;
 use crate::base::types::object::Sensitive;
 
@@ -39,7 +39,7 @@ impl Layers for EmptyLayers {
         let id = chain_id(lowers.last(), diff_id);
         assert!(lowers.iter().all(|lower| layer_dir(&self.0, lower).is_dir()) && !layer_dir(&self.0, &id).exists());
         let bytes = fs::read(layout::download_path(&self.0, &id, blob)).unwrap();
-        assert_eq!(super::Digest::of(&bytes), *blob);
+        assert_eq!(Digest::of(&bytes), *blob);
         fs::create_dir_all(layer_dir(&self.0, &id)).unwrap();
         Ok(bytes.len() as u64)
     }

@@ -9,10 +9,11 @@ use serde_json::json;
 
 use super::mock::{Mock, Reply};
 use super::{Node, assert_fails};
+use crate::base::image::digest::Digest;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Sensitive;
 use crate::worker::image::layout::{self, DOWNLOADS, LAYERS, RECORDS, TMP};
-use crate::worker::image::{Digest, Platform, PullError};
+use crate::worker::image::{Platform, PullError};
 
 const LAYER: &[u8] = &[7; 10_000];
 

@@ -11,13 +11,14 @@ use serde_json::json;
 
 use super::mock::{Mock, Reply, Request};
 use super::{Node, assert_fails};
+use crate::base::image::digest::Digest;
+use crate::base::image::login::Login;
 use crate::base::types::base64;
 use crate::base::types::object::Sensitive;
-use crate::worker::image::credentials::Login;
 use crate::worker::image::settings::Settings;
 use crate::worker::image::source::Source;
 use crate::worker::image::tls::provider;
-use crate::worker::image::{Digest, Platform, stored_registry_auth};
+use crate::worker::image::{Platform, stored_registry_auth};
 
 fn basic() -> String {
     format!("Basic {}", base64::encode(b"me:hunter2"))

@@ -6,7 +6,8 @@ use std::io::{Read as _, Seek as _, Write as _};
 use serde_json::{Value, json};
 
 use super::assert_fails;
-use crate::worker::image::{Digest, Saved, SavedImage};
+use crate::base::image::digest::Digest;
+use crate::worker::image::{Saved, SavedImage};
 
 type Files = Vec<(String, Vec<u8>)>;
 

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 use super::{MODIFIED, assert_fails, entry, file, is_privileged, pax};
-use crate::worker::image::digest::chain_id;
-use crate::worker::image::{Digest, LayerJob, layer_dir, layout, run_job};
+use crate::base::image::digest::{Digest, chain_id};
+use crate::worker::image::{LayerJob, layer_dir, layout, run_job};
 
 struct Stack {
     dir: TempDir,

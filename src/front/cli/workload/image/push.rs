@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
+use crate::base::image::reference::Reference;
 use crate::base::sys::error::describe;
 use crate::base::types::Code;
 use crate::base::types::api::Filter;
@@ -23,7 +24,7 @@ use crate::front::command::output::warn;
 use crate::manager::images::names::check_name;
 use crate::transport::client::{ClientError, of_manager};
 use crate::transport::stream::{Stream, unexpected};
-use crate::worker::image::{Reference, Saved, SavedImage};
+use crate::worker::image::{Saved, SavedImage};
 
 pub fn run(context: &mut CommandContext, source: &Path, name: Option<&str>, is_quiet: bool) -> Result<(), Failure> {
     let shown = if source == Path::new("-") { "standard input".into() } else { source.to_string_lossy() };

@@ -10,9 +10,10 @@ use time::format_description::well_known::Rfc3339;
 use super::super::super::error::{ApiError, Result};
 use super::super::super::exchange::{Call, Reply};
 use super::view;
+use crate::base::image::reference::Reference;
 use crate::base::types::object::Sensitive;
 use crate::worker::container::ContainerView;
-use crate::worker::image::{self, Image, PullError, Reference};
+use crate::worker::image::{self, Image, PullError};
 
 pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let (filters, mut images) = (call.filters(&["reference", "label", "dangling"])?, named_images(&view(call)?));

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use super::invalid;
+use crate::base::image::reference::Reference;
 use crate::base::types::base64;
 use crate::base::types::object::Sensitive;
 use crate::front::command::exit::Failure;
 use crate::front::command::text::TextFile;
-use crate::worker::image::{Reference, entries_for, stored_registry_auth};
+use crate::worker::image::{entries_for, stored_registry_auth};
 
 /// The value of `ContainerSpec::registry_auth` for `image`.
 pub fn credentials(image: &str) -> Result<Sensitive, Failure> {

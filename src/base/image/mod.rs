@@ -1,0 +1,8 @@
+//! What managers and workers both know of images: names, digests, logins, and the free space that images leave.
+//!
+//! Not here: registries and layers (`worker::image`), and the images that were pushed (`manager::images`).
+
+pub mod digest;
+pub mod login;
+pub mod reference;
+pub mod space;
