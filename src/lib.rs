@@ -115,7 +115,7 @@
 //! | `manager/dispatcher` | the service that nodes keep a session with: their role, their roots, the managers |
 //! | `manager/logbroker` | passes reads of task logs to the node that has them |
 //! | `worker/executor` | the `Executor` trait, and what all executors share: health, status, files, draining |
-//! | `worker/linux` | processes, cgroups, users, `/proc`, the directories of tasks |
+//! | `worker/linux` | processes, cgroups, users, `/proc`, the directories of tasks; runs `ip`, `nft` and other programs |
 //! | `worker/network` | the data path: the proxy of published ports, overlays, DNS |
 //! | `worker/image` | the registry client, and the store of unpacked images |
 //! | `worker/oci` | builds a container from an image, and starts it with crun or runc |

@@ -1,6 +1,6 @@
 //! The mechanisms of Linux that a task is built from.
 //!
-//! Not here: the life of a task (`shim`), and anything about networks (`network`).
+//! Not here: the life of a task (`shim`), and which networks to build (`network`).
 //!
 //! A part may import only from parts above it.
 //!
@@ -8,7 +8,9 @@
 //! |---|---|
 //! | `budget` | the shares of a process's descriptors |
 //! | `heap` | gives freed memory back |
-//! | `programs` | finds the programs of the system |
+//! | `programs` | finds the programs of the system, and runs them with a deadline |
+//! | `links` | lists network links and their addresses |
+//! | `net` | runs `ip`, `bridge` and `nft`, and enters network namespaces |
 //! | `procfs` | what `/proc` says about processes |
 //! | `mark` | finds the daemons that a program has started |
 //! | `user` | users and groups |
@@ -24,7 +26,9 @@ pub mod cgroup;
 pub mod directories;
 pub mod guard;
 pub mod heap;
+pub mod links;
 pub mod mark;
+pub mod net;
 pub mod pid_file;
 pub mod procfs;
 pub mod programs;

@@ -1,12 +1,91 @@
-//! Finds the programs of the system. A shim that a daemon has started has no `PATH`.
+//! Finds the programs of the system, and runs them with a deadline. A shim that a daemon has started has no `PATH`.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus};
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::fs::MemfdFlags;
+use rustix::process::{Pid, PidfdFlags};
 
 pub fn find(program: &str) -> io::Result<PathBuf> {
     let mut paths = PROGRAM_DIRS.iter().map(|dir| Path::new(dir).join(program));
     paths.find(|path| path.is_file()).ok_or_else(|| io::Error::other("it is not installed"))
 }
 
+/// Returns the standard output.
+pub fn run(program: &str, args: &[&str], input: &str) -> Result<String, String> {
+    run_within(program, args, input, PATIENCE)
+}
+
+/// Kills the program after `patience`. Its input and output are files, so that neither side can block on a pipe.
+pub fn run_within(program: &str, args: &[&str], input: &str, patience: Duration) -> Result<String, String> {
+    let file = || io::Result::Ok(File::from(rustix::fs::memfd_create("script", MemfdFlags::CLOEXEC)?));
+    let read = |mut file: File| {
+        let mut bytes = Vec::new();
+        file.rewind().and_then(|()| file.read_to_end(&mut bytes)).map(|_| String::from_utf8_lossy(&bytes).into_owned())
+    };
+    let run = || {
+        let (mut stdin, stdout, stderr) = (file()?, file()?, file()?);
+        stdin.write_all(input.as_bytes())?;
+        stdin.rewind()?;
+        let mut command = Command::new(find(program)?);
+        command.args(args).env_clear().stdin(stdin).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
+        io::Result::Ok(match wait(command.spawn()?, patience)?.success() {
+            true => Ok(read(stdout)?),
+            false => Err(explain(program, input, &read(stderr)?)),
+        })
+    };
+    run().map_err(|error| format!("cannot run `{program}`: {error}"))?
+}
+
+/// Before Linux 5.3 there is no descriptor to wait on, and so no deadline.
+fn wait(mut child: Child, patience: Duration) -> io::Result<ExitStatus> {
+    if let Ok(process) = rustix::process::pidfd_open(Pid::from_child(&child), PidfdFlags::empty()) {
+        let timeout = Timespec::try_from(patience).ok();
+        let poll = || rustix::event::poll(&mut [PollFd::new(&process, PollFlags::IN)], timeout.as_ref());
+        if rustix::io::retry_on_intr(poll) == Ok(0) {
+            child.kill().and_then(|()| child.wait())?;
+            return Err(io::Error::other(format!("it has not ended within {patience:?}")));
+        }
+    }
+    child.wait()
+}
+
+/// Names the line that failed: `ip` and `bridge` give its number, and `nft` quotes it.
+fn explain(program: &str, script: &str, stderr: &str) -> String {
+    let mut lines = stderr.lines();
+    let cause = lines.next().unwrap_or("it was killed");
+    let cause = cause.split_once("Error: ").map_or(cause, |(_, cause)| cause).trim_end_matches('.');
+    let number = stderr.lines().find_map(|line| line.strip_prefix("Command failed -:")?.parse::<usize>().ok());
+    match number.map_or_else(|| lines.next(), |number| script.lines().nth(number.saturating_sub(1))) {
+        Some(line) => format!("`{program} {line}` failed: {cause}"),
+        None => format!("`{program}` failed: {cause}"),
+    }
+}
+
+const PATIENCE: Duration = Duration::from_secs(60);
 const PROGRAM_DIRS: [&str; 7] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin", "/run/current-system/sw/bin"];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_names_the_command_that_failed() {
+        let stderr = "Error: Unknown device type.\nCommand failed -:2\n";
+        assert_eq!(explain("ip", "first\nlink add x\n", stderr), "`ip link add x` failed: Unknown device type");
+        let stderr = "/dev/stdin:1:1-9: Error: Operation not supported\nadd table bridge skep\n^^^\n";
+        assert_eq!(explain("nft", "", stderr), "`nft add table bridge skep` failed: Operation not supported");
+    }
+
+    #[test]
+    fn a_program_that_hangs_is_killed() {
+        let run = |seconds, patience_ms| run_within("sleep", &[seconds], "", Duration::from_millis(patience_ms));
+        assert_eq!(run("600", 10).unwrap_err(), "cannot run `sleep`: it has not ended within 10ms");
+        assert_eq!(run("0", 600_000), Ok(String::new()));
+    }
+}

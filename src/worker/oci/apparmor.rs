@@ -3,7 +3,6 @@
 use std::fs;
 
 use crate::worker::linux::programs;
-use crate::worker::network::overlay::system;
 
 /// Whether the kernel has AppArmor, and the program that loads a profile is missing.
 pub fn lacks_parser() -> bool {
@@ -19,7 +18,7 @@ pub fn load() -> Result<Option<&'static str>, String> {
     if !is_loaded {
         // Without the line, a parser of version 4 denies Unix sockets.
         let abi = if fs::exists("/etc/apparmor.d/abi/3.0").unwrap_or(false) { "abi <abi/3.0>,\n" } else { "" };
-        system::run(PARSER, &["--replace", "--skip-cache"], &format!("{abi}{}", profile()))?;
+        programs::run(PARSER, &["--replace", "--skip-cache"], &format!("{abi}{}", profile()))?;
     }
     Ok(Some(NAME))
 }

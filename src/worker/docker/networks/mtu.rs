@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::base::types::workload::network::MTU_OPTION;
 use crate::worker::docker::engine::{Engine, EngineError, if_found, text};
-use crate::worker::network::overlay;
+use crate::worker::linux::links;
 use crate::worker::network::routes::{default_routes, routing_table};
 
 /// The least of `dockerd --mtu`, the links with one of the node's `own` addresses, and the links of default routes.
@@ -12,7 +12,7 @@ pub fn usable(engine: &Engine, own: &[IpAddr]) -> Result<u32, EngineError> {
     let default_bridge = if_found(engine.call("GET", "/networks/bridge", None))?.unwrap_or_default();
     let of_engine = text(&default_bridge["Options"][MTU_OPTION]).parse().ok();
     // Without `ip` no overlay can be built, and the task says so.
-    let links = overlay::links().unwrap_or_default();
+    let links = links::list().unwrap_or_default();
     let table = routing_table();
     let routes = default_routes(&table);
     let uplinks = links

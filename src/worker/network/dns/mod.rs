@@ -19,9 +19,9 @@ use std::{fs, io};
 
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 
-use super::overlay::{in_namespace, is_namespace, nft};
 use crate::base::types::ObjectId;
 use crate::worker::linux::budget::Budget;
+use crate::worker::linux::net::{in_namespace, is_namespace, nft};
 
 mod forward;
 pub mod fuzz;

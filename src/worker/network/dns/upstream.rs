@@ -8,7 +8,7 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 
 use super::PORT;
-use crate::worker::network::overlay::in_namespace;
+use crate::worker::linux::net::in_namespace;
 use crate::worker::network::resolv_conf::ResolvConf;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use crate::worker::network::overlay::system::{self, in_namespace, ip, is_namespace};
+use crate::worker::linux::links;
+use crate::worker::linux::net::{in_namespace, ip, is_namespace};
 use crate::worker::network::overlay::{Kernel, Names};
 use crate::worker::network::state::NetworkState;
 
@@ -42,14 +43,14 @@ impl ContainerMtus {
 
 /// Sets both ends of the link with that address. The other end is in `outer`, or on the host.
 fn set(namespace: &Path, address: Ipv4Addr, outer: Option<&Path>, mtu: u32) -> Result<(), String> {
-    let change = |link: &system::Link| ip(&format!("link set dev {} mtu {mtu}\n", link.ifname));
+    let change = |link: &links::Link| ip(&format!("link set dev {} mtu {mtu}\n", link.ifname));
     let inner = in_namespace(namespace, || {
-        let link = system::links()?.into_iter().find(|link| link.has_address(address.into()) && link.mtu != mtu);
+        let link = links::list()?.into_iter().find(|link| link.has_address(address.into()) && link.mtu != mtu);
         link.map(|link| change(&link).map(|()| link)).transpose()
     })?;
     let Some(inner) = inner else { return Ok(()) };
     // A container that may change its links could name any index.
-    let is_other_end = |link: &&system::Link| (link.ifindex, link.link_index) == (inner.link_index, inner.ifindex);
-    let change_outer = || system::links()?.iter().find(is_other_end).map_or(Ok(()), change);
+    let is_other_end = |link: &&links::Link| (link.ifindex, link.link_index) == (inner.link_index, inner.ifindex);
+    let change_outer = || links::list()?.iter().find(is_other_end).map_or(Ok(()), change);
     outer.map_or_else(change_outer, |outer| in_namespace(outer, change_outer))
 }

@@ -12,7 +12,8 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use crate::base::types::{NodeId, ObjectId};
-use crate::worker::network::overlay::{gateway_bridge, has_chain, in_namespace, is_namespace, nft, node_tag};
+use crate::worker::linux::net::{has_chain, in_namespace, is_namespace, nft};
+use crate::worker::network::overlay::{gateway_bridge, node_tag};
 use crate::worker::network::state::NetworkState;
 
 #[derive(Debug, Default)]

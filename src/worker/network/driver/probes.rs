@@ -17,8 +17,9 @@ use crate::base::sys::queue::Latest;
 use crate::base::sys::thread;
 use crate::base::sys::wake::Wake;
 use crate::base::types::{NodeId, ObjectId};
+use crate::worker::linux::net::in_namespace;
 use crate::worker::network::icmp::{ECHO_REQUEST, open, replier};
-use crate::worker::network::overlay::{Names, in_namespace};
+use crate::worker::network::overlay::Names;
 use crate::worker::network::peers::{Reachability, TICK};
 
 /// The handle of the thread, which ends within a tick when this is dropped.

@@ -16,8 +16,8 @@ use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::sys::wake::Wake;
 use crate::base::types::NodeId;
+use crate::worker::linux::net::{has_chain, nft};
 use crate::worker::network::files::StateFiles;
-use crate::worker::network::overlay::{has_chain, nft};
 
 pub struct Handle {
     shared: Arc<Shared>,

@@ -13,7 +13,7 @@
 //!
 //! The VXLAN device of an encrypted overlay has its UDP socket in the namespace of the `tunnel`, which must exist.
 //!
-//! [`Kernel::apply`] makes the kernel match a list of overlays. `plan` decides what to run, and `system` runs `ip`,
+//! [`Kernel::apply`] makes the kernel match a list of overlays. `plan` decides what to run, and `linux::net` runs `ip`,
 //! `bridge` and `nft`. The caller needs root, and may block for as long as those programs take.
 //!
 //! Not here: the engine's bridge (`docker`), names (`dns`), and addresses (`allocator`).
@@ -26,22 +26,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::MetadataExt as _;
 
+use rustix::thread::CapabilitySet;
+
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::{NodeId, ObjectId};
+use crate::worker::linux::links::{self, Link};
+use crate::worker::linux::net::{self, in_namespace, nft};
+use crate::worker::linux::programs;
 
 pub mod conntrack;
-mod links;
 pub mod names;
 mod plan;
-pub mod system;
 #[cfg(test)]
 mod tests;
 
 pub use names::{Names, gateway_bridge, node_tag};
 pub use plan::{BRIDGE, Chain, TUNNEL_VXLAN_PORT, VXLAN_PORT, mac, set, table};
 use plan::{Contents, Plan};
-use system::Link;
-pub use system::{check_requirements, has_chain, in_namespace, is_namespace, links, nft};
 
 /// The addresses of the hosts that overlays name.
 pub type Hosts = BTreeMap<String, IpAddr>;
@@ -87,8 +88,8 @@ impl Kernel {
         self.links = None;
         // Without overlays the script deletes the table, and to run it again would be another change to check.
         let removal = plan::guard(self.node, std::iter::empty());
-        self.guard.take_if(|loaded| *loaded != removal && !system::has_chain(&names::guard_table(self.node), "input"));
-        let has_guard = || Ok(system::has_chain(plan::TUNNEL_TABLE, "input"));
+        self.guard.take_if(|loaded| *loaded != removal && !net::has_chain(&names::guard_table(self.node), "input"));
+        let has_guard = || Ok(net::has_chain(plan::TUNNEL_TABLE, "input"));
         self.tunnel_guard.take_if(|_| in_namespace(&names::tunnel_path(self.node), has_guard) != Ok(true));
         self.configure_namespaces();
     }
@@ -102,7 +103,7 @@ impl Kernel {
     /// To be called about once a second. Docker loads `br_netfilter` when it first needs it, and the module then turns
     /// itself on in every namespace, where it breaks virtual addresses.
     pub fn follow_bridge_filter(&mut self) {
-        if !self.has_bridge_filter && system::has_bridge_filter() {
+        if !self.has_bridge_filter && net::has_bridge_filter() {
             self.configure_namespaces();
         }
     }
@@ -116,10 +117,10 @@ impl Kernel {
 
     /// Includes the namespaces that an earlier process has built.
     fn configure_namespaces(&mut self) {
-        self.has_bridge_filter = system::has_bridge_filter();
-        for names in system::namespaces().iter().filter_map(|name| Names::of_namespace(self.node, name)) {
+        self.has_bridge_filter = net::has_bridge_filter();
+        for names in net::namespaces().iter().filter_map(|name| Names::of_namespace(self.node, name)) {
             // `apply` finds and reports a namespace that is broken.
-            let _ = in_namespace(&names.path(), || system::set_sysctls(&plan::NAMESPACE_SYSCTLS));
+            let _ = in_namespace(&names.path(), || net::set_sysctls(&plan::NAMESPACE_SYSCTLS));
         }
     }
 
@@ -130,7 +131,7 @@ impl Kernel {
         has_engine: bool,
     ) -> Result<BTreeMap<ObjectId, String>, String> {
         let has_new = overlays.iter().any(|overlay| !self.applied.contains_key(&overlay.id));
-        let links = self.links.take().filter(|_| !has_new).map_or_else(system::links, Ok)?;
+        let links = self.links.take().filter(|_| !has_new).map_or_else(links::list, Ok)?;
         let (mut plans, mut errors) = (BTreeMap::new(), BTreeMap::new());
         for overlay in overlays {
             match Plan::new(overlay, self.node, hosts, &links) {
@@ -144,7 +145,7 @@ impl Kernel {
         let intact: BTreeSet<Names> =
             plans.values().filter(|plan| is_intact(plan, &links)).map(|plan| plan.names.clone()).collect();
         self.applied.retain(|_, plan| intact.contains(&plan.names));
-        for names in system::namespaces().iter().filter_map(|name| Names::of_namespace(self.node, name)) {
+        for names in net::namespaces().iter().filter_map(|name| Names::of_namespace(self.node, name)) {
             if !intact.contains(&names) {
                 destroy(&names).unwrap_or_else(|error| warn!("cannot remove an overlay: {error}"));
             }
@@ -165,7 +166,7 @@ impl Kernel {
         }
         let repairs =
             String::from_iter(plans.values().filter(|it| intact.contains(&it.names)).map(|it| it.repairs(&links)));
-        system::attempt("ip", &repairs);
+        net::attempt("ip", &repairs);
         // Links that are created below are missing from the list.
         self.links = (intact.len() == plans.len() && repairs.is_empty()).then_some(links);
         for (id, plan) in plans {
@@ -181,27 +182,40 @@ impl Kernel {
     }
 }
 
+/// Says what this process lacks to build overlays.
+pub fn check_requirements() -> Result<(), String> {
+    let needed = CapabilitySet::NET_ADMIN | CapabilitySet::SYS_ADMIN;
+    if !rustix::thread::capabilities(None).is_ok_and(|sets| sets.effective.contains(needed)) {
+        return Err("overlay networks need root: the node's shim lacks CAP_NET_ADMIN or CAP_SYS_ADMIN".to_owned());
+    }
+    for (program, package) in [("ip", "iproute2"), ("bridge", "iproute2"), ("nft", "nftables")] {
+        programs::find(program)
+            .map_err(|_| format!("overlay networks need `{program}`: install {package} on the node"))?;
+    }
+    Ok(())
+}
+
 /// The MTU of an overlay's containers on this node.
 pub fn mtu(overlay: &Overlay, node: NodeId, hosts: &Hosts) -> Result<u32, String> {
-    Ok(Plan::new(overlay, node, hosts, &system::links()?)?.container_mtu)
+    Ok(Plan::new(overlay, node, hosts, &links::list()?)?.container_mtu)
 }
 
 fn is_intact(plan: &Plan, links: &[Link]) -> bool {
-    plan.is_built(links) && system::is_namespace(&plan.names.path())
+    plan.is_built(links) && net::is_namespace(&plan.names.path())
 }
 
 fn create(plan: &Plan) -> Result<(), String> {
     let names = &plan.names;
     // A patch without its namespace: the namespace's name was deleted while something kept it open.
-    system::attempt("ip", &format!("link delete dev {}\n", names.patch()));
-    system::ip(&format!("netns add {}\n", names.namespace()))?;
-    in_namespace(&names.path(), || system::set_sysctls(&plan::NAMESPACE_SYSCTLS))?;
-    system::set_sysctls(&[(&format!("ipv6/conf/{}/disable_ipv6", names.bridge()), "1")])?;
-    system::ip(&plan.host_links())?;
+    net::attempt("ip", &format!("link delete dev {}\n", names.patch()));
+    net::ip(&format!("netns add {}\n", names.namespace()))?;
+    in_namespace(&names.path(), || net::set_sysctls(&plan::NAMESPACE_SYSCTLS))?;
+    net::set_sysctls(&[(&format!("ipv6/conf/{}/disable_ipv6", names.bridge()), "1")])?;
+    net::ip(&plan.host_links())?;
     // A link with an MTU below 1280 has no IPv6, and `ip` would fail to change its settings for that.
-    system::set_sysctls(&[(&format!("ipv6/conf/{}/disable_ipv6", names.patch()), "1")])?;
-    in_namespace(&names.path(), || system::ip(&plan.inner_links()))?;
-    system::ip(&plan.seal())
+    net::set_sysctls(&[(&format!("ipv6/conf/{}/disable_ipv6", names.patch()), "1")])?;
+    in_namespace(&names.path(), || net::ip(&plan.inner_links()))?;
+    net::ip(&plan.seal())
 }
 
 /// Gives the namespace the VXLAN device that it should have, in place of any other. Its containers keep their connections.
@@ -210,20 +224,20 @@ fn connect(plan: &Plan, node: NodeId) -> Result<(), String> {
     // The device of a plain overlay has no alias.
     let inode = || tunnel.metadata().map_or(0, |file| file.ino());
     let alias = if plan.is_encrypted { format!("skep,{}", inode()) } else { String::new() };
-    let is_right = in_namespace(&path, || match system::links()?.iter().find(|link| link.ifname == vxlan) {
+    let is_right = in_namespace(&path, || match links::list()?.iter().find(|link| link.ifname == vxlan) {
         Some(link) if link.ifalias == alias && link.master == BRIDGE => Ok(true),
-        Some(_) => system::ip(&format!("link delete dev {vxlan}\n")).map(|()| false),
+        Some(_) => net::ip(&format!("link delete dev {vxlan}\n")).map(|()| false),
         None => Ok(false),
     })?;
     if is_right {
         return Ok(());
     }
-    let create = || system::ip(&plan.vxlan_link());
+    let create = || net::ip(&plan.vxlan_link());
     if plan.is_encrypted { in_namespace(&tunnel, create) } else { create() }?;
     let label = if plan.is_encrypted { format!("link set dev {vxlan} alias {alias}\n") } else { String::new() };
     in_namespace(&path, || {
         nft(&plan.bridge_filter())?;
-        system::ip(&format!("{label}link set dev {vxlan} master {BRIDGE} up\n"))
+        net::ip(&format!("{label}link set dev {vxlan} master {BRIDGE} up\n"))
     })
 }
 
@@ -234,22 +248,20 @@ fn update(plan: &Plan, before: Option<&Plan>) -> Result<(), String> {
     }
     let stale = plan.stale_entries(before);
     if plan.has_engine {
-        system::attempt("bridge", &stale.host_bridge);
+        net::attempt("bridge", &stale.host_bridge);
     }
     in_namespace(&plan.names.path(), || {
         let contents = match before {
             Some(before) => before.contents(),
-            None => {
-                Contents { addresses: system::addresses(plan::BRIDGE)?, peers: system::peers(&plan.names.vxlan())? }
-            }
+            None => Contents { addresses: net::addresses(plan::BRIDGE)?, peers: net::peers(&plan.names.vxlan())? },
         };
-        system::bridge(&plan.peer_changes(&contents))?;
-        system::attempt("bridge", &stale.inner_bridge);
-        system::attempt("ip", &stale.neighbours);
+        net::bridge(&plan.peer_changes(&contents))?;
+        net::attempt("bridge", &stale.inner_bridge);
+        net::attempt("ip", &stale.neighbours);
         if before.is_none_or(|before| before.backends != plan.backends) {
             nft(&plan.balancer())?;
         }
-        system::ip(&plan.address_changes(&contents))
+        net::ip(&plan.address_changes(&contents))
     })?;
     if before.is_none_or(|before| plan.drops_backends(before)) {
         delete_flows(&plan.names, |flow| plan.must_move(flow));
@@ -271,7 +283,7 @@ fn delete_flows(names: &Names, is_stale: impl Fn(conntrack::Flow) -> bool + Send
 fn destroy(names: &Names) -> Result<(), String> {
     // The kernel frees a namespace later, or never if something holds it open. Its VXLAN id must be free at once. A
     // namespace that was only half built lacks some of these.
-    let _ = in_namespace(&names.path(), || system::ip(&format!("link delete dev {}\n", names.vxlan())));
-    system::attempt("ip", &format!("link delete dev {}\n", names.patch()));
-    system::ip(&format!("netns delete {}\n", names.namespace()))
+    let _ = in_namespace(&names.path(), || net::ip(&format!("link delete dev {}\n", names.vxlan())));
+    net::attempt("ip", &format!("link delete dev {}\n", names.patch()));
+    net::ip(&format!("netns delete {}\n", names.namespace()))
 }

@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::base::types::{NodeId, ObjectId};
+use crate::worker::linux::net::NAMESPACE_DIR;
 
-/// Where `ip netns` keeps namespaces.
-pub const NAMESPACE_DIR: &str = "/var/run/netns";
 pub const BRIDGE_PREFIX: &str = "skb";
 pub const GATEWAY_PREFIX: &str = "skg";
 pub const PATCH_PREFIX: &str = "skp";

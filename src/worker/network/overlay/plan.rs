@@ -9,10 +9,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use super::Hosts;
 use super::conntrack::Flow;
 use super::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, Names, PATCH_PREFIX, guard_table};
-use super::system::Link;
 use crate::base::types::workload::network::{EndpointState, Overlay};
 use crate::base::types::workload::tunnel::{self, Encryption};
 use crate::base::types::{NodeId, ObjectId};
+use crate::worker::linux::links::Link;
+use crate::worker::linux::net::FLOOD_MAC;
 
 /// One overlay on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -341,8 +342,6 @@ pub fn mac(address: Ipv4Addr) -> String {
 
 /// The bridge in the namespace.
 pub const BRIDGE: &str = "br0";
-/// Frames without a known destination go to every peer that is listed under this address.
-pub const FLOOD_MAC: &str = "00:00:00:00:00:00";
 /// Below `/proc/sys/net`. With `bridge-nf-call-iptables`, connections to a backend on the caller's node hang. Without
 /// `arp_announce`, a virtual address could be announced to other nodes.
 pub const NAMESPACE_SYSCTLS: [(&str, &str); 6] = [

@@ -1,7 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
 use super::plan::{StaleEntries, guard};
-use super::system::explain;
 use super::*;
 use crate::base::types::workload::network::{EndpointState, OverlayEndpoint, OverlayNode, OverlayService};
 
@@ -169,21 +168,4 @@ fn nodes_on_one_machine_have_distinct_names() {
     assert!(own.bridge() != other.bridge() && own.bridge().len() <= 15 && gateway_bridge(NODE).len() <= 15);
     assert_eq!(Names::of_namespace(NODE, &own.namespace()), Some(own));
     assert_eq!(Names::of_namespace(NODE, &other.namespace()), None);
-}
-
-#[test]
-fn an_error_names_the_command_that_failed() {
-    let stderr = "Error: Unknown device type.\nCommand failed -:2\n";
-    assert_eq!(explain("ip", "first\nlink add x\n", stderr), "`ip link add x` failed: Unknown device type");
-    let stderr = "/dev/stdin:1:1-9: Error: Operation not supported\nadd table bridge skep\n^^^\n";
-    assert_eq!(explain("nft", "", stderr), "`nft add table bridge skep` failed: Operation not supported");
-}
-
-#[test]
-fn a_program_that_hangs_is_killed() {
-    let run = |seconds, patience_ms| {
-        system::run_within("sleep", &[seconds], "", std::time::Duration::from_millis(patience_ms))
-    };
-    assert_eq!(run("600", 10).unwrap_err(), "cannot run `sleep`: it has not ended within 10ms");
-    assert_eq!(run("0", 600_000), Ok(String::new()));
 }

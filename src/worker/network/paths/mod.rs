@@ -12,7 +12,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use super::icmp;
-use super::overlay::{self, Hosts, Names, VXLAN_PORT, in_namespace};
+use super::overlay::{self, Hosts, Names, VXLAN_PORT};
 use super::proxy::is_local;
 use super::sandbox::passage::{self, ClosedChain};
 use super::sandbox::trial::{self, Trial};
@@ -22,6 +22,7 @@ use crate::base::types::ObjectId;
 use crate::base::types::workload::Backend;
 use crate::base::types::workload::network::{EndpointState, Overlay};
 use crate::base::types::workload::tunnel::Encryption;
+use crate::worker::linux::net::{self, in_namespace};
 
 mod packets;
 
@@ -140,7 +141,7 @@ fn test_forwarding(state: &NetworkState, peer: Option<Ipv4Addr>) -> Result<Forwa
         std::thread::sleep(SETTLE_TIME);
         let later = trial::cut_off(state)?;
         cut_off.retain(|task| {
-            later.contains(task) && overlay::is_namespace(&super::sandbox::namespace_path(state.node, *task))
+            later.contains(task) && net::is_namespace(&super::sandbox::namespace_path(state.node, *task))
         });
     }
     if !cut_off.is_empty() {

@@ -19,8 +19,9 @@ use super::addresses::router;
 use super::rules::CHECKED_MARK;
 use crate::base::sys::netlink::{Netlink, attribute, text_attribute, value};
 use crate::base::types::workload::network::LEAST_VXLAN_ID;
+use crate::worker::linux::links;
+use crate::worker::network::overlay::VXLAN_PORT;
 use crate::worker::network::overlay::names::GATEWAY_PREFIX;
-use crate::worker::network::overlay::{VXLAN_PORT, system};
 
 /// Adds or replaces the filters of the link with this index. The error is `NotFound` if the kernel lacks a module.
 pub fn attach(link: u32, container: Ipv4Addr) -> io::Result<()> {
@@ -55,7 +56,7 @@ pub fn are_missing() -> bool {
         std::fs::read(format!("/proc/sys/net/ipv4/conf/{name}/route_localnet")).is_ok_and(|it| it == b"1\n")
     };
     let list = |link| Netlink::route()?.dump(libc::RTM_GETTFILTER, &header(link, 0, INGRESS, 0), |_| Some(()));
-    let mut links = system::links().unwrap_or_default().into_iter().filter(|it| it.ifname.starts_with(GATEWAY_PREFIX));
+    let mut links = links::list().unwrap_or_default().into_iter().filter(|it| it.ifname.starts_with(GATEWAY_PREFIX));
     links.any(|link| is_built(&link.ifname) && list(link.ifindex).unwrap_or_default().is_empty())
 }
 

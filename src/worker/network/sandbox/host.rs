@@ -12,9 +12,10 @@ use super::passage;
 use super::rules::{self, CHECKED, PORTS, table_name};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::NodeId;
+use crate::worker::linux::links;
+use crate::worker::linux::net::{self, nft};
 use crate::worker::linux::procfs::boot_id;
 use crate::worker::network::overlay::names::gateway_prefix;
-use crate::worker::network::overlay::system::{self, nft};
 use crate::worker::network::state::Sandbox;
 
 #[derive(Debug)]
@@ -68,7 +69,7 @@ impl Host {
     ) -> Result<BTreeSet<String>, String> {
         let (table, is_routing) = (table_name(node), is_routing());
         if !std::mem::replace(&mut self.is_checked, true) {
-            let has = |chain| system::has_chain(&table, chain);
+            let has = |chain| net::has_chain(&table, chain);
             self.ports.take_if(|ports| !has("forward") || !has(CHECKED) || !ports.is_empty() && !has(PORTS));
             self.open_passage(node);
         }
@@ -92,7 +93,7 @@ impl Host {
         nft(&script)?;
         self.ports = Some(wanted);
         if !is_routing {
-            system::set_sysctls(&[(IP_FORWARD, "1")])?;
+            net::set_sysctls(&[(IP_FORWARD, "1")])?;
         }
         Ok(added)
     }
@@ -126,8 +127,8 @@ impl Host {
             let is_known = |name: &String| {
                 links.contains(name) || name.starts_with(&gateway_prefix(node)) || name.starts_with("skp")
             };
-            if system::links()?.iter().all(|link| is_known(&link.ifname)) {
-                system::set_sysctls(&[(IP_FORWARD, "0")])?;
+            if links::list()?.iter().all(|link| is_known(&link.ifname)) {
+                net::set_sysctls(&[(IP_FORWARD, "0")])?;
             }
         }
         // There is no file on a host that routed before.
@@ -142,7 +143,7 @@ impl Host {
     fn save_links(&self) -> Result<(), String> {
         let mut forwarding = Forwarding { boot_id: boot_id(), ..Forwarding::default() };
         for link in
-            system::links()?.into_iter().filter(|it| !it.ifname.starts_with("skg") && !it.ifname.contains(['"', '*']))
+            links::list()?.into_iter().filter(|it| !it.ifname.starts_with("skg") && !it.ifname.contains(['"', '*']))
         {
             forwarding.non_bridges.extend((link.kind != "bridge").then(|| link.ifname.clone()));
             forwarding.links.push(link.ifname);

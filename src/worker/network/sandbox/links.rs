@@ -14,8 +14,9 @@ use super::filters;
 use crate::base::sys::error::describe;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::{NodeId, ObjectId};
-use crate::worker::network::overlay::names::{NAMESPACE_DIR, Names, gateway_prefix, node_tag, tag};
-use crate::worker::network::overlay::system::{self, Link, in_namespace, ip};
+use crate::worker::linux::links::{self, Link};
+use crate::worker::linux::net::{self, NAMESPACE_DIR, in_namespace, ip};
+use crate::worker::network::overlay::names::{Names, gateway_prefix, node_tag, tag};
 use crate::worker::network::overlay::{BRIDGE, mac};
 use crate::worker::network::routes::{routes, routing_table};
 
@@ -138,7 +139,7 @@ pub struct HostEnds {
 
 impl HostEnds {
     pub fn read() -> Result<Self, String> {
-        let links = system::links()?.into_iter().map(|link| (link.ifname.clone(), link)).collect();
+        let links = links::list()?.into_iter().map(|link| (link.ifname.clone(), link)).collect();
         Ok(Self { links, routes: routes(&routing_table()).map(|(link, to)| (link.to_owned(), to)).collect() })
     }
 
@@ -166,14 +167,11 @@ pub fn host_end(node: NodeId, address: Ipv4Addr) -> String {
 /// The links are created in their order, which is the order that a program in the container finds their addresses in.
 pub fn build(name: &str, links: &[Veth]) -> Result<(), String> {
     let (path, mut missing) = (Path::new(NAMESPACE_DIR).join(name), links.to_vec());
-    if system::is_namespace(&path) {
+    if net::is_namespace(&path) {
         in_namespace(&path, || {
-            let found = system::links()?;
+            let found = links::list()?;
             missing.retain(|link| !found.iter().any(|it| it.ifname == link.name && it.ifalias == link.seal()));
-            system::attempt(
-                "ip",
-                &String::from_iter(missing.iter().map(|it| format!("link delete dev {}\n", it.name))),
-            );
+            net::attempt("ip", &String::from_iter(missing.iter().map(|it| format!("link delete dev {}\n", it.name))));
             Ok(())
         })?;
     } else {
@@ -190,9 +188,9 @@ pub fn build(name: &str, links: &[Veth]) -> Result<(), String> {
                 if *is_filtered {
                     attach_filters(name, link.address)?;
                 }
-                system::set_sysctls(&[(&format!("ipv6/conf/{name}/disable_ipv6"), "1")])?;
+                net::set_sysctls(&[(&format!("ipv6/conf/{name}/disable_ipv6"), "1")])?;
                 for setting in HOST_END_SETTINGS {
-                    system::set_sysctls(&[(&format!("ipv4/conf/{name}/{setting}"), "1")])?;
+                    net::set_sysctls(&[(&format!("ipv4/conf/{name}/{setting}"), "1")])?;
                 }
             }
         }
@@ -200,7 +198,7 @@ pub fn build(name: &str, links: &[Veth]) -> Result<(), String> {
     in_namespace(&path, || {
         for Veth { name, .. } in &missing {
             // `arp_notify` tells the neighbours on an overlay that the address has a new holder.
-            system::set_sysctls(&[
+            net::set_sysctls(&[
                 (&format!("ipv6/conf/{name}/disable_ipv6"), "1"),
                 (&format!("ipv4/conf/{name}/arp_notify"), "1"),
             ])?;
@@ -245,7 +243,7 @@ pub fn destroy(node: NodeId, task: ObjectId, links: &[Veth]) {
 /// The tasks of a node that have a namespace.
 pub fn tasks(node: NodeId) -> Vec<ObjectId> {
     let prefix = namespace(node, "");
-    system::namespaces().iter().filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect()
+    net::namespaces().iter().filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect()
 }
 
 pub fn namespace_path(node: NodeId, task: ObjectId) -> PathBuf {

@@ -16,12 +16,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
-use super::overlay::{Kernel, conntrack, system};
+use super::overlay::{Kernel, conntrack};
 use super::proxy::host_ports::HostPorts;
 use super::routes::{default_routes, routing_table};
 use super::state::{NetworkErrors, NetworkState, Sandbox};
 use crate::base::types::ObjectId;
 use crate::base::types::object::Protocol;
+use crate::worker::linux;
 
 pub mod addresses;
 pub mod filters;
@@ -151,7 +152,7 @@ impl Sandboxes {
         if gone.is_empty() && ports.is_empty() {
             return;
         }
-        let own = BTreeSet::from_iter(system::links().into_iter().flatten().flat_map(|link| link.addresses));
+        let own = BTreeSet::from_iter(linux::links::list().into_iter().flatten().flat_map(|link| link.addresses));
         let is_untranslated = |flow: conntrack::Flow| {
             flow.backend == flow.destination
                 && own.contains(&IpAddr::from(flow.destination))
@@ -164,7 +165,7 @@ impl Sandboxes {
 }
 
 fn uplink_mtu() -> u32 {
-    let (table, links) = (routing_table(), system::links().unwrap_or_default());
+    let (table, links) = (routing_table(), linux::links::list().unwrap_or_default());
     let routes = default_routes(&table);
     links.iter().filter(|link| routes.contains(&link.ifname.as_str())).map(|link| link.mtu).fold(1500, u32::min)
 }

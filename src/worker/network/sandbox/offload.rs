@@ -10,8 +10,9 @@ use serde_json::Value;
 
 use super::rules::CHECKED_MARK;
 use crate::base::types::NodeId;
+use crate::worker::linux::net::{has_chain, nft};
+use crate::worker::linux::programs;
 use crate::worker::network::overlay::names::node_tag;
-use crate::worker::network::overlay::system::{self, has_chain, nft};
 
 /// Changes nothing if the table is right, because each change of the host's rules leads here again.
 pub fn set(node: NodeId, is_wanted: bool) -> Result<(), String> {
@@ -24,7 +25,7 @@ pub fn set(node: NodeId, is_wanted: bool) -> Result<(), String> {
 
 /// `nft` parses the names, so odd ones are left out.
 fn flowtable_links() -> BTreeSet<String> {
-    let listing = system::run("nft", &["--json", "--terse", "list", "flowtables"], "").unwrap_or_default();
+    let listing = programs::run("nft", &["--json", "--terse", "list", "flowtables"], "").unwrap_or_default();
     let listing: Value = serde_json::from_str(&listing).unwrap_or_default();
     let fields = listing["nftables"].as_array().into_iter().flatten().map(|object| &object["flowtable"]["dev"]);
     // A single link is not in an array.

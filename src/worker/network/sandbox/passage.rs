@@ -20,9 +20,9 @@ use serde_json::Value;
 
 use super::offload;
 use crate::base::types::NodeId;
-use crate::worker::linux::programs::find;
+use crate::worker::linux::net::has_chain;
+use crate::worker::linux::programs::{self, find};
 use crate::worker::network::overlay::names::{GATEWAY_PREFIX, gateway_prefix};
-use crate::worker::network::overlay::system::{self, has_chain};
 
 /// A chain of nftables that drops forwarded packets, and has no rule for the links of containers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub fn closed_chains() -> Vec<ClosedChain> {
 /// As [`closed_chains`], with those that skep should have opened.
 pub fn dropping_chains() -> Vec<ClosedChain> {
     let list = |words: &[&str]| {
-        let listing = system::run("nft", &[&["--json", "--terse", "list"], words].concat(), "").unwrap_or_default();
+        let listing = programs::run("nft", &[&["--json", "--terse", "list"], words].concat(), "").unwrap_or_default();
         serde_json::from_str::<Value>(&listing).unwrap_or_default()
     };
     let is_closed = |it: &ClosedChain| match it.table.as_str() {
@@ -88,7 +88,7 @@ pub fn dropping_chains() -> Vec<ClosedChain> {
 /// The rules stay while the policy accepts, as it does for a moment during `ufw reload`.
 fn set_iptables(node: NodeId, is_wanted: bool) -> Result<(), String> {
     let iptables =
-        |words: &str| system::run("iptables", &Vec::from_iter(["-w", "2"].into_iter().chain(words.split(' '))), "");
+        |words: &str| programs::run("iptables", &Vec::from_iter(["-w", "2"].into_iter().chain(words.split(' '))), "");
     let Ok(chain) = iptables("-S FORWARD") else { return Ok(()) };
     iptables_changes(&gateway_prefix(node), &chain, is_wanted).iter().try_for_each(|it| iptables(it).map(drop))
 }
@@ -117,12 +117,12 @@ fn set_firewalld(node: NodeId, is_wanted: bool) -> Result<(), String> {
         Ok(_) => ("busctl", format!("call {BUS_NAME} {BUS_PATH} {BUS_NAME}.zone {verb}Interface ss {ZONE} {links}")),
         Err(_) => ("firewall-cmd", format!("--zone={ZONE} --{verb}-interface={links}")),
     };
-    system::run_within(program, &Vec::from_iter(line.split(' ')), "", FIREWALLD_PATIENCE).map(drop)
+    programs::run_within(program, &Vec::from_iter(line.split(' ')), "", FIREWALLD_PATIENCE).map(drop)
 }
 
 /// Empty unless firewalld has loaded its rules into nftables. `nft` answers much sooner than `firewall-cmd`.
 fn firewalld_rules() -> String {
-    let list = || system::run("nft", &["--terse", "list", "table", "inet", FIREWALLD], "").ok();
+    let list = || programs::run("nft", &["--terse", "list", "table", "inet", FIREWALLD], "").ok();
     has_chain(&format!("inet {FIREWALLD}"), "filter_FORWARD").then(list).flatten().unwrap_or_default()
 }
 

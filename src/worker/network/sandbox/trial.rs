@@ -9,8 +9,8 @@ use super::addresses;
 use super::links::{self, HostEnds, Veth, host_end};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::types::ObjectId;
-use crate::worker::network::overlay::names::{NAMESPACE_DIR, PATCH_PREFIX};
-use crate::worker::network::overlay::system::{self, in_namespace};
+use crate::worker::linux::net::{self, NAMESPACE_DIR, in_namespace};
+use crate::worker::network::overlay::names::PATCH_PREFIX;
 use crate::worker::network::routes;
 use crate::worker::network::state::NetworkState;
 
@@ -54,7 +54,7 @@ impl Trial {
 impl Drop for Trial {
     /// The kernel would take a moment.
     fn drop(&mut self) {
-        system::attempt("ip", &format!("link delete dev {}\n", self.host_end));
+        net::attempt("ip", &format!("link delete dev {}\n", self.host_end));
     }
 }
 

@@ -15,10 +15,11 @@ use crate::base::sys::error::describe;
 use crate::base::sys::time::monotonic;
 use crate::base::types::NodeId;
 use crate::base::types::workload::tunnel::address;
-use crate::worker::linux::programs::find;
+use crate::worker::linux::net::{self, in_namespace, ip};
+use crate::worker::linux::programs::{find, run};
+use crate::worker::network::overlay;
 use crate::worker::network::overlay::Hosts;
 use crate::worker::network::overlay::names::{TUNNEL_PREFIX, tunnel_device, tunnel_namespace, tunnel_path};
-use crate::worker::network::overlay::system::{self, in_namespace, ip, run};
 use crate::worker::network::state::TunnelState;
 
 /// It is held open, because a device in a namespace whose name was deleted keeps its UDP port until it is removed.
@@ -35,7 +36,7 @@ pub struct Device {
 
 impl Namespace {
     pub fn open(node: NodeId) -> Result<Self, String> {
-        let file = File::open(tunnel_path(node)).ok().filter(|_| system::is_namespace(&tunnel_path(node)));
+        let file = File::open(tunnel_path(node)).ok().filter(|_| net::is_namespace(&tunnel_path(node)));
         file.map(|file| Self { node, file }).ok_or_else(|| "the tunnel's namespace has vanished".to_owned())
     }
 
@@ -67,7 +68,7 @@ impl Namespace {
     }
 
     pub fn remove(self) {
-        system::attempt("ip", &format!("netns delete {}\n", tunnel_namespace(self.node)));
+        net::attempt("ip", &format!("netns delete {}\n", tunnel_namespace(self.node)));
     }
 }
 
@@ -112,13 +113,13 @@ impl Device {
 
 /// Says what the node lacks, and which package has it.
 pub fn check_requirements(node: NodeId) -> Result<(), String> {
-    system::check_requirements().map_err(|why| why.replace("overlay networks need", "encryption needs"))?;
+    overlay::check_requirements().map_err(|why| why.replace("overlay networks need", "encryption needs"))?;
     find("wg").map_err(|_| "it lacks `wg`: install wireguard-tools".to_owned())?;
     if find(PROGRAM).is_ok() {
         return Ok(());
     }
     let name = tunnel_device(node);
-    system::attempt("ip", &format!("link delete dev {name}\n"));
+    net::attempt("ip", &format!("link delete dev {name}\n"));
     ip(&format!("link add name {name} type wireguard\nlink delete dev {name}\n")).map_err(|_| NO_WIREGUARD.to_owned())
 }
 
@@ -135,7 +136,7 @@ fn create(namespace: &Namespace, state: &TunnelState) -> Result<(), String> {
     let (name, port, mtu) = (tunnel_device(state.node), state.own.end.port, state.mtu);
     namespace.remove_device();
     // A shim may have been killed before it moved one.
-    system::attempt("ip", &format!("link delete dev {name}\n"));
+    net::attempt("ip", &format!("link delete dev {name}\n"));
     // `wireguard-go` would not say so.
     UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).map_err(|error| {
         format!("cannot listen on {port}/udp: {}; `skep run --tunnel-port` sets another port", describe(&error))
@@ -152,7 +153,7 @@ fn create(namespace: &Namespace, state: &TunnelState) -> Result<(), String> {
 /// In the namespace. Each line leaves a link that is right as it is.
 fn configure_link(state: &TunnelState) -> Result<(), String> {
     let (name, own, mtu) = (tunnel_device(state.node), address(state.node), state.mtu);
-    system::set_sysctls(&[("ipv4/ip_forward", "0"), ("ipv6/conf/all/disable_ipv6", "1")])?;
+    net::set_sysctls(&[("ipv4/ip_forward", "0"), ("ipv6/conf/all/disable_ipv6", "1")])?;
     ip(&format!(
         "link set dev lo up\n\
          link set dev {name} mtu {mtu} up\n\

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::workload::tunnel::is_key;
-use crate::worker::network::overlay::system::run;
+use crate::worker::linux::programs::run;
 
 #[derive(Serialize, Deserialize)]
 pub struct Key {

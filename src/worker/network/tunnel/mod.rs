@@ -24,12 +24,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::files::{self, StateFiles};
-use super::overlay::{Hosts, system};
+use super::overlay::Hosts;
 use super::routes::{default_routes, routing_table};
 use super::state::{PeerStatus, TunnelState, TunnelStatus};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::NodeId;
 use crate::base::types::workload::tunnel::{Encryption, End, Fault, PATH_MTUS, Report};
+use crate::worker::linux::links;
 
 mod device;
 mod key;
@@ -221,7 +222,7 @@ pub fn saved_report(files: &StateFiles) -> Report {
 
 /// That of the link with the node's address, or else the least of the default routes, as behind NAT.
 fn link_mtu(state: &TunnelState, hosts: &Hosts) -> Result<u32, String> {
-    let (links, table) = (system::links()?, routing_table());
+    let (links, table) = (links::list()?, routing_table());
     let own = hosts.get(&state.own.host).and_then(|address| links.iter().find(|link| link.has_address(*address)));
     let routed = links.iter().filter(|link| default_routes(&table).contains(&link.ifname.as_str()));
     let mtu = own.map(|link| link.mtu).or(routed.map(|link| link.mtu).min());

@@ -30,11 +30,11 @@ impl Link {
     }
 }
 
-pub fn links() -> Result<Vec<Link>, String> {
-    list().map_err(|error| format!("cannot list the network links: {}", describe(&error)))
+pub fn list() -> Result<Vec<Link>, String> {
+    dump().map_err(|error| format!("cannot list the network links: {}", describe(&error)))
 }
 
-fn list() -> io::Result<Vec<Link>> {
+fn dump() -> io::Result<Vec<Link>> {
     let socket = Netlink::route()?;
     let found = socket.dump(libc::RTM_GETLINK, &[0; LINK_HEADER_BYTES], link)?;
     let names = BTreeMap::from_iter(found.iter().map(|(link, _)| (link.ifindex, link.ifname.clone())));
