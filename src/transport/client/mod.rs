@@ -56,7 +56,9 @@ mod session;
 mod ssh;
 mod ssh_user;
 mod streams;
+mod tasks;
 mod usage;
+mod volumes;
 mod watch;
 
 pub(crate) use assignments::AssignmentStream;

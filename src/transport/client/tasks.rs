@@ -1,0 +1,41 @@
+//! Finds the tasks behind containers and figures of usage.
+
+use std::time::Duration;
+
+use super::services::all_pages;
+use super::{Client, ClientError};
+use crate::base::types::workload::TaskSummary;
+use crate::base::types::workload::wire::{RunningTask, WorkloadAnswer, WorkloadRead};
+
+impl Client {
+    /// From the manager's own state. `container` is a name, or at least 12 digits of an id.
+    pub(crate) fn task_of_container(
+        &mut self,
+        container: &str,
+        timeout: Duration,
+    ) -> Result<Option<TaskSummary>, ClientError> {
+        match self.read_workload(WorkloadRead::TaskOfContainer(container.to_owned()), true, timeout)? {
+            WorkloadAnswer::Tasks(page) => Ok(page.items.into_iter().next()),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// Of these services, or of all.
+    pub(crate) fn running_tasks(
+        &mut self,
+        services: &[String],
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<Vec<RunningTask>, ClientError> {
+        all_pages(|after| {
+            match self.read_workload(
+                WorkloadRead::RunningTasks { services: services.to_vec(), after },
+                stale,
+                timeout,
+            )? {
+                WorkloadAnswer::RunningTasks(page) => Ok(page),
+                _ => Err(self.unexpected()),
+            }
+        })
+    }
+}

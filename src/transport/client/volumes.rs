@@ -1,0 +1,24 @@
+//! The volumes that are pinned to nodes.
+
+use std::time::Duration;
+
+use super::{Client, ClientError};
+use crate::base::types::workload::stream::LEVEL;
+use crate::base::types::workload::volumes::VolumeSummary;
+use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+
+impl Client {
+    /// All claims, in order of name. An older manager has none.
+    pub(crate) fn volumes(&mut self, stale: bool, timeout: Duration) -> Result<Vec<VolumeSummary>, ClientError> {
+        let mut all = Vec::<VolumeSummary>::new();
+        while self.hello.feature_level >= LEVEL {
+            let after = all.last().map(|volume| volume.claim.name.clone()).unwrap_or_default();
+            match self.read_workload(WorkloadRead::Volumes { after }, stale, timeout)? {
+                WorkloadAnswer::Volumes(page) if page.is_empty() => break,
+                WorkloadAnswer::Volumes(page) => all.extend(page),
+                _ => return Err(self.unexpected()),
+            }
+        }
+        Ok(all)
+    }
+}
