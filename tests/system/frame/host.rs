@@ -138,6 +138,18 @@ impl Host {
         }
     }
 
+    /// Repeats a command of `skep` until it prints `text`, whatever its exit code.
+    #[track_caller]
+    pub fn until_says(&self, line: &str, text: &str) {
+        self.until_eq(None, || Some(self.skep(&format!("{line} 2>&1")).stdout).filter(|said| !said.contains(text)));
+    }
+
+    /// Counts the host's processes whose whole command line matches a regular expression.
+    #[track_caller]
+    pub fn processes(&self, pattern: &str) -> usize {
+        self.sh(&format!("pgrep -cxf {}", quote(pattern))).stdout.trim().parse().unwrap()
+    }
+
     /// Installs another `skep`, as a package does. The shim executes its own path again when its daemon restarts.
     #[track_caller]
     pub fn install(&self, binary: &Path) {

@@ -18,6 +18,7 @@
 mod docker;
 mod guest;
 mod host;
+mod images;
 mod load;
 mod mirror;
 mod network;
@@ -29,6 +30,7 @@ use std::net::Ipv4Addr;
 pub use self::docker::Container;
 pub use self::guest::Guest;
 pub use self::host::{Host, binary, quote};
+pub use self::images::Image;
 pub use self::load::Load;
 pub use self::mirror::Mirror;
 pub use self::network::Network;
