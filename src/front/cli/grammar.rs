@@ -1,13 +1,15 @@
-//! The list of commands. Each command's flags stand beside its code.
+//! The list of commands. Each command's flags stand beside its code, and its place in the help is in `groups`.
 
 use std::ffi::{OsStr, OsString};
 
 use clap::builder::Resettable;
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 
 use super::bench::args::BenchCommand;
+use super::groups::with_grouped_help;
 use super::recovery::args::{BackupCommand, DebugCommand, RecoverArgs, SnapshotCommand, WalCommand};
 use super::swarm::ca::CaCommand;
 use super::swarm::cluster::ClusterCommand;
@@ -49,8 +51,14 @@ impl Cli {
         // An empty variable counts as unset.
         let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
         let heed = |arg: Arg| if arg.get_env().is_some_and(is_empty) { arg.env(Resettable::Reset) } else { arg };
-        let command = Self::command().mut_args(heed).mut_subcommands(|below| below.mut_args(heed));
-        let matches = command.try_get_matches_from(arguments)?;
+        let command = || Self::command().mut_args(heed).mut_subcommands(|below| below.mut_args(heed));
+        let matches = command().try_get_matches_from(arguments).or_else(|error| match error.kind() {
+            // Only now, so that no other command pays for the layout.
+            ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+                with_grouped_help(command()).try_get_matches_from(arguments)
+            }
+            _ => Err(error),
+        })?;
         let mut cli = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut Self::command()))?;
         let given = |name, source| matches.value_source(name) == Some(source);
         cli.common.is_limited = given("timeout", ValueSource::CommandLine);

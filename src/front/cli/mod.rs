@@ -30,6 +30,7 @@
 //! | `recovery` | `backup`, `recover`, `wal`, `snapshot`, `doctor`, `debug` |
 //! | `swarm` | `status`, `node`, `cluster`, `token`, `ca`, `raft`, `secret` and the other stored objects |
 //! | `bench` | `bench` |
+//! | `groups` | the headings of `skep --help` |
 //! | `grammar` | the list of commands |
 //! | `review` | warnings about a command line as it was typed |
 //! | `fuzz` | exports for the fuzz targets |
@@ -53,6 +54,7 @@ mod bench;
 #[doc(hidden)]
 pub mod fuzz;
 mod grammar;
+mod groups;
 mod recovery;
 mod review;
 mod swarm;

@@ -18,7 +18,7 @@ fn help(command: &mut clap::Command, path: &str, text: &mut String) {
 
 #[test]
 fn the_help_of_every_command_is_as_written_down() {
-    let mut command = Cli::command();
+    let mut command = groups::with_grouped_help(Cli::command().term_width(100));
     command.build();
     let mut text = String::new();
     help(&mut command, "", &mut text);
