@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
+use rustix::net::netlink::{NETFILTER, SOCK_DIAG, SocketAddrNetlink};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType};
 
@@ -24,6 +24,11 @@ impl Netlink {
     /// For nftables and connection tracking.
     pub fn netfilter() -> io::Result<Self> {
         Self::open(Some(NETFILTER))
+    }
+
+    /// For lists of sockets.
+    pub fn sock_diag() -> io::Result<Self> {
+        Self::open(Some(SOCK_DIAG))
     }
 
     fn open(protocol: Option<Protocol>) -> io::Result<Self> {

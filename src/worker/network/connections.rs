@@ -12,9 +12,9 @@ use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use crate::base::sys::netlink::Netlink;
 use crate::base::sys::queue::Latest;
 use crate::base::sys::thread;
 use crate::base::sys::time::Instant;
@@ -92,42 +92,16 @@ fn local_address(message: &[u8]) -> Option<SocketAddr> {
     Some((ip, u16::from_be_bytes([high, low])).into())
 }
 
-fn dump(family: u8, states: u32) -> io::Result<BTreeSet<SocketAddr>> {
-    let socket = rustix::net::socket_with(
-        AddressFamily::NETLINK,
-        SocketType::DGRAM,
-        SocketFlags::CLOEXEC,
-        Some(netlink::SOCK_DIAG),
-    )?;
-    // `nlmsghdr`, and then `inet_diag_req_v2` with a socket id of zeroes.
+fn dump(family: u8, states: u32) -> io::Result<Vec<SocketAddr>> {
+    // `inet_diag_req_v2`, with a socket id of zeroes.
     let mut request = [0; REQUEST_BYTES];
-    request[..4].copy_from_slice(&(REQUEST_BYTES as u32).to_ne_bytes());
-    request[4..6].copy_from_slice(&SOCK_DIAG_BY_FAMILY.to_ne_bytes());
-    request[6..8].copy_from_slice(&((libc::NLM_F_REQUEST | libc::NLM_F_DUMP) as u16).to_ne_bytes());
-    request[16..18].copy_from_slice(&[family, libc::IPPROTO_TCP as u8]);
-    request[20..24].copy_from_slice(&states.to_ne_bytes());
-    rustix::net::send(&socket, &request, SendFlags::empty())?;
-    let (mut sockets, mut buffer) = (BTreeSet::new(), vec![0; 32 << 10]);
-    loop {
-        let (count, _) = rustix::io::retry_on_intr(|| rustix::net::recv(&socket, &mut buffer[..], RecvFlags::empty()))?;
-        let mut rest = &buffer[..count];
-        while let Some((&[l0, l1, l2, l3, t0, t1, ..], body)) = rest.split_first_chunk::<HEADER_BYTES>() {
-            match (u16::from_ne_bytes([t0, t1]), body) {
-                (SOCK_DIAG_BY_FAMILY, _) => sockets.extend(local_address(body)),
-                // The last message carries an error number.
-                (NLMSG_DONE, [0, 0, 0, 0, ..]) => return Ok(sockets),
-                _ => return Err(io::Error::other("the kernel does not list TCP sockets")),
-            };
-            let length = (u32::from_ne_bytes([l0, l1, l2, l3]) as usize).max(HEADER_BYTES);
-            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
-        }
-    }
+    request[..2].copy_from_slice(&[family, libc::IPPROTO_TCP as u8]);
+    request[4..8].copy_from_slice(&states.to_ne_bytes());
+    Netlink::sock_diag()?.dump(SOCK_DIAG_BY_FAMILY, &request, local_address)
 }
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(50);
-const HEADER_BYTES: usize = 16;
-const REQUEST_BYTES: usize = HEADER_BYTES + 56;
-const NLMSG_DONE: u16 = 3;
+const REQUEST_BYTES: usize = 56;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const LISTEN_STATE: u32 = 1 << 10;
 /// `ESTABLISHED`, `SYN_RECV` and `CLOSE_WAIT`, in which the local side has not closed. Also `FIN_WAIT1`, `LAST_ACK` and `CLOSING`,
