@@ -14,7 +14,6 @@ use serde_json::{Value, json};
 
 use super::args::BundleArgs;
 use super::doctor::{self, facts};
-use super::tar::Archive;
 use super::wal;
 use crate::base::sys::files::RealDisk;
 use crate::base::sys::time::wall_ms;
@@ -96,11 +95,17 @@ fn create(path: &Path, force: bool) -> Result<std::fs::File, Failure> {
 }
 
 fn write(out: impl Write, files: &[(String, Vec<u8>)]) -> io::Result<()> {
-    let mut archive = Archive::new(out, wall_ms() / 1000);
+    let (mut archive, mut header) = (tar::Builder::new(out), tar::Header::new_ustar());
+    header.set_entry_type(tar::EntryType::Regular);
+    header.set_mode(0o600);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_mtime(wall_ms() / 1000);
     for (name, contents) in files {
-        archive.file(&format!("skep-bundle/{name}"), contents)?;
+        header.set_size(contents.len() as u64);
+        archive.append_data(&mut header, format!("skep-bundle/{name}"), contents.as_slice())?;
     }
-    archive.finish()
+    archive.into_inner()?.flush()
 }
 
 /// The bundle's files, in order.

@@ -5,7 +5,6 @@
 //! | part | charter |
 //! |---|---|
 //! | `args` | their flags |
-//! | `tar` | writes a tar archive |
 //! | `wal` | `skep wal` |
 //! | `snapshot` | `skep snapshot` |
 //! | `backup` | `skep backup` |
@@ -19,5 +18,4 @@ pub mod bundle;
 pub mod doctor;
 pub mod recover;
 pub mod snapshot;
-pub mod tar;
 pub mod wal;
