@@ -4,10 +4,14 @@ use std::path::PathBuf;
 
 use super::*;
 use crate::base::pki::Identity;
-use crate::base::types::api::{Diagnosis, DiskSpace, LinkReport, QueueReport, RaftEvent, RaftReport, RaftState};
-use crate::base::types::{ClusterId, Index, NodeId, RaftId, Revision, Role, Term};
-use crate::front::cli::recovery::doctor::facts::ProcessFacts;
+use crate::base::types::api::{
+    Diagnosis, DiskLevel, DiskSpace, LinkReport, MemberReport, QueueReport, RaftEvent, RaftReport, RaftState,
+};
+use crate::base::types::{ClusterId, Index, MemberRole, NodeId, RaftId, Revision, Role, Term};
+use crate::front::cli::recovery::doctor::facts::{DirFacts, NoReport, ProcessFacts};
 use crate::front::cli::recovery::doctor::{exit, lines, rows};
+use crate::front::command::exit::Exit;
+use crate::manager::control::OUTLIVED;
 
 const NOW: u64 = 1_800_000_000_000;
 
