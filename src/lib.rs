@@ -8,6 +8,7 @@
 //! # Embedding
 //!
 //! [`Node::start`] starts a node that runs no tasks. [`Node::start_with`] also takes the executors in [`Options`].
+//! [`Server::start`] starts what `skep run` does: a node with processes, containers and the Docker API.
 //!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -29,7 +30,8 @@
 //! |---|---|
 //! | configure, start and stop a node | [`Config`], [`Options`], [`Node`] |
 //! | read, write and watch objects | [`client`], with the objects and requests of [`types`] |
-//! | run tasks as processes or containers | [`shim::ProcessExecutor`], [`docker::DockerExecutor`] |
+//! | run processes and containers, and serve the Docker API | [`Server`], [`ServerOptions`] |
+//! | run processes or an engine's containers without that API | [`shim::ProcessExecutor`], [`docker::DockerExecutor`] |
 //! | run tasks in another way | [`executor::Executor`] |
 //! | see skep's messages | any logger for the `log` crate; targets begin with `skep::`, or are `raft` |
 //!
@@ -151,7 +153,9 @@ mod simulation;
 mod transport;
 mod worker;
 
+pub use front::daemon::server::{Server, ServerOptions};
 pub use node::{Config, Node, Options, StartError};
+pub use worker::executor::choice::ContainerKind;
 
 // The public paths have no group. Code in this crate uses the real ones.
 pub use base::{codec, pki, sys, types};

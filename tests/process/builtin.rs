@@ -154,7 +154,7 @@ fn run_line(mut command: Command, line: &str, input: &[u8]) -> Ended {
 
 const ADDRESS: &str = "10.90.0.1";
 /// crun refuses a mix of both versions of cgroups. It still writes below that directory.
-const HIDE_CGROUP2: &str = "! mountpoint -q /sys/fs/cgroup/unified || mount -t tmpfs tmpfs /sys/fs/cgroup/unified";
+pub const HIDE_CGROUP2: &str = "! mountpoint -q /sys/fs/cgroup/unified || mount -t tmpfs tmpfs /sys/fs/cgroup/unified";
 const IDLE: &str = "trap exit TERM; sleep 1000 & wait";
 const SERVER: &str = "hostname >/www/index.html; trap exit TERM; httpd -f -h /www & wait";
 

@@ -133,7 +133,7 @@ impl Host {
 
     /// The files of an image of busybox.
     #[track_caller]
-    fn archive(&self) -> PathBuf {
+    pub fn archive(&self) -> PathBuf {
         let (root, archive) = (self.path().join("image"), self.path().join("image.tar"));
         if !archive.exists() {
             ["bin", "etc", "tmp", "www"].iter().for_each(|dir| fs::create_dir_all(root.join(dir)).unwrap());

@@ -8,23 +8,24 @@ use super::reach::ask_as;
 use super::swarm::{Manager, eventually};
 use super::workloads::{Cluster, run_on};
 
-/// An archive as `docker save` writes it. No node unpacks its layers.
-fn archive(name: &str, layers: &[&str]) -> Vec<u8> {
-    let digests = Vec::from_iter(layers.iter().map(|layer| digest(layer)));
-    let config = json!({ "os": "linux", "architecture": "amd64", "rootfs": { "diff_ids": digests } }).to_string();
+/// An archive as `docker save` writes it. A layer that no node unpacks may hold anything.
+pub fn archive(name: &str, layers: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let digests = Vec::from_iter(layers.iter().map(digest));
+    let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+    let config = json!({ "os": "linux", "architecture": architecture, "rootfs": { "diff_ids": digests } }).to_string();
     let manifest = json!([{ "Config": "config", "RepoTags": [name], "Layers": digests }]).to_string();
-    let files = digests.iter().map(String::as_str).zip(layers.iter().copied());
+    let files = digests.iter().map(String::as_str).zip(layers.iter().map(AsRef::as_ref));
     let mut builder = tar::Builder::new(Vec::new());
-    for (path, content) in files.chain([("config", &*config), ("manifest.json", &*manifest)]) {
+    for (path, content) in files.chain([("config", config.as_bytes()), ("manifest.json", manifest.as_bytes())]) {
         let mut header = tar::Header::new_gnu();
         header.set_size(content.len() as u64);
-        builder.append_data(&mut header, path, content.as_bytes()).unwrap();
+        builder.append_data(&mut header, path, content).unwrap();
     }
     builder.into_inner().unwrap()
 }
 
-fn digest(content: &str) -> String {
-    let digest = ring::digest::digest(&ring::digest::SHA256, content.as_bytes());
+fn digest(content: impl AsRef<[u8]>) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, content.as_ref());
     digest.as_ref().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
 }
 

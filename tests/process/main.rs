@@ -20,6 +20,7 @@ mod crash;
 mod damage;
 mod docker_api;
 mod doctor;
+mod embedded;
 mod engine;
 mod failures;
 mod flood;

@@ -46,8 +46,9 @@ use crate::front::command::exit::{DONE, Ended};
 pub use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::output::{self, Output};
 use crate::front::command::{escape, journal, unlock_key};
-pub use crate::front::daemon::lifecycle::{Daemon, Options, Stopped};
+pub use crate::front::daemon::lifecycle::{Daemon, Stopped};
 use crate::front::{daemon, install};
+pub use crate::node::Config as Options;
 use crate::worker::oci;
 
 mod bench;

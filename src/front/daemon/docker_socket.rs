@@ -1,15 +1,13 @@
-//! Opens the Docker API of `skep run`.
+//! Opens the Docker API of a node.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use super::lifecycle::{self, Daemon, Options};
 use super::socket_links::{self, SocketLinks};
-use crate::front::command::exit::Failure;
 use crate::front::docker_api::{self, Containers, SOCKET_FILE};
-use crate::node::{self, SocketName};
+use crate::node::{self, Config, Node, SocketName, StartError, StartFailure};
 
 /// The socket of a node's Docker API. Dropping it removes the file, if it was made.
+#[derive(Debug)]
 pub struct DockerSocket {
     path: PathBuf,
     /// `--docker-socket` was given, so a failure to listen is fatal.
@@ -34,16 +32,16 @@ impl DockerSocket {
     /// when the node holds the directory's lock: once it has started, or waits for a person.
     pub fn start_node(
         &mut self,
-        options: Options,
+        config: Config,
         tasks: node::Options,
         containers: Containers,
-        while_waiting: &mut dyn FnMut(&str),
-    ) -> Result<Arc<dyn Daemon>, Failure> {
-        let control_socket = options.socket.clone().unwrap_or_else(|| options.data_dir.join("skep.sock"));
-        let is_outside = !self.path.starts_with(absolute(&options.data_dir));
+        while_waiting: Option<&mut dyn FnMut(&str)>,
+    ) -> Result<Node, StartError> {
+        let control_socket = config.control_socket();
+        let is_outside = !self.path.starts_with(absolute(&config.data_dir));
         // The data directory is closed to the group.
-        let group = options.socket_group.clone().filter(|_| is_outside);
-        let dir = options.data_dir.clone();
+        let group = config.socket_group.clone().filter(|_| is_outside);
+        let dir = config.data_dir.clone();
         socket_links::remove_stale(&dir);
         let sockets = [
             (crate::front::command::context::SOCKET_FILE, absolute(&control_socket)),
@@ -60,22 +58,25 @@ impl DockerSocket {
             Ok(())
         };
         let mut listening = Ok(());
-        let daemon = lifecycle::start(options, tasks, &mut |what| {
-            listening = listening.clone().and(listen());
-            while_waiting(what);
-        })?;
-        listening.and(listen()).map(|()| daemon)
+        let node = match while_waiting {
+            None => Node::start_with(config, tasks)?,
+            Some(while_waiting) => Node::start_waiting(config, tasks, &mut |what| {
+                listening = listening.clone().and(listen());
+                while_waiting(what);
+            })?,
+        };
+        listening.and(listen()).map(|()| node)
     }
 
-    fn listen(&mut self, group: Option<&str>, api: docker_api::Options) -> Result<(), Failure> {
+    fn listen(&mut self, group: Option<&str>, api: docker_api::Options) -> Result<(), StartError> {
         let name = SocketName { noun: "the Docker API's socket", flag: "--docker-socket" };
         match node::bind_private_socket(&self.path, group, name) {
             Ok(listener) => {
                 self.is_listening = true;
                 docker_api::serve(listener, api)
-                    .map_err(|error| Failure::internal(format!("cannot start a thread: {error}")))
+                    .map_err(|error| StartError::new(StartFailure::Internal, "cannot serve the Docker API", error, ""))
             }
-            Err(error) if self.is_named => Err(error.into()),
+            Err(error) if self.is_named => Err(error),
             // The node worked without this socket before there was one.
             Err(error) => {
                 warn!("{}: {}; the node runs without the Docker API ({})", error.what, error.why, error.hint);

@@ -7,15 +7,14 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use ipnet::IpNet;
 
+use super::server::ServerOptions;
 use crate::base::types::object::GenericResource;
-use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR, addresses};
+use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
 use crate::front::command::exit::Failure;
 use crate::node::{self, TaskPortClients};
-use crate::worker::container::ContainerExecutor;
-use crate::worker::docker::{self, Discovery, DockerExecutor};
+use crate::worker::docker::{self, Discovery};
 use crate::worker::executor::choice::ContainerKind;
 use crate::worker::oci::runtime;
-use crate::worker::process::ProcessExecutor;
 use crate::worker::tasks::StreamOptions;
 
 #[derive(Clone, Debug, Args)]
@@ -106,16 +105,6 @@ impl ExecutorArgs {
         }
     }
 
-    /// Where the node's engine is looked for; `None` with `--engine-socket none`. `api_socket` is the node's own Docker API.
-    pub fn discovery(&self, api_socket: &Path) -> Option<Discovery> {
-        let discovery = match &self.engine_socket {
-            None => Discovery::usual(),
-            Some(EngineSocket::Path(socket)) => Discovery::at(vec![socket.clone()]),
-            Some(EngineSocket::None) => return None,
-        };
-        Some(discovery.skipping(api_socket.to_owned()))
-    }
-
     pub fn check(&self) -> Result<(), Failure> {
         check_generic_resources(&self.generic_resource).map_err(Failure::usage)?;
         if self.publish_addr.len() > MAX_PUBLISH_ADDRESSES {
@@ -150,44 +139,30 @@ impl ExecutorArgs {
         )
     }
 
-    pub fn process_executor(&self, program: &Path) -> ProcessExecutor {
-        let executor = if self.external_shim { ProcessExecutor::external() } else { ProcessExecutor::new(program) };
-        executor.with_task_ports(self.task_ports.clone().unwrap_or(addresses::DEFAULT_TASK_PORTS))
-    }
-
-    pub fn options(
-        &self,
-        processes: ProcessExecutor,
-        builtin: Option<ContainerExecutor>,
-        discovery: Option<Discovery>,
-        api_socket: &Path,
-    ) -> node::Options {
-        let options = node::Options {
+    pub fn options(&self, program: PathBuf, data_dir: &Path) -> ServerOptions {
+        let node = node::Options {
             generic_resources: self.generic_resource.clone(),
             publish_ips: self.publish_addr.clone(),
             task_port_clients: self.task_ports_allow.clone(),
             task_ports: self.task_ports.clone(),
             tunnel_port: self.tunnel_port,
-            streams: StreamOptions { refuses_exec: self.no_exec, docker_socket: Some(api_socket.to_owned()) },
+            streams: StreamOptions { refuses_exec: self.no_exec, ..StreamOptions::default() },
             ..node::Options::default()
         };
-        let choice = self.choice();
-        match builtin {
-            Some(containers) if choice.process => return options.with_executor(containers).with_executor(processes),
-            Some(containers) => return options.with_executor(containers.owning(processes)),
-            None => {}
-        }
-        let Some(discovery) = discovery.filter(|_| choice.docker) else {
-            return if choice.process { options.with_executor(processes) } else { options };
-        };
-        let (containers, options) = match choice.process {
-            true => (DockerExecutor::beside(&processes), options.with_executor(processes)),
-            false => (DockerExecutor::alone(processes), options),
-        };
-        let containers = containers.with_discovery(discovery).with_api_socket(api_socket.to_owned());
-        let is_named =
+        let is_engine_named =
             self.executor.is_some() || self.engine_socket.is_some() || self.containers == ContainersArg::Engine;
-        options.with_executor(if is_named { containers } else { containers.optional() })
+        ServerOptions {
+            runs_processes: self.choice().process,
+            has_external_shim: self.external_shim,
+            engine_socket: match &self.engine_socket {
+                Some(EngineSocket::Path(socket)) => Some(socket.clone()),
+                Some(EngineSocket::None) | None => None,
+            },
+            node,
+            always_seeks_engine: self.engine_socket != Some(EngineSocket::None),
+            is_engine_optional: !is_engine_named,
+            ..ServerOptions::new(program, self.container_kind(data_dir))
+        }
     }
 }
 

@@ -1,46 +1,11 @@
 //! The seam between the command line and the node that it runs.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::pki::UnlockKey;
 use crate::base::types::Code;
-use crate::base::types::object::Profile;
 use crate::front::command::exit::{DATA_LOSS, Exit, Failure};
 use crate::node::{self, Node, StartError, StartFailure};
-
-/// What `skep run` was told, checked and with defaults filled in.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Options {
-    /// The state directory.
-    pub data_dir: PathBuf,
-    /// Where to listen, `host:port`.
-    pub listen: String,
-    /// Where others reach this manager; `None` means where it listens. Port 0 means the port it listens on.
-    pub advertise: Option<String>,
-    /// A manager of the swarm to join.
-    pub join: Option<String>,
-    /// The join token.
-    pub token: Option<crate::base::types::object::Sensitive>,
-    /// Managers to try besides those remembered.
-    pub peers: Vec<String>,
-    /// Refuse an empty data directory.
-    pub existing: bool,
-    /// The control socket, if not in the data directory.
-    pub socket: Option<PathBuf>,
-    /// A group that may use the control socket.
-    pub socket_group: Option<String>,
-    /// Where to serve metrics.
-    pub http: Option<String>,
-    /// Timing of a new swarm.
-    pub profile: Profile,
-    /// The node's name.
-    pub name: Option<String>,
-    /// Opens a directory that is locked.
-    pub unlock_key: Option<UnlockKey>,
-}
 
 /// A running node, as far as the command line deals with it.
 pub trait Daemon: Send + Sync {
@@ -63,34 +28,6 @@ pub struct Stopped {
     pub hint: String,
     /// How the process ends.
     pub exit: Exit,
-}
-
-/// Starts a node; a manager listens when this returns. While that waits for people, `while_waiting` is called again
-/// and again with what for.
-pub fn start(
-    options: Options,
-    tasks: node::Options,
-    while_waiting: &mut dyn FnMut(&str),
-) -> Result<Arc<dyn Daemon>, Failure> {
-    let config = node::Config {
-        data_dir: options.data_dir,
-        listen: options.listen,
-        advertise: options.advertise,
-        join: options.join,
-        token: options.token,
-        peers: options.peers,
-        existing: options.existing,
-        socket: options.socket,
-        socket_group: options.socket_group,
-        http: options.http,
-        profile: options.profile,
-        name: options.name,
-        unlock_key: options.unlock_key,
-    };
-    match Node::start_waiting(config, tasks, while_waiting) {
-        Ok(node) => Ok(Arc::new(node)),
-        Err(error) => Err(Failure::from(error)),
-    }
 }
 
 impl From<StartError> for Failure {

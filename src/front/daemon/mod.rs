@@ -10,8 +10,9 @@
 //! | `logger` | the daemon's logger |
 //! | `notify` | messages to the service manager |
 //! | `socket_links` | links from the default paths of the sockets |
-//! | `lifecycle` | starts and stops the node |
+//! | `lifecycle` | a running node, and the message and exit code of its end |
 //! | `docker_socket` | opens the Docker API |
+//! | `server` | **assembles the node with its executors and its Docker API**, also for embedders |
 //! | `executors` | the flags that choose how tasks run |
 //! | `args` | the other flags of `run` |
 //! | `run` | signals, logger and service manager around the node |
@@ -28,6 +29,7 @@ pub mod lifecycle;
 pub mod logger;
 pub mod notify;
 pub mod run;
+pub mod server;
 pub mod shim;
 pub mod shutdown;
 pub mod socket_links;

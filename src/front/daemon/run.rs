@@ -11,7 +11,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::{flag, low_level};
 
 use super::args::RunArgs;
-use super::lifecycle::{Daemon, Options, Stopped};
+use super::lifecycle::{Daemon, Stopped};
 use super::logger;
 use super::notify::Notify;
 use crate::base::pki::JoinToken;
@@ -30,15 +30,16 @@ use crate::front::command::output::warn;
 use crate::front::command::terminal::is_ignored;
 use crate::front::command::text::TextFile;
 use crate::front::command::{address, advertise, unlock_key};
+use crate::node::Config;
 
 /// Runs a node until it is told to stop or stops by itself.
 pub fn run(
     common: &Common,
     args: &RunArgs,
-    start: impl FnOnce(Options, &mut dyn FnMut(&str)) -> Result<Arc<dyn Daemon>, Failure>,
+    start: impl FnOnce(Config, &mut dyn FnMut(&str)) -> Result<Arc<dyn Daemon>, Failure>,
 ) -> Ended {
     logger::install(args.log.into());
-    let options = options(common, args)?;
+    let config = config(common, args)?;
     forbid_core_dumps();
     let allowed = allow_open_files(OPEN_FILES);
     debug!("{allowed} files and connections may be open at a time");
@@ -53,8 +54,8 @@ pub fn run(
             notify.ready(what);
         }
     };
-    let dir = options.data_dir.clone();
-    let daemon = alive_during(&notify, &told, || start(options, &mut while_waiting))?;
+    let dir = config.data_dir.clone();
+    let daemon = alive_during(&notify, &told, || start(config, &mut while_waiting))?;
     // Whatever ended the process before, this one runs.
     let _ = std::fs::remove_file(dir.join(STOPPED_FILE));
     signals.running();
@@ -255,7 +256,7 @@ fn has_terminal() -> bool {
 }
 
 /// The flags, checked.
-fn options(common: &Common, args: &RunArgs) -> Result<Options, Failure> {
+fn config(common: &Common, args: &RunArgs) -> Result<Config, Failure> {
     let socket = match common.socket.as_slice() {
         [] => None,
         [socket] => Some(socket.clone()),
@@ -315,7 +316,7 @@ fn options(common: &Common, args: &RunArgs) -> Result<Options, Failure> {
         Err(_) if crate::node::is_worker(&data_dir) => first,
         chosen => chosen?,
     };
-    Ok(Options {
+    Ok(Config {
         data_dir,
         listen,
         advertise,

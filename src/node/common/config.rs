@@ -6,7 +6,7 @@ use crate::base::pki::UnlockKey;
 use crate::base::types::object::{Profile, Sensitive};
 
 /// How to start a node.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// The data directory; created if it is missing.
     pub data_dir: PathBuf,
@@ -55,5 +55,9 @@ impl Config {
             name: None,
             unlock_key: None,
         }
+    }
+
+    pub(crate) fn control_socket(&self) -> PathBuf {
+        self.socket.clone().unwrap_or_else(|| self.data_dir.join("skep.sock"))
     }
 }

@@ -29,7 +29,7 @@ pub struct StartError {
 }
 
 impl StartError {
-    pub(in crate::node) fn new(
+    pub(crate) fn new(
         failure: StartFailure,
         what: impl fmt::Display,
         why: impl fmt::Display,
@@ -38,7 +38,7 @@ impl StartError {
         Self { failure, what: what.to_string(), why: why.to_string(), hint: hint.to_string() }
     }
 
-    pub(in crate::node) fn refused(what: impl fmt::Display, why: impl fmt::Display, hint: impl fmt::Display) -> Self {
+    pub(crate) fn refused(what: impl fmt::Display, why: impl fmt::Display, hint: impl fmt::Display) -> Self {
         Self::new(StartFailure::Refused, what, why, hint)
     }
 }

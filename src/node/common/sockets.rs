@@ -119,7 +119,7 @@ fn advertise(config: &Config, local: SocketAddr) -> String {
 }
 
 fn bind_unix(config: &Config) -> Result<(UnixListener, PathBuf), StartError> {
-    let path = config.socket.clone().unwrap_or_else(|| config.data_dir.join("skep.sock"));
+    let path = config.control_socket();
     let name = SocketName { noun: "the control socket", flag: "--socket" };
     if config.socket_group.is_some() && path.starts_with(&config.data_dir) {
         let why = "the group of --socket-group has no access to the data directory";

@@ -6,21 +6,25 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
+/// What runs a node's containers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum ContainerKind {
+    /// The node's Docker or Podman.
     Engine,
+    /// skep itself, with crun or runc. It needs root.
     Builtin,
 }
 
 impl ContainerKind {
     /// `None` before the first container.
-    pub fn load(data_dir: &Path) -> Option<Self> {
+    pub(crate) fn load(data_dir: &Path) -> Option<Self> {
         let name = fs::read_link(data_dir.join(CHOICE_FILE)).ok()?;
         [Self::Engine, Self::Builtin].into_iter().find(|kind| name == Path::new(kind.name()))
     }
 
     /// The name is the target of a symbolic link, which no loss of power leaves empty.
-    pub fn save(self, data_dir: &Path) {
+    pub(crate) fn save(self, data_dir: &Path) {
         let saved = Self::load(data_dir);
         if saved != Some(self) {
             // After a failure the next container tries again.

@@ -139,10 +139,10 @@ fn a_daemon_that_does_not_stop_is_left_behind_at_the_limit() {
     assert!(took >= STOP_LIMIT && took < STOP_LIMIT + Duration::from_secs(2), "{took:?}");
 }
 
-fn parsed(flags: &[&str]) -> Result<Options, Failure> {
+fn parsed(flags: &[&str]) -> Result<Config, Failure> {
     let cli = Line::try_parse_from(["run"].iter().chain(flags)).unwrap();
     let args = &cli.args;
-    options(&cli.common, args)
+    config(&cli.common, args)
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn flags_become_options() {
         "--name",
         "n",
     ]);
-    let expected = Options {
+    let expected = Config {
         data_dir: PathBuf::from("/d"),
         listen: "127.0.0.1:1".to_owned(),
         advertise: None,

@@ -1,0 +1,65 @@
+//! A program that embeds a [`Server`]. That program is this test, which runs itself again in a host of its own.
+
+use std::fs;
+use std::path::Path;
+
+use skep::types::object::{ContainerSpec, Runtime, ServiceSpec};
+use skep::{Config, ContainerKind, Server, ServerOptions};
+
+use super::builtin::HIDE_CGROUP2;
+use super::engine::{self, Host};
+use super::swarm::{PATIENCE, binary, eventually, run_to_end};
+use super::{images, needs};
+
+/// Set in the embedding program: the host's directory.
+const HOST_DIR: &str = "SKEP_TEST_HOST_DIR";
+
+#[test]
+fn an_embedded_server_runs_a_builtin_container_and_the_next_one_adopts_it() {
+    if let Some(dir) = std::env::var_os(HOST_DIR) {
+        return embed(Path::new(&dir));
+    }
+    if !engine::is_possible() || !["crun", "nft"].into_iter().all(needs::tool) {
+        return;
+    }
+    let host = Host::without_engine();
+    host.sh(HIDE_CGROUP2);
+    fs::write(host.path().join("box.tar"), images::archive("box", &[fs::read(host.archive()).unwrap()])).unwrap();
+    let mut program = host.command(std::env::current_exe().unwrap().to_str().unwrap());
+    program.args(["--exact", std::thread::current().name().unwrap()]).env(HOST_DIR, host.path());
+    let report = String::from_utf8(program.output().unwrap().stdout).unwrap();
+    host.sh(&format!("{} shim --stop --data-dir {}/node", env!("CARGO_BIN_EXE_skep"), host.path().display()));
+    assert!(report.contains("ok. 1 passed"), "{report}");
+}
+
+fn embed(dir: &Path) {
+    let options = ServerOptions::new(env!("CARGO_BIN_EXE_skep"), Some(ContainerKind::Builtin));
+    let start = || Server::start(Config::local(dir.join("node")), options.clone()).unwrap();
+    let server = start();
+    let socket = server.docker_socket().to_owned();
+    let docker = |line: &str| {
+        let mut command = std::process::Command::new("docker");
+        command.arg("--config").arg(dir).arg(format!("--host=unix://{}", socket.display())).args(line.split(' '));
+        run_to_end(command, b"").ok()
+    };
+    let mut push = binary();
+    push.args(["image", "push", "-", "--socket"]).arg(server.node().socket());
+    run_to_end(push, &fs::read(dir.join("box.tar")).unwrap()).ok();
+
+    let command = ["sh", "-c", "trap exit TERM; sleep 1000 & wait"].map(str::to_owned).to_vec();
+    let mut spec = ServiceSpec::default();
+    spec.annotations.name = "nap".into();
+    spec.task.runtime =
+        Runtime::Container(Box::new(ContainerSpec { image: "box".into(), command, ..Default::default() }));
+    let mut client = server.node().client().unwrap();
+    client.create_service(spec, PATIENCE).unwrap();
+    assert_eq!(client.wait_for_service("nap", PATIENCE).unwrap().running, 1);
+    let container = docker("ps -q");
+    assert_eq!(docker(&format!("exec {container} readlink /proc/1/exe")), "/bin/busybox");
+
+    server.stop(PATIENCE);
+    assert!(!socket.exists());
+    let server = start();
+    eventually("the next server has the same container", || (docker("ps -q") == container).then_some(()));
+    server.stop(PATIENCE);
+}
