@@ -9,7 +9,7 @@ use std::{fs, io};
 use serde_json::json;
 
 use super::changes::Changes;
-use super::firewall::{self, Source};
+use super::firewall::{FirewallChange, Source};
 use super::options::{self, Flags};
 use super::record::Record;
 use super::registries::RegistrySettings;
@@ -59,7 +59,7 @@ pub fn admit_nodes(nodes: &[Source], json: bool) -> Result<bool, Failure> {
     let mut record = Record::load()?;
     let Some(opened) = &record.firewall else { return Ok(false) };
     let flags = options::read(&fs::read_to_string(OPTIONS_FILE).unwrap_or_default()).map_err(bad_options)?;
-    let Some(plan) = firewall::Plan::follow(opened, &flags, nodes)? else { return Ok(false) };
+    let Some(plan) = FirewallChange::follow(opened, &flags, nodes)? else { return Ok(false) };
     let (_lock, mut changes) = (systemd::lock_units()?, Changes::default());
     record.firewall = Some(plan.opened.clone());
     record.save(&mut changes)?;
@@ -76,7 +76,7 @@ struct Installation {
     changes: Changes,
     record: Record,
     registries: RegistrySettings,
-    firewall: Option<firewall::Plan>,
+    firewall: Option<FirewallChange>,
     /// The daemon looks for a runtime only when it starts.
     has_new_packages: bool,
     /// The manager's log between the stop of the old daemon and the start of the new one. `None` if there was no restart.
@@ -311,7 +311,7 @@ impl Installation {
         if !self.before.daemon.is_enabled && DAEMON.path().exists() {
             systemctl(&["disable", "--no-reload", DAEMON.name])?;
         }
-        if let Some(Err(failure)) = self.firewall.as_ref().map(firewall::Plan::undo) {
+        if let Some(Err(failure)) = self.firewall.as_ref().map(FirewallChange::undo) {
             warn(self.json, &failure.message);
         }
         self.changes.undo()?;
@@ -395,7 +395,7 @@ impl Before {
         args: &InstallArgs,
         record: &Record,
         flags: &Flags,
-    ) -> Result<Option<firewall::Plan>, Failure> {
+    ) -> Result<Option<FirewallChange>, Failure> {
         let (opened, stored) = (record.firewall.as_ref(), options::read(&self.options).unwrap_or_default());
         let has_moved =
             opened.is_some() && ["listen", "advertise"].iter().any(|name| flags.get(name) != stored.get(name));
@@ -403,9 +403,9 @@ impl Before {
             _ if args.no_firewall => Ok(None),
             _ if args.open_firewall.is_some() || has_moved || !plan::is_member(self.phase) => {
                 let further = args.open_firewall.as_deref().unwrap_or_default();
-                firewall::Plan::open(opened, flags, further)
+                FirewallChange::open(opened, flags, further)
             }
-            Some(opened) => firewall::Plan::follow(opened, flags, &[]),
+            Some(opened) => FirewallChange::follow(opened, flags, &[]),
             None => Ok(None),
         }
     }

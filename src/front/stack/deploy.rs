@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::node::Warnings;
-use super::plan::{Existing, Operation, Plan, Step, StoredData};
+use super::plan::{DeployPlan, Existing, Operation, Step, StoredData};
 use super::{DataSpec, NAMESPACE_LABEL, Stack};
 use crate::base::types::api::{Filter, Write};
 use crate::base::types::object::{ConfigSpec, SecretSpec};
@@ -22,7 +22,12 @@ pub struct Swarm<'a> {
 
 impl Swarm<'_> {
     /// The steps that deploy `stack`. With `prune`, they remove its services that the files no longer have.
-    pub fn plan_deploy(&mut self, stack: &Stack, prune: bool, warnings: &mut Warnings) -> Result<Plan, ClientError> {
+    pub fn plan_deploy(
+        &mut self,
+        stack: &Stack,
+        prune: bool,
+        warnings: &mut Warnings,
+    ) -> Result<DeployPlan, ClientError> {
         let all = Filter::default();
         let services = self.client.services(&all, false, self.timeout)?;
         let is_failed = |it: &&ServiceSummary| matches!(it.tasks, Convergence::Failed { .. });
@@ -38,7 +43,7 @@ impl Swarm<'_> {
             networks: self.client.networks(&all, false, self.timeout)?,
             data: self.stored_data(stack)?,
         };
-        Plan::new(stack, &existing, prune, warnings).map_err(ClientError::Refused)
+        DeployPlan::new(stack, &existing, prune, warnings).map_err(ClientError::Refused)
     }
 
     fn stored_data(&mut self, stack: &Stack) -> Result<Vec<StoredData>, ClientError> {
@@ -57,7 +62,7 @@ impl Swarm<'_> {
     }
 
     /// The steps that remove everything with the label of the stack `name`.
-    pub fn plan_removal(&mut self, name: &str) -> Result<Plan, ClientError> {
+    pub fn plan_removal(&mut self, name: &str) -> Result<DeployPlan, ClientError> {
         let filter = Filter { labels: stack_labels(Some(name)), ..Filter::default() };
         let remove = |kind, name: &str, id| Step::new(kind, name, Some(id), Operation::Remove);
         let services = self.client.services(&filter, false, self.timeout)?;
@@ -71,11 +76,11 @@ impl Swarm<'_> {
         }
         let networks = self.client.networks(&filter, false, self.timeout)?;
         steps.extend(networks.iter().map(|network| remove(Kind::Network, network.name(), network.id)));
-        Ok(Plan { steps, ..Plan::default() })
+        Ok(DeployPlan { steps, ..DeployPlan::default() })
     }
 
     /// Takes the step `index` of a plan, after those before it. Returns `None` if it had nothing to write.
-    pub fn apply(&mut self, plan: &mut Plan, index: usize) -> Result<Option<Written>, ClientError> {
+    pub fn apply(&mut self, plan: &mut DeployPlan, index: usize) -> Result<Option<Written>, ClientError> {
         let (step, networks) = (&mut plan.steps[index], &mut plan.networks);
         let (kind, object) = (step.kind, step.id.unwrap_or_default().to_string());
         let (client, timeout) = (&mut *self.client, self.timeout);

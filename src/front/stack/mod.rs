@@ -6,10 +6,10 @@
 //!
 //! ```text
 //! each file:  yaml -> variables -> expand     all files:  merge -> convert     with the swarm:  plan -> deploy
-//!             `------------------ Project::load -----------'       Stack                        Plan
+//!             `------------------ Project::load -----------'       Stack                        DeployPlan
 //! ```
 //!
-//! Everything up to [`Stack`] needs no manager, and every error there names a file and a line. A [`Plan`] is made from reads
+//! Everything up to [`Stack`] needs no manager, and every error there names a file and a line. A [`DeployPlan`] is made from reads
 //! alone, and refuses what the swarm's state would refuse. Only [`Swarm::apply`] writes. The steps are not one
 //! transaction: after a failure, the same command finishes the rest.
 //!
@@ -35,7 +35,7 @@ use std::path::{Path, PathBuf};
 pub use deploy::{Swarm, stack_labels};
 pub use node::Warnings;
 use node::{Location, Node, Value};
-pub use plan::{Action, Plan, Step, keep_digest};
+pub use plan::{Action, DeployPlan, Step, keep_digest};
 use variables::Variables;
 
 use crate::base::types::object::{Annotations, Driver, NetworkSpec, Sensitive, ServiceSpec};

@@ -48,7 +48,7 @@ pub(super) struct StoredData {
 
 /// Steps in the order in which they must be taken.
 #[derive(Default)]
-pub struct Plan {
+pub struct DeployPlan {
     pub steps: Vec<Step>,
     /// The ids of the stack's networks that exist, by name.
     pub(super) networks: BTreeMap<String, ObjectId>,
@@ -159,7 +159,7 @@ impl Step {
     }
 }
 
-impl Plan {
+impl DeployPlan {
     /// With `prune`, services of the stack that the files no longer have are removed.
     pub(super) fn new(
         stack: &Stack,
@@ -185,7 +185,7 @@ impl Plan {
 struct Planner<'a> {
     stack: &'a Stack,
     existing: &'a Existing,
-    plan: Plan,
+    plan: DeployPlan,
     /// The name and id that services use for each declared secret and config. The id of a new one is 0.
     versions: BTreeMap<(Kind, String), (String, ObjectId)>,
 }

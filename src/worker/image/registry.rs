@@ -13,7 +13,7 @@ use ureq::http::{Method, Uri};
 
 use super::challenge::{self, Challenge};
 use super::error::{PullError, printable};
-use super::settings::{Endpoint, Settings};
+use super::settings::{Endpoint, PullSettings};
 use super::transport::{self, Response, Transport, header, origin, read_body};
 use crate::base::image::login::Login;
 use crate::base::sys::mutex::lock;
@@ -44,7 +44,7 @@ impl Patience {
 pub struct Registry {
     pub endpoint: Endpoint,
     repository: String,
-    settings: Arc<Settings>,
+    settings: Arc<PullSettings>,
     patience: Patience,
     transport: Transport,
     /// Known after the first answer.
@@ -58,7 +58,7 @@ pub struct Registry {
 impl Registry {
     /// Without `login`, the node's own for the endpoint is used.
     pub fn new(
-        settings: &Arc<Settings>,
+        settings: &Arc<PullSettings>,
         endpoint: &Endpoint,
         repository: &str,
         login: Option<Login>,

@@ -41,7 +41,7 @@ impl SettingsDirs {
 }
 
 #[derive(Debug, Default)]
-pub struct Settings {
+pub struct PullSettings {
     pub dirs: SettingsDirs,
     pub proxies: Proxies,
     mirrors: BTreeMap<String, Vec<String>>,
@@ -90,7 +90,7 @@ impl SettingsFile {
     }
 }
 
-impl Settings {
+impl PullSettings {
     pub fn read(dirs: &SettingsDirs) -> Result<Self, PullError> {
         let mut settings = Self { dirs: dirs.clone(), proxies: dirs.proxies.clone(), ..Self::default() };
         for path in dirs.dirs.iter().flat_map(|dir| [dir.join("registries.json"), dir.join("daemon.json")]) {

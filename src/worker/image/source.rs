@@ -10,7 +10,7 @@ use super::error::{PullError, printable};
 use super::manifest::{self, ACCEPT, ConfigBlob, Descriptor, MAX_MANIFEST_BYTES, Manifest};
 use super::platform::Platform;
 use super::registry::{Patience, Registry};
-use super::settings::{Endpoint, Settings, SettingsDirs};
+use super::settings::{Endpoint, PullSettings, SettingsDirs};
 use super::transport::header;
 use crate::base::image::digest::Digest;
 use crate::base::image::login::Login;
@@ -42,7 +42,7 @@ pub fn resolve_digest(name: &str, credentials: &Sensitive, timeout: Duration) ->
 pub struct Source {
     pub reference: Reference,
     pub patience: Patience,
-    settings: Arc<Settings>,
+    settings: Arc<PullSettings>,
     login: Option<Login>,
     /// The registry itself is last.
     servers: Vec<Server>,
@@ -99,7 +99,8 @@ impl Source {
         patience: Patience,
     ) -> Result<Self, PullError> {
         let reference = Reference::parse(name).map_err(PullError::Invalid)?;
-        let (settings, login) = (Arc::new(Settings::read(dirs)?), Login::from_spec(credentials, &reference.registry)?);
+        let (settings, login) =
+            (Arc::new(PullSettings::read(dirs)?), Login::from_spec(credentials, &reference.registry)?);
         let server = |endpoint| Server { endpoint, registry: OnceLock::new(), failure: OnceLock::new() };
         let servers = settings.endpoints(&reference.registry).into_iter().map(server).collect();
         Ok(Self { reference, patience, settings, login, servers })

@@ -23,13 +23,13 @@ use zeroize::Zeroizing;
 
 use super::dial::time_left;
 use super::error::{PullError, cannot};
-use super::settings::Settings;
+use super::settings::PullSettings;
 use crate::base::image::reference::bare_host;
 
 /// Wraps a connection in TLS, if its URL asks for that.
 #[derive(Debug)]
 pub struct Tls {
-    settings: Arc<Settings>,
+    settings: Arc<PullSettings>,
     /// `HOST[:PORT]`.
     registry: String,
     is_insecure: bool,
@@ -37,7 +37,7 @@ pub struct Tls {
 }
 
 impl Tls {
-    pub fn new(settings: &Arc<Settings>, registry: &str, is_insecure: bool) -> Result<Self, PullError> {
+    pub fn new(settings: &Arc<PullSettings>, registry: &str, is_insecure: bool) -> Result<Self, PullError> {
         let config = Self::config(settings, registry, registry, is_insecure)?;
         Ok(Self { settings: settings.clone(), registry: registry.to_owned(), is_insecure, config })
     }
@@ -52,7 +52,7 @@ impl Tls {
     }
 
     fn config(
-        settings: &Settings,
+        settings: &PullSettings,
         registry: &str,
         host: &str,
         is_insecure: bool,

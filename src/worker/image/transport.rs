@@ -12,7 +12,7 @@ use ureq::{Agent, AsSendBody, Body, Proxy};
 use super::dial::{Dial, Names, port};
 use super::error::{PullError, printable};
 use super::proxy::Proxies;
-use super::settings::{Endpoint, Settings};
+use super::settings::{Endpoint, PullSettings};
 use super::tls::{KEY_TYPES, Tls};
 use crate::base::sys::error::describe;
 use crate::base::sys::time::{Instant, monotonic};
@@ -28,7 +28,11 @@ pub struct Transport {
 }
 
 impl Transport {
-    pub fn new(settings: &Arc<Settings>, endpoint: &Endpoint, deadline: Option<Instant>) -> Result<Self, PullError> {
+    pub fn new(
+        settings: &Arc<PullSettings>,
+        endpoint: &Endpoint,
+        deadline: Option<Instant>,
+    ) -> Result<Self, PullError> {
         let is_insecure = settings.is_insecure(&endpoint.host);
         let config = Agent::config_builder()
             .user_agent(concat!("skep/", env!("CARGO_PKG_VERSION")))

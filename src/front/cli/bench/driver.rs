@@ -10,7 +10,7 @@ use mio::{Events, Poll, Token};
 
 use super::connection::{Connection, next_frame};
 use super::seen::Seen;
-use super::{Measured, Plan, Work};
+use super::{BenchPlan, Measured, Work};
 use crate::base::codec::envelope;
 use crate::base::codec::frame::{FrameKind, Header, INITIAL_CREDIT};
 use crate::base::codec::request::{self, Ping};
@@ -26,7 +26,7 @@ use crate::base::types::{ChangeId, Code, Kind, Object, Revision, Status};
 use crate::front::command::exit::Failure;
 
 /// Runs the plan to its end, or until it is told to stop.
-pub fn drive(plan: &Plan) -> Result<Measured, Failure> {
+pub fn drive(plan: &BenchPlan) -> Result<Measured, Failure> {
     let mut driver = Driver::connect(plan)?;
     driver.greet()?;
     driver.work()?;
@@ -34,7 +34,7 @@ pub fn drive(plan: &Plan) -> Result<Measured, Failure> {
 }
 
 struct Driver<'a> {
-    plan: &'a Plan,
+    plan: &'a BenchPlan,
     poll: Poll,
     clients: Vec<Client>,
     /// When the first operation could begin.
@@ -98,7 +98,7 @@ enum Operation {
 }
 
 impl<'a> Driver<'a> {
-    fn connect(plan: &'a Plan) -> Result<Self, Failure> {
+    fn connect(plan: &'a BenchPlan) -> Result<Self, Failure> {
         let watchers = plan.watchers();
         let all = if plan.work == Work::Watch { watchers + plan.writers } else { plan.clients };
         // Too few show as errors when connecting.
@@ -547,7 +547,7 @@ impl<'a> Driver<'a> {
 }
 
 /// What every write of the plan is made of.
-fn first_write(plan: &Plan) -> Write {
+fn first_write(plan: &BenchPlan) -> Write {
     if plan.work == Work::Remove {
         return Write::Remove { kind: Kind::Resource, object: String::new(), if_version: None };
     }

@@ -53,7 +53,7 @@ pub enum Work {
 
 /// A benchmark, ready to run.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct BenchPlan {
     pub work: Work,
     /// Clients are spread over these in turn.
     pub sockets: Vec<PathBuf>,
@@ -86,7 +86,7 @@ pub struct Plan {
     pub stop: Arc<AtomicBool>,
 }
 
-impl Plan {
+impl BenchPlan {
     fn watchers(&self) -> usize {
         self.clients + self.unfiltered
     }
@@ -213,11 +213,11 @@ fn tell_what_is_left(extension: &str, why: &str) {
 }
 
 /// Removes what was made: a swarm is not there to be measured.
-fn clean_up(plan: &Plan) -> Result<(), Failure> {
+fn clean_up(plan: &BenchPlan) -> Result<(), Failure> {
     let made = plan.made();
     if made > 0 {
         let clients = plan.clients.min(made as usize).min(CLEANERS);
-        let removal = Plan { work: Work::Remove, total: made, clients, rate: None, ..plan.clone() };
+        let removal = BenchPlan { work: Work::Remove, total: made, clients, rate: None, ..plan.clone() };
         driver::drive(&removal)?;
     }
     if plan.stop.load(Relaxed) {
@@ -244,7 +244,7 @@ fn prepare(
     write: &WriteBenchArgs,
     watch: &WatchBenchArgs,
     stop: Arc<AtomicBool>,
-) -> Result<Plan, Failure> {
+) -> Result<BenchPlan, Failure> {
     let sockets = match common.socket.as_slice() {
         [] => vec![default_socket(common)?],
         sockets => sockets.to_vec(),
@@ -293,7 +293,7 @@ fn prepare(
     };
     let (object, overwrite) =
         fill().inspect_err(|_| tell_what_is_left(&extension, "the operation was not attempted"))?;
-    Ok(Plan {
+    Ok(BenchPlan {
         work,
         sockets,
         clients: args.clients as usize,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Histogram, Measured, Plan, Work};
+use super::{BenchPlan, Histogram, Measured, Work};
 use crate::front::command::exit::Failure;
 use crate::front::command::output::{Output, table};
 
@@ -12,7 +12,7 @@ use crate::front::command::output::{Output, table};
 const BAR: u64 = 40;
 
 /// `costs` are the counters of the managers asked, per operation.
-pub fn report(plan: &Plan, measured: &Measured, costs: Vec<Value>, out: &mut Output) -> Result<(), Failure> {
+pub fn report(plan: &BenchPlan, measured: &Measured, costs: Vec<Value>, out: &mut Output) -> Result<(), Failure> {
     let all = figures(&measured.operations(plan.work), measured.elapsed);
     if out.json {
         let mut value = all;

@@ -136,11 +136,11 @@ fn drive_groups(
     watch: (u64, usize),
 ) -> (Measured, Arc<Mutex<State>>) {
     let (groups, unfiltered) = watch;
-    drive_plan(Plan { work, clients, total, groups, unfiltered, ..plan() }, refuse_every)
+    drive_plan(BenchPlan { work, clients, total, groups, unfiltered, ..plan() }, refuse_every)
 }
 
-fn plan() -> Plan {
-    Plan {
+fn plan() -> BenchPlan {
+    BenchPlan {
         work: Work::Write,
         sockets: Vec::new(),
         clients: 1,
@@ -161,7 +161,7 @@ fn plan() -> Plan {
 }
 
 /// Runs a plan against a mock manager with one thread per connection.
-fn drive_plan(plan: Plan, refuse_every: Option<usize>) -> (Measured, Arc<Mutex<State>>) {
+fn drive_plan(plan: BenchPlan, refuse_every: Option<usize>) -> (Measured, Arc<Mutex<State>>) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("skep.sock");
     let listener = UnixListener::bind(&path).unwrap();
@@ -173,7 +173,7 @@ fn drive_plan(plan: Plan, refuse_every: Option<usize>) -> (Measured, Arc<Mutex<S
             std::thread::spawn(move || serve_one(stream, &state));
         }
     });
-    let plan = Plan { sockets: vec![path], ..plan };
+    let plan = BenchPlan { sockets: vec![path], ..plan };
     (driver::drive(&plan).unwrap(), state)
 }
 
@@ -187,12 +187,12 @@ fn every_write_is_one_operation_with_an_id_and_a_name_of_its_own() {
 
 #[test]
 fn a_rate_is_not_exceeded_and_waiting_for_a_client_counts() {
-    let (measured, _) = drive_plan(Plan { clients: 8, total: 51, rate: Some(500), ..plan() }, None);
+    let (measured, _) = drive_plan(BenchPlan { clients: 8, total: 51, rate: Some(500), ..plan() }, None);
     assert_eq!((measured.writes.total(), measured.errors), (51, 0));
     assert!(measured.elapsed >= Duration::from_millis(100), "the last was due then: {:?}", measured.elapsed);
     // One client cannot sustain this rate on any machine, so the median operation queues behind a thousand others. If
     // queueing were not counted, the median would be 1/2000 of the run. The wide margin allows for a late stall.
-    let (measured, _) = drive_plan(Plan { total: 2000, rate: Some(10_000_000), ..plan() }, None);
+    let (measured, _) = drive_plan(BenchPlan { total: 2000, rate: Some(10_000_000), ..plan() }, None);
     let (median, elapsed) = (measured.writes.quantile(0.5), measured.elapsed.as_micros() as u64);
     assert!(median >= elapsed / 100, "{median} of {elapsed} µs");
 }
@@ -200,21 +200,22 @@ fn a_rate_is_not_exceeded_and_waiting_for_a_client_counts() {
 #[test]
 fn writing_over_takes_the_objects_in_turn_and_creates_none() {
     let overwrite: Vec<_> = (1..=4).map(ObjectId).collect();
-    let (measured, state) = drive_plan(Plan { clients: 8, total: 400, overwrite: overwrite.clone(), ..plan() }, None);
+    let (measured, state) =
+        drive_plan(BenchPlan { clients: 8, total: 400, overwrite: overwrite.clone(), ..plan() }, None);
     assert_eq!((measured.writes.total(), measured.errors), (400, 0));
     let expected: BTreeMap<_, _> = overwrite.iter().map(|id| (id.to_string(), 100)).collect();
     assert_eq!(state.lock().unwrap().written_over, expected);
 
     let overwrite: Vec<_> = (1..=10).map(ObjectId).collect();
     let work = Work::Mixed;
-    let (measured, state) = drive_plan(Plan { work, clients: 8, total: 1000, overwrite, ..plan() }, None);
+    let (measured, state) = drive_plan(BenchPlan { work, clients: 8, total: 1000, overwrite, ..plan() }, None);
     assert_eq!((measured.writes.total(), measured.reads.total(), measured.errors), (100, 900, 0));
     assert!(state.lock().unwrap().written_over.values().eq([10; 10].iter()));
 }
 
 #[test]
 fn a_run_that_is_told_to_stop_gives_what_it_has() {
-    let (measured, _) = drive_plan(Plan { stop: Arc::new(true.into()), ..plan() }, None);
+    let (measured, _) = drive_plan(BenchPlan { stop: Arc::new(true.into()), ..plan() }, None);
     assert_eq!((measured.writes.total(), measured.errors), (0, 0));
 }
 
@@ -235,7 +236,7 @@ fn a_mixed_run_writes_once_for_nine_reads() {
 
 #[test]
 fn every_watcher_gets_every_change() {
-    let plan = Plan { work: Work::Watch, clients: 5, writers: 3, total: 500, ..plan() };
+    let plan = BenchPlan { work: Work::Watch, clients: 5, writers: 3, total: 500, ..plan() };
     let (measured, state) = drive_plan(plan, None);
     assert_eq!((measured.writes.total(), measured.deliveries.total(), measured.errors), (100, 500, 0));
     assert_eq!(state.lock().unwrap().connections, 8, "watchers and writers");
@@ -258,7 +259,7 @@ fn a_manager_that_goes_away_ends_the_run() {
         send(&mut stream, FrameKind::Hello, 0, 0, &envelope::encode(&hello()));
         read_frame(&mut stream).unwrap();
     });
-    let plan = Plan { work: Work::Read, sockets: vec![path], stale: true, ..plan() };
+    let plan = BenchPlan { work: Work::Read, sockets: vec![path], stale: true, ..plan() };
     let failure = driver::drive(&plan).unwrap_err();
     assert_eq!(failure.exit, Exit::Unavailable);
     server.join().unwrap();

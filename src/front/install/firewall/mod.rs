@@ -50,7 +50,7 @@ impl Opened {
         self.wanted.is_empty()
     }
 
-    /// Removes skep's rules. The next [`Plan::follow`] adds them again.
+    /// Removes skep's rules. The next [`FirewallChange::follow`] adds them again.
     pub fn close(&mut self) -> Result<(), Failure> {
         self.wanted.clear();
         self.firewall.change(Action::Remove, &std::mem::take(&mut self.added))
@@ -58,13 +58,13 @@ impl Opened {
 }
 
 /// A change of the firewall.
-pub struct Plan {
+pub struct FirewallChange {
     pub opened: Opened,
     add: BTreeSet<Rule>,
     remove: Option<(Firewall, BTreeSet<Rule>)>,
 }
 
-impl Plan {
+impl FirewallChange {
     /// Opens all that is closed, for the node's neighbours and `further` sources. `None` if no firewall is active.
     pub fn open(before: Option<&Opened>, flags: &Flags, further: &[Source]) -> Result<Option<Self>, Failure> {
         let own = own_addresses(flags);

@@ -29,7 +29,7 @@ impl FakeSwarm {
             stored.is_current = declared.is_some_and(|spec| spec.data.0 == self.data[&stored.id]);
         }
         self.warnings = Warnings::default();
-        let plan = Plan::new(&stack, &self.existing, true, &mut self.warnings).map_err(|it| it.message)?;
+        let plan = DeployPlan::new(&stack, &self.existing, true, &mut self.warnings).map_err(|it| it.message)?;
         let changing = plan.steps.iter().filter(|step| step.action() != Action::Keep);
         let show = |step: &Step| format!("{} {} {}", step.action().name(), step.name, step.changes.join(","));
         let shown = changing.map(|step| show(step).trim().to_owned()).collect();

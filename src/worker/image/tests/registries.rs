@@ -15,7 +15,7 @@ use crate::base::image::digest::Digest;
 use crate::base::image::login::Login;
 use crate::base::types::base64;
 use crate::base::types::object::Sensitive;
-use crate::worker::image::settings::Settings;
+use crate::worker::image::settings::PullSettings;
 use crate::worker::image::source::Source;
 use crate::worker::image::tls::provider;
 use crate::worker::image::{Platform, stored_registry_auth};
@@ -216,12 +216,12 @@ fn the_settings_of_docker_are_read() {
     let node = Node::new();
     let file = json!({ "registry-mirrors": ["https://m.test/hub/"], "insecure-registries": ["192.0.2.0/24"] });
     node.configure("daemon.json", file);
-    let settings = Settings::read(&node.store.settings).unwrap();
+    let settings = PullSettings::read(&node.store.settings).unwrap();
     let bases = |registry| Vec::from_iter(settings.endpoints(registry).into_iter().map(|it| it.base)).join(" ");
     assert_eq!([bases("docker.io"), bases("r.test")], ["m.test/hub registry-1.docker.io", "r.test"]);
     assert_eq!(["192.0.2.7:5000", "[::1]:1", "198.51.100.1"].map(|it| settings.is_insecure(it)), [true, true, false]);
     node.configure("registries.json", "{,");
-    assert_fails(Settings::read(&node.store.settings), &["registries.json is malformed at line 1"]);
+    assert_fails(PullSettings::read(&node.store.settings), &["registries.json is malformed at line 1"]);
 }
 
 #[test]

@@ -42,7 +42,7 @@ mod tests;
 
 pub use names::{Names, gateway_bridge, node_tag};
 pub use plan::{BRIDGE, Chain, TUNNEL_VXLAN_PORT, VXLAN_PORT, mac, set, table};
-use plan::{Contents, Plan};
+use plan::{Contents, OverlayPlan};
 
 /// The addresses of the hosts that overlays name.
 pub type Hosts = BTreeMap<String, IpAddr>;
@@ -57,7 +57,7 @@ pub struct Kernel {
     guard: Option<String>,
     /// The same for the tunnel's namespace.
     tunnel_guard: Option<String>,
-    applied: BTreeMap<ObjectId, Plan>,
+    applied: BTreeMap<ObjectId, OverlayPlan>,
     /// `br_netfilter` was loaded when the namespaces were last configured.
     has_bridge_filter: bool,
 }
@@ -134,7 +134,7 @@ impl Kernel {
         let links = self.links.take().filter(|_| !has_new).map_or_else(links::list, Ok)?;
         let (mut plans, mut errors) = (BTreeMap::new(), BTreeMap::new());
         for overlay in overlays {
-            match Plan::new(overlay, self.node, hosts, &links) {
+            match OverlayPlan::new(overlay, self.node, hosts, &links) {
                 Ok(mut plan) => {
                     plan.has_engine = has_engine;
                     plans.insert(overlay.id, plan);
@@ -197,14 +197,14 @@ pub fn check_requirements() -> Result<(), String> {
 
 /// The MTU of an overlay's containers on this node.
 pub fn mtu(overlay: &Overlay, node: NodeId, hosts: &Hosts) -> Result<u32, String> {
-    Ok(Plan::new(overlay, node, hosts, &links::list()?)?.container_mtu)
+    Ok(OverlayPlan::new(overlay, node, hosts, &links::list()?)?.container_mtu)
 }
 
-fn is_intact(plan: &Plan, links: &[Link]) -> bool {
+fn is_intact(plan: &OverlayPlan, links: &[Link]) -> bool {
     plan.is_built(links) && net::is_namespace(&plan.names.path())
 }
 
-fn create(plan: &Plan) -> Result<(), String> {
+fn create(plan: &OverlayPlan) -> Result<(), String> {
     let names = &plan.names;
     // A patch without its namespace: the namespace's name was deleted while something kept it open.
     net::attempt("ip", &format!("link delete dev {}\n", names.patch()));
@@ -219,7 +219,7 @@ fn create(plan: &Plan) -> Result<(), String> {
 }
 
 /// Gives the namespace the VXLAN device that it should have, in place of any other. Its containers keep their connections.
-fn connect(plan: &Plan, node: NodeId) -> Result<(), String> {
+fn connect(plan: &OverlayPlan, node: NodeId) -> Result<(), String> {
     let (path, vxlan, tunnel) = (plan.names.path(), plan.names.vxlan(), names::tunnel_path(node));
     // The device of a plain overlay has no alias.
     let inode = || tunnel.metadata().map_or(0, |file| file.ino());
@@ -242,7 +242,7 @@ fn connect(plan: &Plan, node: NodeId) -> Result<(), String> {
 }
 
 /// `before` is the plan that the namespace is known to match.
-fn update(plan: &Plan, before: Option<&Plan>) -> Result<(), String> {
+fn update(plan: &OverlayPlan, before: Option<&OverlayPlan>) -> Result<(), String> {
     if before == Some(plan) {
         return Ok(());
     }

@@ -17,7 +17,7 @@ use crate::worker::linux::net::FLOOD_MAC;
 
 /// One overlay on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
+pub struct OverlayPlan {
     pub names: Names,
     /// Without an engine, containers are on the namespace's own bridge. The patch then stays down, and only holds the seal.
     pub has_engine: bool,
@@ -56,7 +56,7 @@ pub struct StaleEntries {
     pub neighbours: String,
 }
 
-impl Plan {
+impl OverlayPlan {
     pub fn new(overlay: &Overlay, node: NodeId, hosts: &Hosts, links: &[Link]) -> Result<Self, String> {
         let own = overlay.nodes.iter().find(|other| other.id == node).ok_or("this node has no address on it")?;
         let advertised = hosts.get(&own.host).copied().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
@@ -258,7 +258,7 @@ impl Plan {
 
 /// For `nft` on the host. VXLAN has no authentication, so each id is accepted only from the nodes on its network. Other
 /// ids are left to whoever else uses the port.
-pub fn guard<'a>(node: NodeId, plans: impl Iterator<Item = &'a Plan>) -> String {
+pub fn guard<'a>(node: NodeId, plans: impl Iterator<Item = &'a OverlayPlan>) -> String {
     let name = guard_table(node);
     let matches = |ids: &dyn Display| format!("udp dport {VXLAN_PORT} @th,96,24 {ids}");
     let (mut ids, mut accepts, mut transits) = (BTreeSet::new(), Vec::new(), Vec::new());
@@ -296,9 +296,9 @@ pub fn guard<'a>(node: NodeId, plans: impl Iterator<Item = &'a Plan>) -> String 
 }
 
 /// For `nft` in the tunnel's namespace, where a source address proves the node. A peer may share only some of the networks.
-pub fn tunnel_guard<'a>(plans: impl Iterator<Item = &'a Plan>) -> String {
+pub fn tunnel_guard<'a>(plans: impl Iterator<Item = &'a OverlayPlan>) -> String {
     let shared = plans.filter(|plan| plan.is_encrypted && !plan.peers.is_empty());
-    let accept = |plan: &Plan| format!("@th,96,24 {} ip saddr {} accept", plan.vxlan_id, set(&plan.peers));
+    let accept = |plan: &OverlayPlan| format!("@th,96,24 {} ip saddr {} accept", plan.vxlan_id, set(&plan.peers));
     let rules = shared.map(accept).chain(["counter drop".to_owned()]);
     let rules = rules.map(|rule| format!("udp dport {TUNNEL_VXLAN_PORT} {rule}")).collect();
     table(TUNNEL_TABLE, &[Chain { name: "input", hook: "filter hook input priority 0", rules }])

@@ -45,13 +45,13 @@ fn overlay() -> Overlay {
     }
 }
 
-fn plan_on(overlay: &Overlay, own_address: &str, mtu: u32) -> Plan {
+fn plan_on(overlay: &Overlay, own_address: &str, mtu: u32) -> OverlayPlan {
     let hosts = overlay.nodes.iter().filter_map(|node| Some((node.host.clone(), node.host.parse().ok()?))).collect();
     let uplink = Link { mtu, addresses: Vec::from_iter(own_address.parse().ok()), ..Link::default() };
-    Plan::new(overlay, NODE, &hosts, &[uplink]).unwrap()
+    OverlayPlan::new(overlay, NODE, &hosts, &[uplink]).unwrap()
 }
 
-fn plan(overlay: &Overlay) -> Plan {
+fn plan(overlay: &Overlay) -> OverlayPlan {
     plan_on(overlay, "192.0.2.1", 1500)
 }
 

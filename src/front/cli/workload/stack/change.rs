@@ -18,7 +18,7 @@ use crate::front::command::escape::clean;
 use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::output::warn;
 use crate::front::install::firewall::warn_of_closed_ports;
-use crate::front::stack::{Action, Condition, IMAGE_LABEL, Plan, Stack, Step, Swarm, Warnings, stack_labels};
+use crate::front::stack::{Action, Condition, DeployPlan, IMAGE_LABEL, Stack, Step, Swarm, Warnings, stack_labels};
 use crate::transport::client::{ClientError, Written};
 
 /// Reads and checks everything that needs no manager.
@@ -187,7 +187,7 @@ fn swarm(context: &mut CommandContext) -> Swarm<'_> {
     Swarm { client: &mut context.client, timeout: context.timeout }
 }
 
-fn apply(context: &mut CommandContext, plan: &mut Plan, index: usize) -> Result<Option<Written>, Failure> {
+fn apply(context: &mut CommandContext, plan: &mut DeployPlan, index: usize) -> Result<Option<Written>, Failure> {
     swarm(context).apply(plan, index).map_err(|error| {
         let step = &plan.steps[index];
         let failure = match error {

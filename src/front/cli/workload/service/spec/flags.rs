@@ -31,7 +31,7 @@ pub struct CreateFlags {
     #[command(flatten)]
     pub additions: Additions<false>,
     #[command(flatten)]
-    pub settings: Settings,
+    pub settings: SettingFlags,
 }
 
 /// What `service update` takes.
@@ -51,12 +51,12 @@ pub struct UpdateFlags {
     #[command(flatten)]
     pub removals: Removals,
     #[command(flatten)]
-    pub settings: Settings,
+    pub settings: SettingFlags,
 }
 
 /// The flags with a single value.
 #[derive(Clone, Debug, Args)]
-pub struct Settings {
+pub struct SettingFlags {
     #[command(flatten)]
     pub process: ProcessFlags,
     #[command(flatten)]

@@ -1,6 +1,6 @@
 //! Applies the flags with a single value. A flag that was not given leaves its field alone.
 
-use super::flags::{ContainerFlags, HealthFlags, ProcessFlags, SchedulingFlags, Settings};
+use super::flags::{ContainerFlags, HealthFlags, ProcessFlags, SchedulingFlags, SettingFlags};
 use super::{container_of, edit, edit_access, invalid, registry};
 use crate::base::types::object::{
     ContainerSpec, Driver, EndpointSpec, HealthConfig, Placement, ResourceLimits, ResourceRequirements,
@@ -8,7 +8,7 @@ use crate::base::types::object::{
 };
 use crate::front::command::exit::Failure;
 
-impl Settings {
+impl SettingFlags {
     pub(super) fn apply(&self, spec: &mut ServiceSpec) -> Result<(), Failure> {
         self.scheduling.apply_to_mode(&mut spec.mode)?;
         self.scheduling.apply(spec);

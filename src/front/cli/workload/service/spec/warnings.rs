@@ -2,14 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use super::flags::{Additions, Settings};
+use super::flags::{Additions, SettingFlags};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{NetworkAttachmentConfig, RestartCondition, ServiceSpec};
 use crate::base::types::workload::network::{HOST_NETWORK, HOST_NETWORK_ID};
 use crate::manager::settings;
 
 /// `spec` is the result of the flags, without the networks that they name.
-pub(super) fn of<const UPDATE: bool>(flags: &Settings, lists: &Additions<UPDATE>, spec: &ServiceSpec) -> Vec<String> {
+pub(super) fn of<const UPDATE: bool>(
+    flags: &SettingFlags,
+    lists: &Additions<UPDATE>,
+    spec: &ServiceSpec,
+) -> Vec<String> {
     let mut warnings = Vec::new();
     let (is_job, is_process) = (spec.mode.is_job(), spec.task.container().is_some_and(|it| it.is_host()));
     if is_job && flags.restart.restart_condition == Some(RestartCondition::Any) {
@@ -37,7 +41,7 @@ pub(super) fn of<const UPDATE: bool>(flags: &Settings, lists: &Additions<UPDATE>
     [warnings, settings::warnings::of_service(&spec)].concat()
 }
 
-fn has_update_flag(Settings { update, rollback, .. }: &Settings) -> bool {
+fn has_update_flag(SettingFlags { update, rollback, .. }: &SettingFlags) -> bool {
     update.update_parallelism.or(update.update_delay).or(update.update_monitor).is_some()
         || rollback.rollback_parallelism.or(rollback.rollback_delay).or(rollback.rollback_monitor).is_some()
         || update.update_failure_action.or(rollback.rollback_failure_action).is_some()
