@@ -1,7 +1,7 @@
-//! What the managers that are asked spend on one operation: the difference of two looks at each.
+//! Measures each manager's cost per operation, from one sample before the run and one after it.
 //!
-//! A look is a manager's own counters and what the kernel keeps of its process under `/proc`, as far as the caller may
-//! read it. Managers that are not named by a `--socket` work too and are not seen here.
+//! A sample holds the manager's metrics, and its statistics from `/proc` if the user may read them. Only the managers
+//! named by `--socket` are sampled, although the others do work too.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::base::types::api::{Answer, Call, Diagnosis};
 use crate::front::command::exit::Failure;
 use crate::transport::client::Client;
 
-/// One manager at one moment: ever growing numbers by name.
+/// One manager's cumulative counters at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
     node: String,
@@ -21,7 +21,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Asks the manager behind `socket`, leader or not.
+    /// Samples the manager at `socket`, whether or not it is the leader.
     pub fn take(socket: &Path, timeout: Duration) -> Result<Self, Failure> {
         match Client::local(socket, timeout)?.call(Call::Diagnose, &(), timeout)? {
             Answer::Diagnosis(diagnosis) => Ok(Self::of(&diagnosis)),
@@ -40,7 +40,7 @@ impl Sample {
         Self { node: diagnosis.node_id.to_string(), numbers }
     }
 
-    /// What was spent per operation since `before`; nothing for a manager that was started anew in between.
+    /// The cost per operation since `before`, or `None` if the manager was restarted in between.
     pub fn per_operation(&self, before: &Self, operations: u64) -> Option<Value> {
         if self.node != before.node || operations == 0 {
             return None;
@@ -55,7 +55,7 @@ impl Sample {
     }
 }
 
-/// Names in the output, and the metrics they are made of.
+/// Each name in the output, with its source metric.
 const METRICS: [(&str, &str); 6] = [
     ("syncs", "skep_wal_syncs_total"),
     ("log_bytes", "skep_wal_bytes_total"),
@@ -75,12 +75,12 @@ fn metric_sum(text: &str, metric: &str) -> u64 {
     values.sum()
 }
 
-/// Processor time and context switches of a process, all its threads together; `None` where the kernel does not tell.
+/// The CPU time and context switches of a process, summed over its threads. `None` if `/proc` cannot be read.
 fn process(pid: u32) -> Option<BTreeMap<&'static str, u64>> {
     let mut numbers = BTreeMap::from([("cpu_us", 0), ("sleeps", 0), ("preemptions", 0)]);
     for task in std::fs::read_dir(format!("/proc/{pid}/task")).ok()? {
         let task = task.ok()?.path();
-        // A thread may end while this looks.
+        // A thread may exit during the scan.
         let (Ok(status), Ok(schedule)) =
             (std::fs::read_to_string(task.join("status")), std::fs::read_to_string(task.join("schedstat")))
         else {
@@ -90,7 +90,7 @@ fn process(pid: u32) -> Option<BTreeMap<&'static str, u64>> {
             let line = status.lines().find_map(|line| line.strip_prefix(name));
             line.and_then(|value| value.trim().parse::<u64>().ok()).unwrap_or(0)
         };
-        // Nanoseconds on a processor come first (proc(5), schedstat).
+        // The first field of `schedstat` is the CPU time in nanoseconds.
         let nanoseconds = schedule.split(' ').next().and_then(|first| first.parse::<u64>().ok()).unwrap_or(0);
         *numbers.entry("cpu_us").or_default() += nanoseconds / 1000;
         *numbers.entry("sleeps").or_default() += field("voluntary_ctxt_switches:");

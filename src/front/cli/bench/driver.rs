@@ -37,30 +37,31 @@ struct Driver<'a> {
     plan: &'a BenchPlan,
     poll: Poll,
     clients: Vec<Client>,
-    /// When the first operation could begin.
+    /// When the measurement started.
     start: Instant,
     /// Operations begun.
     begun: u64,
     /// Operations that have ended, with an answer or an error.
     ended: u64,
-    /// The newest revision seen: change ids are made after it.
+    /// The newest revision seen, which each write sends as its `after`.
     revision: Revision,
-    /// Makes change ids: a system call for each would be a part of what is measured.
+    /// Generates change ids. It is seeded, because a system call for each id would distort the measurement.
     entropy: SeededEntropy,
-    /// The last write. It is changed into the next: what a client spends on making requests is missing to the managers.
+    /// The last write, edited in place to form the next one. Building each from scratch would take CPU time from the
+    /// managers.
     request: WriteRequest,
-    /// What every read asks, encoded.
+    /// The encoded query that every read sends.
     query: Vec<u8>,
     /// The last request, encoded.
     body: Vec<u8>,
-    /// Where events and bytes arrive.
+    /// Reusable buffers for poll events and socket reads.
     events: Events,
     chunk: Vec<u8>,
     /// Writes of a watch benchmark that were committed, by group.
     committed: Vec<u64>,
-    /// When each of them began, by its number.
+    /// The start time of each write of a watch benchmark, by sequence number.
     write_times: Vec<Instant>,
-    /// The same by what a watcher got of it.
+    /// Caches the start time of a write by its encoded watch item.
     seen: Seen<Instant>,
     measured: Measured,
 }
@@ -69,7 +70,7 @@ struct Client {
     connection: Option<Connection>,
     socket: usize,
     watches: bool,
-    /// The changes that a watcher wants; `None` for all.
+    /// The group of changes that this client watches, or `None` for all changes.
     group: Option<u64>,
     state: State,
     ungranted: u32,
@@ -83,11 +84,11 @@ enum State {
     Ready,
     /// Waits for the answer to an operation on this stream.
     Waiting { stream: u32, since: Instant, operation: Operation },
-    /// Was refused and waits a moment, so that a swarm without a leader is not asked a million times.
+    /// Backs off after an error, to avoid flooding a swarm that has no leader.
     Pausing { until: Instant },
-    /// Receives a watch on this stream; `begun` once the manager said where it begins.
+    /// Receives a watch on this stream. `begun` is set when `WatchItem::Begin` arrives.
     Watching { stream: u32, begun: bool },
-    /// Its manager is gone.
+    /// Has lost its manager, and does not reconnect.
     Gone,
 }
 
@@ -101,7 +102,7 @@ impl<'a> Driver<'a> {
     fn connect(plan: &'a BenchPlan) -> Result<Self, Failure> {
         let watchers = plan.watchers();
         let all = if plan.work == Work::Watch { watchers + plan.writers } else { plan.clients };
-        // Too few show as errors when connecting.
+        // If the limit stays too low, connecting reports the error.
         allow_open_files(all as u64 + 64);
         let poll = Poll::new().map_err(|error| Failure::internal(format!("cannot poll sockets: {error}")))?;
         let mut clients = Vec::with_capacity(all);
@@ -144,7 +145,7 @@ impl<'a> Driver<'a> {
         })
     }
 
-    /// Until every client has its hello and every watcher its beginning.
+    /// Waits until every client has received its hello, and every watch has begun.
     fn greet(&mut self) -> Result<(), Failure> {
         let deadline = monotonic() + self.plan.timeout;
         loop {
@@ -203,7 +204,7 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    /// The clients before this one watch.
+    /// The index of the first client that sends operations. All earlier clients are watchers.
     fn first_asker(&self) -> usize {
         if self.plan.work == Work::Watch { self.plan.watchers() } else { 0 }
     }
@@ -217,7 +218,8 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Operations that clients begin; in a watch benchmark each is delivered to every watcher that wants it.
+    /// The number of requests to send. In a watch benchmark these are the writes, each of which may cause many
+    /// deliveries.
     fn writes_wanted(&self) -> u64 {
         match self.plan.work {
             Work::Watch => self.plan.writes(),
@@ -225,7 +227,7 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// What the watchers that are left get of the writes that were committed.
+    /// The number of deliveries that the remaining watchers should get for the committed writes.
     fn deliveries_due(&self) -> u64 {
         let watchers = self.clients.iter().filter(|client| client.watches && client.state != State::Gone);
         let of = |group: Option<u64>| match group {
@@ -235,7 +237,7 @@ impl<'a> Driver<'a> {
         watchers.map(|client| of(client.group)).sum()
     }
 
-    /// Waits for sockets and handles what they bring.
+    /// Polls the sockets once, and handles the received frames.
     fn turn(&mut self, wait: Duration, begin: bool) -> Result<(), Failure> {
         let mut events = std::mem::replace(&mut self.events, Events::with_capacity(0));
         if let Err(error) = self.poll.poll(&mut events, Some(wait))
@@ -249,7 +251,7 @@ impl<'a> Driver<'a> {
             let Some(connection) = self.clients[number].connection.as_mut() else { continue };
             let flushed = if event.is_writable() { connection.flush(self.poll.registry()) } else { Ok(()) };
             let filled = flushed.and_then(|()| connection.fill(&mut self.chunk));
-            // What arrived before the end counts.
+            // Handle the frames that arrived before any error or end of file.
             let received = connection.take();
             let mut rest = &received[..];
             let framed = loop {
@@ -280,7 +282,7 @@ impl<'a> Driver<'a> {
         Some(self.start + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)))
     }
 
-    /// How long there is nothing to do but for what sockets bring: until the next operation is due, if a client is free.
+    /// The poll timeout. It is shortened to the next operation's due time if a client is free to send it.
     fn wait(&self) -> Duration {
         let is_free = |client: &Client| client.state == State::Ready && !client.watches;
         match self.due() {
@@ -291,8 +293,10 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Begins the client's next operation if it may and one is left and due. With a client that was busy until now it
-    /// counts from when it was due; else it is late because timers are, which is no fault of the swarm's.
+    /// Starts the client's next operation, if the client is ready and an operation is due.
+    ///
+    /// If the client `was_busy`, the swarm caused the delay, so latency counts from the due time. Otherwise any delay
+    /// comes from our own timer, and latency counts from now.
     fn begin(&mut self, number: usize, was_busy: bool) {
         let client = &mut self.clients[number];
         if client.state != State::Ready || client.watches || self.begun >= self.writes_wanted() {
@@ -324,7 +328,7 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Leaves the operation's request in `body`.
+    /// Encodes the operation's request into `self.body`.
     fn encode(&mut self, operation: Operation) {
         let deadline_ms = u32::try_from(self.plan.timeout.as_millis()).unwrap_or(u32::MAX);
         self.body.clear();
@@ -343,9 +347,9 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Makes the write with this number of the last one.
+    /// Edits `self.request` into the write with this sequence number.
     fn number(&mut self, sequence: u64) {
-        // Of ten operations of a mixed run one is a write.
+        // In a mixed run, every tenth operation is a write.
         let number = if self.plan.work == Work::Mixed { sequence / 10 } else { sequence };
         let payload = match &mut self.request.write {
             Write::CreateResource { name, payload, .. } => {
@@ -363,7 +367,7 @@ impl<'a> Driver<'a> {
             }
             _ => return,
         };
-        // No two alike: a manager that left out an update that changes nothing would be measured doing nothing.
+        // Make each payload unique, so that a manager could not skip an update as a no-op.
         payload.iter_mut().zip(sequence.to_le_bytes()).for_each(|(to, byte)| *to = byte);
     }
 
@@ -484,7 +488,7 @@ impl<'a> Driver<'a> {
         self.write_times.get(sequence.parse::<usize>().ok()?).copied()
     }
 
-    /// The client's connection is gone; what it waited for is an error.
+    /// Handles a broken connection. An operation in flight counts as failed.
     fn lose(&mut self, number: usize, error: &std::io::Error) {
         let client = &mut self.clients[number];
         client.connection = None;
@@ -499,7 +503,7 @@ impl<'a> Driver<'a> {
         self.count_error(format!("the connection broke: {error}"));
     }
 
-    /// After a pause: go on, on a new connection if the old one is gone.
+    /// Resumes a client after its pause, and reconnects it if necessary.
     fn revive(&mut self, number: usize) {
         let client = &mut self.clients[number];
         if client.connection.is_some() {
@@ -521,7 +525,7 @@ impl<'a> Driver<'a> {
         self.measured.first_error.get_or_insert(text);
     }
 
-    /// An error once there is nobody left to begin an operation.
+    /// Fails if all clients that send operations, or all watchers, have lost their manager.
     fn none_left(&self) -> Result<(), Failure> {
         if self.clients[self.first_asker()..].iter().any(|client| client.state != State::Gone) && self.watchers_alive()
         {
@@ -546,7 +550,7 @@ impl<'a> Driver<'a> {
     }
 }
 
-/// What every write of the plan is made of.
+/// The template for all writes of the plan.
 fn first_write(plan: &BenchPlan) -> Write {
     if plan.work == Work::Remove {
         return Write::Remove { kind: Kind::Resource, object: String::new(), if_version: None };
@@ -578,11 +582,11 @@ fn micros(duration: Duration) -> u64 {
 
 /// Bytes read at once.
 const CHUNK: usize = 64 << 10;
-/// How long the loop waits for sockets before it looks at pauses.
+/// The longest poll timeout, after which paused clients are checked.
 const POLL: Duration = Duration::from_millis(10);
-/// A client that was refused waits so long.
+/// How long a client pauses after an error.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How much longer than the timeout the benchmark waits for anything to happen.
+/// The run fails if nothing completes for the request timeout plus this margin.
 const STALL_SLACK: Duration = Duration::from_secs(1);
-/// How often a terminal is shown how far it is.
+/// The interval between progress updates on a terminal.
 const SHOW_EVERY: Duration = Duration::from_millis(200);

@@ -1,9 +1,11 @@
-//! `skep bench`: many clients in one event loop, and what they measured.
+//! `skep bench`: runs many clients in one event loop, and reports throughput and latency.
 //!
-//! A client is one connection with one request outstanding, an operation is one answer to it. Nothing is retried: a
-//! refusal is an error and counts as one. With `--rate` operations begin at even distances instead of one after the other:
-//! what a swarm does under a load that it does not slow down. The driver shares the machine with the managers that it measures, so it is
-//! one thread that spends its time in the kernel; threads per client would measure the scheduler.
+//! A client is one connection with one request in flight. An operation is one answered request. Nothing is retried, and
+//! a refusal counts as an error. With `--rate`, operations start at fixed intervals, so a slow swarm does not reduce
+//! the load.
+//!
+//! The driver shares the machine with the managers that it measures, so it uses a single thread and does little beyond
+//! system calls. With a thread per client, the benchmark would measure the kernel's scheduler.
 //!
 //! Ctrl-C ends a run with a report of the operations that were answered until then.
 
@@ -47,7 +49,7 @@ pub enum Work {
     Read,
     Mixed,
     Watch,
-    /// Takes away again what the others made.
+    /// Removes the resources that a run created.
     Remove,
 }
 
@@ -55,18 +57,18 @@ pub enum Work {
 #[derive(Clone, Debug)]
 pub struct BenchPlan {
     pub work: Work,
-    /// Clients are spread over these in turn.
+    /// The managers' control sockets. Clients are assigned to them round-robin.
     pub sockets: Vec<PathBuf>,
     pub clients: usize,
-    /// Watchers besides that want every change, of all kinds.
+    /// The number of additional watchers that receive every change of every kind.
     pub unfiltered: usize,
-    /// Clients besides that write while others watch.
+    /// The number of additional clients that write during a watch benchmark.
     pub writers: usize,
-    /// A change belongs to one of so many groups, and a client that watches wants those of one.
+    /// The number of groups that the writes are divided into. Each filtered watcher receives one group.
     pub groups: u64,
-    /// Operations in all.
+    /// The total number of operations.
     pub total: u64,
-    /// Operations begun in a second; `None` for one as soon as the one before is answered.
+    /// The operations to start per second. With `None`, each client starts its next one as soon as it gets an answer.
     pub rate: Option<u64>,
     /// Bytes of each resource.
     pub size: usize,
@@ -74,15 +76,15 @@ pub struct BenchPlan {
     pub stale: bool,
     /// How long an answer may take.
     pub timeout: Duration,
-    /// The extension, new for this run.
+    /// The name of the extension created for this run, which is the kind of its resources.
     pub extension: String,
-    /// What is read.
+    /// The resource that reads fetch.
     pub object: Option<ObjectId>,
-    /// What is written over, in turn; a write creates a resource if there is nothing here.
+    /// The resources to overwrite round-robin. If empty, each write creates a resource.
     pub overwrite: Vec<ObjectId>,
-    /// Show how far it is.
+    /// Whether to show progress on the terminal.
     pub progress: bool,
-    /// Somebody wants it to end.
+    /// Set by Ctrl-C to end the run early.
     pub stop: Arc<AtomicBool>,
 }
 
@@ -96,7 +98,7 @@ impl BenchPlan {
         format!("{}-{}-{number}", self.extension, number % self.groups)
     }
 
-    /// Resources with a number that it makes.
+    /// How many numbered resources the run creates.
     fn made(&self) -> u64 {
         match self.work {
             _ if !self.overwrite.is_empty() => self.overwrite.len() as u64,
@@ -107,12 +109,12 @@ impl BenchPlan {
         }
     }
 
-    /// What the name of a resource of this group begins with.
+    /// The name prefix of the resources in `group`.
     fn prefix(&self, group: u64) -> String {
         format!("{}-{group}-", self.extension)
     }
 
-    /// Writes for so many deliveries: one reaches a part of the clients, and every unfiltered watcher.
+    /// The number of writes needed for `total` deliveries. Each write reaches one group and every unfiltered watcher.
     fn writes(&self) -> u64 {
         let reached = self.clients as u64 + self.unfiltered as u64 * self.groups;
         (self.total * self.groups).div_ceil(reached.max(1))
@@ -132,7 +134,7 @@ pub struct Measured {
 }
 
 impl Measured {
-    /// What operations are counted in.
+    /// The latencies that count as operations for this kind of benchmark.
     fn operations(&self, work: Work) -> Histogram {
         match work {
             Work::Write | Work::Remove => self.writes.clone(),
@@ -150,7 +152,7 @@ impl Measured {
 /// `skep bench`.
 pub fn run(common: &Common, command: &BenchCommand, out: &mut Output) -> Result<Exit, Failure> {
     let stop: Arc<AtomicBool> = Arc::default();
-    // The second time it ends at once.
+    // A second Ctrl-C exits immediately.
     signal_hook::flag::register_conditional_shutdown(SIGINT, i32::from(Exit::Internal as u8), stop.clone())
         .and_then(|_| signal_hook::flag::register(SIGINT, stop.clone()))
         .map_err(|error| Failure::internal(format!("cannot install a signal handler: {error}")))?;
@@ -171,10 +173,10 @@ pub fn run(common: &Common, command: &BenchCommand, out: &mut Output) -> Result<
     let plan = prepare(common, work, args, write, watch, stop)?;
     let look = || plan.sockets.iter().map(|socket| Sample::take(socket, plan.timeout)).collect::<Result<Vec<_>, _>>();
     let before = look().inspect_err(|_| tell_what_is_left(&plan.extension, "the operation was not attempted"))?;
-    // A swarm that did not stand it is not asked to clean up as well.
+    // If the run fails, skip the cleanup, which would put more load on a failing swarm.
     let measured =
         driver::drive(&plan).inspect_err(|_| tell_what_is_left(&plan.extension, "the operation was not attempted"))?;
-    // A manager that went away during the run is no reason to keep back what was measured.
+    // Report the results even if a manager went away during the run.
     let after = look().unwrap_or_default();
     let operations = measured.operations(work).total();
     let costs =
@@ -203,7 +205,7 @@ fn interrupted() -> Failure {
     Failure::internal("the benchmark was interrupted")
 }
 
-/// How to remove by hand what was made.
+/// Tells the user how to remove the benchmark's remaining objects.
 fn tell_what_is_left(extension: &str, why: &str) {
     tell(&format!(
         "skep: cannot remove all of the benchmark's resources: {why}\n\
@@ -212,7 +214,7 @@ fn tell_what_is_left(extension: &str, why: &str) {
     ));
 }
 
-/// Removes what was made: a swarm is not there to be measured.
+/// Removes the benchmark's objects, because the swarm may be in real use.
 fn clean_up(plan: &BenchPlan) -> Result<(), Failure> {
     let made = plan.made();
     if made > 0 {
@@ -228,15 +230,15 @@ fn clean_up(plan: &BenchPlan) -> Result<(), Failure> {
     if let Some(object) = plan.object {
         remove(Kind::Resource, object.to_string())?;
     }
-    // It stays as long as there is one of its kind: that none was left out is known when it is gone.
+    // This fails while the extension has resources, so success proves that none was missed.
     remove(Kind::Extension, plan.extension.clone())?;
     Ok(())
 }
 
-/// So many clients remove what was made.
+/// The maximum number of clients that remove resources during the cleanup.
 const CLEANERS: usize = 128;
 
-/// Makes what the benchmark needs: an extension of its own, an object to read, and those to write over.
+/// Creates the benchmark's extension, the resource to read, and the resources to overwrite.
 fn prepare(
     common: &Common,
     work: Work,
@@ -277,7 +279,7 @@ fn prepare(
         let mut object = None;
         if matches!(work, Work::Read | Work::Mixed) {
             let id = make(resource(format!("{extension}-object")))?;
-            // Every manager that is going to be asked has it, so that a stale read finds it too.
+            // Do a linearizable read on each manager, so that later stale reads find the resource too.
             for socket in &sockets {
                 let mut client = Client::local(socket, common.timeout)?;
                 let what = crate::base::types::api::QueryKind::Inspect(Kind::Resource, id.to_string());

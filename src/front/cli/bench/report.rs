@@ -1,4 +1,4 @@
-//! What was measured, as tables and histograms for people or as one JSON document.
+//! Prints the results, as tables and histograms or as one JSON document.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use super::{BenchPlan, Histogram, Measured, Work};
 use crate::front::command::exit::Failure;
 use crate::front::command::output::{Output, table};
 
-/// Characters of a histogram's longest bar.
+/// The width of a histogram's longest bar, in characters.
 const BAR: u64 = 40;
 
-/// `costs` are the counters of the managers asked, per operation.
+/// Prints the results. `costs` holds each sampled manager's cost per operation.
 pub fn report(plan: &BenchPlan, measured: &Measured, costs: Vec<Value>, out: &mut Output) -> Result<(), Failure> {
     let all = figures(&measured.operations(plan.work), measured.elapsed);
     if out.json {
@@ -107,7 +107,7 @@ fn figures(histogram: &Histogram, elapsed: Duration) -> Value {
     })
 }
 
-/// A single slow operation among millions still has a mark.
+/// Draws a histogram. Bar widths are rounded up, so that one slow operation among millions is still visible.
 fn drawn(name: &str, histogram: &Histogram) -> String {
     let bars = histogram.bars();
     let most = bars.iter().map(|(_, ops)| *ops).max().unwrap_or(1);

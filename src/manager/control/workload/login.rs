@@ -1,12 +1,12 @@
-//! A service's registry login belongs to the registry of the image that it was stored with.
+//! Keeps a service's registry login across updates, as long as its image stays in the same registry.
 //!
-//! Reads do not show a login, so a spec that was read and edited has none, and an update must carry it over.
+//! Reads redact the login. A spec that a client reads and edits therefore has none, so the update must copy it.
 
 use crate::base::image::login::{holds_login, is_same_registry};
 use crate::base::image::reference::Reference;
 use crate::base::types::object::{ContainerSpec, Runtime, Service, ServiceSpec};
 
-/// Gives a spec without a login the one that the service has, or had before its last update, for the same registry.
+/// If `new` has no login, copies the login for the same registry from the service's current or previous spec.
 pub(super) fn carry_over(old: &Service, new: &mut ServiceSpec) {
     let Runtime::Container(new) = &mut new.task.runtime else { return };
     let specs = std::iter::once(&old.spec).chain(old.previous_spec.as_deref());
@@ -16,14 +16,14 @@ pub(super) fn carry_over(old: &Service, new: &mut ServiceSpec) {
     }
 }
 
-/// Names the registry of the login in a spec that is about to be shown without it. A write discards the name.
+/// Records which registry the login is for, before the login is redacted from `spec`. Writes discard this entry.
 pub(super) fn name_registry(spec: &mut ServiceSpec) {
     if let Some(container) = spec.task.container().filter(|it| holds_login(&it.registry_auth)) {
         spec.annotations.indices.insert(INDEX.to_owned(), registry(container));
     }
 }
 
-/// What to tell a client that replaces a spec that it has read, if that leaves the service without its login.
+/// Returns a warning if replacing the spec `read` with `new` drops the login, because the registry changes.
 pub(crate) fn warning(read: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
     let (name, from) = (&read.annotations.name, read.annotations.indices.get(INDEX)?);
     let to = registry(new.task.container().filter(|it| !it.is_host() && !holds_login(&it.registry_auth))?);
@@ -32,7 +32,7 @@ pub(crate) fn warning(read: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
     })
 }
 
-/// A name that skep cannot read shares a registry only with itself.
+/// The image's registry. An unparsable reference is returned whole, so that it matches only itself.
 fn registry(container: &ContainerSpec) -> String {
     Reference::parse(&container.image).map_or_else(|_| container.image.clone(), |it| it.registry)
 }

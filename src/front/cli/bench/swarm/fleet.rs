@@ -21,20 +21,20 @@ use crate::base::sys::wake::Wake;
 use crate::base::types::{Code, Status};
 use crate::transport::client::ClientError;
 
-/// What the nodes have seen.
+/// Totals over all simulated nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Counts {
     pub connected: usize,
-    /// Since the beginning.
+    /// Successful connections since the start, including reconnections.
     pub connections: usize,
     pub started: usize,
     pub stopped: usize,
-    /// Tasks that run, and of which the managers have stored that.
+    /// Running tasks that the managers have also recorded as running.
     pub confirmed: usize,
     /// Tasks that the nodes have, running or ended.
     pub held: usize,
     pub last_error: Option<Status>,
-    /// A node was turned away for good.
+    /// Whether a node got a refusal that a retry cannot fix.
     pub is_refused: bool,
 }
 
@@ -90,7 +90,7 @@ impl Fleet {
         lock(&self.shared.counts).clone()
     }
 
-    /// The counts when `is_done` holds, or after `timeout`.
+    /// Waits until `is_done` holds or `timeout` passes, and returns the counts.
     pub fn wait(&self, timeout: Duration, is_done: impl Fn(&Counts) -> bool) -> Counts {
         let waited = self.shared.counted.wait_timeout_while(lock(&self.shared.counts), timeout, |it| !is_done(it));
         waited.expect("no code panics while it holds this lock").0.clone()
@@ -114,7 +114,7 @@ impl Fleet {
 fn dial(shared: &Shared, dials: &Receiver<Dialer>, to_serve: &Sender<Dialed>) {
     for mut dialer in dials.iter().take_while(|_| !shared.must_stop.load(SeqCst)) {
         let link = dialer.dial(&shared.swarm);
-        // A dead manager refuses at once, and the next attempt goes to another.
+        // Pause only briefly after a connection error, because the next attempt uses another manager.
         let pause = matches!(link, Err(ClientError::Refused(_))).then_some(REFUSAL_PAUSE);
         let pause = pause.or(link.is_err().then_some(REFUSAL_PAUSE / 100));
         // The server has ended if this fails.
@@ -126,7 +126,7 @@ fn dial(shared: &Shared, dials: &Receiver<Dialer>, to_serve: &Sender<Dialed>) {
 
 struct Server {
     shared: Arc<Shared>,
-    /// With its dialer while it is connected, and its key in `timers`.
+    /// For each node: its state, its dialer while it is connected, and its deadline in `timers`.
     nodes: Vec<(SimulatedNode, Option<Dialer>, Option<Instant>)>,
     epoll: OwnedFd,
     timers: BTreeSet<(Instant, usize)>,
@@ -144,7 +144,7 @@ impl Server {
             let readable = (self.epoll.as_fd(), PollFlags::IN);
             events.clear();
             if self.shared.wake.wait(Some(readable), timeout) {
-                // An interrupted call has no events, and the loop comes here again.
+                // An interrupted call returns no events, and the next iteration retries.
                 let _ = epoll::wait(&self.epoll, spare_capacity(&mut events), Some(&Timespec::default()));
             }
             for token in events.iter().map(|event| event.data.u64() as usize) {
@@ -216,7 +216,7 @@ impl Server {
         }
     }
 
-    /// Takes the nodes in turn, since the scheduler avoids a node whose tasks keep failing.
+    /// Fails one task. Rotates through the nodes, because the scheduler avoids a node whose tasks keep failing.
     fn fail_a_task(&mut self) {
         let count = self.nodes.len();
         let mut numbers = (self.next_victim..count).chain(0..self.next_victim);
@@ -229,5 +229,5 @@ impl Server {
 
 const DIALERS: usize = 8;
 const EVENTS: usize = 256;
-/// Shorter than the time in which the swarm's bucket of admissions fills, so that none is lost.
+/// The pause after a refusal. It is shorter than the refill time of the leader's join bucket, so no permits are wasted.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(200);

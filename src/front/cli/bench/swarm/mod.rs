@@ -1,8 +1,8 @@
 //! `skep bench swarm`: joins simulated nodes to a real swarm, and times what the managers do with them.
 //!
-//! The nodes have real certificates, sessions and task managers (`node`), and share one thread (`fleet`). Their executor only
-//! pretends. It has a name of its own in each run, so the benchmark's tasks reach no real node, and real tasks reach none of
-//! its nodes.
+//! The nodes have real certificates, sessions and task managers (`node`), and share one thread (`fleet`). Their
+//! executor is a fake, with a unique name in each run. The benchmark's tasks are therefore never scheduled on real
+//! nodes, nor real tasks on simulated nodes.
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -58,7 +58,7 @@ pub struct SwarmBenchArgs {
 
 struct Bench<'a> {
     args: &'a SwarmBenchArgs,
-    /// The name of the executor, and the beginning of the names of services and nodes.
+    /// The executor's name, which is also the prefix of the names of services and nodes.
     name: String,
     client: Client,
     socket: PathBuf,
@@ -90,10 +90,10 @@ pub fn run(
     let mut bench = Bench { args, name, client, socket, timeout, fleet, services: Vec::new(), interrupted };
     let reported = bench.measure().and_then(|figures| report(&figures, out));
     if let Some(failure) = reported.as_ref().err().filter(|_| !out.json) {
-        // That can take minutes.
+        // Report the failure now, because the cleanup can take minutes.
         tell(&format!("cleaning up after a failure: {}", failure.message));
     }
-    // The next Ctrl-C ends the cleaning up.
+    // Reset the flag, so that only another Ctrl-C interrupts the cleanup.
     bench.interrupted.store(false, Relaxed);
     let name = bench.name.clone();
     let cleaned = bench.clean_up().map_err(|failure| {
@@ -125,7 +125,8 @@ fn check(args: &SwarmBenchArgs) -> Result<(), Failure> {
     }
 }
 
-/// A manager that runs out of descriptors turns real nodes away too. It may get all simulated nodes, if the others fail.
+/// Checks that the manager's limit on open files suffices for all nodes, since it gets them all if the other managers
+/// fail. A manager that runs out of descriptors would refuse real nodes too.
 fn check_manager(context: &mut CommandContext, args: &SwarmBenchArgs) -> Result<(), Failure> {
     let present = context.client.list_as(Kind::Node, &Filter::default(), false, context.timeout, drop)?.len();
     let needed = 2 * (u64::from(args.nodes) + present as u64) + MANAGER_SPARE_FILES;
@@ -141,7 +142,7 @@ fn check_manager(context: &mut CommandContext, args: &SwarmBenchArgs) -> Result<
     }
 }
 
-/// The number after `label` in a file under `/proc` of the manager that `client` talks to.
+/// Reads the number after `label` from `/proc/PID/file`, where PID is the manager that `client` is connected to.
 fn manager_figure(client: &mut Client, file: &str, label: &str, timeout: Duration) -> Option<u64> {
     let text = std::fs::read_to_string(manager_in_proc(client, timeout)?.join(file)).ok()?;
     text.lines().find_map(|line| line.strip_prefix(label))?.split_whitespace().next()?.parse().ok()
@@ -222,7 +223,7 @@ impl Bench<'_> {
         Ok(spec)
     }
 
-    /// Returns the manager's processor time in seconds.
+    /// Runs a rolling update of a global service, and returns the manager's CPU time for it, in seconds.
     fn update_global(&mut self) -> Result<Option<f64>, Failure> {
         let (nodes, mut spec) = (self.args.nodes as usize, self.create(ServiceMode::Global)?);
         self.wait("tasks running", self.args.tasks as usize + nodes, |counts| counts.confirmed)?;
@@ -252,7 +253,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// From the failure of one task until the managers have stored that its successor runs.
+    /// Fails one task, and measures the time until the managers record its replacement as running.
     fn replace_one(&mut self) -> Result<Duration, Failure> {
         let (tasks, started, began) = (self.args.tasks as usize, self.fleet.counts().started, monotonic());
         self.fleet.fail_a_task();
@@ -276,7 +277,7 @@ impl Bench<'_> {
         })
     }
 
-    /// Waits until `count` reaches `goal`, and gives up when it stands still.
+    /// Waits until `count` reaches `goal`. Fails if the count stops changing.
     fn wait(&self, what: &str, goal: usize, count: impl Fn(&Counts) -> usize) -> Result<(), Failure> {
         let (mut last, mut moved_at, mut has_shown) = (0, monotonic(), false);
         let result = loop {
@@ -317,11 +318,11 @@ impl Bench<'_> {
             unless_gone(self.client.remove_service(name, self.timeout).map(drop))?;
         }
         let tasks = self.args.tasks as usize;
-        // The tasks of a removed node are deleted too, so a wait that fails leaves nothing.
+        // Ignore a failed wait: removing the nodes below also deletes their tasks.
         let _ = self.wait("tasks removed", tasks, |counts| tasks.saturating_sub(counts.held));
         self.fleet.stop();
         let (socket, timeout) = (&self.socket, self.timeout);
-        // By name, since a node whose certificate was lost on the way exists too.
+        // Find the nodes by name, to include those that were created but never received their certificate.
         let own = Filter { name_prefixes: vec![format!("{}-", self.name)], ..Filter::default() };
         let nodes = self.client.list_as(Kind::Node, &own, false, timeout, |node| node.id())?;
         let remove = |nodes: &[ObjectId]| {
@@ -375,7 +376,7 @@ fn report(figures: &Value, out: &mut Output) -> Result<(), Failure> {
 /// About the size of a small container spec.
 const PAYLOAD_BYTES: usize = 200;
 const REPLACEMENTS: usize = 15;
-/// For its log, its peers and its clients.
+/// The descriptors that a manager needs for its log, peers and clients.
 const MANAGER_SPARE_FILES: u64 = 512;
 const REMOVERS: usize = 8;
 const PROGRESS: Duration = Duration::from_millis(200);
