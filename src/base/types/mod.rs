@@ -18,6 +18,7 @@ pub mod limits;
 pub mod log;
 pub mod member;
 pub mod object;
+pub(crate) mod record;
 pub mod selector;
 pub(crate) mod session;
 pub(crate) mod size;

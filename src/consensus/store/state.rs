@@ -18,6 +18,7 @@ use crate::base::codec::digest128;
 use crate::base::sys::faults::{Fault, planted};
 use crate::base::types::log::{Configuration, StateHash};
 use crate::base::types::object::{Cluster, MembershipState};
+use crate::base::types::record::is_record;
 use crate::base::types::{
     Change, ChangeId, Index, Kind, Lineage, Member, MemberChange, NodeId, Object, ObjectId, Operation, Outcome,
     Position, RaftId, Refusal, Revision, Role, Selector, Standing, Term, Timestamp,
@@ -137,16 +138,20 @@ impl State {
         self.table(kind).first_named(name.as_bytes())
     }
 
-    /// Resolves a user's reference: an id, a name, or a unique id prefix.
+    /// Resolves a user's reference: an id, a name, or a unique id prefix. Never finds one of the hidden resources in
+    /// which the swarm keeps its own records.
     pub fn resolve(&self, kind: Kind, reference: &str) -> Result<Arc<Stored>, ResolveError> {
         if reference.is_empty() {
             return Err(ResolveError::NotFound);
         }
-        if let Some(stored) = reference.parse().ok().and_then(|id| self.get(kind, id)) {
+        let is_visible = |stored: &&Arc<Stored>| !is_record(&stored.object);
+        if let Some(stored) = reference.parse().ok().and_then(|id| self.get(kind, id)).filter(is_visible) {
             return Ok(stored.clone());
         }
-        match one(self.table(kind).named(reference.as_bytes())) {
-            Err(ResolveError::NotFound) => one(self.table(kind).with_id_prefix(reference, ObjectId(0))),
+        match one(self.table(kind).named(reference.as_bytes()).filter(is_visible)) {
+            Err(ResolveError::NotFound) => {
+                one(self.table(kind).with_id_prefix(reference, ObjectId(0)).filter(is_visible))
+            }
             found => found,
         }
     }

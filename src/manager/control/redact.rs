@@ -10,7 +10,7 @@ use crate::base::types::object::{
     CaSettings, Cluster, ClusterSpec, JoinTokens, RootCa, RootRotation, Runtime, Secret, SecretSpec, Sensitive,
     TaskSpec, Token,
 };
-use crate::base::types::workload::{pushed, volumes};
+use crate::base::types::record::is_record;
 
 /// A copy of `object` without anything that must stay inside the managers.
 pub fn redact(object: &Object) -> Object {
@@ -36,6 +36,7 @@ pub(super) fn shown(object: &Object) -> Cow<'_, Object> {
             Object::Task(task)
         }
         Object::Token(token) => Object::Token(Box::new(redact_token(token))),
+        Object::Resource(record) if is_record(object) => Object::Resource(record.changed(Some(&[]), None, None)),
         Object::Node(_)
         | Object::Network(_)
         | Object::Config(_)
@@ -49,8 +50,7 @@ pub(super) fn shown(object: &Object) -> Cow<'_, Object> {
 pub fn is_internal(object: &Object) -> bool {
     match object {
         Object::Secret(secret) => secret.internal,
-        Object::Resource(resource) => [pushed::KIND, volumes::KIND].map(str::as_bytes).contains(&resource.kind_bytes()),
-        _ => false,
+        other => is_record(other),
     }
 }
 

@@ -10,6 +10,7 @@ use crate::base::pki::JoinToken;
 use crate::base::types::api::{Action, Write, WriteRequest};
 use crate::base::types::error::{Code, Status};
 use crate::base::types::object::MembershipState;
+use crate::base::types::record::is_record;
 use crate::base::types::{Kind, Object, ObjectId, Revision, Role};
 use crate::consensus::store::watch::{Event, EventBatch};
 use crate::consensus::store::{State, Store};
@@ -90,7 +91,7 @@ fn is_of(event: &Event, request: &WriteRequest) -> bool {
     let object = &event.object.object;
     let did = |action, kind, reference: &str| {
         let is_meant = || object.has_name(reference) || object.id().to_string().starts_with(reference);
-        event.action == action && object.kind() == kind && is_meant()
+        event.action == action && object.kind() == kind && !is_record(object) && is_meant()
     };
     let made = |kind, name: &str| did(Action::Create, kind, name) && object.id() == object_id(request.change, kind);
     match (&request.write, object) {

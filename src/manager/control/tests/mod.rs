@@ -3,6 +3,7 @@
 mod backups;
 mod nodes;
 mod reads;
+mod records;
 mod redaction;
 mod reports;
 mod rotation;
