@@ -105,6 +105,7 @@
 //! | `manager/controller` | the loops of a leader over services and tasks: their trait, and the machine that runs them |
 //! | `manager/constraint` | placement constraints |
 //! | `manager/settings` | what a service's spec means: defaults, `skep.` labels, equality in effect |
+//! | `manager/records` | typed state in hidden resources: the registry of kinds, and their reads, writes and delivery |
 //! | `manager/images` | the images that were pushed: their names in the store, and their blobs on disk |
 //! | `manager/volumes` | the claims that keep tasks with their named volumes |
 //! | `manager/allocator` | gives out published ports, subnets and addresses |

@@ -10,6 +10,7 @@ pub(crate) mod encryption;
 pub(crate) mod images;
 pub(crate) mod logbroker;
 pub(crate) mod orchestrator;
+pub(crate) mod records;
 pub mod roles;
 pub(crate) mod scheduler;
 pub(crate) mod settings;

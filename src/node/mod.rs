@@ -43,6 +43,8 @@ mod lifecycle;
 mod manager;
 mod own_address;
 mod recovery;
+#[cfg(test)]
+mod tests;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;

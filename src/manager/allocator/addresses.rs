@@ -72,7 +72,7 @@ impl Controller for Allocator {
                 self.ledger.pools.remove(&network.id);
                 self.waiting.remove(&network.id);
             }
-            Changed::Network { .. } | Changed::Node { .. } | Changed::Cluster | Changed::Claim => {}
+            Changed::Network { .. } | Changed::Node { .. } | Changed::Cluster | Changed::Record { .. } => {}
         }
     }
 

@@ -138,7 +138,7 @@ impl Clock {
             Changed::Task { old, new } => (old.map(of_task), new.map(of_task)),
             Changed::Node { old, new } => (old.map(of_node), new.map(of_node)),
             Changed::Service { old, new } => (old.map(of_service), new.map(of_service)),
-            Changed::Network { .. } | Changed::Cluster | Changed::Claim => return,
+            Changed::Network { .. } | Changed::Cluster | Changed::Record { .. } => return,
         };
         if let Some((key, stored)) = new {
             self.times.insert(key, self.noted(key, stored));

@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::codec::envelope;
 use crate::base::types::api::Action;
 use crate::base::types::object::{Network, Node, Service, Task};
+use crate::base::types::record::{StoredRecord, is_record};
 use crate::base::types::workload::change::{TaskEdit, TaskOperation};
-use crate::base::types::workload::volumes;
 use crate::base::types::{Object, ObjectId, Operation};
 use crate::consensus::store::{Event, State};
 
@@ -59,25 +59,12 @@ pub trait Controller: Send {
 /// An object before and after an event; `None` where it does not exist.
 #[derive(Clone, Copy, Debug)]
 pub enum Changed<'a> {
-    Task {
-        old: Option<&'a Task>,
-        new: Option<&'a Task>,
-    },
-    Service {
-        old: Option<&'a Service>,
-        new: Option<&'a Service>,
-    },
-    Node {
-        old: Option<&'a Node>,
-        new: Option<&'a Node>,
-    },
-    Network {
-        old: Option<&'a Network>,
-        new: Option<&'a Network>,
-    },
+    Task { old: Option<&'a Task>, new: Option<&'a Task> },
+    Service { old: Option<&'a Service>, new: Option<&'a Service> },
+    Node { old: Option<&'a Node>, new: Option<&'a Node> },
+    Network { old: Option<&'a Network>, new: Option<&'a Network> },
     Cluster,
-    /// The claim of a volume.
-    Claim,
+    Record { old: Option<StoredRecord<'a>>, new: Option<StoredRecord<'a>> },
 }
 
 impl<'a> Changed<'a> {
@@ -99,7 +86,9 @@ impl<'a> Changed<'a> {
             Object::Node(_) => both!(Node),
             Object::Network(_) => both!(Network),
             Object::Cluster(_) => Self::Cluster,
-            Object::Resource(resource) if resource.kind_bytes() == volumes::KIND.as_bytes() => Self::Claim,
+            object if is_record(object) => {
+                Self::Record { old: old.and_then(StoredRecord::of), new: new.and_then(StoredRecord::of) }
+            }
             _ => return None,
         })
     }

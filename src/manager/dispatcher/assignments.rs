@@ -1,4 +1,5 @@
-//! Streams each node its tasks, their secrets, configs and networks, and the routes of published ports.
+//! Streams each node its tasks, their secrets, configs and networks, the routes of published ports, and the stored
+//! records that are for it.
 //!
 //! Any manager serves a stream from its own store, after a linearizable read. Store events only mark what is dirty for each
 //! stream. The records are made from the present state when the receiver has credit, so a slow node costs one set of ids
@@ -27,7 +28,7 @@ use crate::consensus::store::{Cursor, State, Store};
 use crate::manager::allocator::networks::lacks_addresses;
 use crate::manager::controller::Changed;
 use crate::manager::images::names;
-use crate::manager::volumes;
+use crate::manager::{records, volumes};
 
 /// All assignment streams of one manager. `K` names a stream; a later stream has no particular key.
 #[derive(Debug)]
@@ -68,6 +69,7 @@ struct Stream {
     peers: PeerFeed,
     devices: Option<Arc<BTreeSet<String>>>,
     tunnels: TunnelFeed,
+    records: records::Feed,
     heartbeat_ms: Option<u64>,
     is_synced: bool,
     /// The node's request for [`Assignment::Confirmed`], until nothing is dirty.
@@ -127,6 +129,7 @@ impl<K: Copy + Ord> Assignments<K> {
             peers: PeerFeed::default(),
             devices: None,
             tunnels: TunnelFeed::default(),
+            records: records::Feed::default(),
             heartbeat_ms: None,
             is_synced: false,
             to_confirm: None,
@@ -265,16 +268,27 @@ impl<K: Copy + Ord> Assignments<K> {
                 if old.is_some_and(|old| new.is_none_or(|new| changes_routes(old, new))) {
                     services.extend(self.routes.keys());
                 }
-                // It may have been upgraded.
-                self.woken.extend(new.and_then(|node| self.by_node.get(&node.id)).into_iter().flatten());
+                // It may have been upgraded, or have become a receiver of records.
+                for key in new.or(old).and_then(|node| self.by_node.get(&node.id)).into_iter().flatten() {
+                    self.streams.entry(*key).and_modify(|stream| stream.records.mark_all());
+                    self.woken.insert(*key);
+                }
                 let Some(node) = new.or(old).filter(|_| peers::is_changed(old, new)) else { return };
                 for key in &self.with_peers {
                     self.streams.entry(*key).and_modify(|stream| stream.peers.mark(node.id));
                 }
                 self.woken.extend(&self.with_peers);
             }
-            Changed::Network { .. } | Changed::Claim => {}
-            Changed::Cluster => self.woken.extend(self.streams.keys()),
+            Changed::Record { old, new } => {
+                let Some(record) = new.or(old).filter(|record| records::Feed::depends_on(*record)) else { return };
+                self.streams.values_mut().for_each(|stream| stream.records.mark(record));
+                self.woken.extend(self.streams.keys());
+            }
+            Changed::Cluster => {
+                self.streams.values_mut().for_each(|stream| stream.records.mark_all());
+                self.woken.extend(self.streams.keys());
+            }
+            Changed::Network { .. } => {}
         }
     }
 
@@ -285,6 +299,7 @@ impl<K: Copy + Ord> Assignments<K> {
         for (key, stream) in &mut self.streams {
             let stored = state.tasks(Selector::Node(stream.node.into())).map(|task| task.id);
             stream.dirty_tasks.extend(stored.chain(stream.sent.keys().copied()));
+            stream.records.mark_all();
             stream.peers.mark_all(&state);
             self.woken.insert(*key);
         }
@@ -336,6 +351,8 @@ impl Stream {
                 self.push(&record);
             } else if let Some(id) = self.dirty_overlays.pop_first() {
                 self.sync_overlay(id, overlays.get(state, id));
+            } else if let Some(record) = self.records.next(state, self.node) {
+                self.push(&Assignment::Record(record));
             } else if let Some(id) = self.dirty_tasks.pop_first() {
                 self.sync_task(state, id);
             } else {

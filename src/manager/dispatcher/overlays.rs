@@ -39,7 +39,7 @@ impl Overlays {
             Changed::Node { old: Some(old), new: Some(new) }
                 if old.status == new.status && old.takes_traffic() == new.takes_traffic() => {}
             Changed::Node { old: Some(_), .. } => changed.extend(self.ids()),
-            Changed::Node { old: None, .. } | Changed::Cluster | Changed::Claim => {}
+            Changed::Node { old: None, .. } | Changed::Cluster | Changed::Record { .. } => {}
         }
     }
 

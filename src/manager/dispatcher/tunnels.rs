@@ -44,7 +44,7 @@ impl Tunnels {
             Changed::Cluster => true,
             Changed::Network { old, new } => old.into_iter().chain(new).any(|network| network.spec.is_encrypted()),
             Changed::Node { old, new } => old.and_then(encryption::peer) != new.and_then(encryption::peer),
-            Changed::Task { .. } | Changed::Service { .. } | Changed::Claim => false,
+            Changed::Task { .. } | Changed::Service { .. } | Changed::Record { .. } => false,
         }
     }
 }

@@ -4,21 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::image::digest::Digest;
 use crate::base::image::reference::Reference;
-use crate::base::types::object::{Meta, PackedResource, Task, TaskSpec};
+use crate::base::types::object::{Task, TaskSpec};
+use crate::base::types::record::Record as _;
 use crate::base::types::workload::pull;
-use crate::base::types::workload::pushed::{self, Blob, ImageSummary, KIND, PushedImage, Version};
-use crate::base::types::workload::stream::LEVEL;
-use crate::base::types::{Code, Expect, Kind, NodeId, Object, ObjectId, Operation, Revision, Selector, Status};
+use crate::base::types::workload::pushed::{self, Blob, ImageSummary, PushedImage, Version};
+use crate::base::types::{Code, NodeId, ObjectId, Operation, Revision, Selector, Status};
 use crate::consensus::store::State;
+use crate::manager::records::{self, Rules as _};
 
 /// The pushed image with the name and tag of `reference`, whatever digest follows.
 pub fn find(state: &State, reference: &str) -> Option<PushedImage> {
-    PushedImage::of(&state.get(Kind::Resource, pushed::id(reference))?.object)
+    records::get(state, &pushed::key(reference))
 }
 
 /// The digest of the pushed image that a task runs, if it runs one.
 pub fn digest_of(state: &State, spec: &TaskSpec) -> Option<String> {
-    let reference = &spec.container().filter(|it| state.count(Kind::Resource) > 0 && !it.is_host())?.image;
+    let reference = &spec.container().filter(|it| records::may_exist(state) && !it.is_host())?.image;
     Some(find(state, reference)?.version(reference)?.digest.clone())
 }
 
@@ -45,17 +46,17 @@ pub fn node_needs(state: &State, node: NodeId, digest: &str) -> bool {
 
 /// Changes whenever [`blobs`] may have.
 pub fn fingerprint(state: &State) -> Vec<(ObjectId, Revision)> {
-    resources(state).map(|object| (object.id(), object.meta().version)).collect()
+    records::of_kind(state, PushedImage::KIND).map(|stored| (stored.id(), stored.version())).collect()
 }
 
 /// The blobs of all images.
 pub fn blobs(state: &State) -> BTreeSet<Blob> {
-    resources(state).filter_map(PushedImage::of).flat_map(|it| it.versions).flat_map(|it| it.blobs).collect()
+    records::list::<PushedImage>(state).flat_map(|it| it.versions).flat_map(|it| it.blobs).collect()
 }
 
 /// The versions of the first few names after `after`.
 pub fn list(state: &State, after: &str) -> Vec<ImageSummary> {
-    let mut images = Vec::from_iter(resources(state).filter_map(PushedImage::of).filter(|it| *it.name > *after));
+    let mut images = Vec::from_iter(records::list::<PushedImage>(state).filter(|it| *it.name > *after));
     images.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     images.truncate(PAGE_NAMES);
     let users = Users::of(state);
@@ -75,23 +76,19 @@ pub fn look_up(state: &State, reference: &str) -> Option<ImageSummary> {
 /// Makes `version` the newest of a name. Of the others, those in use stay, and so does the one that it replaces: a
 /// client may just have looked it up.
 pub fn put(state: &State, name: &str, version: &Version, now_ms: u64) -> Result<Vec<Operation>, Status> {
-    check_level(state)?;
     let name = check_name(name)?;
     check_version(version)?;
-    let old = find(state, &name);
-    if old.is_none() && resources(state).count() >= MAX_NAMES {
-        return Err(full(format!("the swarm has its limit of {MAX_NAMES} pushed images")));
-    }
     let (users, mut versions) = (Users::of(state), vec![Version { pushed_ms: now_ms, ..version.clone() }]);
-    if let Some(old) = &old {
+    if let Some(old) = &find(state, &name) {
         let others = old.versions.iter().filter(|it| it.digest != version.digest).enumerate();
         versions
             .extend(others.filter(|(at, it)| *at == 0 || !users.of_version(old, it).is_empty()).map(|it| it.1.clone()));
     }
     if versions.len() > MAX_VERSIONS {
-        return Err(full(format!("services use {MAX_VERSIONS} versions of {name}, which is the limit")));
+        let message = format!("services use {MAX_VERSIONS} versions of {name}, which is the limit");
+        return Err(Status::new(Code::FailedPrecondition, message).with_hint(PushedImage::LIMIT.hint));
     }
-    write(state, &PushedImage { name, versions })
+    records::put(state, &PushedImage { name, versions })
 }
 
 /// Removes versions, each given as `NAME@DIGEST`.
@@ -112,15 +109,15 @@ pub fn remove(state: &State, references: &[String]) -> Result<Vec<Operation>, St
         let left = changed.entry(image.name.clone()).or_insert_with(|| image.clone());
         left.versions.retain(|other| other.digest != version.digest);
     }
-    changed.values().map(|image| write(state, image)).collect::<Result<Vec<_>, _>>().map(|all| all.concat())
+    let write = |image: &PushedImage| match image.versions.is_empty() {
+        true => Vec::from_iter(records::remove::<PushedImage>(state, &image.key())),
+        false => records::put_admitted(state, image),
+    };
+    Ok(changed.values().flat_map(write).collect())
 }
 
 pub fn check_level(state: &State) -> Result<(), Status> {
-    if state.feature_level() >= LEVEL {
-        return Ok(());
-    }
-    Err(Status::new(Code::FailedPrecondition, "pushed images need this version of skep on every manager")
-        .with_hint("upgrade the managers one at a time; `skep members` lists them"))
+    records::check_level::<PushedImage>(state)
 }
 
 /// Returns the name with its tag, as Docker shows it.
@@ -151,31 +148,6 @@ fn check_version(version: &Version) -> Result<(), Status> {
     }
 }
 
-fn write(state: &State, image: &PushedImage) -> Result<Vec<Operation>, Status> {
-    let (kind, id) = (Kind::Resource, pushed::id(&image.name));
-    let meta = state.get(kind, id).map(|stored| *stored.object.meta());
-    let payload = serde_json::to_vec(image).expect("it has only strings as keys");
-    if payload.len() > MAX_PAYLOAD_BYTES {
-        return Err(full(format!("the versions of {} that are in use have too many layers", image.name)));
-    }
-    // Resources share one namespace. No user's name starts with a space, as `KIND` does.
-    let name = format!("{KIND} {id}");
-    let text = (name.as_str(), KIND, payload.as_slice());
-    let resource = |meta: Meta| Object::Resource(PackedResource::new(id, meta, text, BTreeMap::new(), BTreeMap::new()));
-    Ok(match meta {
-        Some(meta) if image.versions.is_empty() => vec![Operation::Remove { kind, id, version: Some(meta.version) }],
-        Some(meta) => vec![Operation::Update(resource(meta))],
-        // If another push creates it first, this one is decided again.
-        None => {
-            vec![Operation::Require { kind, id, expect: Expect::Absent }, Operation::Create(resource(Meta::default()))]
-        }
-    })
-}
-
-fn resources(state: &State) -> impl Iterator<Item = &Object> {
-    state.find(Kind::Resource, &[Selector::Kind(KIND.to_owned())]).into_iter().map(|stored| &stored.object)
-}
-
 fn summary(image: &PushedImage, version: &Version) -> ImageSummary {
     ImageSummary {
         name: image.name.clone(),
@@ -188,10 +160,6 @@ fn summary(image: &PushedImage, version: &Version) -> ImageSummary {
         is_replaced: image.versions.first() != Some(version),
         services: Vec::new(),
     }
-}
-
-fn full(message: String) -> Status {
-    Status::new(Code::FailedPrecondition, message).with_hint("`skep image prune --all` removes the unused images")
 }
 
 /// The services that name each reference, in a spec or in a task that is meant to run.
@@ -222,9 +190,7 @@ impl<'a> Users<'a> {
     }
 }
 
-const MAX_NAMES: usize = 1000;
 const MAX_VERSIONS: usize = 32;
 const MAX_BLOBS: usize = 1024;
-const MAX_PAYLOAD_BYTES: usize = 512 << 10;
 const MAX_NAMED_USERS: usize = 10;
 const PAGE_NAMES: usize = 50;

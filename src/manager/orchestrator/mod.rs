@@ -128,7 +128,7 @@ impl Controller for Orchestrator {
                 on_node.for_each(|task| self.mark(task));
                 self.services.extend(self.global.iter().copied());
             }
-            Changed::Network { .. } | Changed::Cluster | Changed::Claim => {}
+            Changed::Network { .. } | Changed::Cluster | Changed::Record { .. } => {}
         }
     }
 
@@ -202,7 +202,7 @@ impl Orchestrator {
                     self.indexes.entry(*id).and_modify(|index| index.mark(SlotKey::Node(node.id)));
                 }
             }
-            Changed::Network { .. } | Changed::Cluster | Changed::Claim => {}
+            Changed::Network { .. } | Changed::Cluster | Changed::Record { .. } => {}
         }
     }
 

@@ -15,6 +15,7 @@ use crate::base::types::workload::volumes::Claim;
 use crate::base::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::manager::records;
 use crate::manager::volumes::{self, Ties};
 
 mod filter;
@@ -73,7 +74,8 @@ impl Controller for Scheduler {
                 self.retry_all = true;
                 new.or(old).into_iter().for_each(|node| self.loads.list(node.id, new.is_some()));
             }
-            Changed::Claim | Changed::Cluster => self.retry_all = true,
+            Changed::Record { old, new } => self.retry_all |= new.or(old).is_some_and(|record| record.is::<Claim>()),
+            Changed::Cluster => self.retry_all = true,
             Changed::Service { old, new } => {
                 self.retry_all |= old.is_some_and(|old| self.held.service_changed(old, new));
                 self.retry_all |= old.into_iter().chain(new).any(has_local_volume);
@@ -264,10 +266,14 @@ impl<'a> Round<'a, '_> {
         outgoing.inspect(|old| self.loads.count_replica(old, 1));
         if let Some((node, generic)) = placed {
             let new = unclaimed.iter().map(|name| volumes::new_claim(self.state, name, node));
-            claims.into_iter().chain(new).flat_map(|it| volumes::write(self.state, &it)).for_each(|it| batch.push(it));
+            claims
+                .into_iter()
+                .chain(new)
+                .flat_map(|it| records::put_admitted(self.state, &it))
+                .for_each(|it| batch.push(it));
             own.iter()
                 .filter(|name| !names.contains(name))
-                .for_each(|name| batch.push(volumes::require_unclaimed(name)));
+                .for_each(|name| batch.push(records::require_absent::<Claim>(name)));
             self.volumes.extend(names);
             return self.assign(task, node, generic, batch);
         }

@@ -4,12 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{find, names, new_claim, places, write};
+use super::{find, names, new_claim, places};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{NodeState, Task, TaskState};
 use crate::base::types::workload::volumes::{self, Claim};
 use crate::consensus::store::State;
 use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::manager::records::{self, Writer};
 
 #[derive(Debug, Default)]
 pub struct Keeper {
@@ -34,7 +35,7 @@ impl Controller for Keeper {
     }
 
     fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
-        let mut written = BTreeSet::new();
+        let (mut written, mut writer) = (BTreeSet::new(), Writer::new(state));
         self.tasks.drain(clock.now_ms(), batch, |id, batch| {
             let task = state.task(id)?;
             let node = state.node(task.node_id?).filter(|node| node.status.state != NodeState::Down)?.id;
@@ -44,12 +45,13 @@ impl Controller for Keeper {
             let is_loose = |name: &String| !is_pinned && task.is_wanted() && find(state, name).is_none();
             for name in places::own_names(task).into_iter().filter(is_loose).filter(|name| written.insert(name.clone()))
             {
-                places::note(state, &name, node, true).into_iter().for_each(|it| batch.push(it));
+                places::note(state, &mut writer, &name, node, true).into_iter().for_each(|it| batch.push(it));
             }
             for name in names(task) {
                 let claim = find(state, &name).or_else(|| is_pinned.then(|| new_claim(state, &name, node)));
                 if let Some(claim) = claim.filter(|claim| claim.node == node && !claim.exists && written.insert(name)) {
-                    write(state, &Claim { exists: true, ..claim }).into_iter().for_each(|it| batch.push(it));
+                    let claim = Claim { exists: true, ..claim };
+                    records::put_admitted(state, &claim).into_iter().for_each(|it| batch.push(it));
                 }
             }
             None

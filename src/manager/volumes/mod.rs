@@ -22,10 +22,11 @@ pub use places::place_for;
 pub use servers::suspected_servers;
 
 use crate::base::template::{Context, NodeFields};
-use crate::base::types::object::{ContainerSpec, Meta, Mount, PackedResource, Service, ServiceMode, Task, TaskState};
-use crate::base::types::workload::volumes::{self, Claim, KIND, VolumeSummary};
-use crate::base::types::{Expect, Kind, NodeId, Object, Operation, Revision, Selector};
+use crate::base::types::object::{ContainerSpec, Mount, Service, ServiceMode, Task, TaskState};
+use crate::base::types::workload::volumes::{self, Claim, VolumeSummary};
+use crate::base::types::{NodeId, Selector};
 use crate::consensus::store::State;
+use crate::manager::records::{self, Rules as _};
 
 /// The label of a task that names the node on which its slot last ran with a local volume.
 pub const DATA_NODE_LABEL: &str = "skep.data-node";
@@ -35,7 +36,7 @@ pub fn data_node(task: &Task) -> Option<NodeId> {
 }
 
 pub fn find(state: &State, name: &str) -> Option<Claim> {
-    Claim::of(&state.get(Kind::Resource, volumes::id(name))?.object)
+    records::get(state, name)
 }
 
 /// The volumes of a task that can have a claim, with their templates expanded.
@@ -45,7 +46,7 @@ pub fn names(task: &Task) -> Vec<String> {
 
 /// The claims that bind a task.
 pub fn claims(state: &State, task: &Task) -> Vec<Claim> {
-    let names = if state.count(Kind::Resource) == 0 { Vec::new() } else { names(task) };
+    let names = if records::may_exist(state) { names(task) } else { Vec::new() };
     names.iter().filter_map(|name| find(state, name)).collect()
 }
 
@@ -150,26 +151,9 @@ pub fn new_claim(state: &State, name: &str, node: NodeId) -> Claim {
     Claim { name: name.to_owned(), node, hostname, exists: false }
 }
 
-pub fn require_unclaimed(name: &str) -> Operation {
-    Operation::Require { kind: Kind::Resource, id: volumes::id(name), expect: Expect::Absent }
-}
-
-/// Stores a claim, unless the one in `state` has changed meanwhile.
-pub fn write(state: &State, claim: &Claim) -> Vec<Operation> {
-    let (kind, id) = (Kind::Resource, volumes::id(&claim.name));
-    let (name, payload) = (format!("{KIND} {id}"), serde_json::to_vec(claim).expect("it has only strings as keys"));
-    let resource = |meta: Meta| {
-        Object::Resource(PackedResource::new(id, meta, (&name, KIND, &payload), BTreeMap::new(), BTreeMap::new()))
-    };
-    match state.get(kind, id) {
-        Some(stored) => vec![Operation::Update(resource(*stored.object.meta()))],
-        None => vec![require_unclaimed(&claim.name), Operation::Create(resource(Meta::default()))],
-    }
-}
-
 /// The first claims after the name `after`, in order of name.
 pub fn list(state: &State, after: &str) -> Vec<VolumeSummary> {
-    let mut claims = Vec::from_iter(all(state).filter(|claim| *claim.name > *after));
+    let mut claims = Vec::from_iter(records::list::<Claim>(state).filter(|it| !it.is_place() && *it.name > *after));
     claims.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     claims.truncate(PAGE_CLAIMS);
     let mut users = BTreeMap::<String, BTreeSet<&str>>::new();
@@ -187,15 +171,6 @@ pub fn list(state: &State, after: &str) -> Vec<VolumeSummary> {
     claims.into_iter().map(summary).collect()
 }
 
-fn all(state: &State) -> impl Iterator<Item = Claim> {
-    stored(state).map(|(_, claim)| claim).filter(|claim| !places::is_place(claim))
-}
-
-fn stored(state: &State) -> impl Iterator<Item = (Revision, Claim)> {
-    let found = state.find(Kind::Resource, &[Selector::Kind(KIND.to_owned())]).into_iter();
-    found.filter_map(|it| Some((it.object.meta().version, Claim::of(&it.object)?)))
-}
-
 fn has_volumes(service: &Service) -> bool {
     !service.spec.mode.is_global() && service.spec.task.container().is_some_and(ContainerSpec::has_local_volume)
 }
@@ -208,7 +183,7 @@ fn all_names(service: &Service) -> BTreeSet<String> {
     }
     let (first, second) = (of_slot(1), of_slot(2));
     let common = first.intersection(&second).cloned();
-    let numbered = slots(service).take(if first == second { 0 } else { writes::MAX_CLAIMS + 1 });
+    let numbered = slots(service).take(if first == second { 0 } else { Claim::LIMIT.count + 1 });
     common.chain(numbered.flat_map(of_slot)).collect()
 }
 

@@ -2,15 +2,16 @@
 //!
 //! A place is stored as a [`Claim`] under a name that no volume can have. It binds nothing.
 
-use super::{find, names, new_claim, stored, write};
+use super::{find, names, new_claim};
 use crate::base::types::object::Task;
-use crate::base::types::workload::volumes::{self, Claim};
-use crate::base::types::{Kind, NodeId, Operation};
+use crate::base::types::workload::volumes::{self, Claim, PLACE_PREFIX};
+use crate::base::types::{NodeId, Operation};
 use crate::consensus::store::State;
+use crate::manager::records::Writer;
 
 /// `exists` is false if the operator has released the volume there, or deleted it.
 pub fn place(state: &State, name: &str) -> Option<Claim> {
-    find(state, &format!("{PREFIX}{name}")).filter(|place| state.node(place.node).is_some())
+    find(state, &format!("{PLACE_PREFIX}{name}")).filter(|place| state.node(place.node).is_some())
 }
 
 /// For the first task of a slot.
@@ -28,30 +29,17 @@ pub(super) fn own_names(task: &Task) -> Vec<String> {
     own
 }
 
-pub(super) fn is_place(claim: &Claim) -> bool {
-    claim.name.starts_with(PREFIX)
-}
-
-/// When there are too many, the one that has not changed for the longest makes room.
-pub(super) fn note(state: &State, name: &str, node: NodeId, exists: bool) -> Vec<Operation> {
-    let new = Claim { exists, ..new_claim(state, &format!("{PREFIX}{name}"), node) };
-    let known = find(state, &new.name);
-    if state.feature_level() < volumes::LEVEL || !volumes::is_name(name) || known.as_ref() == Some(&new) {
+/// A place is only a preference, so one that cannot be stored, as below the feature level of claims, is left out.
+pub(super) fn note(
+    state: &State,
+    writer: &mut Writer<'_, Claim>,
+    name: &str,
+    node: NodeId,
+    exists: bool,
+) -> Vec<Operation> {
+    let new = Claim { exists, ..new_claim(state, &format!("{PLACE_PREFIX}{name}"), node) };
+    if !volumes::is_name(name) || find(state, &new.name).as_ref() == Some(&new) {
         return Vec::new();
     }
-    let mut operations = write(state, &new);
-    if known.is_none() && state.count(Kind::Resource) >= MAX_PLACES {
-        let all = Vec::from_iter(stored(state).filter(|(_, claim)| is_place(claim)));
-        let oldest = all.iter().filter(|_| all.len() >= MAX_PLACES).min_by_key(|(version, _)| *version);
-        let remove = |(_, old): &(_, Claim)| Operation::Remove {
-            kind: Kind::Resource,
-            id: volumes::id(&old.name),
-            version: None,
-        };
-        operations.extend(oldest.map(remove));
-    }
-    operations
+    writer.put(&new).unwrap_or_default()
 }
-
-const PREFIX: char = '~';
-const MAX_PLACES: usize = 2000;

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{
-    all, all_names, data_node, expanded_names, find, has_volumes, holders, names, new_claim, places, sample, write,
-};
+use super::{all_names, data_node, expanded_names, find, has_volumes, holders, names, new_claim, places, sample};
 use crate::base::template::NodeFields;
 use crate::base::types::object::{NodeState, Service, Task, TaskState};
 use crate::base::types::workload::volumes::{self, Claim, LABEL};
 use crate::base::types::{Code, Expect, Kind, NodeId, ObjectId, Operation, Status};
 use crate::consensus::store::State;
 use crate::manager::constraint::Constraint;
+use crate::manager::records::{self, Writer};
 
 /// Checks a service as it is about to be written. If it is pinned, claims each volume that its slots have data in.
 pub fn pin(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
@@ -23,10 +22,7 @@ pub fn pin(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
     if unclaimed.is_empty() {
         return Ok(Vec::new());
     }
-    if all(state).count() + unclaimed.len() > MAX_CLAIMS {
-        return Err(Status::new(Code::FailedPrecondition, format!("a swarm has at most {MAX_CLAIMS} pinned volumes"))
-            .with_hint("`skep volume ls` lists them, and `skep volume rm` deletes one"));
-    }
+    records::check_room::<Claim>(state, unclaimed.len())?;
     // A release is not undone by a later update of a service that was pinned all along.
     let was_pinned = state.service(service.id).is_some_and(|old| volumes::is_pinned(&old.spec.annotations.labels));
     let (mut claims, mut operations) = (BTreeMap::<String, Claim>::new(), Vec::new());
@@ -59,17 +55,15 @@ pub fn pin(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
             claims.entry(name).or_insert_with_key(|name| new_claim(state, name, place.node));
         }
     }
-    operations.extend(claims.values().flat_map(|claim| write(state, claim)));
+    operations.extend(claims.values().flat_map(|claim| records::put_admitted(state, claim)));
     Ok(operations)
 }
 
 /// Frees a claim, or binds it to `node`, where the volume may then be new.
 pub fn release(state: &State, name: &str, node: Option<NodeId>) -> Result<Vec<Operation>, Status> {
-    let (kind, id) = (Kind::Resource, volumes::id(name));
-    let (claim, stored) =
-        find(state, name).filter(|it| !places::is_place(it)).zip(state.get(kind, id)).ok_or_else(|| {
-            Status::new(Code::NotFound, "no volume with this name is pinned").with_hint("`skep volume ls` lists them")
-        })?;
+    let claim = find(state, name).filter(|it| !it.is_place()).ok_or_else(|| {
+        Status::new(Code::NotFound, "no volume with this name is pinned").with_hint("`skep volume ls` lists them")
+    })?;
     let is_up = state.node(claim.node).is_some_and(|node| node.status.state != NodeState::Down);
     // A task of a vanished volume is rejected again and again, and never has the volume.
     let may_run = |task: &&Task| task.status.state >= TaskState::Starting || node != Some(claim.node) && node.is_some();
@@ -85,10 +79,10 @@ pub fn release(state: &State, name: &str, node: Option<NodeId>) -> Result<Vec<Op
         }));
     }
     Ok(match node {
-        Some(node) => write(state, &new_claim(state, name, node)),
+        Some(node) => records::put_admitted(state, &new_claim(state, name, node)),
         None => {
-            let remove = Operation::Remove { kind, id, version: Some(stored.object.meta().version) };
-            places::note(state, name, claim.node, false).into_iter().chain([remove]).collect()
+            let place = places::note(state, &mut Writer::new(state), name, claim.node, false);
+            place.into_iter().chain(records::remove::<Claim>(state, name)).collect()
         }
     })
 }
@@ -128,6 +122,3 @@ fn newest_tasks(state: &State) -> impl Iterator<Item = &Task> {
 fn place_of_data(task: &Task) -> Option<NodeId> {
     task.node_id.filter(|_| task.status.state != TaskState::Rejected).or_else(|| data_node(task))
 }
-
-/// The claims of one write must fit into a change.
-pub(super) const MAX_CLAIMS: usize = 2000;

@@ -18,7 +18,7 @@ use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::{NodeCall, NodeReport, WorkloadQuery};
 use crate::base::types::{Code, NodeId, ObjectId, Outcome, Status};
 use crate::consensus::store::Store;
-use crate::manager::control::workload::{attachments, leave};
+use crate::manager::control::workload::{attachments, leave, reported};
 use crate::manager::control::{self, Control};
 use crate::manager::dispatcher::assignments::Assignments;
 use crate::manager::dispatcher::presence::SessionTable;
@@ -113,9 +113,14 @@ impl Workloads {
                     attendance.note_copy(node, &request.addr);
                     Step::Answer(envelope::encode_v2(&()).into())
                 }
-                (_, NodeReport::Attachment(_) | NodeReport::Leave { .. }) if !confirmed => Step::Barrier,
+                (_, NodeReport::Attachment(_) | NodeReport::Leave { .. } | NodeReport::Record { .. }) if !confirmed => {
+                    Step::Barrier
+                }
                 (node, NodeReport::Leave { change }) => {
                     leave::decide(&store.snapshot(), node, change, attempt, wall_ms())
+                }
+                (node, NodeReport::Record { change, record }) => {
+                    reported::decide(&store.snapshot(), node, &record, change, attempt, wall_ms())
                 }
                 (node, NodeReport::Attachment(attachment)) => {
                     attachments::decide(&store.snapshot(), node, &attachment, attempt, wall_ms())
@@ -173,6 +178,7 @@ impl Workloads {
         match decode(request) {
             _ if request.call == Call::Report => match decode(request) {
                 Ok(NodeReport::Leave { .. }) => leave::ended(outcome),
+                Ok(NodeReport::Record { .. }) => reported::ended(outcome),
                 _ => attachments::ended(outcome),
             },
             Ok(write) => store.view(|state| control::workload::ended(state, &write, object, outcome)),

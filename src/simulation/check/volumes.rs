@@ -1,9 +1,9 @@
 //! Guarantee 15: a pinned volume is never replaced by an empty one, and never has two writers of one slot.
 
-use crate::base::types::Kind;
 use crate::base::types::object::Task;
 use crate::base::types::workload::volumes::{self, Claim};
 use crate::consensus::store::State;
+use crate::manager::records;
 use crate::simulation::node::SimNode;
 
 /// The simulator's specs have no other template than the slot.
@@ -13,8 +13,7 @@ fn names(task: &Task) -> Vec<String> {
 }
 
 fn claims(state: &State, task: &Task) -> Vec<Claim> {
-    let find = |name: &String| Claim::of(&state.get(Kind::Resource, volumes::id(name))?.object);
-    names(task).iter().filter_map(find).collect()
+    names(task).iter().filter_map(|name| records::get(state, name)).collect()
 }
 
 /// `task` has just got its node.

@@ -22,6 +22,7 @@ mod placement;
 mod port_labels;
 mod pulls;
 mod reboots;
+mod records;
 mod restarts;
 mod scale;
 mod shutdowns;

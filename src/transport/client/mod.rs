@@ -50,6 +50,7 @@ mod local;
 mod logs;
 mod networks;
 mod overview;
+mod records;
 mod root;
 mod services;
 mod session;

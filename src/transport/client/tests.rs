@@ -674,3 +674,24 @@ fn who_sends_a_byte_now_and_then_holds_nobody_up() {
     let error = Client::tls(target, 5 * SHORT).unwrap_err();
     assert_eq!(error.status().code, Code::DeadlineExceeded, "{error:?}");
 }
+
+#[test]
+fn an_older_manager_is_sent_no_call_for_records() {
+    use crate::base::types::workload::volumes::Claim;
+    let (_dir, path, server) = serve(vec![Box::new(|served| {
+        let mut served = served.greet();
+        let (stream, request) = served.write_request();
+        assert_eq!(request.write, write());
+        served.answer(stream, &WRITTEN);
+    })]);
+    let mut client = Client::local(&path, TIMEOUT).unwrap();
+    let claim = Claim { name: "db".to_owned(), node: NODE, hostname: String::new(), exists: true };
+    let errors = [
+        client.records::<Claim>("", false, TIMEOUT).unwrap_err(),
+        client.put_record(&claim, None, TIMEOUT).unwrap_err(),
+        client.report_record(&claim, TIMEOUT).unwrap_err(),
+    ];
+    assert_eq!(errors.map(|error| error.status().code), [Code::Unimplemented; 3]);
+    client.write(write(), TIMEOUT).unwrap();
+    server.join().unwrap();
+}

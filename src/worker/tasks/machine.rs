@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::followers::Followers;
 use super::launch::{self, File};
 use super::lease::{Lease, LeaseRequest};
+use super::records::Records;
 use super::shutdown::Shutdown;
 use super::tunnel_view::TunnelView;
 use crate::base::codec::envelope;
@@ -59,6 +60,7 @@ pub struct Machine {
     /// The pulls that running tasks wait for, with their states once they have any.
     pulls: BTreeMap<PullKey, Option<PullState>>,
     pulls_changed: bool,
+    pub records: Records,
     pub(super) followers: Followers,
 }
 
@@ -192,6 +194,7 @@ impl Machine {
             spared: BTreeSet::new(),
             pulls: BTreeMap::new(),
             pulls_changed: false,
+            records: Records::default(),
             followers: Followers::default(),
         }
     }
@@ -418,6 +421,7 @@ impl Machine {
         }
         self.synced = Some((lineage, revision));
         self.lease.synced();
+        self.records.reset();
         self.files.clear();
         self.routes.clear();
         self.overlays.clear();
@@ -492,6 +496,7 @@ impl Machine {
                     self.peers.insert(node, hosts)
                 };
             }
+            Assignment::Record(record) => self.records.apply(record),
             Assignment::Confirmed { request } => self.lease.confirmed(request),
             Assignment::Synced { .. }
             | Assignment::HeartbeatPeriod { .. }

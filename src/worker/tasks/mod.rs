@@ -14,7 +14,7 @@
 //!   outlive a loss of power, so after a boot such a task counts as started; see `announced`.
 //! - A status is repeated until the assignments show it.
 //! - An ended task that the swarm has removed keeps its log until its followers have read it; see `followers`.
-//! - Secrets are in memory only, and only until their tasks have started.
+//! - Secrets are in memory only, and only until their tasks have started. The `records` for this node are in memory only too.
 //!
 //! Not here: how a task runs (`executor`, `shim`), and the node's identity and session (`agent`).
 
@@ -28,6 +28,7 @@ mod machine;
 mod meters;
 mod pulls;
 pub mod reach;
+mod records;
 mod run;
 mod shutdown;
 mod streams;

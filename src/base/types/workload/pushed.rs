@@ -1,15 +1,12 @@
 //! Images that were pushed to the managers. The store has their names and digests, and each manager's disk their blobs.
-//!
-//! Each name is one hidden resource whose id derives from the name, and whose payload is a [`PushedImage`] in JSON.
 
 use serde::{Deserialize, Serialize};
 
 use super::image;
+use crate::base::types::ObjectId;
 use crate::base::types::object::Task;
-use crate::base::types::{Object, ObjectId};
+use crate::base::types::record::{self, Record};
 
-/// The kind of those resources. The name of an extension cannot begin with a space.
-pub const KIND: &str = " skep.image";
 /// The label with which a manager tells a node the digest of a task's pushed image. It is not stored.
 pub const TASK_LABEL: &str = "skep.pushed-image";
 
@@ -21,6 +18,7 @@ pub struct PushedImage {
     pub versions: Vec<Version>,
 }
 
+/// Also sent as bincode in a released call, so it can gain no field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
     /// Of its manifest or index.
@@ -56,13 +54,6 @@ pub struct ImageSummary {
 }
 
 impl PushedImage {
-    pub fn of(object: &Object) -> Option<Self> {
-        match object {
-            Object::Resource(resource) if resource.kind() == KIND => serde_json::from_slice(resource.payload()).ok(),
-            _ => None,
-        }
-    }
-
     /// The version that a reference with this image's name means.
     pub fn version(&self, reference: &str) -> Option<&Version> {
         let wanted = image::split(reference).1;
@@ -70,11 +61,22 @@ impl PushedImage {
     }
 }
 
-/// The id of the resource for a reference. All spellings of a name and tag have the same.
+impl Record for PushedImage {
+    const KIND: &'static str = " skep.image";
+
+    fn key(&self) -> String {
+        key(&self.name)
+    }
+}
+
+/// The key of the record for a reference. All spellings of a name and tag have the same.
+pub fn key(reference: &str) -> String {
+    image::normalized(image::split(reference).0).to_owned()
+}
+
+/// The id of that record.
 pub fn id(reference: &str) -> ObjectId {
-    let name = format!("{KIND} {}", image::normalized(image::split(reference).0));
-    let digest = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
-    ObjectId(u128::from_le_bytes(*digest.as_ref().first_chunk().expect("SHA-256 has 32 bytes")))
+    record::id(PushedImage::KIND, &key(reference))
 }
 
 /// On a node: the digest of the task's image, if that was pushed.

@@ -1,21 +1,20 @@
 //! Claims, which bind a local named volume to one node.
-//!
-//! Each claim is one hidden resource whose id derives from the volume's name, and whose payload is a [`Claim`] in JSON.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::types::NodeId;
 use crate::base::types::object::Task;
-use crate::base::types::{NodeId, Object, ObjectId};
+use crate::base::types::record::Record;
 
 /// The service label that asks for claims, and its only value.
 pub const LABEL: &str = "skep.volumes";
 pub const PIN: &str = "pin";
 /// The feature level from which managers keep claims, and nodes honour them and give volumes to processes.
 pub const LEVEL: u32 = 4;
-/// The kind of those resources. The name of an extension cannot begin with a space.
-pub const KIND: &str = " skep.volume";
+/// Begins the name of a claim that binds nothing, and only notes where a volume was last used.
+pub const PLACE_PREFIX: char = '~';
 /// The label with which a manager tells a node the volumes that it must not create. It is not stored.
 pub const EXISTING_LABEL: &str = "skep.existing-volumes";
 
@@ -32,24 +31,35 @@ pub struct Claim {
 /// One claim in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeSummary {
+    #[serde(with = "ListedClaim")]
     pub claim: Claim,
     /// The services that mount it.
     pub services: Vec<String>,
     pub is_node_removed: bool,
 }
 
+/// The released bincode of a claim in a list. A field that [`Claim`] gains gets `#[serde(skip)]` here.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Claim")]
+struct ListedClaim {
+    name: String,
+    node: NodeId,
+    hostname: String,
+    exists: bool,
+}
+
 impl Claim {
-    pub fn of(object: &Object) -> Option<Self> {
-        match object {
-            Object::Resource(resource) if resource.kind() == KIND => serde_json::from_slice(resource.payload()).ok(),
-            _ => None,
-        }
+    pub fn is_place(&self) -> bool {
+        self.name.starts_with(PLACE_PREFIX)
     }
 }
 
-pub fn id(name: &str) -> ObjectId {
-    let digest = ring::digest::digest(&ring::digest::SHA256, format!("{KIND} {name}").as_bytes());
-    ObjectId(u128::from_le_bytes(*digest.as_ref().first_chunk().expect("SHA-256 has 32 bytes")))
+impl Record for Claim {
+    const KIND: &'static str = " skep.volume";
+
+    fn key(&self) -> String {
+        self.name.clone()
+    }
 }
 
 /// `labels` are those of a service.

@@ -25,6 +25,7 @@ use crate::base::types::api::Filter;
 use crate::base::types::object::{
     ConfigSpec, Network, NetworkSpec, SecretSpec, Sensitive, ServiceSpec, Task, TaskState, TaskStatus,
 };
+use crate::base::types::record::{AssignedRecord, RecordRead, RecordWrite, ReportedRecord, Versioned};
 use crate::base::types::{ChangeId, Lineage, NodeId, ObjectId, Revision, Status, Timestamp};
 
 /// A write, to be retried with the same `change` and `after` until it has a definite answer.
@@ -105,6 +106,8 @@ pub(crate) enum WorkloadWrite {
         service: String,
         version: Revision,
     },
+    /// Needs feature level 5.
+    Record(RecordWrite),
 }
 
 /// What is `None` stays as it is.
@@ -170,6 +173,8 @@ pub(crate) enum WorkloadRead {
     Volumes {
         after: String,
     },
+    /// Needs a manager of feature level 5.
+    Records(RecordRead),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -187,6 +192,8 @@ pub(crate) enum WorkloadAnswer {
     FoundImages(Vec<Option<ImageSummary>>),
     RunningTasks(Page<RunningTask>),
     Volumes(Vec<VolumeSummary>),
+    /// Redacted, in JSON.
+    Records(Page<Versioned<Sensitive>>),
 }
 
 /// What `skep top` and the metrics show of a task besides its usage.
@@ -259,6 +266,11 @@ pub(crate) enum NodeReport {
     },
     /// The caller was refused because another machine holds its node, and still runs. A leader of version 0.3.0 refuses it.
     Duplicate,
+    /// Answered once it is stored. Needs feature level 5.
+    Record {
+        change: ChangeId,
+        record: ReportedRecord,
+    },
 }
 
 /// Connects or disconnects a standalone container. The caller repeats it until the answer is `Done`.
@@ -367,6 +379,8 @@ pub(crate) enum Assignment {
     },
     /// As [`Self::Overlay`], for a network with the option `encrypted`. Sent only at feature level 4.
     EncryptedOverlay(Box<Overlay>),
+    /// A stored record is new to the node, has changed or is withdrawn. Sent only to nodes of feature level 5.
+    Record(AssignedRecord),
 }
 
 /// What the store says of a task.

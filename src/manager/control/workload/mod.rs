@@ -15,6 +15,7 @@ pub(crate) mod login;
 mod networks;
 mod overview;
 mod read;
+pub(crate) mod reported;
 mod validate;
 mod write;
 

@@ -15,7 +15,7 @@ use crate::manager::images::names;
 use crate::manager::orchestrator::progress;
 use crate::manager::orchestrator::record::Record;
 use crate::manager::scheduler::rebalance;
-use crate::manager::volumes;
+use crate::manager::{records, volumes};
 
 /// Answers a read from `state`. May scan every task of the swarm.
 pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
@@ -55,6 +55,7 @@ pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Wo
             WorkloadAnswer::RunningTasks(running_tasks(state, services, *after)?)
         }
         WorkloadRead::Volumes { after } => WorkloadAnswer::Volumes(volumes::list(state, after)),
+        WorkloadRead::Records(read) => WorkloadAnswer::Records(records::requests::read(state, read)?),
         WorkloadRead::SecretEquals { secret, digest } => {
             WorkloadAnswer::Equals(secret_equals(state, *secret, &digest.0)?)
         }

@@ -12,7 +12,7 @@ use crate::base::types::object::{
 use crate::base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
 use crate::base::types::workload::{MAX_DESIRED_TASKS, WORKLOAD_LEVEL, pushed};
 use crate::base::types::{
-    Change, Code, Kind, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Status, Timestamp,
+    Change, Code, Kind, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Status, Timestamp, record,
 };
 use crate::consensus::store::State;
 use crate::manager::allocator::{allocate_ports, set_default_pool};
@@ -20,7 +20,7 @@ use crate::manager::encryption;
 use crate::manager::images::names;
 use crate::manager::orchestrator::record::Record;
 use crate::manager::orchestrator::update;
-use crate::manager::{settings, volumes};
+use crate::manager::{records, settings, volumes};
 use crate::transport::net::requests::Step;
 
 /// Decides one attempt of a write. `outdated` lists the managers that are not known to support [`WORKLOAD_LEVEL`].
@@ -81,6 +81,7 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
         CreateConfig(_) => object_id(request.change, Kind::Config),
         UpdateCluster { .. } | SetAddressPool { .. } | ChangeEncryption { .. } => cluster_id(state).unwrap_or_default(),
         CreateNetwork(_) => object_id(request.change, Kind::Network),
+        WorkloadWrite::Record(write) => record::id(&write.kind, &write.key),
         PutImage { name, .. } => pushed::id(name),
         RemoveService { .. } | RemoveNetwork { .. } | RemoveImages { .. } | ReleaseVolume { .. } => ObjectId(0),
         UpdateService { service, .. }
@@ -146,6 +147,7 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
             names::put(state, name, version, now_ms).map_err(Reject::Precondition)
         }
         WorkloadWrite::RemoveImages { images } => names::remove(state, images).map_err(Reject::Precondition),
+        WorkloadWrite::Record(write) => records::requests::write(state, write).map_err(Reject::Precondition),
         WorkloadWrite::ReleaseVolume { name, node } => {
             let node = node.as_deref().map(|node| resolve(state, Kind::Node, node)).transpose()?;
             volumes::writes::release(state, name, node.map(|node| node.object.id().into()))

@@ -42,6 +42,15 @@ impl NodeHandler {
         match request.call {
             Call::Watch => self.watched.store(true, Relaxed),
             Call::Session if is_for_tasks => self.watched.store(true, Relaxed),
+            Call::Write | Call::Report if envelope::is_v2(&request.body) => {
+                if let Some(member) = &self.member
+                    && let Some(level) = member.store.view(|state| Some(state.cluster()?.feature_level))
+                    && let Err(status) =
+                        crate::manager::records::requests::check_forwardable(level, request.call, &request.body)
+                {
+                    return out.refuse(request.stream, status);
+                }
+            }
             Call::Admin => {
                 let admin: Result<Admin, _> = crate::base::codec::envelope::decode(&request.body, request.body.len());
                 if matches!(admin, Ok(Admin::Leave { .. })) && request.caller == Caller::Local {

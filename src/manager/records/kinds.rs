@@ -1,0 +1,71 @@
+//! The registry: every kind of record, with its rules.
+
+use super::rules::{Entry, Limit, Rules, Series};
+use crate::base::types::access::Permission;
+use crate::base::types::workload::pushed::PushedImage;
+use crate::base::types::workload::stream;
+use crate::base::types::workload::volumes::{self, Claim};
+
+pub(super) static KINDS: &[Entry] = &[
+    Entry::of::<Claim>(),
+    Entry::of::<PushedImage>(),
+    #[cfg(test)]
+    Entry::of::<super::testing::Note>(),
+];
+
+impl Rules for Claim {
+    const NOUN: &'static str = "pinned volume";
+    const LEVEL: u32 = volumes::LEVEL;
+    /// The claims of one service must fit into a change.
+    const LIMIT: Limit =
+        Limit { count: 2000, bytes: 4 << 10, hint: "`skep volume ls` lists them, and `skep volume rm` deletes one" };
+    const READ: Permission = Permission::Read;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { name: _, node: _, hostname: _, exists: _ } = &self;
+        self
+    }
+
+    fn series(&self) -> Option<Series> {
+        self.is_place().then(|| Series { name: "places".to_owned(), length: 2000 })
+    }
+}
+
+impl Rules for PushedImage {
+    const NOUN: &'static str = "pushed image";
+    const LEVEL: u32 = stream::LEVEL;
+    const LIMIT: Limit =
+        Limit { count: 1000, bytes: 512 << 10, hint: "`skep image prune --all` removes the unused images" };
+    const READ: Permission = Permission::Read;
+    const WRITE: Permission = Permission::Deploy;
+
+    fn redacted(self) -> Self {
+        let Self { name: _, versions: _ } = &self;
+        self
+    }
+}
+
+pub(super) fn find(kind: &str) -> Option<&'static Entry> {
+    KINDS.iter().find(|entry| entry.kind == kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::api::FEATURE_LEVEL;
+    use crate::base::types::record::{KIND_PREFIX, PROTOCOL_LEVEL, Record as _};
+
+    #[test]
+    fn every_kind_is_distinct_and_hidden_by_every_manager_that_can_store_it() {
+        for Entry { kind, level, depends_on, .. } in KINDS {
+            let is_name = |name: &str| name.chars().all(|c| c.is_ascii_lowercase() || c == '-');
+            assert!(kind.strip_prefix(KIND_PREFIX).is_some_and(is_name), "{kind}");
+            assert_eq!(KINDS.iter().filter(|other| other.kind == *kind).count(), 1, "{kind}");
+            assert!(depends_on.iter().all(|other| find(other).is_some()), "{kind}");
+            // A manager of level 4 lists every other kind as a resource.
+            let is_of_level_4 = [Claim::KIND, PushedImage::KIND].contains(kind);
+            assert!(is_of_level_4 || (PROTOCOL_LEVEL..=FEATURE_LEVEL).contains(level), "{kind}");
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Records: the one way to store a new kind of state.
+//!
+//! A kind is a type with [`Record`], and its [`Rules`] in the registry (`kinds`). The leader's code reads with [`get`] and
+//! [`list`], and adds the operations of [`put`] and [`remove`] to its own change. Clients and nodes name a kind in generic
+//! messages (`requests`), and nodes receive theirs with their assignments (`feed`).
+//!
+//! What callers may rely on:
+//!
+//! - A change is refused if a record that it puts or removes was written after the state that it was made from.
+//! - A write keeps the stored fields that this version does not know (`merge`).
+//! - A record leaves the managers only through [`Rules::redacted`] and [`Rules::for_node`], or in a backup. No call for
+//!   resources finds one, whatever its kind.
+//! - Limits are checked against the leader's state, so changes that are in flight together can exceed a count by theirs.
+//!
+//! Not here: what a record means, and whether a caller has the permission that its kind states.
+
+mod feed;
+mod kinds;
+mod merge;
+pub mod requests;
+mod rules;
+#[cfg(test)]
+pub mod testing;
+mod write;
+
+pub use feed::Feed;
+pub use rules::Rules;
+pub use write::{Writer, check_level, check_room, put, put_admitted, remove, require_absent};
+
+use crate::base::types::record::{self, Record, StoredRecord};
+use crate::base::types::{Kind, ObjectId, Selector};
+use crate::consensus::store::State;
+
+pub fn get<R: Record>(state: &State, key: &str) -> Option<R> {
+    by_key::<R>(state, key)?.decode()
+}
+
+/// All records of a kind, in order of id.
+pub fn list<R: Record>(state: &State) -> impl Iterator<Item = R> {
+    of_kind(state, R::KIND).filter_map(StoredRecord::decode)
+}
+
+/// As [`list`], without decoding them.
+pub fn of_kind<'a>(state: &'a State, kind: &'static str) -> impl Iterator<Item = StoredRecord<'a>> {
+    let found = state.find(Kind::Resource, &[Selector::Kind(kind.to_owned())]);
+    found.into_iter().filter_map(|stored| StoredRecord::of(&stored.object))
+}
+
+/// False if the swarm certainly has no record. For paths that run for each task, where even a key is too costly.
+pub fn may_exist(state: &State) -> bool {
+    state.count(Kind::Resource) > 0
+}
+
+fn by_key<'a, R: Record>(state: &'a State, key: &str) -> Option<StoredRecord<'a>> {
+    by_id(state, record::id(R::KIND, key))
+}
+
+fn by_id(state: &State, id: ObjectId) -> Option<StoredRecord<'_>> {
+    StoredRecord::of(&state.get(Kind::Resource, id)?.object)
+}

@@ -1,0 +1,176 @@
+//! The generic requests for records: a client's read and write, and a node's report.
+
+use super::merge::{lost_field, merge};
+use super::rules::{Entry, Rules};
+use super::write::payload;
+use super::{by_key, kinds, of_kind, put, remove};
+use crate::base::codec::envelope;
+use crate::base::types::access::Permission;
+use crate::base::types::api::{Call, PAGE_BYTES, PAGE_OBJECTS};
+use crate::base::types::object::Sensitive;
+use crate::base::types::record::{
+    self, Edit, Keys, RecordRead, RecordWrite, ReportedRecord, StoredRecord, UPGRADE_HINT, Versioned,
+};
+use crate::base::types::workload::wire::{NodeReport, Page, WorkloadWrite, WorkloadWriteRequest};
+use crate::base::types::{Code, Expect, NodeId, Operation, Revision, Status};
+use crate::consensus::store::State;
+
+/// Redacted records in JSON.
+pub type RecordPage = Page<Versioned<Sensitive>>;
+
+/// What reading a kind needs. Only an admin gets as far as hearing that a kind is unknown.
+pub fn read_permission(kind: &str) -> Permission {
+    kinds::find(kind).map_or(Permission::Administer, |entry| entry.read_permission)
+}
+
+/// As [`read_permission`], for writing.
+pub fn write_permission(kind: &str) -> Permission {
+    kinds::find(kind).map_or(Permission::Administer, |entry| entry.write_permission)
+}
+
+/// Refuses a write or a report of a record before it is forwarded to a leader that may be too old to decode it.
+pub fn check_forwardable(swarm_level: u32, call: Call, body: &[u8]) -> Result<(), Status> {
+    let has_record = || match call {
+        Call::Write => {
+            matches!(envelope::decode_v2(body), Ok(WorkloadWriteRequest { write: WorkloadWrite::Record(_), .. }))
+        }
+        Call::Report => matches!(envelope::decode_v2(body), Ok(NodeReport::Record { .. })),
+        _ => false,
+    };
+    record::check_protocol(swarm_level).or_else(|status| if has_record() { Err(status) } else { Ok(()) })
+}
+
+pub fn read(state: &State, read: &RecordRead) -> Result<RecordPage, Status> {
+    Ok((entry(&read.kind)?.read)(state, &read.keys))
+}
+
+pub fn write(state: &State, write: &RecordWrite) -> Result<Vec<Operation>, Status> {
+    (entry(&write.kind)?.write)(state, write)
+}
+
+/// Returns no operations if the store has this record already.
+pub fn report(state: &State, node: NodeId, record: &ReportedRecord) -> Result<Vec<Operation>, Status> {
+    (entry(&record.kind)?.report)(state, node, &record.json.0)
+}
+
+pub(super) fn read_as<R: Rules>(state: &State, keys: &Keys) -> RecordPage {
+    let (candidates, prefix): (Vec<_>, &str) = match keys {
+        Keys::One(key) => (by_key::<R>(state, key).into_iter().collect(), ""),
+        Keys::WithPrefix { prefix, after } => {
+            (of_kind(state, R::KIND).filter(|stored| Some(stored.id()) > *after).collect(), prefix.as_str())
+        }
+    };
+    let (mut items, mut bytes) = (Vec::new(), 0);
+    for stored in candidates {
+        let Some(record) = stored.decode::<R>().filter(|record| record.key().starts_with(prefix)) else { continue };
+        // Encoded anew: a field that this version does not know may be a secret.
+        let value = record.redacted().to_json();
+        bytes += value.0.len();
+        items.push(Versioned { value, version: stored.version() });
+        if items.len() >= PAGE_OBJECTS || bytes >= PAGE_BYTES {
+            return Page { items, after: Some(stored.id()) };
+        }
+    }
+    Page { items, after: None }
+}
+
+pub(super) fn write_as<R: Rules>(state: &State, write: &RecordWrite) -> Result<Vec<Operation>, Status> {
+    let RecordWrite { key, expect, edit, .. } = write;
+    let stored = by_key::<R>(state, key);
+    check_expected::<R>(key, *expect, stored.map(StoredRecord::version))?;
+    let old = stored.and_then(StoredRecord::decode::<R>);
+    let json = match edit {
+        Edit::Put(json) => json.clone(),
+        Edit::Update { before, after } => {
+            let stored = stored.ok_or_else(|| not_found::<R>(key))?;
+            merge(stored.json(), &before.0, &after.0).ok_or_else(malformed::<R>)?
+        }
+        Edit::Remove => {
+            let removal = remove::<R>(state, key).ok_or_else(|| not_found::<R>(key))?;
+            return R::check_write(state, old.as_ref(), None).map(|()| vec![removal]);
+        }
+    };
+    let new = R::from_json(&json.0).ok_or_else(malformed::<R>)?;
+    if new.key() != *key {
+        return Err(Status::new(Code::InvalidArgument, format!("{} {key:.300} cannot be renamed", R::NOUN)));
+    }
+    // Dropping the field would ignore a user's setting. Storing it would let a later version trust an unchecked value.
+    if let Some(field) = lost_field(&json.0, &payload(stored, &new).0) {
+        return Err(too_new(format!("the leader does not know the field {field:.80} of {}s", R::NOUN)));
+    }
+    R::check_write(state, old.as_ref(), Some(&new))?;
+    put(state, &new)
+}
+
+/// A field that the leader does not know is dropped and not refused: a newer node must be able to report.
+pub(super) fn report_as<R: Rules>(state: &State, node: NodeId, json: &[u8]) -> Result<Vec<Operation>, Status> {
+    let new = R::from_json(json).ok_or_else(malformed::<R>)?;
+    let decode = |stored: StoredRecord<'_>| stored.decode::<R>().ok_or_else(malformed::<R>);
+    let old = by_key::<R>(state, &new.key()).map(decode).transpose()?;
+    R::check_report(state, node, old.as_ref(), &new)?;
+    if old.is_some_and(|old| old.to_json() == new.to_json()) { Ok(Vec::new()) } else { put(state, &new) }
+}
+
+fn check_expected<R: Rules>(key: &str, expect: Option<Expect>, found: Option<Revision>) -> Result<(), Status> {
+    let noun = R::NOUN;
+    match (expect, found) {
+        (Some(Expect::Present | Expect::Version(_)), None) => Err(not_found::<R>(key)),
+        (Some(Expect::Absent), Some(_)) => {
+            Err(Status::new(Code::AlreadyExists, format!("{noun} {key:.300} already exists")))
+        }
+        (Some(Expect::Version(expected)), Some(found)) if expected != found => {
+            let message = format!("update out of sequence: {noun} {key:.300} is at version {found}, not {expected}");
+            Err(Status::new(Code::Aborted, message))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn entry(kind: &str) -> Result<&'static Entry, Status> {
+    kinds::find(kind).ok_or_else(|| too_new(format!("this manager knows no records of kind {:.80}", kind.trim_start())))
+}
+
+fn too_new(message: String) -> Status {
+    Status::new(Code::Unimplemented, message).with_hint(UPGRADE_HINT)
+}
+
+fn not_found<R: Rules>(key: &str) -> Status {
+    Status::new(Code::NotFound, format!("{} {key:.300} not found", R::NOUN))
+}
+
+fn malformed<R: Rules>() -> Status {
+    Status::new(Code::InvalidArgument, format!("the {} cannot be read", R::NOUN))
+        .with_hint("use the same version of skep on both sides")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::ChangeId;
+    use crate::base::types::record::Record as _;
+    use crate::manager::records::testing::Note;
+
+    #[test]
+    fn a_request_needs_the_permission_of_its_kind() {
+        let needs = |kind| [read_permission(kind), write_permission(kind)];
+        assert_eq!(needs(Note::KIND), [Permission::View, Permission::Deploy]);
+        assert_eq!(needs(" skep.later"), [Permission::Administer; 2]);
+    }
+
+    #[test]
+    fn no_record_is_forwarded_while_the_leader_may_be_older() {
+        let (change, kind) = (ChangeId(1), Note::KIND.to_owned());
+        let write = |write| envelope::encode_v2(&WorkloadWriteRequest { change, after: Revision(0), write });
+        let removal = RecordWrite { kind: kind.clone(), key: String::new(), expect: None, edit: Edit::Remove };
+        let record = ReportedRecord { kind, json: Sensitive::default() };
+        for (call, body, at_level_4) in [
+            (Call::Write, write(WorkloadWrite::Record(removal)), Err(Code::Unimplemented)),
+            (Call::Write, write(WorkloadWrite::RemoveImages { images: Vec::new() }), Ok(())),
+            (Call::Report, envelope::encode_v2(&NodeReport::Record { change, record }), Err(Code::Unimplemented)),
+            (Call::Report, envelope::encode_v2(&NodeReport::Leave { change }), Ok(())),
+        ] {
+            let check = |level| check_forwardable(level, call, &body).map_err(|status| status.code);
+            assert_eq!([check(4), check(5)], [at_level_4, Ok(())]);
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Records of any kind. What is read is redacted. Each call fails with `Unimplemented` if the manager is too old for it.
+
+#![cfg_attr(not(test), allow(dead_code, reason = "claims and pushed images keep the calls that older managers know"))]
+
+use std::time::Duration;
+
+use super::services::all_pages;
+use super::{Client, ClientError, Written};
+use crate::base::codec::envelope;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::types::api::Call;
+use crate::base::types::object::Sensitive;
+use crate::base::types::record::{self, Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, Versioned};
+use crate::base::types::workload::wire::{NodeReport, Page, WorkloadAnswer, WorkloadRead, WorkloadWrite};
+use crate::base::types::{ChangeId, Expect, Revision};
+
+impl Client {
+    pub(crate) fn record<R: Record>(
+        &mut self,
+        key: &str,
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<Option<Versioned<R>>, ClientError> {
+        Ok(self.read_records(Keys::One(key.to_owned()), stale, timeout)?.items.pop())
+    }
+
+    /// The records whose keys begin with `prefix`, in order of key.
+    pub(crate) fn records<R: Record>(
+        &mut self,
+        prefix: &str,
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<Vec<Versioned<R>>, ClientError> {
+        let keys = |after| Keys::WithPrefix { prefix: prefix.to_owned(), after };
+        let mut all = all_pages(|after| self.read_records::<R>(keys(after), stale, timeout))?;
+        all.sort_by_cached_key(|record| record.value.key());
+        Ok(all)
+    }
+
+    /// Creates or replaces a record. One that was read lacks its secrets: change it with [`Self::update_record`].
+    pub(crate) fn put_record<R: Record>(
+        &mut self,
+        record: &R,
+        expect: Option<Expect>,
+        timeout: Duration,
+    ) -> Result<Written, ClientError> {
+        self.write_record::<R>(record.key(), expect, Edit::Put(record.to_json()), timeout)
+    }
+
+    /// Writes the fields that `change` alters, unless the record was written after it was `read`.
+    pub(crate) fn update_record<R: Record>(
+        &mut self,
+        mut read: Versioned<R>,
+        change: impl FnOnce(&mut R),
+        timeout: Duration,
+    ) -> Result<Written, ClientError> {
+        let (key, before) = (read.value.key(), read.value.to_json());
+        change(&mut read.value);
+        let edit = Edit::Update { before, after: read.value.to_json() };
+        self.write_record::<R>(key, Some(Expect::Version(read.version)), edit, timeout)
+    }
+
+    pub(crate) fn remove_record<R: Record>(
+        &mut self,
+        key: &str,
+        if_version: Option<Revision>,
+        timeout: Duration,
+    ) -> Result<Written, ClientError> {
+        self.write_record::<R>(key.to_owned(), if_version.map(Expect::Version), Edit::Remove, timeout)
+    }
+
+    /// Stores a record in the name of the calling node. The call takes less than 32 KiB.
+    pub(crate) fn report_record<R: Record>(&mut self, record: &R, timeout: Duration) -> Result<(), ClientError> {
+        self.check_knows_records()?;
+        self.read(timeout, |client, deadline| {
+            let record = ReportedRecord { kind: R::KIND.to_owned(), json: record.to_json() };
+            let body = envelope::encode_v2(&NodeReport::Record { change: ChangeId(OsEntropy.next_u128()), record });
+            client.attempt_with(Call::Report, &body, deadline, envelope::decode_v2)
+        })
+    }
+
+    fn read_records<R: Record>(
+        &mut self,
+        keys: Keys,
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<Page<Versioned<R>>, ClientError> {
+        self.check_knows_records()?;
+        let what = WorkloadRead::Records(RecordRead { kind: R::KIND.to_owned(), keys });
+        let WorkloadAnswer::Records(Page { items, after }) = self.read_workload(what, stale, timeout)? else {
+            return Err(self.unexpected());
+        };
+        let decode =
+            |it: &Versioned<Sensitive>| Some(Versioned { value: R::from_json(&it.value.0)?, version: it.version });
+        Ok(Page { items: items.iter().map(decode).collect::<Option<_>>().ok_or_else(|| self.unexpected())?, after })
+    }
+
+    fn write_record<R: Record>(
+        &mut self,
+        key: String,
+        expect: Option<Expect>,
+        edit: Edit,
+        timeout: Duration,
+    ) -> Result<Written, ClientError> {
+        self.check_knows_records()?;
+        let write = RecordWrite { kind: R::KIND.to_owned(), key, expect, edit };
+        self.write_workload(WorkloadWrite::Record(write), None, timeout)
+    }
+
+    fn check_knows_records(&self) -> Result<(), ClientError> {
+        record::check_protocol(self.hello.feature_level).map_err(ClientError::Refused)
+    }
+}

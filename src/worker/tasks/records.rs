@@ -1,0 +1,40 @@
+//! The records that the managers have sent to this node. They may hold keys, so they stay in memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::types::ObjectId;
+use crate::base::types::object::Sensitive;
+use crate::base::types::record::{AssignedRecord, Record};
+
+#[derive(Debug, Default)]
+pub struct Records {
+    /// JSON by kind. `None` before the first complete set of assignments.
+    held: Option<BTreeMap<String, BTreeMap<ObjectId, Sensitive>>>,
+    /// The kinds that have not changed since they were taken.
+    taken: BTreeSet<&'static str>,
+}
+
+impl Records {
+    /// All records of a kind, if they may have changed since the last call. Returns nothing until a manager has named
+    /// them all, so that a restarted daemon withdraws none from the programs that use them.
+    #[cfg_attr(not(test), allow(dead_code, reason = "neither claims nor pushed images are sent to nodes"))]
+    pub fn take_changed<R: Record>(&mut self) -> Option<Vec<R>> {
+        let all = self.held.as_ref()?.get(R::KIND).into_iter().flat_map(BTreeMap::values);
+        self.taken.insert(R::KIND).then(|| all.filter_map(|json| R::from_json(&json.0)).collect())
+    }
+
+    /// A complete set is about to be applied.
+    pub(super) fn reset(&mut self) {
+        *self = Self { held: Some(BTreeMap::new()), taken: BTreeSet::new() };
+    }
+
+    pub(super) fn apply(&mut self, AssignedRecord { kind, id, json }: AssignedRecord) {
+        let Some(held) = &mut self.held else { return };
+        self.taken.remove(kind.as_str());
+        let of_kind = held.entry(kind).or_default();
+        match json {
+            Some(json) => of_kind.insert(id, json),
+            None => of_kind.remove(&id),
+        };
+    }
+}
