@@ -9,13 +9,18 @@ IMAGE=localhost:1/nginx
 MARKS=(--mount 'type=bind,src=/var/marks,dst=/marks')
 
 create() { skep service create -q --timeout 10m --name "$@"; }
-not() { ! "$@"; }
 # says PATTERN COMMAND...
 says() {
     local output
     output=$("${@:2}" 2>&1) || true
     echo "$output"
     grep -qE -- "$1" <<<"$output"
+}
+# lacks PATTERN COMMAND...: the command succeeds, and does not say that.
+lacks() {
+    local output
+    output=$("${@:2}" 2>&1) || { echo "$output"; return 1; }
+    ! grep -E -- "$1" <<<"$output"
 }
 # fails CODE PATTERN COMMAND...
 fails() {
@@ -87,11 +92,11 @@ END
 
 install_needs_root_and_no_flag() {
     install skep /tmp/skep
-    fails 3 sudo sudo -u op /tmp/skep install
+    fails 3 'it needs root.*sudo' sudo -u op /tmp/skep install
     says 'a manager at 198.51.100.1:4242' ./skep install
     grep -- --existing /etc/skep/options
     skep doctor
-    fails 3 sudo sudo -iu op skep status
+    fails 3 'may use the control socket.*sudo' sudo -iu op skep status
 }
 
 a_stack_answers_on_port_80() {
@@ -115,7 +120,7 @@ a_failed_start_is_undone() {
 a_group_gets_both_sockets() {
     before=$(pids)
     skep install --group skep
-    fails 3 socket sudo -iu op skep service ls
+    fails 3 'control socket' sudo -iu op skep service ls
     usermod -aG skep op
     says app_web sudo -iu op skep service ls
     says app_web sudo -iu op docker -H unix:///run/skep/docker.sock service ls
@@ -141,13 +146,13 @@ processes_have_limits_and_low_ports() {
 the_journal_has_priorities_and_identifiers() {
     says '^WARN .* out of memory' journalctl -t skep -p warning -o cat
     says '^skep: cannot listen' journalctl -t skep -p err -o cat
-    not says INFO journalctl -t skep -p warning
-    not says 'did not stop in time' journalctl -t skep
+    lacks INFO journalctl -t skep -p warning
+    lacks 'did not stop in time' journalctl -t skep
 }
 
 a_failed_join_leaves_nothing() {
     fails 1 'cannot join .*undone' ./skep install --join vm1 --token wrong
-    not compgen -G '/etc/systemd/system/skep*'
+    fails 1 '^$' compgen -G '/etc/systemd/system/skep*'
     [ ! -e /usr/local/bin/skep ] && [ ! -e /etc/skep ] && [ ! -e /var/lib/skep/node.json ]
 }
 
@@ -186,7 +191,8 @@ replicas_moved_at_once_and_no_request_failed() {
     systemctl stop load
     docker exec "$(container app_client)" sh -c ': >/tmp/stop'
     answers=(published /var/lib/docker/volumes/app_data/_data/virtual)
-    not grep -v '^on vm[12]$' "${answers[@]}"
+    for file in "${answers[@]}"; do grep -q '^on vm1$' "$file"; done
+    fails 1 '^$' grep -v '^on vm[12]$' "${answers[@]}"
     echo "note: $(cat "${answers[@]}" | wc -l) requests"
     skep cluster update --heartbeat 5s
 }
@@ -194,18 +200,18 @@ replicas_moved_at_once_and_no_request_failed() {
 containers_kept_their_network_to_the_end() {
     grep 'on vm1' /var/marks/last
     says 'stopping all tasks' journalctl -b -1 -t skep-shim
-    not says 'did not stop in time|ordering cycle' journalctl -b -1 -p notice
+    lacks 'did not stop in time|ordering cycle' journalctl -b -1 -p notice
 }
 
 the_only_manager_is_not_uninstalled() {
-    fails 3 'only manager' skep uninstall --yes
+    fails 3 'only manager of a swarm of 2 nodes' skep uninstall --yes
     skep service rm db
     skep service scale app_web=1
 }
 
 a_worker_leaves() {
     skep leave
-    eventually not systemctl is-active skep
+    eventually says '^(inactive|failed)$' systemctl is-active skep
     fails 1 'left the swarm' skep install
 }
 
@@ -220,7 +226,7 @@ the_swarm_has_one_node() { holds 'length == 1' node ls; }
 
 purge_leaves_nothing() {
     skep uninstall --purge --yes
-    not says . leftovers
+    lacks . leftovers
     docker volume inspect foreign
 }
 
@@ -251,10 +257,10 @@ the_interrupted_job_runs_again_on() {
 
 uninstall_keeps_the_data_and_an_empty_disk_begins_no_swarm() {
     skep uninstall --yes
-    not says . docker ps -aq
+    lacks . docker ps -aq
     docker volume inspect app_data
     mv /var/lib/skep /var/lib/away
-    fails 3 'is empty' ./skep install
+    fails 3 'is empty, and this machine has been a node' ./skep install
     mv /var/lib/away /var/lib/skep
     ./skep install
     eventually says 'on vm1' curl -sm 30 127.0.0.1
@@ -302,7 +308,7 @@ install_upgrades_it_with_the_same_pids() {
 
 the_package_starts_nothing() {
     dpkg -i skep.deb
-    not pgrep -x skep
+    fails 1 '^$' pgrep -x skep
     [ ! -e /var/lib/skep ] && ls /usr/share/man/man1/skep.1.gz /usr/share/bash-completion/completions/skep
 }
 
@@ -317,7 +323,7 @@ its_upgrade_restarts_the_daemon_alone() {
 
 its_removal_keeps_the_data() {
     dpkg -r skep
-    not pgrep -x 'skep|sleep'
+    fails 1 '^$' pgrep -x 'skep|sleep'
     [ ! -e /etc/systemd/system/skep.service ] && [ -e /var/lib/skep/node.json ]
 }
 
@@ -390,7 +396,7 @@ encryption_is_turned_on() {
     skep cluster update --encrypt-traffic --timeout 10m
     says '1 of 1 peers answer' skep doctor
     says wireguard ip -n "$(ip netns list | grep -o 'skep-.*-tunnel')" -details link
-    not pgrep wireguard-go
+    fails 1 '^$' pgrep wireguard-go
 }
 
 the_link_shows_no_marker() {
@@ -500,7 +506,7 @@ a_pull_reaches_its() {
 the_image_is_whole_or_absent() {
     eventually holds 'any(.state == "complete")' service ps large
     says whole skep service logs large
-    not says damaged skep service logs large
+    lacks damaged skep service logs large
     skep service rm large
 }
 
@@ -513,7 +519,7 @@ a_purge_leaves_nothing_of_the_containers() {
     skep uninstall --purge --yes
     ln -s /bin/true /usr/local/bin/docker
     hash -r
-    not says . leftovers
+    lacks . leftovers
 }
 
 "$@"
