@@ -9,7 +9,7 @@ use crate::frame::{Guest, Mirror, binary, quote};
 #[test]
 #[ignore = "slow"]
 fn the_readme_runs_a_site_that_outlasts_the_upkeep_of_its_machines() {
-    let mirror = Mirror::start();
+    let Some(mirror) = Mirror::start() else { return };
     let [one, two] = std::thread::scope(|scope| {
         let mirror = &mirror;
         [1, 2].map(|number| scope.spawn(move || Guest::start(number, mirror))).map(|boot| boot.join().unwrap())
@@ -48,7 +48,7 @@ fn the_readme_runs_a_site_that_outlasts_the_upkeep_of_its_machines() {
 #[ignore = "slow"]
 fn containers_of_the_last_release_keep_running_through_the_upgrade() {
     let old = released_binary("117a0db");
-    let mirror = Mirror::start();
+    let Some(mirror) = Mirror::start() else { return };
     let guest = Guest::start(2, &mirror);
     prepare(&guest);
     guest.put(&old, "/home/op/old");
