@@ -18,6 +18,7 @@
 mod docker;
 mod guest;
 mod host;
+mod hub;
 mod images;
 mod load;
 mod mirror;
