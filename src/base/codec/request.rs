@@ -135,10 +135,10 @@ mod tests {
             ping.disk = level;
             assert_eq!(Ping::decode(&ping.encode()), Ok(ping));
         }
-        let mut of_before = ping.encode();
-        of_before[31] = 0;
+        let mut from_older_manager = ping.encode();
+        from_older_manager[31] = 0;
         assert_eq!(
-            Ping::decode(&of_before),
+            Ping::decode(&from_older_manager),
             Ok(Ping { mark: None, ..ping }),
             "that hash is compared with none of today"
         );

@@ -87,7 +87,7 @@ fn open_existing(path: &Path) -> io::Result<std::fs::File> {
 
 /// The statfs(2) types of ext4 and XFS. They invalidate pages that a reader cached during a direct write. Other file
 /// systems may keep returning the old data.
-const COHERENT: [FsWord; 2] = [0xef53, 0x5846_5342];
+const COHERENT_FILE_SYSTEMS: [FsWord; 2] = [0xef53, 0x5846_5342];
 
 /// The operating system's files.
 #[derive(Clone, Copy, Debug, Default)]
@@ -97,16 +97,16 @@ impl Disk for RealDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let mut options = std::fs::OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(0o600);
-        Ok(Arc::new(RealFile(patiently(|| options.open(path))?)))
+        Ok(Arc::new(RealFile(open_with_retry(|| options.open(path))?)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(RealFile(patiently(|| open_existing(path))?)))
+        Ok(Arc::new(RealFile(open_with_retry(|| open_existing(path))?)))
     }
 
     fn open_direct(&self, path: &Path) -> Option<Arc<dyn File>> {
         let file = rustix::fs::open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()).ok()?;
-        let is_coherent = COHERENT.contains(&rustix::fs::fstatfs(&file).ok()?.f_type);
+        let is_coherent = COHERENT_FILE_SYSTEMS.contains(&rustix::fs::fstatfs(&file).ok()?.f_type);
         is_coherent.then(|| Arc::new(RealFile(file.into())) as Arc<dyn File>)
     }
 
@@ -136,7 +136,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        patiently(|| std::fs::File::open(dir))?.sync_all()
+        open_with_retry(|| std::fs::File::open(dir))?.sync_all()
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
@@ -151,13 +151,13 @@ impl Disk for RealDisk {
 }
 
 /// How long to wait for a file descriptor.
-const PATIENCE: Duration = Duration::from_secs(20);
+const DESCRIPTOR_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Calls `open`, and retries while the process or the system is out of file descriptors.
 ///
 /// A retry is safe because nothing was written yet, and closing connections free descriptors. Failing instead would be
 /// fatal to the log, so a manager could stop merely because it has many clients.
-fn patiently(mut open: impl FnMut() -> io::Result<std::fs::File>) -> io::Result<std::fs::File> {
+fn open_with_retry(mut open: impl FnMut() -> io::Result<std::fs::File>) -> io::Result<std::fs::File> {
     let mut until = None;
     loop {
         match open() {
@@ -167,7 +167,7 @@ fn patiently(mut open: impl FnMut() -> io::Result<std::fs::File>) -> io::Result<
             {
                 if until.is_none() {
                     warn!("waiting for a free file descriptor: raise LimitNOFILE in the unit, or `ulimit -n`");
-                    until = Some(monotonic() + PATIENCE);
+                    until = Some(monotonic() + DESCRIPTOR_TIMEOUT);
                 }
                 std::thread::sleep(Duration::from_millis(20));
             }
@@ -260,8 +260,8 @@ mod tests {
     fn without_a_descriptor_it_waits_and_other_errors_are_told() {
         let mut answers = [Err(Errno::MFILE), Err(Errno::NFILE), Ok(())].into_iter();
         let open = || answers.next().expect("no more attempts").map(|()| std::fs::File::open("/dev/null"))?;
-        assert!(patiently(open).is_ok() && answers.next().is_none());
-        assert!(patiently(|| Err(Errno::NOENT.into())).is_err());
+        assert!(open_with_retry(open).is_ok() && answers.next().is_none());
+        assert!(open_with_retry(|| Err(Errno::NOENT.into())).is_err());
     }
 
     #[test]

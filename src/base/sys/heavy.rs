@@ -61,9 +61,9 @@ mod tests {
 
     use super::*;
 
-    struct Tells(Sender<ThreadId>);
+    struct DropReporter(Sender<ThreadId>);
 
-    impl Drop for Tells {
+    impl Drop for DropReporter {
         fn drop(&mut self) {
             let _ = self.0.send(current().id());
         }
@@ -72,9 +72,9 @@ mod tests {
     #[test]
     fn what_takes_long_is_dropped_elsewhere_and_the_rest_here() {
         for takes_long in [false, true] {
-            let (told, heard) = channel();
-            drop(Heavy::new(Tells(told), takes_long));
-            let by = heard.recv().ok();
+            let (sender, receiver) = channel();
+            drop(Heavy::new(DropReporter(sender), takes_long));
+            let by = receiver.recv().ok();
             assert_eq!(by.map(|by| by != current().id()), Some(takes_long));
         }
     }

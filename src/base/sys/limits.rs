@@ -20,10 +20,10 @@ pub fn allow_open_files(wanted: u64) -> u64 {
 /// few are left.
 pub(crate) fn is_kept_back(descriptor: &impl AsFd) -> bool {
     let allowed = allow_open_files(0);
-    u64::from(descriptor.as_fd().as_raw_fd().unsigned_abs()) >= allowed - KEPT_BACK.min(allowed / 2)
+    u64::from(descriptor.as_fd().as_raw_fd().unsigned_abs()) >= allowed - RESERVED_DESCRIPTORS.min(allowed / 2)
 }
 
-const KEPT_BACK: u64 = 128;
+const RESERVED_DESCRIPTORS: u64 = 128;
 
 /// Disables core dumps, which would write this process's keys to disk.
 pub fn forbid_core_dumps() {

@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::hint::black_box;
 
 /// The growth, in bytes, that triggers the next preallocation.
-const STEP: usize = 64 << 10;
-/// The size of a preallocation. It covers one [`STEP`] plus allocator overhead, and stays below glibc's mmap and trim
+const STEP_BYTES: usize = 64 << 10;
+/// The size of a preallocation. It covers one [`STEP_BYTES`] plus allocator overhead, and stays below glibc's mmap and trim
 /// thresholds (128 KiB each).
-const AHEAD: usize = 112 << 10;
+const PREALLOCATION_BYTES: usize = 112 << 10;
 
 thread_local! {
     /// This thread's growth since its last preallocation. Thread-local, because glibc's arenas are.
@@ -22,10 +22,10 @@ thread_local! {
 /// cost is one malloc and one free.
 pub fn grown(bytes: usize) {
     let grown = GROWN.get() + bytes;
-    if grown < STEP {
+    if grown < STEP_BYTES {
         GROWN.set(grown);
     } else {
         GROWN.set(0);
-        drop(black_box(Vec::<u8>::with_capacity(AHEAD)));
+        drop(black_box(Vec::<u8>::with_capacity(PREALLOCATION_BYTES)));
     }
 }

@@ -83,12 +83,12 @@ struct Buckets {
     counts: [AtomicU64; BUCKETS],
     sum_us: AtomicU64,
     /// A ring of the latest samples, each stored as its bucket index plus one. Zero marks an empty slot.
-    last: [AtomicU8; LAST],
+    last: [AtomicU8; RECENT_SAMPLES],
     next: AtomicUsize,
 }
 
 /// The number of samples that [`Histogram::recent_median_us`] uses.
-const LAST: usize = 32;
+const RECENT_SAMPLES: usize = 32;
 
 impl Histogram {
     /// Counts one duration.
@@ -97,7 +97,7 @@ impl Histogram {
         let bucket = (64 - us.leading_zeros() as usize).min(BUCKETS - 1);
         self.0.counts[bucket].fetch_add(1, Relaxed);
         self.0.sum_us.fetch_add(us, Relaxed);
-        let place = self.0.next.fetch_add(1, Relaxed) % LAST;
+        let place = self.0.next.fetch_add(1, Relaxed) % RECENT_SAMPLES;
         self.0.last[place].store(bucket as u8 + 1, Relaxed);
     }
 
@@ -254,7 +254,7 @@ mod tests {
         assert_eq!(histogram.recent_median_us(), 0);
         (0..10_000).for_each(|_| histogram.record(Duration::from_micros(100)));
         assert_eq!(histogram.recent_median_us(), 128);
-        (0..LAST).for_each(|_| histogram.record(Duration::from_millis(100)));
+        (0..RECENT_SAMPLES).for_each(|_| histogram.record(Duration::from_millis(100)));
         assert_eq!((histogram.recent_median_us(), histogram.quantile_us(0.5)), (131_072, 128));
     }
 

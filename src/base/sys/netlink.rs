@@ -33,7 +33,7 @@ impl Netlink {
 
     fn open(protocol: Option<Protocol>) -> io::Result<Self> {
         let socket = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
-        set_socket_timeout(&socket, Timeout::Recv, Some(PATIENCE))?;
+        set_socket_timeout(&socket, Timeout::Recv, Some(RECEIVE_TIMEOUT))?;
         Ok(Self(socket))
     }
 
@@ -148,7 +148,7 @@ const MAX_DATAGRAM_BYTES: usize = 32_768;
 const DUMP_ATTEMPTS: usize = 5;
 /// The most notifications discarded in one call. A socket's buffer holds fewer.
 const MAX_NOTICES: usize = 4096;
-const PATIENCE: Duration = Duration::from_secs(5);
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {

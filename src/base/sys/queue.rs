@@ -30,17 +30,17 @@ pub struct Sender<T> {
     channel: Option<crossbeam_channel::Sender<T>>,
     capacity: usize,
     depth: Gauge,
-    bed: Arc<Bed>,
+    parker: Arc<Parker>,
 }
 
 impl<T> Clone for Sender<T> {
     fn clone(&self) -> Self {
-        self.bed.visitors.fetch_add(1, Ordering::SeqCst);
+        self.parker.senders.fetch_add(1, Ordering::SeqCst);
         Self {
             channel: self.channel.clone(),
             capacity: self.capacity,
             depth: self.depth.clone(),
-            bed: self.bed.clone(),
+            parker: self.parker.clone(),
         }
     }
 }
@@ -49,8 +49,8 @@ impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
         // Close the channel before the wake-up, so that the receiver notices when the last sender is gone.
         self.channel = None;
-        self.bed.visitors.fetch_sub(1, Ordering::SeqCst);
-        self.bed.wake();
+        self.parker.senders.fetch_sub(1, Ordering::SeqCst);
+        self.parker.wake();
     }
 }
 
@@ -59,20 +59,20 @@ impl<T> Sender<T> {
     /// receiving thread has stopped, and the sending thread will stop soon.
     pub fn try_send(&self, item: T) -> Result<(), Full<T>> {
         self.put(item)?;
-        self.bed.wake();
+        self.parker.wake();
         Ok(())
     }
 
     /// Like [`Self::try_send`], but does not wake the receiver.
     pub fn put(&self, item: T) -> Result<(), Full<T>> {
-        if self.bed.queued.fetch_add(1, Ordering::Relaxed) >= self.capacity {
-            self.bed.queued.fetch_sub(1, Ordering::Relaxed);
+        if self.parker.queued.fetch_add(1, Ordering::Relaxed) >= self.capacity {
+            self.parker.queued.fetch_sub(1, Ordering::Relaxed);
             return Err(Full(item));
         }
         self.depth.add(1);
         if self.channel().send(item).is_err() {
             // The receiver is gone, so the item was dropped.
-            self.bed.queued.fetch_sub(1, Ordering::Relaxed);
+            self.parker.queued.fetch_sub(1, Ordering::Relaxed);
             self.depth.sub(1);
         }
         Ok(())
@@ -80,12 +80,12 @@ impl<T> Sender<T> {
 
     /// Wakes the receiver, if it sleeps, after [`Self::put`].
     pub fn wake(&self) {
-        self.bed.wake();
+        self.parker.wake();
     }
 
     /// Returns a handle that can wake the receiver but cannot send.
     pub fn waker(&self) -> Waker {
-        Waker(self.bed.clone())
+        Waker(self.parker.clone())
     }
 
     /// Items queued now.
@@ -110,7 +110,7 @@ impl<T> Sender<T> {
 
 /// Wakes the receiver of a queue, and does not keep the queue open.
 #[derive(Clone, Debug)]
-pub struct Waker(Arc<Bed>);
+pub struct Waker(Arc<Parker>);
 
 impl Waker {
     /// Wakes the receiver if it is waiting.
@@ -125,7 +125,7 @@ impl Waker {
 pub struct Receiver<T> {
     channel: crossbeam_channel::Receiver<T>,
     depth: Gauge,
-    bed: Arc<Bed>,
+    parker: Arc<Parker>,
 }
 
 /// The result of waiting on a queue.
@@ -155,7 +155,7 @@ impl<T> Receiver<T> {
     }
 
     fn taken(&self) {
-        self.bed.queued.fetch_sub(1, Ordering::Relaxed);
+        self.parker.queued.fetch_sub(1, Ordering::Relaxed);
         self.depth.sub(1);
     }
 
@@ -171,18 +171,18 @@ impl<T> Receiver<T> {
 
     /// Whether all senders are gone, which tells the receiver to stop.
     pub fn is_closed(&self) -> bool {
-        self.bed.visitors.load(Ordering::SeqCst) == 0
+        self.parker.senders.load(Ordering::SeqCst) == 0
     }
 
     /// Waits for an item without removing it. Returns false if the queue is empty and all senders are gone.
     pub fn wait(&self) -> bool {
-        let look = || match self.channel.is_empty() {
+        let poll = || match self.channel.is_empty() {
             false => Some(true),
             // Check again, because the last sender may have sent an item just before it was dropped.
             true if self.is_closed() => Some(!self.channel.is_empty()),
             true => None,
         };
-        self.bed.sleep_until(None, look).unwrap_or(false)
+        self.parker.sleep_until(None, poll).unwrap_or(false)
     }
 
     /// Waits for an item; `None` once all senders are gone.
@@ -200,7 +200,7 @@ impl<T> Receiver<T> {
     }
 
     fn receive(&self, deadline: Option<Instant>) -> Received<T> {
-        let look = || match self.channel.try_recv() {
+        let poll = || match self.channel.try_recv() {
             Ok(item) => {
                 self.taken();
                 Some(Received::Item(item))
@@ -208,7 +208,7 @@ impl<T> Receiver<T> {
             Err(TryRecvError::Disconnected) => Some(Received::Closed),
             Err(TryRecvError::Empty) => None,
         };
-        self.bed.sleep_until(deadline, look).unwrap_or(Received::TimedOut)
+        self.parker.sleep_until(deadline, poll).unwrap_or(Received::TimedOut)
     }
 }
 
@@ -216,28 +216,28 @@ impl<T> Receiver<T> {
 pub fn bounded<T>(capacity: usize, depth: Gauge) -> (Sender<T>, Receiver<T>) {
     let (sender, receiver) = crossbeam_channel::unbounded();
     depth.set_limit(capacity as u64);
-    let bed = Arc::new(Bed { visitors: AtomicUsize::new(1), ..Bed::default() });
+    let parker = Arc::new(Parker { senders: AtomicUsize::new(1), ..Parker::default() });
     (
-        Sender { channel: Some(sender), capacity, depth: depth.clone(), bed: bed.clone() },
-        Receiver { channel: receiver, depth, bed },
+        Sender { channel: Some(sender), capacity, depth: depth.clone(), parker: parker.clone() },
+        Receiver { channel: receiver, depth, parker },
     )
 }
 
 /// Parks and unparks the single thread that waits on a queue or a [`Notifier`].
 #[derive(Debug, Default)]
-struct Bed {
+struct Parker {
     /// The number of live senders of the queue.
-    visitors: AtomicUsize,
+    senders: AtomicUsize,
     /// The number of queued items, including sends in progress.
     queued: AtomicUsize,
     asleep: AtomicBool,
     sleeper: Mutex<Option<Thread>>,
 }
 
-impl Bed {
-    /// Calls `look` until it returns a value, and parks between calls. Returns `None` at the deadline.
-    fn sleep_until<R>(&self, deadline: Option<Instant>, look: impl Fn() -> Option<R>) -> Option<R> {
-        if let Some(found) = look() {
+impl Parker {
+    /// Calls `poll` until it returns a value, and parks between calls. Returns `None` at the deadline.
+    fn sleep_until<R>(&self, deadline: Option<Instant>, poll: impl Fn() -> Option<R>) -> Option<R> {
+        if let Some(found) = poll() {
             return Some(found);
         }
         *self.sleeper.lock().expect("no code panics while it holds this lock") = Some(std::thread::current());
@@ -246,7 +246,7 @@ impl Bed {
             // `asleep`. The fences guarantee that at least one side sees the other's write.
             self.asleep.store(true, Ordering::SeqCst);
             fence(Ordering::SeqCst);
-            let found = look();
+            let found = poll();
             let left = deadline.map(|deadline| deadline.since(monotonic()));
             if found.is_some() || left.is_some_and(|left| left.is_zero()) {
                 self.asleep.store(false, Ordering::SeqCst);
@@ -306,60 +306,64 @@ impl<T> Latest<T> {
 /// Wakes a thread that reads several queues. A sender queues its item, then calls [`Notifier::ring`]. The woken thread
 /// checks every queue in its own order. Pending notifications coalesce into one wake-up.
 #[derive(Debug)]
-pub struct Notifier(Arc<BellState>);
+pub struct Notifier(Arc<NotifierState>);
 
 /// The waiting end of a [`Notifier`].
 #[derive(Debug)]
-pub struct Waiter(Arc<BellState>);
+pub struct Waiter(Arc<NotifierState>);
 
 /// The state that notifiers share with their waiter.
 #[derive(Debug)]
-struct BellState {
-    rung: AtomicBool,
+struct NotifierState {
+    notified: AtomicBool,
     /// The number of live notifiers.
-    bells: AtomicUsize,
-    bed: Bed,
+    notifiers: AtomicUsize,
+    parker: Parker,
 }
 
 /// Creates a connected [`Notifier`] and [`Waiter`].
 pub fn bell() -> (Notifier, Waiter) {
-    let belfry = Arc::new(BellState { rung: AtomicBool::new(false), bells: AtomicUsize::new(1), bed: Bed::default() });
-    (Notifier(belfry.clone()), Waiter(belfry))
+    let state = Arc::new(NotifierState {
+        notified: AtomicBool::new(false),
+        notifiers: AtomicUsize::new(1),
+        parker: Parker::default(),
+    });
+    (Notifier(state.clone()), Waiter(state))
 }
 
 impl Notifier {
     /// Wakes the waiter, or makes its next wait return at once.
     pub fn ring(&self) {
-        if !self.0.rung.swap(true, Ordering::SeqCst) {
-            self.0.bed.wake();
+        if !self.0.notified.swap(true, Ordering::SeqCst) {
+            self.0.parker.wake();
         }
     }
 }
 
 impl Clone for Notifier {
     fn clone(&self) -> Self {
-        self.0.bells.fetch_add(1, Ordering::SeqCst);
+        self.0.notifiers.fetch_add(1, Ordering::SeqCst);
         Self(self.0.clone())
     }
 }
 
 impl Drop for Notifier {
     fn drop(&mut self) {
-        self.0.bells.fetch_sub(1, Ordering::SeqCst);
-        self.0.bed.wake();
+        self.0.notifiers.fetch_sub(1, Ordering::SeqCst);
+        self.0.parker.wake();
     }
 }
 
 impl Waiter {
     /// Waits for a notification or for `deadline`. Returns false once all notifiers are gone.
     pub fn wait_until(&self, deadline: Instant) -> bool {
-        let BellState { rung, bells, bed } = &*self.0;
-        let heard = || {
-            let rung = rung.swap(false, Ordering::SeqCst);
-            let gone = bells.load(Ordering::SeqCst) == 0;
-            (rung || gone).then_some(rung || !gone)
+        let NotifierState { notified, notifiers, parker } = &*self.0;
+        let poll = || {
+            let notified = notified.swap(false, Ordering::SeqCst);
+            let gone = notifiers.load(Ordering::SeqCst) == 0;
+            (notified || gone).then_some(notified || !gone)
         };
-        bed.sleep_until(Some(deadline), heard).unwrap_or(true)
+        parker.sleep_until(Some(deadline), poll).unwrap_or(true)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-use super::rate_limiter::{MAX_MANAGERS_UNDER_WAY as MAX_MANAGERS_COMING, MAX_UNDER_WAY as MAX_COMING, under_way};
+use super::rate_limiter::{MAX_UNFINISHED_MANAGERS, MAX_UNFINISHED_WORKERS, unfinished_joins};
 use super::{is_complete, renewed, sign, signer};
 use crate::base::codec::digest128;
 use crate::base::pki;
@@ -42,9 +42,9 @@ pub struct GarbageCollector {
     /// The objects with a change in flight, by effect token.
     under_way: BTreeMap<u64, (Kind, ObjectId)>,
     next_token: u64,
-    looked_ms: Option<u64>,
+    last_pass_ms: Option<u64>,
     /// The time of the last pass that covered all objects.
-    walked_ms: Option<u64>,
+    last_full_pass_ms: Option<u64>,
     /// The time of the first pass, which counts as the start of the term.
     pub(super) begun_ms: u64,
     due_ms: Option<u64>,
@@ -58,7 +58,7 @@ pub type Skew = Arc<AtomicI64>;
 
 /// The conditions that apply to all objects in one pass.
 #[derive(Clone, Copy)]
-struct Now {
+struct Pass {
     ms: u64,
     /// The time of the last complete pass, or else the start of the term.
     before_ms: u64,
@@ -81,24 +81,24 @@ impl std::fmt::Debug for GarbageCollector {
 impl GarbageCollector {
     /// Creates the loop. `entropy` provides the serial numbers of certificates.
     pub fn new(entropy: Box<dyn Entropy + Send>, skew: Skew) -> Self {
-        let (looked_ms, begun_ms, due_ms) = (None, u64::MAX, None);
+        let (last_pass_ms, begun_ms, due_ms) = (None, u64::MAX, None);
         Self {
             entropy,
             skew,
             under_way: BTreeMap::new(),
             next_token: 0,
-            looked_ms,
-            walked_ms: None,
+            last_pass_ms,
+            last_full_pass_ms: None,
             begun_ms,
             due_ms,
             waits: BTreeMap::new(),
         }
     }
 
-    fn look(&mut self, now_ms: u64, state: &State) -> Vec<Effect> {
+    fn run_pass(&mut self, now_ms: u64, state: &State) -> Vec<Effect> {
         // A pass scans all nodes, so limit how often it runs. The interval grows with the number of nodes.
-        let pause_ms = LOOK_EVERY_MS.max(state.count(Kind::Node) as u64 / NODES_PER_MS);
-        if let Some(looked) = self.looked_ms
+        let pause_ms = MIN_INTERVAL_MS.max(state.count(Kind::Node) as u64 / NODES_PER_MS);
+        if let Some(looked) = self.last_pass_ms
             && let next = looked.saturating_add(pause_ms)
             && (looked..next).contains(&now_ms)
         {
@@ -106,22 +106,22 @@ impl GarbageCollector {
             return Vec::new();
         }
         self.begun_ms = self.begun_ms.min(now_ms);
-        self.looked_ms = Some(now_ms);
-        let before_ms = self.walked_ms.unwrap_or(self.begun_ms);
+        self.last_pass_ms = Some(now_ms);
+        let before_ms = self.last_full_pass_ms.unwrap_or(self.begun_ms);
         self.waits.retain(|(kind, id), _| state.get(*kind, *id).is_some());
         self.due_ms = None;
         let Some(cluster) = state.cluster() else { return Vec::new() };
-        let [workers, managers] = under_way(state);
-        let (crowded, many_managers) = (workers >= MAX_COMING / 2, managers >= MAX_MANAGERS_COMING / 2);
-        let now = Now { ms: now_ms, before_ms, can_sign: signer(cluster).is_ok(), crowded, many_managers };
+        let [workers, managers] = unfinished_joins(state);
+        let (crowded, many_managers) = (workers >= MAX_UNFINISHED_WORKERS / 2, managers >= MAX_UNFINISHED_MANAGERS / 2);
+        let now = Pass { ms: now_ms, before_ms, can_sign: signer(cluster).is_ok(), crowded, many_managers };
         let mut effects = Vec::new();
         for stored in state.iter(Kind::Node).chain(state.iter(Kind::Token)) {
-            let place = (stored.object.kind(), stored.object.id());
-            if self.under_way.len() >= MAX_UNDER_WAY {
-                self.look_by(now_ms.saturating_add(pause_ms));
+            let key = (stored.object.kind(), stored.object.id());
+            if self.under_way.len() >= MAX_IN_FLIGHT {
+                self.schedule_pass(now_ms.saturating_add(pause_ms));
                 return effects;
             }
-            if self.under_way.values().any(|other| *other == place) {
+            if self.under_way.values().any(|other| *other == key) {
                 continue;
             }
             let step = match &stored.object {
@@ -130,17 +130,17 @@ impl GarbageCollector {
                 _ => None,
             };
             if let Some(operations) = step {
-                let change = change(state, place, operations, now_ms);
+                let change = change(state, key, operations, now_ms);
                 self.next_token += 1;
-                self.under_way.insert(self.next_token, place);
+                self.under_way.insert(self.next_token, key);
                 effects.push(Effect::Propose { token: self.next_token, change });
             }
         }
-        self.walked_ms = Some(now_ms);
+        self.last_full_pass_ms = Some(now_ms);
         effects
     }
 
-    fn node(&mut self, state: &State, cluster: &Cluster, node: &Node, now: Now) -> Option<Vec<Operation>> {
+    fn node(&mut self, state: &State, cluster: &Cluster, node: &Node, now: Pass) -> Option<Vec<Operation>> {
         let now_ms = now.ms;
         let waits = matches!(node.certificate.state, IssuanceState::Pending | IssuanceState::Renew);
         if waits && now.can_sign && node.spec.membership == MembershipState::Accepted {
@@ -154,7 +154,7 @@ impl GarbageCollector {
             return None;
         }
         let is_pending = node.spec.membership == MembershipState::Pending;
-        let patience_ms = match (waits, now.crowded && node.role == Role::Worker) {
+        let timeout_ms = match (waits, now.crowded && node.role == Role::Worker) {
             (true, false) if is_pending && !(now.many_managers && node.role == Role::Manager) => PENDING_JOIN_MS,
             (true, false) => WAITING_JOIN_MS,
             (true, true) | (false, false) => SIGNED_JOIN_MS,
@@ -163,7 +163,7 @@ impl GarbageCollector {
         // Restart the timeout when the certificate is issued, however long the node waited for it.
         let since = if waits { node.meta.created_at } else { node.meta.updated_at };
         let since_ms = self.wait_began_ms((Kind::Node, id), since, now);
-        let at_ms = since_ms.saturating_add(patience_ms).max(self.begun_ms.saturating_add(RETURN_MS));
+        let at_ms = since_ms.saturating_add(timeout_ms).max(self.begun_ms.saturating_add(TERM_GRACE_MS));
         self.remove_at(at_ms, now_ms, || {
             info!("removing node {}: it requested a certificate and never connected", node.id);
             // Revoke a manager's certificate, or its holder could pass for a newly joined manager.
@@ -190,15 +190,15 @@ impl GarbageCollector {
         }
     }
 
-    fn token(&mut self, cluster: &Cluster, token: &Token, now: Now) -> Option<Vec<Operation>> {
-        let (now_ms, place) = (now.ms, (Kind::Token, token.id));
+    fn token(&mut self, cluster: &Cluster, token: &Token, now: Pass) -> Option<Vec<Operation>> {
+        let (now_ms, key) = (now.ms, (Kind::Token, token.id));
         let at_ms = match (token.expires_at, token.uses_left) {
             _ if token.root_digest != cluster.root_ca.digest => 0,
-            (_, Some(0)) => self.wait_began_ms(place, token.meta.updated_at, now).saturating_add(ENDED_TOKEN_MS),
+            (_, Some(0)) => self.wait_began_ms(key, token.meta.updated_at, now).saturating_add(ENDED_TOKEN_MS),
             // Keep the token for a full day: if our clock is fast and gets corrected, the token is valid again.
-            (Some(end), _) if end.0 <= now_ms => self.wait_began_ms(place, end, now).saturating_add(ENDED_TOKEN_MS),
+            (Some(end), _) if end.0 <= now_ms => self.wait_began_ms(key, end, now).saturating_add(ENDED_TOKEN_MS),
             (Some(end), _) => {
-                self.waits.remove(&place);
+                self.waits.remove(&key);
                 end.0.saturating_add(ENDED_TOKEN_MS)
             }
             (None, _) => return None,
@@ -210,9 +210,9 @@ impl GarbageCollector {
     /// Returns the start, by the current clock, of a timeout that counts from the timestamp `stored`.
     ///
     /// `stored` may come from a wrong clock. The previous pass did not see it, so it is clamped to the time since then.
-    fn wait_began_ms(&mut self, place: (Kind, ObjectId), stored: Timestamp, now: Now) -> u64 {
+    fn wait_began_ms(&mut self, key: (Kind, ObjectId), stored: Timestamp, now: Pass) -> u64 {
         let found = (stored, stored.0.max(now.before_ms).min(now.ms));
-        let wait = self.waits.entry(place).or_insert(found);
+        let wait = self.waits.entry(key).or_insert(found);
         if wait.0 != stored {
             *wait = found;
         }
@@ -228,11 +228,11 @@ impl GarbageCollector {
         if at_ms <= now_ms {
             return Some(remove());
         }
-        self.look_by(at_ms);
+        self.schedule_pass(at_ms);
         None
     }
 
-    fn look_by(&mut self, at_ms: u64) {
+    fn schedule_pass(&mut self, at_ms: u64) {
         self.due_ms = Some(self.due_ms.map_or(at_ms, |due| due.min(at_ms)));
     }
 }
@@ -248,12 +248,12 @@ impl LeaderLoop for GarbageCollector {
 
     fn step(&mut self, now_ms: u64, event: Event<'_>) -> Vec<Effect> {
         match event {
-            Event::Look { state, .. } => self.look(now_ms, state),
+            Event::Look { state, .. } => self.run_pass(now_ms, state),
             Event::Outcome { token, result } => {
                 let about = self.under_way.remove(&token);
                 if !matches!(result, Ended::Committed(_)) {
                     debug!("a clean-up of {about:?} ended with {result:?}");
-                    self.look_by(now_ms.saturating_add(RETRY_MS));
+                    self.schedule_pass(now_ms.saturating_add(RETRY_MS));
                 }
                 Vec::new()
             }
@@ -261,9 +261,13 @@ impl LeaderLoop for GarbageCollector {
     }
 
     fn clock_stepped(&mut self, by_ms: i64) {
-        let begun_ms = self.looked_ms.is_some().then_some(&mut self.begun_ms);
+        let begun_ms = self.last_pass_ms.is_some().then_some(&mut self.begun_ms);
         let waits = self.waits.values_mut().map(|(_, began_ms)| began_ms);
-        for at_ms in waits.chain(begun_ms).chain(&mut self.looked_ms).chain(&mut self.walked_ms).chain(&mut self.due_ms)
+        for at_ms in waits
+            .chain(begun_ms)
+            .chain(&mut self.last_pass_ms)
+            .chain(&mut self.last_full_pass_ms)
+            .chain(&mut self.due_ms)
         {
             *at_ms = at_ms.saturating_add_signed(by_ms);
         }
@@ -288,7 +292,7 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// No node is removed during this period at the start of a term. After a shutdown of the whole swarm, other machines
 /// may boot later than the leader.
-pub const RETURN_MS: u64 = 5 * 60_000;
+pub const TERM_GRACE_MS: u64 = 5 * 60_000;
 
 /// The join timeout once the certificate is issued. A node normally connects at once, and an hour gives an operator
 /// time to fix the network.
@@ -307,7 +311,7 @@ pub const CROWDED_JOIN_MS: u64 = 2 * 60_000;
 pub const ENDED_TOKEN_MS: u64 = 24 * HOUR_MS;
 
 /// The minimum interval between passes, so that one pass handles many changes.
-const LOOK_EVERY_MS: u64 = 500;
+const MIN_INTERVAL_MS: u64 = 500;
 
 /// Scales the interval between passes: 100,000 nodes are scanned every 5 s.
 const NODES_PER_MS: u64 = 20;
@@ -316,4 +320,4 @@ const NODES_PER_MS: u64 = 20;
 const RETRY_MS: u64 = 5000;
 
 /// The maximum number of changes in flight. The next pass handles the remaining objects.
-const MAX_UNDER_WAY: usize = 32;
+const MAX_IN_FLIGHT: usize = 32;

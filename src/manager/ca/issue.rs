@@ -126,8 +126,8 @@ fn renew(
     pki::check_request(&request.csr)?;
     // A node that presents a valid certificate has completed its join, even if it never reported that. Record this, or
     // the node would count as an unfinished join and eventually be removed.
-    let has_come = !expired && before.reported_issuer.is_empty();
-    let reported_issuer = if has_come { &before.issuer } else { &before.reported_issuer }.clone();
+    let completes_join = !expired && before.reported_issuer.is_empty();
+    let reported_issuer = if completes_join { &before.issuer } else { &before.reported_issuer }.clone();
     let certificate = match sign(cluster, node.id, node.role, &request.csr, signing_ms, entropy) {
         Ok(signed) => Certificate { reported_issuer, ..signed },
         Err(why) if is_repeated && waits => return Err(not_issued(node.id, &why.message)),

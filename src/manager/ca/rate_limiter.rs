@@ -16,26 +16,26 @@ pub struct RateLimiter {
     /// The available join permits, in thousandths.
     permits: u64,
     /// When `permits` was last refilled.
-    counted_ms: u64,
+    refilled_ms: u64,
     /// The unfinished joins of workers and of managers: the last count from the store, plus admissions since.
-    under_way: [usize; 2],
+    unfinished_joins: [usize; 2],
     /// When the unfinished joins were last counted, if ever.
-    looked_ms: Option<u64>,
+    scanned_ms: Option<u64>,
     /// A token bucket for each node that wrote recently: its permits in thousandths, and the time of its last refill.
     pub(super) writers: BTreeMap<NodeId, (u64, u64)>,
     /// When idle nodes were last pruned from `writers`.
-    forgot_ms: u64,
+    pruned_ms: u64,
 }
 
 impl Default for RateLimiter {
     fn default() -> Self {
         Self {
             permits: BURST * 1000,
-            counted_ms: 0,
-            under_way: [0, 0],
-            looked_ms: None,
+            refilled_ms: 0,
+            unfinished_joins: [0, 0],
+            scanned_ms: None,
             writers: BTreeMap::new(),
-            forgot_ms: 0,
+            pruned_ms: 0,
         }
     }
 }
@@ -46,8 +46,8 @@ impl RateLimiter {
     /// # Errors
     /// `ResourceExhausted` if a limit is reached. No permit is consumed, and the node may retry.
     pub fn admit(&mut self, state: &State, role: Role, now_ms: u64) -> Result<(), Status> {
-        let passed_ms = now_ms.saturating_sub(self.counted_ms);
-        self.counted_ms = self.counted_ms.max(now_ms);
+        let passed_ms = now_ms.saturating_sub(self.refilled_ms);
+        self.refilled_ms = self.refilled_ms.max(now_ms);
         self.permits = self.permits.saturating_add(passed_ms.saturating_mul(PER_SECOND)).min(BURST * 1000);
         if self.permits < 1000 {
             let message = format!("more than {PER_SECOND} nodes a second ask to join");
@@ -55,21 +55,21 @@ impl RateLimiter {
                 Status::new(Code::ResourceExhausted, message).with_hint(format!("try again in a moment; {LEAKED}"))
             );
         }
-        if self.looked_ms.is_none_or(|looked| now_ms.saturating_sub(looked) >= LOOK_MS) {
-            self.looked_ms = Some(now_ms);
-            self.under_way = under_way(state);
+        if self.scanned_ms.is_none_or(|scanned| now_ms.saturating_sub(scanned) >= SCAN_INTERVAL_MS) {
+            self.scanned_ms = Some(now_ms);
+            self.unfinished_joins = unfinished_joins(state);
         }
-        let (place, most) = place(role);
-        if self.under_way[place] >= most {
+        let (place, limit) = place(role);
+        if self.unfinished_joins[place] >= limit {
             let message =
-                format!("{most} {}s have asked to join and have not connected: no more are admitted", role.name());
+                format!("{limit} {}s have asked to join and have not connected: no more are admitted", role.name());
             let after =
                 if role == Role::Worker { "two minutes" } else { "an hour, or a day if they wait for approval" };
             let hint = format!("such nodes are removed after {after}; {LEAKED}");
             return Err(Status::new(Code::ResourceExhausted, message).with_hint(hint));
         }
         self.permits -= 1000;
-        self.under_way[place] += 1;
+        self.unfinished_joins[place] += 1;
         Ok(())
     }
 
@@ -83,9 +83,9 @@ impl RateLimiter {
             let more = now_ms.saturating_sub(at).saturating_mul(1000) / NODE_REFILL_MS;
             permits.saturating_add(more).min(NODE_BURST * 1000)
         };
-        if self.writers.len() >= MAX_WRITERS && now_ms.saturating_sub(self.forgot_ms) >= NODE_REFILL_MS {
+        if self.writers.len() >= MAX_WRITERS && now_ms.saturating_sub(self.pruned_ms) >= NODE_REFILL_MS {
             // A full bucket needs no entry. Pruning scans the whole map, so it runs only periodically.
-            self.forgot_ms = now_ms;
+            self.pruned_ms = now_ms;
             self.writers.retain(|_, writer| left(*writer) < NODE_BURST * 1000);
         }
         let permits = self.writers.get(&node).map_or(NODE_BURST * 1000, |writer| left(*writer));
@@ -103,7 +103,7 @@ impl RateLimiter {
 }
 
 /// Counts the unfinished joins of workers and of managers.
-pub(super) fn under_way(state: &State) -> [usize; 2] {
+pub(super) fn unfinished_joins(state: &State) -> [usize; 2] {
     let mut count = [0, 0];
     for stored in state.iter(Kind::Node) {
         if let Object::Node(node) = &stored.object
@@ -118,8 +118,8 @@ pub(super) fn under_way(state: &State) -> [usize; 2] {
 /// The role's index in the array of unfinished joins, and its limit.
 const fn place(role: Role) -> (usize, usize) {
     match role {
-        Role::Worker => (0, MAX_UNDER_WAY),
-        Role::Manager => (1, MAX_MANAGERS_UNDER_WAY),
+        Role::Worker => (0, MAX_UNFINISHED_WORKERS),
+        Role::Manager => (1, MAX_UNFINISHED_MANAGERS),
     }
 }
 
@@ -129,15 +129,15 @@ const LEAKED: &str = "if a token leaked, `skep token rotate` on a manager replac
 const BURST: u64 = 500;
 
 /// The sustained join rate: about as many nodes as one core can sign for and connect. Only a valid token consumes a
-/// permit, and [`MAX_UNDER_WAY`] limits the unfinished joins that a leaked token can create.
+/// permit, and [`MAX_UNFINISHED_WORKERS`] limits the unfinished joins that a leaked token can create.
 const PER_SECOND: u64 = 1000;
 
 /// The maximum number of unfinished worker joins. Each takes about 2 KiB.
-pub const MAX_UNDER_WAY: usize = 2000;
+pub const MAX_UNFINISHED_WORKERS: usize = 2000;
 
 /// The maximum number of unfinished manager joins. It is lower, because removing one stores a revocation until its
 /// certificate expires. No working swarm has this many managers.
-pub const MAX_MANAGERS_UNDER_WAY: usize = 100;
+pub const MAX_UNFINISHED_MANAGERS: usize = 100;
 
 /// The capacity of a node's write bucket: enough for several root rotations or role changes in quick succession.
 const NODE_BURST: u64 = 30;
@@ -149,4 +149,4 @@ const NODE_REFILL_MS: u64 = 2000;
 const MAX_WRITERS: usize = 4096;
 
 /// The minimum interval between counts of unfinished joins, because counting scans all nodes.
-const LOOK_MS: u64 = 1000;
+const SCAN_INTERVAL_MS: u64 = 1000;

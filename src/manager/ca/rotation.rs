@@ -33,7 +33,7 @@ pub struct Rotation {
     /// The changes in flight, by effect token: the node asked to renew, or `None` for completing the rotation.
     under_way: BTreeMap<u64, Option<NodeId>>,
     next_token: u64,
-    next_look_ms: Option<u64>,
+    next_pass_ms: Option<u64>,
 }
 
 impl LeaderLoop for Rotation {
@@ -47,31 +47,31 @@ impl LeaderLoop for Rotation {
 
     fn step(&mut self, now_ms: u64, event: Event<'_>) -> Vec<Effect> {
         match event {
-            Event::Look { state, .. } => self.look(now_ms, state),
+            Event::Look { state, .. } => self.reconcile(now_ms, state),
             Event::Outcome { token, .. } => {
                 // The outcome does not matter, because the next pass finds any remaining work in the store.
                 self.under_way.remove(&token);
                 let soon = now_ms.saturating_add(RETRY_MS);
-                self.next_look_ms = Some(self.next_look_ms.map_or(soon, |at| at.min(soon)));
+                self.next_pass_ms = Some(self.next_pass_ms.map_or(soon, |at| at.min(soon)));
                 Vec::new()
             }
         }
     }
 
     fn clock_stepped(&mut self, by_ms: i64) {
-        for at_ms in self.stuck.values_mut().chain([&mut self.next_batch_ms]).chain(&mut self.next_look_ms) {
+        for at_ms in self.stuck.values_mut().chain([&mut self.next_batch_ms]).chain(&mut self.next_pass_ms) {
             *at_ms = at_ms.saturating_add_signed(by_ms);
         }
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        self.next_look_ms
+        self.next_pass_ms
     }
 }
 
 impl Rotation {
-    fn look(&mut self, now_ms: u64, state: &State) -> Vec<Effect> {
-        self.next_look_ms = None;
+    fn reconcile(&mut self, now_ms: u64, state: &State) -> Vec<Effect> {
+        self.next_pass_ms = None;
         // Cap the delay, in case the clock was set back.
         self.next_batch_ms = self.next_batch_ms.min(now_ms.saturating_add(BATCH_PAUSE_MS));
         let rotating = state.cluster().and_then(|cluster| Some((cluster, cluster.root_ca.rotation.as_ref()?)));
@@ -83,11 +83,11 @@ impl Rotation {
         if progress.waiting.is_empty() {
             return self.end(now_ms, state, cluster, rotation);
         }
-        self.tell(now_ms, state, rotation, &progress)
+        self.request_renewals(now_ms, state, rotation, &progress)
     }
 
     /// Asks the next batch of nodes to renew their certificates.
-    fn tell(
+    fn request_renewals(
         &mut self,
         now_ms: u64,
         state: &State,
@@ -112,7 +112,7 @@ impl Rotation {
         for id in stuck_now {
             self.stuck.entry(id).or_insert(now_ms);
         }
-        let (mut effects, mut told) = (Vec::new(), 0);
+        let (mut effects, mut asked) = (Vec::new(), 0);
         for (id, standing) in behind() {
             let due_ms = match standing {
                 Standing::NotAsked => now_ms,
@@ -125,13 +125,13 @@ impl Rotation {
                 continue;
             }
             let due_ms = due_ms.max(self.next_batch_ms);
-            if due_ms > now_ms || told == BATCH_NODES {
-                let at = due_ms.max(if told > 0 { now_ms.saturating_add(BATCH_PAUSE_MS) } else { 0 });
-                self.next_look_ms = Some(self.next_look_ms.map_or(at, |earlier| earlier.min(at)));
+            if due_ms > now_ms || asked == BATCH_NODES {
+                let at = due_ms.max(if asked > 0 { now_ms.saturating_add(BATCH_PAUSE_MS) } else { 0 });
+                self.next_pass_ms = Some(self.next_pass_ms.map_or(at, |earlier| earlier.min(at)));
                 continue;
             }
             let Some(node) = node(state, *id) else { continue };
-            told += 1;
+            asked += 1;
             self.stuck.remove(id);
             let mut node = node.clone();
             let version = node.meta.version;
@@ -139,7 +139,7 @@ impl Rotation {
             let change_id = change_id(state, &[b"node", &id.0.to_le_bytes(), &version.0.to_le_bytes()]);
             effects.push(self.propose(now_ms, state, change_id, Object::Node(Box::new(node)), Some(*id)));
         }
-        if told > 0 {
+        if asked > 0 {
             self.next_batch_ms = now_ms.saturating_add(BATCH_PAUSE_MS);
         }
         effects

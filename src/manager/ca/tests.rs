@@ -71,19 +71,19 @@ impl Swarm {
     fn ask_as(&mut self, caller: &Caller, request: &IssueRequest, change: u128, now_ms: u64) -> Result<NodeId, Status> {
         let request = IssueRequest { change: ChangeId(change), ..request.clone() };
         let entropy = &mut SeededEntropy::new(change as u64);
-        let mut wish = None;
+        let mut permitted = None;
         let permit: Permit<'_> = &mut |asked| {
-            assert_eq!(wish.replace(asked), None, "one permit is enough");
+            assert_eq!(permitted.replace(asked), None, "one permit is enough");
             Ok(())
         };
         match issue(&self.state, caller, &request, now_ms, entropy, permit)? {
             Decision::Have(node_id) => {
-                assert_eq!(wish, None);
+                assert_eq!(permitted, None);
                 Ok(node_id)
             }
             Decision::Propose(change) => {
                 let node_id = subject(&self.state, caller, &request);
-                match wish {
+                match permitted {
                     Some(IssueKind::Newcomer(_)) => assert!(node_of(&self.state, node_id).is_none()),
                     Some(IssueKind::Renewal(node)) => assert!(node == node_id && node_of(&self.state, node).is_some()),
                     None => panic!("it was not asked whether this is permitted"),
@@ -193,7 +193,7 @@ fn a_newcomer_joins_with_nothing_but_a_token() {
 }
 
 /// Performs a TLS handshake with `manager`, optionally as `identity`, and returns the caller that the manager sees.
-fn met_by(manager: &NodeIdentity, identity: Option<&NodeIdentity>, root_pem: &str, now_ms: u64) -> Caller {
+fn handshake(manager: &NodeIdentity, identity: Option<&NodeIdentity>, root_pem: &str, now_ms: u64) -> Caller {
     let client = pki::client_config(identity, pki::Trust::Roots(root_pem.to_owned())).unwrap();
     let mut client = rustls::ClientConnection::new(client, pki::manager_name()).unwrap();
     let mut server = rustls::ServerConnection::new(pki::server_config(manager, root_pem).unwrap()).unwrap();
@@ -221,7 +221,7 @@ fn a_worker_token_makes_a_worker_that_connects_and_may_not_write() {
     let now_ms = crate::base::sys::time::wall_ms();
     let (mut swarm, manager) = Swarm::founded_at(now_ms);
     let root_pem = swarm.root_pem();
-    let stranger = met_by(&manager, None, &root_pem, now_ms);
+    let stranger = handshake(&manager, None, &root_pem, now_ms);
     assert_eq!(stranger, Caller::Anonymous);
     routes::check(Call::Issue, &stranger).unwrap();
 
@@ -232,16 +232,16 @@ fn a_worker_token_makes_a_worker_that_connects_and_may_not_write() {
     let (chain, _) = swarm.chain_of(node_id);
     let worker = NodeIdentity::new(&chain, key()).unwrap();
 
-    let caller = met_by(&manager, Some(&worker), &root_pem, now_ms);
+    let caller = handshake(&manager, Some(&worker), &root_pem, now_ms);
     assert_eq!(caller, Caller::Node { node_id, role: Role::Worker, cluster_id: CLUSTER, expired: false });
     check_refusal(routes::check(Call::Write, &caller), Code::PermissionDenied, "the caller is a worker");
     routes::check(Call::CertificateStatus, &caller).unwrap();
 }
 
 /// An entropy source that panics when used, to prove that nothing is signed.
-struct Unsigned;
+struct PanickingEntropy;
 
-impl Entropy for Unsigned {
+impl Entropy for PanickingEntropy {
     fn fill(&mut self, _: &mut [u8]) {
         panic!("something is signed");
     }
@@ -252,7 +252,7 @@ fn the_change_creates_an_accepted_node_and_nothing_else() {
     let (swarm, _) = Swarm::founded();
     let request = request(&swarm.tokens().worker);
     let refused = || Err(Status::new(Code::ResourceExhausted, "not now"));
-    let decision = issue(&swarm.state, &Caller::Anonymous, &request, NOW_MS, &mut Unsigned, &mut |_| refused());
+    let decision = issue(&swarm.state, &Caller::Anonymous, &request, NOW_MS, &mut PanickingEntropy, &mut |_| refused());
     assert_eq!(decision, Err(refused().unwrap_err()));
     let decision =
         issue(&swarm.state, &Caller::Anonymous, &request, NOW_MS, &mut SeededEntropy::new(3), &mut |_| Ok(()));

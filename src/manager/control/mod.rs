@@ -107,12 +107,12 @@ impl Feed {
 /// The maximum number of concurrent backups on one manager. Each holds its own snapshot of the store.
 const MAX_BACKUPS: usize = 2;
 /// The most bytes of changes offered to idle streams at once. A stream that lags further polls the event ring itself.
-const NEWS_BYTES: u64 = 2 * WAITING_BYTES;
+const MAX_OFFERED_BYTES: u64 = 2 * MAX_DEFERRED_BYTES;
 /// Changes may accumulate in the event ring up to this size before they are offered to idle streams.
-const WAITING_BYTES: u64 = 256 << 10;
+const MAX_DEFERRED_BYTES: u64 = 256 << 10;
 /// The smallest event ring in which changes may accumulate. One more write must not evict them, and an update takes up
 /// to three times the object's size: twice for the new version, and once for the old.
-const ROOMY_BYTES: u64 = WAITING_BYTES + 3 * MAX_CHANGE_BYTES as u64;
+const MIN_RING_BYTES: u64 = MAX_DEFERRED_BYTES + 3 * MAX_CHANGE_BYTES as u64;
 /// The encoded size of an [`Answer::Written`]: version, variant, id and revision.
 const WRITTEN_BYTES: usize = 1 + 4 + 16 + 8;
 
@@ -165,13 +165,13 @@ pub struct Control {
     /// Each running backup holds a clone, so the reference count gives their number.
     backups: Arc<()>,
     /// The last revision that was offered to idle streams.
-    looked_at: Revision,
+    last_offered: Revision,
 }
 
 impl Control {
     /// A service over `store`.
     pub fn new(store: Arc<Store>, context: Context) -> Self {
-        Self { store, context, backups: Arc::new(()), looked_at: Revision(0) }
+        Self { store, context, backups: Arc::new(()), last_offered: Revision(0) }
     }
 
     /// The store that the service reads.
@@ -302,12 +302,12 @@ impl Control {
     /// With `may_wait`, returns `None` while the changes are small and safe from eviction. Batching saves time, because
     /// checking a thousand watchers costs about the same for a few changes as for many.
     pub fn news(&mut self, may_wait: bool) -> Option<RecentChanges> {
-        let news = self.store.news(self.looked_at, NEWS_BYTES);
-        let is_little = || news.bytes_after(self.looked_at).is_some_and(|bytes| bytes < WAITING_BYTES);
-        if may_wait && is_little() && self.store.ring_bytes() >= ROOMY_BYTES {
+        let news = self.store.news(self.last_offered, MAX_OFFERED_BYTES);
+        let is_little = || news.bytes_after(self.last_offered).is_some_and(|bytes| bytes < MAX_DEFERRED_BYTES);
+        if may_wait && is_little() && self.store.ring_bytes() >= MIN_RING_BYTES {
             return None;
         }
-        self.looked_at = news.revision();
+        self.last_offered = news.revision();
         Some(news)
     }
 

@@ -32,7 +32,7 @@ pub(super) fn update(
         let status = Status::new(Code::InvalidArgument, "no change was given");
         return Err(Reject::Invalid(status.with_hint("`skep node update --help` lists what can be changed")));
     }
-    let mut node = of(stored)?.clone();
+    let mut node = as_node(stored)?.clone();
     let name = refusal::name(state, Kind::Node, node.id.into());
     if node.spec.membership == MembershipState::Leaving {
         let status = Status::new(Code::FailedPrecondition, format!("node {name} is being removed"));
@@ -40,7 +40,7 @@ pub(super) fn update(
     }
     let mut operations = Vec::new();
     if role == Some(Role::Worker) && node.spec.desired_role == Role::Manager {
-        operations.extend(guard(state, &node, "demote", reachable)?);
+        operations.extend(check_quorum_without(state, &node, "demote", reachable)?);
     }
     let is_outdated = node.description.feature_level().is_some_and(|level| level < state.feature_level());
     if role == Some(Role::Manager) && node.spec.desired_role == Role::Worker && is_outdated {
@@ -65,7 +65,7 @@ pub(super) fn remove(
     force: bool,
     reachable: &[NodeId],
 ) -> Result<Vec<Operation>, Reject> {
-    let node = of(stored)?;
+    let node = as_node(stored)?;
     let name = refusal::name(state, Kind::Node, node.id.into());
     let is_member = state.member_of(node.id).is_some();
     if !force && is_member {
@@ -96,7 +96,7 @@ pub(super) fn remove(
     }
     let mut operations = Vec::new();
     if node.spec.desired_role == Role::Manager {
-        operations.extend(guard(state, node, "remove", reachable)?);
+        operations.extend(check_quorum_without(state, node, "remove", reachable)?);
     }
     let mut node = node.clone();
     (node.spec.desired_role, node.spec.membership) = (Role::Worker, MembershipState::Leaving);
@@ -107,7 +107,12 @@ pub(super) fn remove(
 /// Checks that the swarm keeps a manager and a reachable majority without `node`.
 ///
 /// Returns a version condition on one remaining manager. The change then fails if that manager is demoted concurrently.
-fn guard(state: &State, node: &Node, attempted: &str, reachable: &[NodeId]) -> Result<Option<Operation>, Reject> {
+fn check_quorum_without(
+    state: &State,
+    node: &Node,
+    attempted: &str,
+    reachable: &[NodeId],
+) -> Result<Option<Operation>, Reject> {
     let Some(Member { role: MemberRole::Voter, .. }) = state.member_of(node.id) else { return Ok(None) };
     let others = || state.members().values().filter(|m| m.role == MemberRole::Voter && m.node_id != node.id);
     let stays = |member: &Member| {
@@ -137,7 +142,7 @@ fn guard(state: &State, node: &Node, attempted: &str, reachable: &[NodeId]) -> R
     Ok(Some(Operation::Require { kind: Kind::Node, id: witness.into(), expect }))
 }
 
-fn of(stored: &Stored) -> Result<&Node, Reject> {
+fn as_node(stored: &Stored) -> Result<&Node, Reject> {
     match &stored.object {
         Object::Node(node) => Ok(node),
         _ => Err(Reject::Invalid(Status::new(Code::Internal, "the object found is not a node"))),

@@ -17,12 +17,12 @@ use super::{Context, encode, filter, redact, refusal, report, rotate};
 
 /// The maximum number of objects scanned for one page of a list. A filter on a rare label scans every object, and runs
 /// on the thread that serves all sockets. This limit keeps each scan to 1.3 to 3 ms.
-const LOOKS: usize = 10_000;
+const MAX_SCANNED: usize = 10_000;
 
 /// The scan limit for `filter`, scaled to keep the scan time constant. Sixteen filter values double the cost per
 /// object.
 pub(super) fn looks(filter: &Filter) -> usize {
-    LOOKS * 16 / (16 + filter::values(filter))
+    MAX_SCANNED * 16 / (16 + filter::values(filter))
 }
 
 /// Decides how to answer a query. Reports on this manager are answered at once. Other queries wait for a read barrier,

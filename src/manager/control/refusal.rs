@@ -9,9 +9,9 @@ use crate::base::types::{Kind, ObjectId, Revision};
 use crate::consensus::store::{MAX_CANDIDATES, ResolveError, State};
 
 /// How many objects a message names before it says "and more".
-const NAMED: usize = 10;
+const MAX_NAMED: usize = 10;
 /// The maximum number of characters of user input that a message repeats.
-const QUOTED: usize = 200;
+const MAX_QUOTED_CHARS: usize = 200;
 
 /// The error for a `reference` that matches no object, or several.
 pub(super) fn unresolved(state: &State, kind: Kind, reference: &str, error: &ResolveError) -> Status {
@@ -19,8 +19,8 @@ pub(super) fn unresolved(state: &State, kind: Kind, reference: &str, error: &Res
         ResolveError::NotFound => not_found(kind, reference),
         ResolveError::Ambiguous(candidates) => {
             let named: Vec<String> =
-                candidates.iter().take(NAMED).map(|id| format!("{id} ({})", name(state, kind, *id))).collect();
-            let more = if candidates.len() > NAMED { " and more" } else { "" };
+                candidates.iter().take(MAX_NAMED).map(|id| format!("{id} ({})", name(state, kind, *id))).collect();
+            let more = if candidates.len() > MAX_NAMED { " and more" } else { "" };
             let or_more = if candidates.len() < MAX_CANDIDATES { "" } else { " or more" };
             let message = format!(
                 "{} could be any of {}{or_more} {kind}s: {}{more}",
@@ -35,7 +35,7 @@ pub(super) fn unresolved(state: &State, kind: Kind, reference: &str, error: &Res
 
 /// Truncates user input for a message. The user may have passed a whole list by mistake.
 fn quoted(text: &str) -> Cow<'_, str> {
-    match text.char_indices().nth(QUOTED) {
+    match text.char_indices().nth(MAX_QUOTED_CHARS) {
         Some((end, _)) => Cow::Owned(format!("{}…", &text[..end])),
         None => Cow::Borrowed(text),
     }
@@ -87,8 +87,8 @@ pub(super) fn out_of_sequence(kind: Kind, what: &str, expected: Option<Revision>
 
 /// `users` are names of objects of kind `by` that refer to the object.
 pub(super) fn in_use(kind: Kind, name: &str, by: Kind, users: &[String]) -> Status {
-    let more = if users.len() > NAMED { ", and more" } else { "" };
-    let listed = users[..users.len().min(NAMED)].join(", ");
+    let more = if users.len() > MAX_NAMED { ", and more" } else { "" };
+    let listed = users[..users.len().min(MAX_NAMED)].join(", ");
     let message = format!("{kind} '{name}' is in use by the following {by}(s): {listed}{more}");
     let hint = match by {
         Kind::Resource => format!("remove them first: `skep resource ls --filter kind={name}` lists them all"),

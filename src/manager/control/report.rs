@@ -130,7 +130,7 @@ pub(super) fn members(state: &State, context: &Context) -> Vec<MemberReport> {
 pub fn no_majority(state: &State, context: &Context) -> Option<Status> {
     let raft = &context.raft;
     if raft.state == RaftState::Leader && !raft.serving {
-        return no_majority_with_room(state, context);
+        return blocked_by_full_disk(state, context);
     }
     let all = voters(context).count();
     let (reachable, majority) = (reachable(context), all / 2 + 1);
@@ -144,7 +144,7 @@ pub fn no_majority(state: &State, context: &Context) -> Option<Status> {
         }
         None => format!("no leader has been known for {age}"),
     };
-    let lost = places(state, context, |member| !is_reachable(context, member));
+    let lost = list_voters(state, context, |member| !is_reachable(context, member));
     let mut message = format!(
         "the swarm has no leader: {reachable} of {all} managers can be reached from here, and {majority} are needed; {last}"
     );
@@ -170,14 +170,14 @@ pub fn no_majority(state: &State, context: &Context) -> Option<Status> {
     Some(Status { hopeless: true, ..Status::new(Code::Unavailable, message).with_hint(hint) })
 }
 
-fn no_majority_with_room(state: &State, context: &Context) -> Option<Status> {
+fn blocked_by_full_disk(state: &State, context: &Context) -> Option<Status> {
     let is_short = |member: &Member| context.full_disks.contains(&member.node_id);
     let with_room = voters(context).filter(|member| is_reachable(context, member) && !is_short(member)).count();
-    let short = places(state, context, |member| is_reachable(context, member) && is_short(member));
+    let short = list_voters(state, context, |member| is_reachable(context, member) && is_short(member));
     if with_room > voters(context).count() / 2 || short.is_empty() {
         return None;
     }
-    let lost = places(state, context, |member| !is_reachable(context, member));
+    let lost = list_voters(state, context, |member| !is_reachable(context, member));
     let message = format!(
         "this manager was elected but cannot lead: the disk of {short} is full, and without it there is no majority"
     );
@@ -187,7 +187,7 @@ fn no_majority_with_room(state: &State, context: &Context) -> Option<Status> {
 }
 
 /// Lists the names and addresses of the voters that `which` selects, for a message.
-fn places(state: &State, context: &Context, which: impl Fn(&Member) -> bool) -> String {
+fn list_voters(state: &State, context: &Context, which: impl Fn(&Member) -> bool) -> String {
     let place = |member: &Member| format!("{} at {}", name(state, context, member.node_id), member.addr);
     voters(context).filter(|member| which(member)).map(place).collect::<Vec<_>>().join(" and ")
 }

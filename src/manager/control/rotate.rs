@@ -40,7 +40,7 @@ pub(super) fn rotate(
     now_ms: u64,
 ) -> Result<Cluster, Reject> {
     let successor = successor(root)?;
-    let mut cluster = state.cluster().ok_or_else(|| Reject::Precondition(not_yet()))?.clone();
+    let mut cluster = state.cluster().ok_or_else(|| Reject::Precondition(no_root_yet()))?.clone();
     let skip = nodes(state, skip)?;
     if resume {
         // Never start a rotation here. The last one may have just finished because the node to skip came back, and a
@@ -54,7 +54,7 @@ pub(super) fn rotate(
         return Ok(cluster);
     }
     let current =
-        pki::root_facts(&cluster.root_ca.certificate).map_err(|error| Reject::Precondition(broken(&error)))?;
+        pki::root_facts(&cluster.root_ca.certificate).map_err(|error| Reject::Precondition(unusable_root(&error)))?;
     if current.iter().any(|current| current.pem == successor.facts.pem) {
         // Giving the current root cancels any rotation, and restores the root's key if it was lost.
         if !skip.is_empty() {
@@ -175,8 +175,9 @@ impl Successor {
 fn cross_signed(cluster: &Cluster, successor: &Successor, change: ChangeId, now_ms: u64) -> Result<String, Reject> {
     let root_ca = &cluster.root_ca;
     let key = std::str::from_utf8(&root_ca.key.0).unwrap_or_default();
-    let current = RootCa::load(&root_ca.certificate, key).map_err(|error| Reject::Precondition(broken(&error)))?;
-    let entropy = &mut Derived { change, blocks: 0 };
+    let current =
+        RootCa::load(&root_ca.certificate, key).map_err(|error| Reject::Precondition(unusable_root(&error)))?;
+    let entropy = &mut DerivedEntropy { change, blocks: 0 };
     let next = load(&successor.facts.pem, &successor.key)?;
     let cross_signed = match current.cross_sign(&next, entropy) {
         Ok(cross_signed) => cross_signed,
@@ -251,30 +252,30 @@ fn identical_key(whose: &str) -> Status {
         .with_hint("create a new key for the new certificate")
 }
 
-fn broken(error: &PkiError) -> Status {
+fn unusable_root(error: &PkiError) -> Status {
     let message = format!("the swarm's root key or certificate is unusable, so it cannot sign its successor: {error}");
     Status::new(Code::FailedPrecondition, message)
         .with_hint("`skep ca rotate --cert FILE --key FILE` with the current certificate restores the swarm's key")
 }
 
-fn not_yet() -> Status {
+fn no_root_yet() -> Status {
     Status::new(Code::FailedPrecondition, "the swarm has no root certificate yet")
         .with_hint("`skep status` shows this manager's progress")
 }
 
 /// Builds the report for `skep ca show`.
 pub(super) fn report(state: &State, context: &Context) -> Result<RootCaReport, Status> {
-    let root_ca = &state.cluster().ok_or_else(not_yet)?.root_ca;
+    let root_ca = &state.cluster().ok_or_else(no_root_yet)?.root_ca;
     let rotation = root_ca.rotation.as_ref().map(|rotation| {
         let progress = progress(state, rotation);
         Ok::<_, Status>(RotationReport {
-            root: facts(&rotation.certificate)?.into_iter().next().ok_or_else(not_yet)?,
+            root: facts(&rotation.certificate)?.into_iter().next().ok_or_else(no_root_yet)?,
             started_at: rotation.started_at,
             total: progress.total,
             converged: progress.converged,
             waiting: progress.waiting.len() as u64,
-            waiting_for: named(state, context, rotation, &progress.waiting),
-            skipped: named(state, context, rotation, &progress.skipped),
+            waiting_for: describe_nodes(state, context, rotation, &progress.waiting),
+            skipped: describe_nodes(state, context, rotation, &progress.skipped),
         })
     });
     Ok(RootCaReport {
@@ -289,7 +290,7 @@ pub(super) fn report(state: &State, context: &Context) -> Result<RootCaReport, S
 pub(super) fn warning(state: &State, context: &Context) -> Option<String> {
     let rotation = state.cluster()?.root_ca.rotation.as_ref()?;
     let progress = progress(state, rotation);
-    let mut names: Vec<String> = named(state, context, rotation, &progress.waiting)
+    let mut names: Vec<String> = describe_nodes(state, context, rotation, &progress.waiting)
         .into_iter()
         .take(MAX_WARNED)
         .map(|node| if node.connected == Some(false) { format!("{} (not reachable)", node.name) } else { node.name })
@@ -310,7 +311,12 @@ fn progress(state: &State, rotation: &RootRotation) -> RotationProgress {
 }
 
 /// Describes at most [`MAX_ROTATION_NODES`] nodes of `list`, which may hold every node of the swarm.
-fn named(state: &State, context: &Context, rotation: &RootRotation, list: &[(NodeId, Standing)]) -> Vec<RotationNode> {
+fn describe_nodes(
+    state: &State,
+    context: &Context,
+    rotation: &RootRotation,
+    list: &[(NodeId, Standing)],
+) -> Vec<RotationNode> {
     let known = |id: NodeId| node_of(&state.get(Kind::Node, id.into())?.object);
     let since = |node: &Node, standing: Standing| match standing {
         Standing::NotAsked => rotation.started_at,
@@ -355,7 +361,7 @@ fn connected(state: &State, context: &Context, node: &Node) -> Option<bool> {
 }
 
 fn facts(roots_pem: &str) -> Result<Vec<RootCertificate>, Status> {
-    let roots = pki::root_facts(roots_pem).map_err(|error| broken(&error))?;
+    let roots = pki::root_facts(roots_pem).map_err(|error| unusable_root(&error))?;
     let described = roots.into_iter().map(|facts| RootCertificate {
         digest: pki::root_digest(&facts.pem),
         issuer: facts.issuer,
@@ -381,12 +387,12 @@ fn node_of(object: &Object) -> Option<&Node> {
 
 /// Deterministic bytes derived from a change id, so that deciding a write needs no randomness. They provide the
 /// certificate's serial number, which must be unique but need not be secret.
-struct Derived {
+struct DerivedEntropy {
     change: ChangeId,
     blocks: u64,
 }
 
-impl Entropy for Derived {
+impl Entropy for DerivedEntropy {
     fn fill(&mut self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(16) {
             let block = digest128(&[b"rotation", &self.change.0.to_le_bytes(), &self.blocks.to_le_bytes()]);

@@ -9,7 +9,7 @@ use crate::base::types::{Kind, Object, Operation, Timestamp};
 use crate::consensus::store::State;
 
 /// How long an approval allows a node to renew its expired certificate.
-pub(super) const APPROVED_MS: u64 = 24 * 3_600_000;
+pub(super) const APPROVAL_VALIDITY_MS: u64 = 24 * 3_600_000;
 /// 100 years, which outlasts any certificate and keeps the expiry date within four-digit years.
 const MAX_TTL_MS: u64 = 100 * 365 * 24 * 3_600_000;
 
@@ -63,5 +63,5 @@ pub(super) fn approve(node: &mut Node, now_ms: u64) {
         node.spec.membership = MembershipState::Accepted;
         return;
     }
-    node.certificate.approved_until = Some(Timestamp(now_ms.saturating_add(APPROVED_MS)));
+    node.certificate.approved_until = Some(Timestamp(now_ms.saturating_add(APPROVAL_VALIDITY_MS)));
 }

@@ -21,16 +21,16 @@ use super::{filter, query, redact};
 /// progress.
 const SNAPSHOT_PART_BYTES: usize = 64 << 10;
 /// This many snapshot parts together scan as many objects as one page of a list.
-const PARTS_A_PAGE: usize = 10;
+const PARTS_PER_PAGE: usize = 10;
 /// Changes taken from the ring at once.
-const POLL: usize = 64;
+const CHANGES_PER_POLL: usize = 64;
 /// The maximum number of times that one pull polls the ring.
-const POLLS: usize = 4;
+const POLLS_PER_PULL: usize = 4;
 /// The maximum number of filter values that [`Watch::has_news`] evaluates, since it runs for all watchers at once.
 /// Larger filters are evaluated in pulls, which are limited per turn of the event loop.
-const QUICK: usize = 4;
+const MAX_INLINE_VALUES: usize = 4;
 /// A watcher that has queued this many bytes of changes queues no more until it is pulled.
-const COLLECTED_BYTES: u64 = 32 << 10;
+const MAX_QUEUED_BYTES: u64 = 32 << 10;
 /// The minimum interval between progress marks.
 const MARK_EVERY: Duration = Duration::from_millis(500);
 
@@ -48,10 +48,10 @@ pub struct Watch {
     begin: Option<Revision>,
     /// Unsent changes that have a matching event, shared with the ring and other watchers. If the queue is empty, all
     /// matching changes up to the cursor have been sent.
-    taken: VecDeque<Arc<EventBatch>>,
-    /// Whether `taken` is small and holds every match from the latest [`RecentChanges`]. The watch then waits for the
+    queued: VecDeque<Arc<EventBatch>>,
+    /// Whether `queued` is small and holds every match from the latest [`RecentChanges`]. The watch then waits for the
     /// next batch instead of polling the ring, where every watcher would scan all new changes separately.
-    awaits_news: bool,
+    awaits_batch: bool,
     /// The revision and time of the last progress mark. Initially the starting revision, without a time.
     marked: (Revision, Option<Instant>),
 }
@@ -72,7 +72,7 @@ struct Snapshot {
 #[derive(Debug)]
 struct Found {
     objects: Vec<Object>,
-    looked_at: usize,
+    scanned: usize,
     /// The id at which to resume, or `None` if the kind is finished.
     next: Option<ObjectId>,
 }
@@ -86,25 +86,25 @@ impl Snapshot {
     }
 
     /// Scans at most `looks` more objects of `kind`, and returns those that match.
-    fn look(&mut self, kind: Kind, wanted: &Filter, looks: usize) -> Found {
+    fn scan(&mut self, kind: Kind, wanted: &Filter, looks: usize) -> Found {
         let Self { state, search, from, .. } = self;
-        let mut found = Found { objects: Vec::new(), looked_at: 0, next: None };
+        let mut found = Found { objects: Vec::new(), scanned: 0, next: None };
         if search.is_none() {
             let selectors = filter::selectors(wanted);
             *search = Some(state.search(kind, &selectors, *from));
             if !matches!(selectors[..], [Selector::All | Selector::IdPrefix(_)]) && state.count(kind) > looks {
                 // Planning costs more per candidate than scanning does, so it uses up this part's budget.
-                return Found { looked_at: looks, next: Some(*from), ..found };
+                return Found { scanned: looks, next: Some(*from), ..found };
             }
         }
         let search = search.as_ref().expect("it was made if there was none");
         let mut bytes = 0;
         for stored in state.candidates(kind, search, *from) {
-            if bytes >= SNAPSHOT_PART_BYTES || found.looked_at >= looks {
+            if bytes >= SNAPSHOT_PART_BYTES || found.scanned >= looks {
                 found.next = Some(stored.object.id());
                 break;
             }
-            found.looked_at += 1;
+            found.scanned += 1;
             if shows(wanted, &stored.object) {
                 bytes += query::visible_bytes(stored);
                 found.objects.push(redact::redact(&stored.object));
@@ -114,7 +114,7 @@ impl Snapshot {
     }
 
     /// Advances to the id `next`, or to the next kind if it is `None`.
-    fn go_on(&mut self, next: Option<ObjectId>) {
+    fn advance(&mut self, next: Option<ObjectId>) {
         self.from = next.unwrap_or(ObjectId(0));
         if next.is_none() {
             self.kinds.pop();
@@ -136,7 +136,8 @@ impl Watch {
         }
         let (cursor, snapshot) = match request.from {
             Some((lineage, revision)) => {
-                let cursor = store.watch_from(lineage, revision).map_err(|error| over(&error, Some(revision)))?;
+                let cursor =
+                    store.watch_from(lineage, revision).map_err(|error| out_of_range(&error, Some(revision)))?;
                 (cursor, None)
             }
             None => {
@@ -151,8 +152,8 @@ impl Watch {
             cursor,
             snapshot,
             begin: Some(at),
-            taken: VecDeque::new(),
-            awaits_news: false,
+            queued: VecDeque::new(),
+            awaits_batch: false,
             marked: (at, None),
         })
     }
@@ -165,9 +166,9 @@ impl Watch {
     /// Whether a pull may find something after the store's changes `news`. Changes that the watcher does not want are
     /// skipped here, and the next progress mark covers them. The caller must pass all changes, also those during a pause.
     pub fn has_news(&mut self, news: &RecentChanges) -> bool {
-        let has_room = std::mem::take(&mut self.awaits_news) || self.taken.is_empty();
+        let has_room = std::mem::take(&mut self.awaits_batch) || self.queued.is_empty();
         let filter = &self.request.filter;
-        let is_quick = filter::values(filter) <= QUICK && filter.id_prefixes.is_empty();
+        let is_quick = filter::values(filter) <= MAX_INLINE_VALUES && filter.id_prefixes.is_empty();
         if self.has_snapshot() {
             // The snapshot is waiting for flow-control credit, so new changes cannot unblock it.
             return false;
@@ -179,18 +180,18 @@ impl Watch {
         let Some(unseen) = news.pass(&mut self.cursor) else { return true };
         let is_wanted = |batch: &&Arc<EventBatch>| wants_any(&self.request, batch);
         if filter.names.is_empty() && filter.name_prefixes.is_empty() {
-            self.taken.extend(unseen.all().filter(is_wanted).cloned());
+            self.queued.extend(unseen.all().filter(is_wanted).cloned());
         } else {
-            self.taken.extend(unseen.named(&filter.names, &filter.name_prefixes).filter(is_wanted).cloned());
+            self.queued.extend(unseen.named(&filter.names, &filter.name_prefixes).filter(is_wanted).cloned());
         }
-        self.awaits_news = (1..COLLECTED_BYTES).contains(&self.taken.iter().map(|batch| batch.bytes).sum());
-        !self.taken.is_empty()
+        self.awaits_batch = (1..MAX_QUEUED_BYTES).contains(&self.queued.iter().map(|batch| batch.bytes).sum());
+        !self.queued.is_empty()
     }
 
     /// Whether the next pull can be delayed: the watch has queued all matching changes, and has room for more. The ring
     /// may then evict those changes.
     pub const fn can_wait(&self) -> bool {
-        self.awaits_news
+        self.awaits_batch
     }
 
     /// The next part, of at most `room` bytes.
@@ -206,17 +207,17 @@ impl Watch {
             self.begin = None;
             return Pull::Part(begin.into());
         }
-        for _ in 0..POLLS {
+        for _ in 0..POLLS_PER_PULL {
             if let Some(part) = self.next_change(room) {
                 return part;
             }
-            if std::mem::take(&mut self.awaits_news) {
+            if std::mem::take(&mut self.awaits_batch) {
                 return self.mark(now, room);
             }
-            match store.poll(&mut self.cursor, POLL) {
+            match store.poll(&mut self.cursor, CHANGES_PER_POLL) {
                 Ok(batches) if batches.is_empty() => return self.mark(now, room),
-                Ok(batches) => self.taken.extend(batches.into_iter().filter(|batch| wants_any(&self.request, batch))),
-                Err(error) => return Pull::End(over(&error, Some(self.cursor.seen()))),
+                Ok(batches) => self.queued.extend(batches.into_iter().filter(|batch| wants_any(&self.request, batch))),
+                Err(error) => return Pull::End(out_of_range(&error, Some(self.cursor.seen()))),
             }
         }
         Pull::Searching
@@ -226,19 +227,19 @@ impl Watch {
     fn snapshot_part(&mut self, room: usize) -> Option<Pull> {
         let snapshot = self.snapshot.as_mut()?;
         let wanted = &self.request.filter;
-        let mut looks = query::looks(wanted).div_ceil(PARTS_A_PAGE);
+        let mut looks = query::looks(wanted).div_ceil(PARTS_PER_PAGE);
         while let Some(kind) = snapshot.kinds.last().copied() {
-            let Found { objects, looked_at, next } = snapshot.look(kind, wanted, looks);
+            let Found { objects, scanned, next } = snapshot.scan(kind, wanted, looks);
             if !objects.is_empty() {
                 let part = envelope::encode(&WatchItem::Snapshot { objects });
                 if part.len() > room {
                     return Some(Pull::Full);
                 }
-                snapshot.go_on(next);
+                snapshot.advance(next);
                 return Some(Pull::Part(part.into()));
             }
-            snapshot.go_on(next);
-            looks -= looked_at;
+            snapshot.advance(next);
+            looks -= scanned;
             if looks == 0 {
                 return Some(Pull::Searching);
             }
@@ -248,11 +249,11 @@ impl Watch {
     }
 
     fn next_change(&mut self, room: usize) -> Option<Pull> {
-        let part = self.encode(self.taken.front()?);
+        let part = self.encode(self.queued.front()?);
         if part.len() > room {
             return Some(Pull::Full);
         }
-        self.taken.pop_front();
+        self.queued.pop_front();
         Some(Pull::Part(part))
     }
 
@@ -311,7 +312,7 @@ fn shows(wanted: &Filter, object: &Object) -> bool {
     !redact::is_internal(object) && filter::matches(wanted, object)
 }
 
-fn over(error: &WatchError, from: Option<Revision>) -> Status {
+fn out_of_range(error: &WatchError, from: Option<Revision>) -> Status {
     let message = match (error, from) {
         (WatchError::TooOld { oldest }, Some(from)) => {
             format!("the events after revision {from} are no longer kept; the oldest position kept is {oldest}")

@@ -62,14 +62,14 @@ pub fn admit(state: &State, level: u32) -> Result<(), Status> {
 #[derive(Debug)]
 pub struct LevelRaiser {
     peers: PeerLevels,
-    is_under_way: bool,
-    look_at_ms: Option<u64>,
+    is_in_flight: bool,
+    next_poll_ms: Option<u64>,
     attempts: u64,
 }
 
 impl LevelRaiser {
     pub const fn new(peers: PeerLevels) -> Self {
-        Self { peers, is_under_way: false, look_at_ms: None, attempts: 0 }
+        Self { peers, is_in_flight: false, next_poll_ms: None, attempts: 0 }
     }
 }
 
@@ -84,19 +84,19 @@ impl LeaderLoop for LevelRaiser {
 
     fn step(&mut self, now_ms: u64, event: Event<'_>) -> Vec<Effect> {
         let Event::Look { state, here, .. } = event else {
-            self.is_under_way = false;
+            self.is_in_flight = false;
             return Vec::new();
         };
         let cluster = state.cluster().filter(|cluster| cluster.feature_level < FEATURE_LEVEL);
         // Poll, because a hello does not change the store and so does not wake this loop.
-        self.look_at_ms = cluster.map(|_| now_ms + LOOK_MS);
-        let Some(cluster) = cluster.filter(|_| !self.is_under_way) else { return Vec::new() };
+        self.next_poll_ms = cluster.map(|_| now_ms + POLL_MS);
+        let Some(cluster) = cluster.filter(|_| !self.is_in_flight) else { return Vec::new() };
         let mut higher = (cluster.feature_level + 1..=FEATURE_LEVEL).rev();
         let Some(level) = higher.find(|level| self.peers.below(state, here, *level).is_empty()) else {
             return Vec::new();
         };
         info!("every manager understands feature level {level}: raising the swarm to it");
-        self.is_under_way = true;
+        self.is_in_flight = true;
         self.attempts += 1;
         let raised = Cluster { feature_level: level, ..cluster.clone() };
         let change = Change {
@@ -110,11 +110,11 @@ impl LeaderLoop for LevelRaiser {
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        self.look_at_ms
+        self.next_poll_ms
     }
 }
 
-const LOOK_MS: u64 = 250;
+const POLL_MS: u64 = 250;
 
 #[cfg(test)]
 mod tests {

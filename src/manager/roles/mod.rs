@@ -53,18 +53,18 @@ const REFUSED_MS: u64 = 500;
 pub struct Roles {
     term: Term,
     /// The steps in flight and their nodes, by effect token.
-    under_way: BTreeMap<u64, (NodeId, Step)>,
+    in_flight: BTreeMap<u64, (NodeId, Step)>,
     /// The nodes whose last step failed, with the reason and the time to retry.
-    held: BTreeMap<NodeId, Held>,
+    blocked: BTreeMap<NodeId, Blocked>,
     /// The managers to which a leadership transfer was already attempted.
     tried: BTreeSet<NodeId>,
     next_token: u64,
     /// When to reconcile again even if the store has not changed.
-    look_again_ms: Option<u64>,
+    next_pass_ms: Option<u64>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct Blocked {
     until_ms: u64,
     why: String,
 }
@@ -75,11 +75,11 @@ enum Step {
     /// Set the node's actual role.
     SetRole(Role),
     /// Remove the node from the Raft group.
-    TakeOut,
+    RemoveMember,
     /// Transfer leadership, because the node to remove from the Raft group is the leader.
-    HandOver,
+    TransferLeadership,
     /// Remove the node from the store.
-    Forget,
+    RemoveNode,
 }
 
 impl Roles {
@@ -87,52 +87,53 @@ impl Roles {
     pub const fn new(term: Term) -> Self {
         Self {
             term,
-            under_way: BTreeMap::new(),
-            held: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
+            blocked: BTreeMap::new(),
             tried: BTreeSet::new(),
             next_token: 1,
-            look_again_ms: None,
+            next_pass_ms: None,
         }
     }
 
-    fn look(&mut self, now_ms: u64, state: &State, here: NodeId, reachable: &[NodeId]) -> Vec<Effect> {
-        self.look_again_ms = None;
+    fn reconcile(&mut self, now_ms: u64, state: &State, here: NodeId, reachable: &[NodeId]) -> Vec<Effect> {
+        self.next_pass_ms = None;
         if state.cluster().is_none() {
             // The first manager becomes leader before its own node is in the store.
             return Vec::new();
         }
         let pending = pending(state, here);
-        self.held.retain(|node, held| {
+        self.blocked.retain(|node, blocked| {
             // Cap the delay, in case the clock was set back.
-            held.until_ms = held.until_ms.min(now_ms.saturating_add(RETRY_MS));
+            blocked.until_ms = blocked.until_ms.min(now_ms.saturating_add(RETRY_MS));
             pending.iter().any(|(pending, _)| pending == node)
         });
-        let busy: BTreeSet<NodeId> = self.under_way.values().map(|(node, _)| *node).collect();
+        let busy: BTreeSet<NodeId> = self.in_flight.values().map(|(node, _)| *node).collect();
         let free = |roles: &Self, node: &NodeId| {
-            !busy.contains(node) && roles.held.get(node).is_none_or(|held| held.until_ms <= now_ms)
+            !busy.contains(node) && roles.blocked.get(node).is_none_or(|blocked| blocked.until_ms <= now_ms)
         };
         let mut effects = Vec::new();
-        let mut taking_out = self.under_way.values().any(|(_, step)| matches!(step, Step::TakeOut | Step::HandOver));
+        let mut is_removing =
+            self.in_flight.values().any(|(_, step)| matches!(step, Step::RemoveMember | Step::TransferLeadership));
         for (node_id, step) in &pending {
             if !free(self, node_id) {
                 continue;
             }
             match step {
-                Step::TakeOut if !taking_out => {
+                Step::RemoveMember if !is_removing => {
                     let token = self.begin(*node_id, *step);
                     effects.push(Effect::RemoveMember { token, node_id: *node_id });
-                    taking_out = true;
+                    is_removing = true;
                 }
-                Step::SetRole(_) | Step::Forget => {
+                Step::SetRole(_) | Step::RemoveNode => {
                     let Some(node) = node(state, *node_id) else { continue };
                     let token = self.begin(*node_id, *step);
                     effects.push(Effect::Propose { token, change: self.change(state, now_ms, node, *step) });
                 }
-                Step::TakeOut | Step::HandOver => {}
+                Step::RemoveMember | Step::TransferLeadership => {}
             }
         }
         // Transfer leadership last, because it ends this loop. The next leader continues with the remaining steps.
-        if pending.contains(&(here, Step::HandOver)) && !taking_out && free(self, &here) {
+        if pending.contains(&(here, Step::TransferLeadership)) && !is_removing && free(self, &here) {
             // Prefer an untried manager. One that failed to take over may be lagging, or have a full disk.
             let successor = successor(state, here, reachable, &self.tried).or_else(|| {
                 self.tried.clear();
@@ -141,10 +142,10 @@ impl Roles {
             match successor {
                 Some(to) => {
                     self.tried.insert(to);
-                    let token = self.begin(here, Step::HandOver);
+                    let token = self.begin(here, Step::TransferLeadership);
                     effects.push(Effect::Transfer { token, to });
                 }
-                None => self.hold(now_ms, here, "no other manager that remains a manager is reachable".to_owned()),
+                None => self.block(now_ms, here, "no other manager that remains a manager is reachable".to_owned()),
             }
         }
         effects
@@ -153,14 +154,14 @@ impl Roles {
     fn begin(&mut self, node: NodeId, step: Step) -> u64 {
         let token = self.next_token;
         self.next_token += 1;
-        self.under_way.insert(token, (node, step));
+        self.in_flight.insert(token, (node, step));
         token
     }
 
     fn change(&self, state: &State, now_ms: u64, node: &Node, step: Step) -> Change {
         let version = node.meta.version;
         let operations = match step {
-            Step::Forget => {
+            Step::RemoveNode => {
                 let remove = Operation::Remove { kind: Kind::Node, id: node.id.into(), version: Some(version) };
                 let revoke = node.revoked_until().map(|until| Operation::Revoke { node: node.id, until });
                 revoke.into_iter().chain([remove]).collect()
@@ -175,7 +176,7 @@ impl Roles {
                 }
                 vec![Operation::Update(Object::Node(Box::new(node)))]
             }
-            Step::TakeOut | Step::HandOver => Vec::new(),
+            Step::RemoveMember | Step::TransferLeadership => Vec::new(),
         };
         // Derive the id from the node's version, so that a retry after an unknown outcome is not applied twice.
         let id = [&node.id.0.to_le_bytes()[..], &version.0.to_le_bytes(), &self.term.0.to_le_bytes()].concat();
@@ -188,33 +189,33 @@ impl Roles {
         }
     }
 
-    fn hold(&mut self, now_ms: u64, node: NodeId, why: String) {
-        if self.held.get(&node).is_none_or(|held| held.why != why) {
+    fn block(&mut self, now_ms: u64, node: NodeId, why: String) {
+        if self.blocked.get(&node).is_none_or(|blocked| blocked.why != why) {
             info!("the role of node {node} cannot be changed yet: {why}");
         }
-        self.held.insert(node, Held { until_ms: now_ms.saturating_add(RETRY_MS), why });
+        self.blocked.insert(node, Blocked { until_ms: now_ms.saturating_add(RETRY_MS), why });
     }
 
     fn ended(&mut self, now_ms: u64, token: u64, result: Ended) {
-        let Some((node, step)) = self.under_way.remove(&token) else { return };
+        let Some((node, step)) = self.in_flight.remove(&token) else { return };
         // Reconcile again: the store's update may have arrived before this outcome, while the node was skipped as busy.
         // After a refusal, pause first.
         let pause_ms = if matches!(result, Ended::Refused(_)) { REFUSED_MS } else { 0 };
-        self.look_again_ms = Some(now_ms.saturating_add(pause_ms));
+        self.next_pass_ms = Some(now_ms.saturating_add(pause_ms));
         match result {
             Ended::Committed(_) | Ended::Done => {
-                self.held.remove(&node);
+                self.blocked.remove(&node);
                 match step {
                     Step::SetRole(role) => info!("node {node} is a {} now", role.name()),
-                    Step::TakeOut => info!("node {node} is no longer a member of the Raft group"),
-                    Step::Forget => info!("node {node} is removed"),
-                    Step::HandOver => {}
+                    Step::RemoveMember => info!("node {node} is no longer a member of the Raft group"),
+                    Step::RemoveNode => info!("node {node} is removed"),
+                    Step::TransferLeadership => {}
                 }
             }
             // The node was updated concurrently, or the term has ended.
             Ended::Refused(_) => {}
-            Ended::Declined(status) => self.hold(now_ms, node, status.message),
-            Ended::Uncertain => self.hold(now_ms, node, "the outcome of the last step is unknown".to_owned()),
+            Ended::Declined(status) => self.block(now_ms, node, status.message),
+            Ended::Uncertain => self.block(now_ms, node, "the outcome of the last step is unknown".to_owned()),
         }
     }
 }
@@ -230,7 +231,7 @@ impl LeaderLoop for Roles {
 
     fn step(&mut self, now_ms: u64, event: Event<'_>) -> Vec<Effect> {
         match event {
-            Event::Look { state, here, reachable } => self.look(now_ms, state, here, reachable),
+            Event::Look { state, here, reachable } => self.reconcile(now_ms, state, here, reachable),
             Event::Outcome { token, result } => {
                 self.ended(now_ms, token, result);
                 Vec::new()
@@ -239,30 +240,30 @@ impl LeaderLoop for Roles {
     }
 
     fn clock_stepped(&mut self, by_ms: i64) {
-        for at_ms in self.held.values_mut().map(|held| &mut held.until_ms).chain(&mut self.look_again_ms) {
+        for at_ms in self.blocked.values_mut().map(|blocked| &mut blocked.until_ms).chain(&mut self.next_pass_ms) {
             *at_ms = at_ms.saturating_add_signed(by_ms);
         }
     }
 
     fn notices(&self, state: &State) -> Vec<String> {
-        let notice = |(id, held): (&NodeId, &Held)| {
+        let notice = |(id, blocked): (&NodeId, &Blocked)| {
             let hostname =
                 node(state, *id).map(|node| node.description.hostname.clone()).filter(|name| !name.is_empty());
             let name = hostname.unwrap_or_else(|| id.to_string());
-            format!("the role of node {name} cannot be changed yet, trying again: {}", held.why)
+            format!("the role of node {name} cannot be changed yet, trying again: {}", blocked.why)
         };
-        self.held.iter().map(notice).collect()
+        self.blocked.iter().map(notice).collect()
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        self.held.values().map(|held| held.until_ms).chain(self.look_again_ms).min()
+        self.blocked.values().map(|blocked| blocked.until_ms).chain(self.next_pass_ms).min()
     }
 }
 
 /// The next step for each node that needs one, in id order. Raft members without a node object come last.
 fn pending(state: &State, here: NodeId) -> Vec<(NodeId, Step)> {
     let members: BTreeMap<NodeId, &Member> = state.members().values().map(|member| (member.node_id, member)).collect();
-    let out = |node: NodeId| if node == here { Step::HandOver } else { Step::TakeOut };
+    let out = |node: NodeId| if node == here { Step::TransferLeadership } else { Step::RemoveMember };
     let mut pending = Vec::new();
     for stored in state.iter(Kind::Node) {
         let Object::Node(node) = &stored.object else { continue };
@@ -272,7 +273,7 @@ fn pending(state: &State, here: NodeId) -> Vec<(NodeId, Step)> {
             (true, Role::Worker, _) => Step::SetRole(Role::Manager),
             (false, Role::Manager, true) if planted(Fault::WorkerWhileMember) => Step::SetRole(Role::Worker),
             (false, _, true) => out(node.id),
-            (false, _, false) if leaves => Step::Forget,
+            (false, _, false) if leaves => Step::RemoveNode,
             (false, Role::Manager, false) => Step::SetRole(Role::Worker),
             (true, Role::Manager, _) | (false, Role::Worker, false) => continue,
         };

@@ -165,7 +165,7 @@ impl<'a> Driver<'a> {
                 }
             }
             self.turn(POLL, false)?;
-            self.none_left()?;
+            self.check_clients_remain()?;
         }
     }
 
@@ -175,18 +175,18 @@ impl<'a> Driver<'a> {
         let (mut last_ended, mut last_progress, mut last_shown) = (0, start, start);
         while !self.is_done() && !self.plan.stop.load(Relaxed) {
             let now = monotonic();
-            for number in self.first_asker()..self.clients.len() {
+            for number in self.first_requester()..self.clients.len() {
                 match self.clients[number].state {
-                    State::Pausing { until } if until <= now => self.revive(number),
+                    State::Pausing { until } if until <= now => self.resume(number),
                     _ => {}
                 }
                 self.begin(number, false);
             }
             self.turn(self.wait(), true)?;
-            self.none_left()?;
+            self.check_clients_remain()?;
             let now = monotonic();
             let done = self.ended + self.measured.deliveries.total();
-            let none_due = self.plan.rate.is_some() && self.begun == self.ended && self.begun < self.writes_wanted();
+            let none_due = self.plan.rate.is_some() && self.begun == self.ended && self.begun < self.request_count();
             if done != last_ended || none_due {
                 (last_ended, last_progress) = (done, now);
             } else if now.since(last_progress) > self.plan.timeout + STALL_SLACK {
@@ -205,14 +205,14 @@ impl<'a> Driver<'a> {
     }
 
     /// The index of the first client that sends operations. All earlier clients are watchers.
-    fn first_asker(&self) -> usize {
+    fn first_requester(&self) -> usize {
         if self.plan.work == Work::Watch { self.plan.watchers() } else { 0 }
     }
 
     fn is_done(&self) -> bool {
         match self.plan.work {
             Work::Watch => {
-                self.ended >= self.writes_wanted() && self.measured.deliveries.total() >= self.deliveries_due()
+                self.ended >= self.request_count() && self.measured.deliveries.total() >= self.deliveries_due()
             }
             _ => self.ended >= self.plan.total,
         }
@@ -220,7 +220,7 @@ impl<'a> Driver<'a> {
 
     /// The number of requests to send. In a watch benchmark these are the writes, each of which may cause many
     /// deliveries.
-    fn writes_wanted(&self) -> u64 {
+    fn request_count(&self) -> u64 {
         match self.plan.work {
             Work::Watch => self.plan.writes(),
             _ => self.plan.total,
@@ -266,7 +266,7 @@ impl<'a> Driver<'a> {
                 connection.give_back(received, used);
             }
             if let Err(error) = framed.and(filled) {
-                self.lose(number, &error);
+                self.disconnect(number, &error);
             }
             if begin {
                 self.begin(number, was_busy);
@@ -286,7 +286,7 @@ impl<'a> Driver<'a> {
     fn wait(&self) -> Duration {
         let is_free = |client: &Client| client.state == State::Ready && !client.watches;
         match self.due() {
-            Some(due) if self.begun < self.writes_wanted() && self.clients.iter().any(is_free) => {
+            Some(due) if self.begun < self.request_count() && self.clients.iter().any(is_free) => {
                 due.since(monotonic()).min(POLL)
             }
             _ => POLL,
@@ -299,7 +299,7 @@ impl<'a> Driver<'a> {
     /// comes from our own timer, and latency counts from now.
     fn begin(&mut self, number: usize, was_busy: bool) {
         let client = &mut self.clients[number];
-        if client.state != State::Ready || client.watches || self.begun >= self.writes_wanted() {
+        if client.state != State::Ready || client.watches || self.begun >= self.request_count() {
             return;
         }
         let due = self.due();
@@ -323,7 +323,7 @@ impl<'a> Driver<'a> {
             Ok(stream) => client.state = State::Waiting { stream, since, operation },
             Err(error) => {
                 client.state = State::Waiting { stream: 0, since, operation };
-                self.lose(number, &error);
+                self.disconnect(number, &error);
             }
         }
     }
@@ -386,7 +386,7 @@ impl<'a> Driver<'a> {
         let Some(connection) = client.connection.as_mut() else { return };
         match connection.request(self.poll.registry(), &body) {
             Ok(stream) => client.state = State::Watching { stream, begun: false },
-            Err(error) => self.lose(number, &error),
+            Err(error) => self.disconnect(number, &error),
         }
     }
 
@@ -398,7 +398,7 @@ impl<'a> Driver<'a> {
                     client.state = State::Ready;
                     self.revision = self.revision.max(hello.revision);
                 }
-                Err(error) => self.lose(number, &std::io::Error::other(error)),
+                Err(error) => self.disconnect(number, &std::io::Error::other(error)),
             },
             (FrameKind::Ping, _) => {
                 let sent_ns = Ping::decode(body).map(|ping| ping.sent_ns).unwrap_or_default();
@@ -409,7 +409,7 @@ impl<'a> Driver<'a> {
             }
             (FrameKind::Error, _) if header.stream == 0 => {
                 let text = refusal(body);
-                self.lose(number, &std::io::Error::other(text));
+                self.disconnect(number, &std::io::Error::other(text));
             }
             (FrameKind::Answer, State::Waiting { stream, since, operation }) if header.stream == stream => {
                 client.state = State::Ready;
@@ -424,7 +424,7 @@ impl<'a> Driver<'a> {
                 self.watched(number, header, body);
             }
             (FrameKind::Error, State::Watching { stream, .. }) if header.stream == stream => {
-                self.lose(number, &std::io::Error::other(refusal(body)));
+                self.disconnect(number, &std::io::Error::other(refusal(body)));
             }
             _ => {}
         }
@@ -463,7 +463,7 @@ impl<'a> Driver<'a> {
                     }
                 }
                 Ok(WatchItem::Snapshot { .. } | WatchItem::Mark { .. }) => {}
-                Err(error) => return self.lose(number, &std::io::Error::other(error)),
+                Err(error) => return self.disconnect(number, &std::io::Error::other(error)),
             }
         }
         let client = &mut self.clients[number];
@@ -473,7 +473,7 @@ impl<'a> Driver<'a> {
             if let Some(connection) = client.connection.as_mut()
                 && let Err(error) = connection.send(self.poll.registry(), FrameKind::Credit, header.stream, &credit)
             {
-                self.lose(number, &error);
+                self.disconnect(number, &error);
             }
         }
     }
@@ -489,7 +489,7 @@ impl<'a> Driver<'a> {
     }
 
     /// Handles a broken connection. An operation in flight counts as failed.
-    fn lose(&mut self, number: usize, error: &std::io::Error) {
+    fn disconnect(&mut self, number: usize, error: &std::io::Error) {
         let client = &mut self.clients[number];
         client.connection = None;
         let waited = matches!(client.state, State::Waiting { .. });
@@ -504,7 +504,7 @@ impl<'a> Driver<'a> {
     }
 
     /// Resumes a client after its pause, and reconnects it if necessary.
-    fn revive(&mut self, number: usize) {
+    fn resume(&mut self, number: usize) {
         let client = &mut self.clients[number];
         if client.connection.is_some() {
             client.state = State::Ready;
@@ -526,8 +526,9 @@ impl<'a> Driver<'a> {
     }
 
     /// Fails if all clients that send operations, or all watchers, have lost their manager.
-    fn none_left(&self) -> Result<(), Failure> {
-        if self.clients[self.first_asker()..].iter().any(|client| client.state != State::Gone) && self.watchers_alive()
+    fn check_clients_remain(&self) -> Result<(), Failure> {
+        if self.clients[self.first_requester()..].iter().any(|client| client.state != State::Gone)
+            && self.watchers_alive()
         {
             return Ok(());
         }

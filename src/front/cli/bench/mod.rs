@@ -99,7 +99,7 @@ impl BenchPlan {
     }
 
     /// How many numbered resources the run creates.
-    fn made(&self) -> u64 {
+    fn created_count(&self) -> u64 {
         match self.work {
             _ if !self.overwrite.is_empty() => self.overwrite.len() as u64,
             Work::Write => self.total,
@@ -171,13 +171,13 @@ pub fn run(common: &Common, command: &BenchCommand, out: &mut Output) -> Result<
         }
     };
     let plan = prepare(common, work, args, write, watch, stop)?;
-    let look = || plan.sockets.iter().map(|socket| Sample::take(socket, plan.timeout)).collect::<Result<Vec<_>, _>>();
-    let before = look().inspect_err(|_| tell_what_is_left(&plan.extension, "the operation was not attempted"))?;
+    let sample = || plan.sockets.iter().map(|socket| Sample::take(socket, plan.timeout)).collect::<Result<Vec<_>, _>>();
+    let before = sample().inspect_err(|_| report_leftovers(&plan.extension, "the operation was not attempted"))?;
     // If the run fails, skip the cleanup, which would put more load on a failing swarm.
     let measured =
-        driver::drive(&plan).inspect_err(|_| tell_what_is_left(&plan.extension, "the operation was not attempted"))?;
+        driver::drive(&plan).inspect_err(|_| report_leftovers(&plan.extension, "the operation was not attempted"))?;
     // Report the results even if a manager went away during the run.
-    let after = look().unwrap_or_default();
+    let after = sample().unwrap_or_default();
     let operations = measured.operations(work).total();
     let costs =
         after.iter().zip(&before).filter_map(|(after, before)| after.per_operation(before, operations)).collect();
@@ -189,14 +189,14 @@ pub fn run(common: &Common, command: &BenchCommand, out: &mut Output) -> Result<
     }
     if plan.stop.load(Relaxed) {
         if !args.keep {
-            tell_what_is_left(&plan.extension, "the operation was not attempted");
+            report_leftovers(&plan.extension, "the operation was not attempted");
         }
         return Err(interrupted());
     }
     if !args.keep
         && let Err(failure) = clean_up(&plan)
     {
-        tell_what_is_left(&plan.extension, &failure.message);
+        report_leftovers(&plan.extension, &failure.message);
     }
     Ok(if operations == 0 { Exit::Unavailable } else { Exit::Done })
 }
@@ -206,7 +206,7 @@ fn interrupted() -> Failure {
 }
 
 /// Tells the user how to remove the benchmark's remaining objects.
-fn tell_what_is_left(extension: &str, why: &str) {
+fn report_leftovers(extension: &str, why: &str) {
     tell(&format!(
         "skep: cannot remove all of the benchmark's resources: {why}\n\
          hint: `skep resource ls --quiet --filter kind={extension}` lists what is left, for `skep resource rm`; \
@@ -216,10 +216,10 @@ fn tell_what_is_left(extension: &str, why: &str) {
 
 /// Removes the benchmark's objects, because the swarm may be in real use.
 fn clean_up(plan: &BenchPlan) -> Result<(), Failure> {
-    let made = plan.made();
-    if made > 0 {
-        let clients = plan.clients.min(made as usize).min(CLEANERS);
-        let removal = BenchPlan { work: Work::Remove, total: made, clients, rate: None, ..plan.clone() };
+    let created_count = plan.created_count();
+    if created_count > 0 {
+        let clients = plan.clients.min(created_count as usize).min(MAX_CLEANUP_CLIENTS);
+        let removal = BenchPlan { work: Work::Remove, total: created_count, clients, rate: None, ..plan.clone() };
         driver::drive(&removal)?;
     }
     if plan.stop.load(Relaxed) {
@@ -236,7 +236,7 @@ fn clean_up(plan: &BenchPlan) -> Result<(), Failure> {
 }
 
 /// The maximum number of clients that remove resources during the cleanup.
-const CLEANERS: usize = 128;
+const MAX_CLEANUP_CLIENTS: usize = 128;
 
 /// Creates the benchmark's extension, the resource to read, and the resources to overwrite.
 fn prepare(
@@ -294,7 +294,7 @@ fn prepare(
         Ok((object, names.map(|name| make(resource(name))).collect::<Result<_, _>>()?))
     };
     let (object, overwrite) =
-        fill().inspect_err(|_| tell_what_is_left(&extension, "the operation was not attempted"))?;
+        fill().inspect_err(|_| report_leftovers(&extension, "the operation was not attempted"))?;
     Ok(BenchPlan {
         work,
         sockets,

@@ -4,25 +4,25 @@ use super::*;
 use crate::base::types::MemberChange;
 use crate::base::types::RaftId;
 use crate::manager::ca::gc::{
-    CROWDED_JOIN_MS, ENDED_TOKEN_MS, PENDING_JOIN_MS, RETURN_MS, SIGNED_JOIN_MS, WAITING_JOIN_MS,
+    CROWDED_JOIN_MS, ENDED_TOKEN_MS, PENDING_JOIN_MS, SIGNED_JOIN_MS, TERM_GRACE_MS, WAITING_JOIN_MS,
 };
-use crate::manager::ca::rate_limiter::{MAX_MANAGERS_UNDER_WAY, MAX_UNDER_WAY};
+use crate::manager::ca::rate_limiter::{MAX_UNFINISHED_MANAGERS, MAX_UNFINISHED_WORKERS};
 use crate::manager::term::{Effect, Ended, Event, LeaderLoop};
 
 /// A garbage collector whose term began long ago.
-fn janitor(seed: u64) -> GarbageCollector {
-    let mut janitor = GarbageCollector::new(Box::new(SeededEntropy::new(seed)), Skew::default());
-    janitor.begun_ms = 0;
-    janitor
+fn collector(seed: u64) -> GarbageCollector {
+    let mut collector = GarbageCollector::new(Box::new(SeededEntropy::new(seed)), Skew::default());
+    collector.begun_ms = 0;
+    collector
 }
 
 /// Runs a garbage collector until it is idle. Returns the number of changes and its next deadline.
 fn clean(swarm: &mut Swarm, now_ms: u64) -> (usize, Option<u64>) {
-    let mut janitor = janitor(now_ms);
+    let mut collector = collector(now_ms);
     let mut changed = 0;
     // Advance the simulated clock by more than the minimum interval between passes.
     for at_ms in (now_ms..).step_by(1000) {
-        let effects = janitor.step(at_ms, Event::Look { state: &swarm.state, here: FIRST, reachable: &[FIRST] });
+        let effects = collector.step(at_ms, Event::Look { state: &swarm.state, here: FIRST, reachable: &[FIRST] });
         if effects.is_empty() {
             break;
         }
@@ -30,11 +30,11 @@ fn clean(swarm: &mut Swarm, now_ms: u64) -> (usize, Option<u64>) {
             let Effect::Propose { token, change } = effect else { panic!("{effect:?}") };
             let outcome = swarm.commit(&change);
             assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
-            janitor.step(at_ms, Event::Outcome { token, result: Ended::Committed(swarm.state.revision()) });
+            collector.step(at_ms, Event::Outcome { token, result: Ended::Committed(swarm.state.revision()) });
             changed += 1;
         }
     }
-    (changed, janitor.next_deadline())
+    (changed, collector.next_deadline())
 }
 
 #[test]
@@ -120,11 +120,11 @@ fn a_new_leader_waits_the_whole_time_for_a_node_whatever_its_clock_shows() {
     for began_ms in [NOW_MS + 9 * SIGNED_JOIN_MS, NOW_MS - 9 * SIGNED_JOIN_MS] {
         let (mut swarm, _) = Swarm::founded();
         swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
-        let mut janitor = GarbageCollector::new(Box::new(SeededEntropy::new(1)), Skew::default());
-        for (after_ms, removed) in [(0, 0), (RETURN_MS, 0), (SIGNED_JOIN_MS - 1000, 0), (SIGNED_JOIN_MS, 1)] {
+        let mut collector = GarbageCollector::new(Box::new(SeededEntropy::new(1)), Skew::default());
+        for (after_ms, removed) in [(0, 0), (TERM_GRACE_MS, 0), (SIGNED_JOIN_MS - 1000, 0), (SIGNED_JOIN_MS, 1)] {
             let look = Event::Look { state: &swarm.state, here: FIRST, reachable: &[FIRST] };
-            assert_eq!(janitor.step(began_ms + after_ms, look).len(), removed, "after {after_ms} ms");
-            assert!(removed > 0 || janitor.next_deadline() == Some(began_ms + SIGNED_JOIN_MS));
+            assert_eq!(collector.step(began_ms + after_ms, look).len(), removed, "after {after_ms} ms");
+            assert!(removed > 0 || collector.next_deadline() == Some(began_ms + SIGNED_JOIN_MS));
         }
     }
 }
@@ -135,12 +135,12 @@ fn a_step_of_the_clock_does_not_change_how_long_a_node_is_waited_for() {
         let (mut swarm, _) = Swarm::founded();
         swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
         let look = || Event::Look { state: &swarm.state, here: FIRST, reachable: &[FIRST] };
-        let mut janitor = janitor(1);
-        assert_eq!(janitor.step(NOW_MS, look()), []);
-        janitor.clock_stepped(step_ms);
+        let mut collector = collector(1);
+        assert_eq!(collector.step(NOW_MS, look()), []);
+        collector.clock_stepped(step_ms);
         for (after_ms, removed) in [(1000, 0), (SIGNED_JOIN_MS - 1000, 0), (SIGNED_JOIN_MS, 1)] {
             let now_ms = (NOW_MS + after_ms).saturating_add_signed(step_ms);
-            assert_eq!(janitor.step(now_ms, look()).len(), removed, "{after_ms} ms after a step of {step_ms}");
+            assert_eq!(collector.step(now_ms, look()).len(), removed, "{after_ms} ms after a step of {step_ms}");
         }
     }
 }
@@ -157,22 +157,22 @@ fn a_worker_that_never_came_needs_no_revocation() {
 fn a_node_that_comes_while_it_is_being_forgotten_stays() {
     let (mut swarm, _) = Swarm::founded();
     let id = swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
-    let mut janitor = janitor(1);
+    let mut collector = collector(1);
     let late_ms = NOW_MS + SIGNED_JOIN_MS;
-    let look = |janitor: &mut GarbageCollector, swarm: &Swarm, at_ms| {
-        janitor.step(at_ms, Event::Look { state: &swarm.state, here: FIRST, reachable: &[FIRST] })
+    let look = |collector: &mut GarbageCollector, swarm: &Swarm, at_ms| {
+        collector.step(at_ms, Event::Look { state: &swarm.state, here: FIRST, reachable: &[FIRST] })
     };
-    let effects = look(&mut janitor, &swarm, late_ms);
+    let effects = look(&mut collector, &swarm, late_ms);
     let [Effect::Propose { token, change }] = effects.as_slice() else { panic!("{effects:?}") };
     // A change in flight is not proposed again.
-    assert_eq!(look(&mut janitor, &swarm, late_ms + 1000), []);
+    assert_eq!(look(&mut collector, &swarm, late_ms + 1000), []);
     swarm.set_node(id, |node| node.certificate.reported_issuer = "seen".to_owned());
     let outcome = swarm.commit(change);
     let Outcome::Refused(refused) = outcome else { panic!("{outcome:?}") };
-    janitor.step(late_ms + 1000, Event::Outcome { token: *token, result: Ended::Refused(refused) });
-    assert!(janitor.next_deadline().is_some());
-    assert_eq!(look(&mut janitor, &swarm, late_ms + 10_000), []);
-    assert_eq!(janitor.next_deadline(), None);
+    collector.step(late_ms + 1000, Event::Outcome { token: *token, result: Ended::Refused(refused) });
+    assert!(collector.next_deadline().is_some());
+    assert_eq!(look(&mut collector, &swarm, late_ms + 10_000), []);
+    assert_eq!(collector.next_deadline(), None);
 }
 
 #[test]
@@ -181,17 +181,17 @@ fn many_changes_are_one_look_and_no_work_is_lost() {
     for change in 10..110 {
         swarm.join(&request(&swarm.tokens().worker), change).unwrap();
     }
-    let mut janitor = janitor(1);
+    let mut collector = collector(1);
     let late_ms = NOW_MS + SIGNED_JOIN_MS;
-    let look = |janitor: &mut GarbageCollector, at_ms| {
-        janitor.step(at_ms, Event::Look { state: &swarm.state, here: FIRST, reachable: &[] }).len()
+    let look = |collector: &mut GarbageCollector, at_ms| {
+        collector.step(at_ms, Event::Look { state: &swarm.state, here: FIRST, reachable: &[] }).len()
     };
-    let first = look(&mut janitor, late_ms);
+    let first = look(&mut collector, late_ms);
     assert!((1..100).contains(&first), "{first}");
-    assert_eq!(look(&mut janitor, late_ms + 1), 0);
-    assert_eq!(janitor.next_deadline(), Some(late_ms + 500));
+    assert_eq!(look(&mut collector, late_ms + 1), 0);
+    assert_eq!(collector.next_deadline(), Some(late_ms + 500));
     // Setting the clock back does not stall the collector.
-    assert_eq!(look(&mut janitor, late_ms - 1000), 0);
+    assert_eq!(look(&mut collector, late_ms - 1000), 0);
     assert_eq!(clean(&mut swarm, late_ms).0, 100);
 }
 
@@ -223,15 +223,15 @@ fn a_token_of_a_former_root_goes_and_one_without_end_stays() {
 #[test]
 fn newcomers_are_let_in_at_a_bounded_rate() {
     let (swarm, _) = Swarm::founded();
-    let mut gate = RateLimiter::default();
+    let mut limiter = RateLimiter::default();
     let mut let_in = |from_ms: u64, count: u64| {
-        (0..count).filter(|_| gate.admit(&swarm.state, Role::Worker, from_ms).is_ok()).count()
+        (0..count).filter(|_| limiter.admit(&swarm.state, Role::Worker, from_ms).is_ok()).count()
     };
     assert_eq!(let_in(5_000_000, 600), 500);
     assert_eq!(let_in(5_000_010, 600), 10);
     assert_eq!(let_in(5_001_000, 600), 500);
     assert_eq!(let_in(5_001_000, 600), 0);
-    let status = gate.admit(&swarm.state, Role::Worker, 5_001_000).unwrap_err();
+    let status = limiter.admit(&swarm.state, Role::Worker, 5_001_000).unwrap_err();
     assert_eq!(status.code, Code::ResourceExhausted);
     assert!(status.code.is_transient());
 }
@@ -239,7 +239,7 @@ fn newcomers_are_let_in_at_a_bounded_rate() {
 #[test]
 fn a_token_that_leaked_does_not_fill_the_store() {
     let (mut swarm, _) = Swarm::founded();
-    let mut gate = RateLimiter::default();
+    let mut limiter = RateLimiter::default();
     let asked = request(&swarm.tokens().worker);
     // Copy one node, because signing thousands of certificates would slow the test.
     let id = swarm.join(&asked, 1).unwrap();
@@ -247,7 +247,7 @@ fn a_token_that_leaked_does_not_fill_the_store() {
     let (mut let_in, mut now_ms) = (0, 1_000_000);
     let refusal = loop {
         now_ms += 100;
-        match gate.admit(&swarm.state, Role::Worker, now_ms) {
+        match limiter.admit(&swarm.state, Role::Worker, now_ms) {
             Ok(()) => {
                 let copy = Node { id: NodeId(1 << 64 | let_in), ..node.clone() };
                 swarm.write(vec![Operation::Create(copy.into())]);
@@ -257,13 +257,13 @@ fn a_token_that_leaked_does_not_fill_the_store() {
         }
         assert!(let_in < 10_000, "nothing stops it");
     };
-    assert_eq!(usize::try_from(let_in).unwrap() + 1, MAX_UNDER_WAY);
+    assert_eq!(usize::try_from(let_in).unwrap() + 1, MAX_UNFINISHED_WORKERS);
     check_refusal(Err::<(), _>(refusal.clone()), Code::ResourceExhausted, "have not connected");
     assert!(refusal.hint.contains("skep token rotate"));
     // Each completed join makes room for another.
     swarm.set_node(id, |node| node.certificate.reported_issuer = "seen".to_owned());
-    gate.admit(&swarm.state, Role::Worker, now_ms + 1000).unwrap();
-    assert_eq!(gate.admit(&swarm.state, Role::Worker, now_ms + 1000).unwrap_err().code, Code::ResourceExhausted);
+    limiter.admit(&swarm.state, Role::Worker, now_ms + 1000).unwrap();
+    assert_eq!(limiter.admit(&swarm.state, Role::Worker, now_ms + 1000).unwrap_err().code, Code::ResourceExhausted);
 }
 
 #[test]
@@ -282,12 +282,12 @@ fn a_crowd_that_never_came_keeps_nobody_out_for_long_and_a_few_have_their_hour()
         // Do not count the first manager, which is never removed.
         assert_eq!(swarm.state.count(Kind::Node) - 1, left, "of {workers}");
     };
-    let half = MAX_UNDER_WAY / 2;
+    let half = MAX_UNFINISHED_WORKERS / 2;
     check(half as u128 - 1, Role::Worker, half - 1);
     // Early removal stops below half of the limit, and overshoots by at most one batch.
     let (mut swarm, _) = Swarm::founded();
     let node = swarm.join(&request(&swarm.tokens().worker), 1).map(|id| swarm.node(id)).unwrap();
-    for id in 1..MAX_UNDER_WAY as u128 {
+    for id in 1..MAX_UNFINISHED_WORKERS as u128 {
         let copy = Node { id: NodeId(1 << 64 | id), ..node.clone() };
         swarm.write(vec![Operation::Create(copy.into())]);
     }
@@ -302,20 +302,21 @@ fn a_crowd_that_never_came_keeps_nobody_out_for_long_and_a_few_have_their_hour()
 fn managers_that_never_come_keep_no_worker_out() {
     let (mut swarm, _) = Swarm::founded();
     let node = swarm.join(&request(&swarm.tokens().manager), 1).map(|id| swarm.node(id)).unwrap();
-    for id in 1..MAX_MANAGERS_UNDER_WAY as u128 {
+    for id in 1..MAX_UNFINISHED_MANAGERS as u128 {
         let copy = Node { id: NodeId(1 << 64 | id), ..node.clone() };
         swarm.write(vec![Operation::Create(copy.into())]);
     }
-    let mut gate = RateLimiter::default();
-    check_refusal(gate.admit(&swarm.state, Role::Manager, 1), Code::ResourceExhausted, "100 managers have asked");
-    gate.admit(&swarm.state, Role::Worker, 1).unwrap();
+    let mut limiter = RateLimiter::default();
+    check_refusal(limiter.admit(&swarm.state, Role::Manager, 1), Code::ResourceExhausted, "100 managers have asked");
+    limiter.admit(&swarm.state, Role::Worker, 1).unwrap();
 }
 
 #[test]
 fn a_node_writes_of_itself_at_a_bounded_rate_and_holds_up_no_other() {
-    let mut gate = RateLimiter::default();
-    let mut writes =
-        |node: u128, now_ms: u64, count: u64| (0..count).filter(|_| gate.write(NodeId(node), now_ms).is_ok()).count();
+    let mut limiter = RateLimiter::default();
+    let mut writes = |node: u128, now_ms: u64, count: u64| {
+        (0..count).filter(|_| limiter.write(NodeId(node), now_ms).is_ok()).count()
+    };
     assert_eq!((writes(1, 5000, 100), writes(1, 5000, 1), writes(2, 5000, 5)), (30, 0, 5));
     assert_eq!((writes(1, 6999, 1), writes(1, 7000, 5)), (0, 1));
     // Idle nodes are pruned, but node 1 keeps its depleted bucket.
@@ -323,9 +324,9 @@ fn a_node_writes_of_itself_at_a_bounded_rate_and_holds_up_no_other() {
         assert_eq!(writes(node, 7000 + node as u64, 1), 1);
     }
     assert_eq!((writes(1, 27_000, 100), writes(1, 10_000_000, 100)), (10, 30));
-    let remembered = gate.writers.len();
+    let remembered = limiter.writers.len();
     assert!(remembered <= 4096 + 2000, "{remembered}");
-    let refused = (0..100).find_map(|_| gate.write(NodeId(3), 10_000_000).err()).unwrap();
+    let refused = (0..100).find_map(|_| limiter.write(NodeId(3), 10_000_000).err()).unwrap();
     assert!(refused.code.is_transient() && refused.hint.contains("skep node rm --force"), "{refused}");
 }
 
@@ -348,7 +349,7 @@ fn who_waits_for_approval_waits_for_a_month_unless_many_managers_do() {
     let manager = swarm.tokens().manager;
     swarm.join(&request(&manager), 10).unwrap();
     assert_eq!(clean(&mut swarm, NOW_MS + 1), (0, Some(NOW_MS + PENDING_JOIN_MS)));
-    for change in 0..MAX_MANAGERS_UNDER_WAY as u128 / 2 {
+    for change in 0..MAX_UNFINISHED_MANAGERS as u128 / 2 {
         swarm.join(&request(&manager), 100 + change).unwrap();
     }
     assert_eq!(clean(&mut swarm, NOW_MS + 1).1, Some(NOW_MS + WAITING_JOIN_MS));

@@ -26,7 +26,7 @@ pub(super) fn overview(state: &State, now_ms: u64) -> Overview {
     let mut nodes: Vec<&Node> = state.nodes().collect();
     let (node_count, ready_node_count) =
         (nodes.len() as u64, nodes.iter().filter(|node| is_ready(node)).count() as u64);
-    nodes.sort_by_cached_key(|node| (is_calm(node, &counts(Some(node.id))), &node.description.hostname));
+    nodes.sort_by_cached_key(|node| (is_healthy(node, &counts(Some(node.id))), &node.description.hostname));
     nodes.truncate(MAX_NODES);
     nodes.sort_by_key(|node| &node.description.hostname);
 
@@ -77,7 +77,7 @@ fn is_ready(node: &Node) -> bool {
     node.status.state == NodeState::Ready
 }
 
-fn is_calm(node: &Node, tasks: &PhaseCounts) -> bool {
+fn is_healthy(node: &Node, tasks: &PhaseCounts) -> bool {
     is_ready(node) && node.spec.availability == Availability::Active && tasks.failing == 0
 }
 
