@@ -18,8 +18,8 @@
 //!   - `src/node/manager/key_manager.rs a_power_cut_at_any_call_of_locking_and_rotation_loses_nothing_and_the_next_start_ends_it`
 //! - A newer word of the swarm about the unlock key is followed, an older one is not, and two keys of one version are
 //!   a contradiction:
-//!   - `src/base/pki/keyfile.rs a_word_of_the_swarm_is_followed_when_it_is_newer`
-//!   - `src/node/manager/key_manager.rs the_swarms_word_is_followed_first_and_a_contradiction_told_once`
+//!   - `src/base/pki/keyfile.rs a_lock_setting_is_adopted_only_if_it_is_newer`
+//!   - `src/node/manager/key_manager.rs the_swarms_lock_setting_is_applied_first_and_a_conflict_is_reported_once`
 //! - The unlock key is given to managers only, with the version of the cluster it belongs to:
 //!   - `tests/process/autolock.rs a_manager_that_joins_locked_managers_is_locked_and_a_credential_opens_it`
 //!   - `src/manager/control/tests/writes.rs the_unlock_key_is_the_first_one_given_until_it_is_rotated_or_the_lock_is_off`
@@ -53,7 +53,7 @@
 //!   group before its role changes:
 //!   - `src/manager/roles/tests.rs a_promoted_worker_is_a_manager_at_once_and_waits_for_its_certificate`
 //!   - `src/manager/roles/tests.rs a_demoted_manager_leaves_the_group_before_its_role_changes`
-//!   - `src/manager/roles/tests.rs work_that_a_former_leader_left_is_found_at_the_beginning`
+//!   - `src/manager/roles/tests.rs a_new_leader_finishes_an_interrupted_demotion`
 //! - A member whose node was deleted is taken out of the group:
 //!   - `src/manager/roles/tests.rs a_member_whose_object_is_gone_is_taken_out`
 //! - A swarm that holds anything is not given up for another; a start that never became one is:
@@ -65,10 +65,10 @@
 //!   - `src/transport/net/tests/matrix.rs every_call_admits_exactly_its_callers`
 //!   - `src/transport/net/tests/matrix.rs a_call_is_passed_on_by_managers_only_and_for_those_who_may_make_it`
 //! - What a removed or demoted node has open ends at once:
-//!   - `src/transport/net/tests/matrix.rs who_is_removed_or_demoted_loses_what_it_has_open_at_once_in_both_directions`
+//!   - `src/transport/net/tests/matrix.rs removal_or_demotion_closes_inbound_and_outbound_connections_at_once`
 //! - Nodes that come and go leave nothing behind, and revocations end:
 //!   - `src/consensus/store/tests/members.rs a_hundred_thousand_workers_that_come_and_go_leave_nothing_behind`
-//!   - `src/consensus/store/tests/members.rs managers_that_come_and_go_leave_no_more_than_one_certificates_time_behind`
+//!   - `src/consensus/store/tests/members.rs manager_churn_keeps_revocations_for_about_one_certificate_lifetime`
 //! - A newcomer needs a token, whose role it gets; a rotated one admits nobody:
 //!   - `src/manager/ca/tests/tokens.rs only_a_current_token_of_this_swarm_admits`
 //!   - `tests/process/tokens.rs a_rotated_token_lets_nobody_in_and_members_need_none`
@@ -76,7 +76,7 @@
 //!   - `tests/process/tokens.rs as_many_join_at_once_with_a_token_as_it_was_made_for_and_no_more`
 //! - A token that leaked fills nothing and keeps nobody out:
 //!   - `src/manager/ca/tests/clean_up.rs a_token_that_leaked_does_not_fill_the_store`
-//!   - `src/manager/ca/tests/clean_up.rs a_crowd_that_never_came_keeps_nobody_out_for_long_and_a_few_have_their_hour`
+//!   - `src/manager/ca/tests/clean_up.rs unfinished_worker_joins_time_out_early_only_when_there_are_many`
 //! - A joiner that is shown another root than its token names stops:
 //!   - `src/base/pki/token.rs a_token_recognises_its_root_only`
 //!   - `tests/process/input.rs tokens_and_addresses_that_do_not_lead_into_the_swarm`
@@ -89,12 +89,12 @@
 //! ## Certificates
 //!
 //! - A renewal keeps the node and takes the role that was observed, and needs no token:
-//!   - `src/manager/ca/tests.rs a_renewal_keeps_the_node_and_takes_the_role_that_was_observed`
+//!   - `src/manager/ca/tests.rs a_renewal_keeps_the_node_id_and_uses_the_actual_role`
 //!   - `tests/authority.rs a_certificate_that_expired_renews_within_the_grace`
 //! - A request that cannot be read is refused; what a broken authority left waiting is signed when it works again:
 //!   - `src/manager/ca/tests.rs a_bad_request_is_the_callers_fault_and_leaves_nothing`
 //!   - `src/manager/ca/tests/clean_up.rs a_stored_request_that_cannot_be_read_fails_for_good`
-//!   - `src/manager/ca/tests/clean_up.rs what_waited_for_a_broken_authority_is_signed_when_it_works_again`
+//!   - `src/manager/ca/tests/clean_up.rs deferred_requests_are_signed_when_the_root_key_is_restored`
 //! - Nothing of a request but its key reaches a certificate:
 //!   - `src/base/pki/ca/tests.rs a_certificate_says_what_the_swarm_says_whatever_the_request_asks`
 //! - Requests, tokens and PEM that mean harm are refused with a hint; `tests/fuzz` mutates each of them (targets `csr`,
@@ -131,12 +131,12 @@
 //! - Three in a row end at the last root, while programs write:
 //!   - `tests/process/rotation.rs three_rotations_in_a_row_end_at_the_last_root_while_programs_write`
 //! - What a replaced root vouched for ends with it, also on connections that are open:
-//!   - `src/transport/net/tests/refusals.rs a_replaced_root_vouches_for_nobody_any_more_on_connections_that_are_open_or_being_made`
+//!   - `src/transport/net/tests/refusals.rs a_replaced_root_is_distrusted_on_open_and_pending_connections`
 //!   - `tests/process/rotation.rs a_skipped_worker_that_is_connected_loses_its_connection_when_the_rotation_ends`
 //! - Thirty nodes are told at a time; a target that changes midway is not missed; another leader goes on:
-//!   - `src/manager/ca/rotation/tests.rs thirty_nodes_are_told_every_three_seconds`
-//!   - `src/manager/ca/rotation/tests.rs an_end_that_was_decided_before_the_target_changed_is_refused`
-//!   - `src/manager/ca/rotation/tests.rs another_leader_goes_on_where_the_former_one_was`
+//!   - `src/manager/ca/rotation/tests.rs thirty_nodes_are_asked_to_renew_every_three_seconds`
+//!   - `src/manager/ca/rotation/tests.rs completing_a_rotation_is_refused_after_its_target_changed`
+//!   - `src/manager/ca/rotation/tests.rs a_new_leader_continues_the_rotation`
 //! - A node that meets an authority it does not know looks for the roots again, and takes only those that vouch for
 //!   it:
 //!   - `tests/identity.rs a_worker_that_moved_to_a_new_root_and_missed_the_end_of_the_rotation_learns_it`

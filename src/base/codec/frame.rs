@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_survives_and_a_hostile_one_is_refused() {
+    fn a_header_round_trips_and_an_invalid_one_is_refused() {
         let header = Header { length: 5, kind: FrameKind::Raft, flags: END, stream: 9 };
         let bytes = header.encode();
         assert_eq!(Header::decode(&bytes, 5), Ok(header));

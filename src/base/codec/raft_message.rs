@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_survive() {
+    fn messages_round_trip() {
         let mut body = Vec::new();
         encode_into(&sample(), &mut body);
         encode_into(&Message::default(), &mut body);

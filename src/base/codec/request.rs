@@ -118,7 +118,7 @@ mod tests {
     use crate::base::types::Caller;
 
     #[test]
-    fn a_request_survives_and_a_short_one_is_refused() {
+    fn a_request_round_trips_and_a_truncated_one_is_refused() {
         let forwarded = Forwarded { caller: Caller::Anonymous, addr: "10.0.0.7:1234".to_owned() };
         let bytes = encode(Call::Join, 5000, Some(&forwarded), b"body");
         let request = Request { call: Call::Join, deadline_ms: 5000, forwarded: Some(forwarded), body: b"body" };
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ping_survives() {
+    fn a_ping_round_trips() {
         let mut ping = Ping { sent_ns: 1, wall_ms: 2, sync_us: 3, mark: Some((4, u128::MAX - 5)), disk: DiskLevel::Ok };
         for level in [DiskLevel::Ok, DiskLevel::Full, DiskLevel::Low] {
             ping.disk = level;

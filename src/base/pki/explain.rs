@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_about_time_are_told_from_others_and_clocks_are_put_in_words() {
+    fn time_errors_are_recognised_and_clock_offsets_are_described() {
         for (error, expected) in [
             (Error::InvalidCertificate(Bad::Expired), true),
             (Error::InvalidCertificate(Bad::NotValidYet), true),

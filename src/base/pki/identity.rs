@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_nobody_valid_or_expired() {
+    fn a_peer_is_anonymous_valid_or_expired() {
         let node = manager(&root(1), NODE, NOW_MS);
         let (chain, identity) = (node.chain(), *node.identity());
         assert_eq!(classify(None, NOW_MS), Class::None);

@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_of_the_swarm_is_followed_when_it_is_newer() {
+    fn a_lock_setting_is_adopted_only_if_it_is_newer() {
         let lock = |key: Option<u8>, version| Lock { key: key.map(unlock_key), version: Revision(version) };
         let check =
             |now: &Lock, word: &Lock, expected: LockVerdict| assert_eq!(now.judge(word), expected, "{now:?} {word:?}");

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_unlock_key_is_said_without_showing_it() {
+    fn an_invalid_unlock_key_is_reported_without_showing_it() {
         let check = |text: &str, expected: UnlockKeyError| {
             assert_eq!(text.parse::<UnlockKey>(), Err(expected));
             assert!(!expected.to_string().contains("AAECAw"));

@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_descriptor_it_waits_and_other_errors_are_told() {
+    fn open_is_retried_only_when_descriptors_run_out() {
         let mut answers = [Err(Errno::MFILE), Err(Errno::NFILE), Ok(())].into_iter();
         let open = || answers.next().expect("no more attempts").map(|()| std::fs::File::open("/dev/null"))?;
         assert!(open_with_retry(open).is_ok() && answers.next().is_none());

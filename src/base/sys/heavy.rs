@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_long_is_dropped_elsewhere_and_the_rest_here() {
+    fn only_a_slow_drop_runs_on_another_thread() {
         for takes_long in [false, true] {
             let (sender, receiver) = channel();
             drop(Heavy::new(DropReporter(sender), takes_long));

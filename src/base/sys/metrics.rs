@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_wears_out_is_seen_by_its_last_syncs() {
+    fn the_recent_median_ignores_old_samples() {
         let histogram = Histogram::default();
         assert_eq!(histogram.recent_median_us(), 0);
         (0..10_000).for_each(|_| histogram.record(Duration::from_micros(100)));

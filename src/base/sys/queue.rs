@@ -375,7 +375,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn nothing_that_is_sent_is_slept_through() {
+    fn no_wake_up_is_lost() {
         let metrics = Metrics::default();
         let (there, at_there) = bounded(1, metrics.queue("there"));
         let (back, at_back) = bounded(1, metrics.queue("back"));
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_ends_at_its_deadline_with_a_ring_or_when_every_bell_is_gone() {
+    fn a_wait_ends_on_deadline_notification_or_drop_of_all_notifiers() {
         let (bell, waiter) = bell();
         let soon = || monotonic() + Duration::from_millis(1);
         let late = || monotonic() + Duration::from_secs(60);
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_receiver_hears_of_the_deadline_and_of_the_last_sender() {
+    fn a_receiver_reports_timeout_and_closure() {
         let (sender, receiver) = bounded::<u8>(4, Metrics::default().queue("q"));
         assert!(matches!(receiver.recv_until(monotonic() + Duration::from_millis(1)), Received::TimedOut));
         let other = sender.clone();

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_that_was_queued_is_left_whoever_runs() {
+    fn concurrent_callers_leave_no_work_unprocessed() {
         const EACH: u64 = 20_000;
         let (stage, queued) = (Arc::new(Stage::default()), Arc::new(AtomicU64::new(0)));
         stage.begin(0_u64);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_turn_queues_for_its_own_stage_is_done_by_the_same_call() {
+    fn work_queued_from_inside_the_stage_is_done_by_the_same_call() {
         let stage = Stage::default();
         stage.begin(3);
         let turns = AtomicU64::new(0);

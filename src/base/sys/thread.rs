@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pipe_keeps_the_order_and_tells_the_maker_when_no_more_is_taken() {
+    fn a_pipe_keeps_order_and_stops_the_producer_when_the_consumer_stops() {
         for has_thread in [true, false] {
             let check = |count: u64, not_taken: u64| {
                 let mut taken = 0;
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pipe_gives_used_items_back_so_that_few_are_made() {
+    fn a_pipe_reuses_consumed_items() {
         let make = |give: &mut dyn FnMut(&mut u64) -> bool| {
             let mut uses = 0;
             (0..1000).filter(|_| give(&mut uses) && uses == 0).count()

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_is_refused() {
+    fn an_invalid_size_is_refused() {
         for text in ["", ".", "k", "-1", "1x", "1kk", "1 2k", "1,5k", "1é"] {
             assert_eq!(parse_binary(text), Err(SizeError::Malformed), "{text}");
         }

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_refused_a_vote_tries_again_within_a_turn_and_three_times_until_the_next_timeout() {
+    fn a_refused_candidate_retries_quickly_at_most_three_times_per_timeout() {
         let turn = Duration::from_millis(30);
         let mut failover = Failover::default();
         failover.duel_lost(at(0), turn, 0);

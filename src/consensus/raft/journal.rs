@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_comes_again_and_again_the_first_and_the_last_are_kept() {
+    fn repeated_events_keep_only_their_first_and_last_occurrence() {
         let mut journal = Journal::default();
         let node = NodeId(2);
         journal.extend(Instant::default(), [JournalEvent::DiskStalled]);

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_to_be_committed_is_kept_under_revisions_that_nobody_was_told() {
+    fn the_uncommitted_tail_is_kept_under_unused_revisions() {
         let mut before = before();
         let create = |state: &mut State, id| state.apply_change(create(id, 1), Term(2)).0;
         assert_eq!(create(&mut before, 8), Outcome::Committed(Revision(2)));

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_outcome_prints_what_asks_again() {
+    fn an_unknown_outcome_prints_the_change_id_for_a_retry() {
         let id = WriteId { change: ChangeId(7), after: Revision(9) };
         let status = Status::new(Code::Unavailable, "the connection broke");
         let failure = Failure::from(ClientError::OutcomeUnknown { id, status });

@@ -132,7 +132,7 @@ mod tests {
     use std::io::{BufRead as _, BufReader};
 
     #[test]
-    fn lines_that_nobody_reads_are_counted_and_hold_nobody() {
+    fn lines_for_a_blocked_output_are_dropped_and_counted() {
         let (reader, writer) = io::pipe().unwrap();
         let mut lines = Lines { out: writer, left_out: 0, is_cut: false };
         let mut written = 0;

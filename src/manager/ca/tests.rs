@@ -337,7 +337,7 @@ fn without_a_cluster_the_authority_is_still_starting() {
 }
 
 #[test]
-fn a_renewal_keeps_the_node_and_takes_the_role_that_was_observed() {
+fn a_renewal_keeps_the_node_id_and_uses_the_actual_role() {
     let (mut swarm, _) = Swarm::founded();
     for (role, change) in [(Role::Worker, 10), (Role::Manager, 20)] {
         let token = if role == Role::Worker { swarm.tokens().worker } else { swarm.tokens().manager };
@@ -374,7 +374,7 @@ fn a_renewal_keeps_the_node_and_takes_the_role_that_was_observed() {
 }
 
 #[test]
-fn a_renewal_for_a_shorter_time_forgets_no_certificate_of_a_manager() {
+fn a_shorter_renewal_remembers_the_expiry_of_the_old_manager_certificate() {
     let (mut swarm, _) = Swarm::founded();
     let long = swarm.node(FIRST).certificate.expires_at;
     let asked_by = caller(FIRST, Role::Manager, false);
@@ -475,7 +475,7 @@ fn an_expired_certificate_renews_within_the_grace_and_after_approval_once() {
 }
 
 #[test]
-fn an_old_key_of_a_node_that_runs_opens_nothing() {
+fn an_expired_certificate_cannot_renew_while_a_newer_one_is_in_use() {
     let (mut swarm, _) = Swarm::founded();
     let id = swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
     let expired = caller(id, Role::Worker, true);
@@ -499,7 +499,7 @@ fn an_old_key_of_a_node_that_runs_opens_nothing() {
 }
 
 #[test]
-fn no_grace_means_none() {
+fn a_zero_grace_period_refuses_an_expired_certificate() {
     let (mut swarm, _) = Swarm::founded();
     swarm.set_cluster(|cluster| cluster.spec.ca.expired_grace_ms = 0);
     let end_ms = swarm.node(FIRST).certificate.expires_at.0;
@@ -508,7 +508,7 @@ fn no_grace_means_none() {
 }
 
 #[test]
-fn who_must_be_approved_waits_and_renews_nothing() {
+fn an_unapproved_node_gets_no_certificate_and_cannot_renew() {
     let (mut swarm, _) = Swarm::founded();
     swarm.set_cluster(|cluster| {
         cluster.spec.acceptance_policies = vec![AcceptancePolicy { role: Role::Worker, autoaccept: false }];
@@ -528,7 +528,7 @@ fn who_must_be_approved_waits_and_renews_nothing() {
 }
 
 #[test]
-fn a_swarm_that_cannot_sign_takes_requests_and_keeps_what_nodes_have() {
+fn a_swarm_that_cannot_sign_stores_requests_and_keeps_current_certificates() {
     let (mut swarm, _) = Swarm::founded();
     let key = swarm.break_ca();
     let joined = swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
@@ -576,7 +576,7 @@ fn a_validity_under_an_hour_is_taken_for_the_default() {
 }
 
 #[test]
-fn the_first_manager_needs_nobody() {
+fn the_first_manager_issues_its_own_certificate() {
     let (swarm, identity) = Swarm::founded();
     identity.verify(&swarm.root_pem(), NOW_MS).unwrap();
     assert_eq!(swarm.chain_of(FIRST), (identity.chain_pem().to_owned(), Role::Manager));
@@ -586,7 +586,7 @@ fn the_first_manager_needs_nobody() {
 }
 
 #[test]
-fn a_certificate_that_is_not_there_yet_is_asked_for_again() {
+fn a_pending_certificate_is_a_retryable_error_and_a_failed_one_is_not() {
     let (mut swarm, _) = Swarm::founded();
     let mut status_in = |state| {
         swarm.set_node(FIRST, |node| {

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_narrow_and_values_widen() {
+    fn a_filter_ands_its_fields_and_ors_their_values() {
         let web = Object::from(Config {
             id: ObjectId(1),
             spec: ConfigSpec { annotations: annotations("Web", "tier"), ..ConfigSpec::default() },
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_ids_narrow_each_other_for_other_kinds() {
+    fn other_kinds_must_match_both_name_and_id() {
         let network = Object::Network(Box::new(Network { id: ObjectId(1), ..Network::default() }));
         let both = filter(|f| (f.names, f.id_prefixes) = (vec!["x".to_owned()], vec![ObjectId(1).to_string()]));
         assert!(!matches(&both, &network));
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_has_so_many_values_at_most() {
+    fn a_filter_with_too_many_values_is_refused() {
         let names = |count: usize| filter(|f| f.names = (0..count).map(|n| n.to_string()).collect());
         assert!(check(Kind::Config, &names(MAX_VALUES)).is_ok());
         let refused = check(Kind::Config, &names(MAX_VALUES + 1));

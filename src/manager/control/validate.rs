@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_end_where_they_are_said_to_end() {
+    fn size_limits_are_exact() {
         check(secret_data(&[]), "larger than 0 and less than 512000");
         check(secret_data(&[0; 511_999]), "");
         check(secret_data(&[0; 512_000]), "larger than 0 and less than 512000");

@@ -145,7 +145,7 @@ fn shown(change: &Change) -> String {
 }
 
 #[test]
-fn a_swarm_that_is_as_it_should_be_is_left_alone() {
+fn a_converged_swarm_needs_no_steps() {
     Harness::new(3, 2).settles(&[]);
 }
 
@@ -233,7 +233,7 @@ fn a_member_whose_object_is_gone_is_taken_out() {
 }
 
 #[test]
-fn work_that_a_former_leader_left_is_found_at_the_beginning() {
+fn a_new_leader_finishes_an_interrupted_demotion() {
     for (managers, left, rest) in
         [(3, 0, vec!["take out 2", "2 is a worker"]), (3, 1, vec!["2 is a worker"]), (3, 2, vec![])]
     {
@@ -256,7 +256,7 @@ fn work_that_a_former_leader_left_is_found_at_the_beginning() {
 }
 
 #[test]
-fn what_cannot_be_done_now_is_tried_again_after_a_pause_and_holds_nobody_else_up() {
+fn a_blocked_step_is_retried_later_and_does_not_block_other_nodes() {
     let mut swarm = Harness::new(5, 1);
     for id in [2, 3] {
         swarm.demote(id);
@@ -296,7 +296,7 @@ fn a_clock_that_is_set_back_delays_nothing_by_more_than_the_pause() {
 }
 
 #[test]
-fn a_node_that_changed_meanwhile_is_looked_at_again() {
+fn a_concurrently_updated_node_is_reconciled_again() {
     let mut swarm = Harness::new(1, 1);
     swarm.ask(11, |node| node.spec.desired_role = Role::Manager);
     let Effect::Propose { token, change } = swarm.look().remove(0) else { panic!("a promotion is a change") };

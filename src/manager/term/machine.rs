@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn each_looks_at_what_concerns_it_and_when_its_time_has_come() {
+    fn a_loop_runs_for_its_own_kinds_and_at_its_deadline() {
         let mut term = Term7::new(&[("a", Kind::Node, 0, None), ("b", Kind::Secret, 0, Some(50))]);
         assert_eq!(term.machine.next_deadline(), Some(50));
         term.look(1, &Changes { everything: true, ..Changes::default() });

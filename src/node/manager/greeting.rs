@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_demoted_is_told_by_its_certificate_and_not_by_what_it_says_of_itself() {
+    fn a_demoted_peer_is_recognised_by_its_certificate_and_not_by_its_hello() {
         use crate::base::types::object::Node;
         use crate::base::types::{Change, ChangeId, Operation, Outcome, Timestamp};
         let state = |role, manager_until| {
@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn hellos_that_were_delayed_together_convict_nobody() {
+    fn delayed_hellos_are_not_mistaken_for_a_rollback() {
         let mut greetings = Greetings::default();
         let at = |seconds| Instant::default() + Duration::from_secs(seconds);
         let mut judge = |now, last: u64, floor: u64| {

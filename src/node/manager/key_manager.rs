@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn the_swarms_word_is_followed_first_and_a_contradiction_told_once() {
+    fn the_swarms_lock_setting_is_applied_first_and_a_conflict_is_reported_once() {
         let mut key_manager = KeyManager::default();
         let mut now = file(&[1], false);
         assert_eq!(key_manager.step(at(0), &now, None, None), Step::Idle);

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_leaves_in_a_while_is_the_pace_and_one_burst() {
+    fn bytes_sent_are_bounded_by_the_rate_plus_one_burst() {
         for (profile, mib_per_s) in [(Profile::Lan, 256), (Profile::Wan, 256), (Profile::Sdcard, 16)] {
             let (sent, wakes) = send_for(Pace::of(profile), 10);
             let steady = 10 * mib_per_s * MIB;

@@ -538,7 +538,7 @@ mod tests {
     use crate::transport::net::handler::ConnectionId;
 
     #[test]
-    fn whoever_was_served_last_is_served_last_the_next_time() {
+    fn streams_are_served_round_robin() {
         let streams: Vec<StreamId> =
             [(1, 5), (2, 1), (2, 3)].map(|(on, stream)| StreamId { connection: ConnectionId(on), stream }).into();
         let [a, b, c] = [streams[0], streams[1], streams[2]];

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_without_a_leader_stops_when_it_was_told_for_ten_minutes() {
+    fn a_leaderless_member_stops_after_ten_minutes_of_rejections() {
         let mut stale_lineage = StaleLineage::default();
         assert_eq!(rejected(&mut stale_lineage, 1000, 1570, Some(900)), Reaction::Continue);
         assert_eq!(rejected(&mut stale_lineage, 1600, 1600, Some(900)), Reaction::Stop);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_told_long_ago_does_not_stop_it_at_the_next_word() {
+    fn an_old_rejection_does_not_count_towards_stopping() {
         let mut stale_lineage = StaleLineage::default();
         assert_ne!(rejected(&mut stale_lineage, 0, 0, None), Reaction::Stop);
         assert_ne!(rejected(&mut stale_lineage, 9000, 9570, Some(8000)), Reaction::Stop);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn every_peer_is_news_once_a_minute_and_a_notice_until_it_is_silent() {
+    fn rejections_are_logged_once_a_minute_per_peer_and_their_notice_expires() {
         let mut stale_lineage = StaleLineage::default();
         assert_eq!(stale_lineage.notice(at(5)), None);
         let mut say = |now, peer| stale_lineage.rejected(at(now), Some(NodeId(peer)), WHY, Duration::ZERO);

@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn an_heir_that_was_removed_before_the_others_were_lost_is_heard_again() {
+    fn recovery_lifts_the_revocation_of_the_surviving_manager() {
         let mut state = state();
         let operations = vec![Operation::Revoke { node: HERE, until: Timestamp(1000) }];
         let change = Change { id: ChangeId(2), after: Revision(0), time: Timestamp(2), term: None, operations };

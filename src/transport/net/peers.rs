@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_the_next_dial_can_be_told_not_to() {
+    fn a_requested_redial_resets_the_backoff() {
         let mut fixture = Fixture::new();
         let mut now = 0;
         for attempt in 1..8 {
@@ -607,7 +607,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_that_came_while_such_a_hello_counted_is_asked_for_again_at_once() {
+    fn a_dial_refused_while_an_inbound_link_was_up_is_retried_promptly() {
         let mut fixture = Fixture::new();
         fixture.up(1, 1, true);
         fixture.down(2, 1);

@@ -722,7 +722,7 @@ mod tests {
     }
 
     #[test]
-    fn another_historys_word_that_this_node_was_removed_does_not_count() {
+    fn a_removal_reported_by_another_lineage_is_ignored() {
         for (own, counts) in [(1, true), (2, false)] {
             let mut fixture = Fixture::new();
             fixture.swarm.lineage = Some(Lineage(own));
@@ -733,7 +733,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_that_names_nobody_but_itself_has_no_other_forgotten() {
+    fn a_list_of_one_manager_keeps_the_other_known_addresses() {
         let mut fixture = Fixture::new();
         let mut check = |named: &[(u128, &str)], known: &[&str]| {
             let managers = named.iter().map(|(node, addr)| (NodeId(*node), (*addr).to_owned())).collect();
@@ -766,7 +766,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_that_takes_the_certificate_for_over_is_believed_and_nobody_else() {
+    fn only_a_manager_can_declare_the_certificate_expired() {
         let mut fixture = Fixture::new();
         assert!(matches!(fixture.listen(), SwarmEvent::Told(_)));
         assert_eq!(fixture.listen(), SwarmEvent::Refused);

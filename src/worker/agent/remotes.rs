@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_left_when_the_others_have_failed_is_the_last_resort() {
+    fn a_manager_is_the_last_resort_when_all_others_have_failed() {
         let mut remotes = remotes(&["a:1", "b:1"]);
         // A manager that failed long ago may be back.
         remotes.failed("b:1");

@@ -147,7 +147,7 @@ mod tests {
     use crate::base::sys::time::monotonic;
 
     #[test]
-    fn nobody_waits_for_a_link_that_has_ended() {
+    fn calls_on_a_closed_link_fail_at_once() {
         let ping = |calls: &mut Calls| {
             let (caller, answer) = bounded(1, Gauge::default());
             calls.push(Call::Ping, Some(caller));

@@ -112,7 +112,7 @@ fn a_given_p256_root_and_p256_nodes_work_as_well() {
 }
 
 #[test]
-fn a_client_without_a_certificate_is_let_in_as_nobody() {
+fn a_client_without_a_certificate_is_accepted_as_anonymous() {
     let root = root(1);
     let listener = manager(&root, NODE, NOW_MS);
     let views = meet(None, &listener, &root, manager_name(), NOW_MS);
@@ -177,7 +177,7 @@ fn during_a_rotation_two_roots_are_trusted() {
 }
 
 #[test]
-fn a_certificate_from_the_future_is_refused_with_a_word_about_clocks() {
+fn a_certificate_from_the_future_is_refused_with_a_hint_about_clocks() {
     let root = root(1);
     let days = 3 * 86_400_000;
     let (now, future) = (manager(&root, NODE, NOW_MS), manager(&root, OTHER_NODE, NOW_MS + days));

@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_that_rots_changes_what_is_written() {
+    fn a_corrupted_length_changes_the_encoding() {
         let mut resource = Resource { kind: "dish".to_owned(), payload: vec![7; 9], ..Resource::default() };
         resource.annotations.name = "soup".to_owned();
         let packed = PackedResource::from(resource);

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_words_of_a_leader_that_is_gone_do_not_bring_it_back() {
+    fn a_late_heartbeat_does_not_restore_a_dead_leader() {
         let now = Instant::from_nanos(1_000_000_000);
         let mut machine = self::machine(now, 3);
         let leader = NodeId(2);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_leader_is_let_go_by_those_too_who_cannot_be_elected() {
+    fn both_voters_and_learners_stop_following_a_silent_leader() {
         for learns in [false, true] {
             let mut now = Instant::from_nanos(1_000_000_000);
             let mut machine = self::machine(now, 3);

@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hand_over_waits_for_nothing_and_what_lingered_is_for_the_next_leader() {
+    fn a_transfer_sends_entries_at_once_and_refuses_delayed_proposals() {
         let mut leader = Leader::after(3, 100);
         assert_eq!([leader.propose(40), leader.propose(1)], ["3:40", ""]);
         leader.machine.node.transfer_leader(2);
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_spared_when_a_term_ended_is_served_in_the_next() {
+    fn a_follower_deferred_in_one_term_gets_entries_at_once_in_the_next() {
         let mut leader = Leader::after(3, 100);
         leader.machine.node.raft.become_follower(5, 0);
         leader.wait(Duration::from_secs(1));

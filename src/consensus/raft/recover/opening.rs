@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_cannot_be_read_is_told_by_the_second_reading() {
+    fn an_undecodable_entry_is_reported_with_its_index() {
         let mut log = Log::new();
         let mut all = entries(1, 2..=400);
         all[100].data = vec![0xff].into();

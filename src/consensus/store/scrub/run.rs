@@ -133,7 +133,7 @@ mod tests {
     const SOON: Duration = Duration::from_secs(10);
 
     #[test]
-    fn a_pass_on_order_finds_what_rotted_and_the_thread_ends_with_its_handle() {
+    fn a_requested_pass_finds_corruption_and_the_thread_ends_with_its_handle() {
         let mut state = State::bootstrap(Lineage(1), NodeId(1), "a:1");
         for n in 1..=30 {
             let mut config = Config { id: ObjectId(n), ..Config::default() };

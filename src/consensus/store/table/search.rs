@@ -183,7 +183,7 @@ mod tests {
     use crate::consensus::store::table::tests::ids;
 
     #[test]
-    fn a_page_is_what_a_scan_finds_by_whatever_way() {
+    fn every_search_plan_returns_the_same_page_as_a_scan() {
         let of_kind = |id: u128, kind: &str| {
             let mut resource = Resource { id: ObjectId(id << 100), kind: kind.to_owned(), ..Resource::default() };
             resource.annotations.name = format!("{kind}-{id}");

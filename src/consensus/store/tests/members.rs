@@ -156,7 +156,7 @@ fn a_hundred_thousand_workers_that_come_and_go_leave_nothing_behind() {
 }
 
 #[test]
-fn managers_that_come_and_go_leave_no_more_than_one_certificates_time_behind() {
+fn manager_churn_keeps_revocations_for_about_one_certificate_lifetime() {
     const HOUR_MS: u64 = 3_600_000;
     let (early, late, revocations) = churn(Role::Manager, 100_000, HOUR_MS, 90 * 24 * HOUR_MS);
     // 90 days and the week after, one an hour.

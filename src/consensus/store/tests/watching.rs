@@ -282,7 +282,7 @@ fn a_watch_begun_while_the_writer_writes_misses_nothing() {
 }
 
 #[test]
-fn news_found_by_name_are_those_that_a_look_at_everything_finds() {
+fn recent_changes_found_by_name_match_a_full_scan() {
     let mut rig = Rig::new(1 << 20);
     for _ in 0..20 {
         rig.script();

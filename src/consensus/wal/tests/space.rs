@@ -84,7 +84,7 @@ fn the_marks_leave_room_between_them() {
 }
 
 #[test]
-fn what_is_said_to_be_needed_is_enough() {
+fn freeing_the_reported_number_of_bytes_is_enough() {
     for has_spare in [true, false] {
         for has_reserve in [true, false] {
             for free in [0, 1, SEGMENT / 2 - 1, SEGMENT - 1] {
@@ -205,7 +205,7 @@ fn the_log_goes_on_with_the_reserve_then_waits_for_room_and_loses_nothing() {
 }
 
 #[test]
-fn a_log_that_waits_for_room_lets_go_of_what_nobody_needs() {
+fn a_log_that_waits_for_space_removes_unneeded_segments() {
     let mut filled = Filled::new(10);
     for index in 1..10 {
         filled.pair.append(1, index..index + 1, 3000);
@@ -293,7 +293,7 @@ fn however_full_the_disk_votes_and_snapshots_are_written_and_changes_resume() {
 }
 
 #[test]
-fn a_quota_that_nobody_tells_of_is_run_against_ever_less_often() {
+fn allocation_backs_off_under_an_unreported_quota() {
     let mut filled = Filled::new(16);
     let disk = filled.pair.disk.clone();
     disk.remove(&dir().join("reserve")).unwrap();

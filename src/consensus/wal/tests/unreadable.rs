@@ -257,7 +257,7 @@ fn a_page_that_a_snapshot_covers_costs_nothing() {
 }
 
 #[test]
-fn a_page_in_which_nothing_was_written_is_missed_by_nobody() {
+fn an_unreadable_unused_page_is_harmless() {
     // The first segment's batches end on a page boundary, and the reopen leaves the rest unused.
     let mut pair = Pair::new(OPTIONS.segment_bytes);
     for (index, len) in (1..).zip([700, 700, 700, 100]) {
@@ -301,7 +301,7 @@ fn a_file_that_cannot_be_read_for_another_reason_is_not_cut() {
 }
 
 #[test]
-fn whoever_looks_at_a_log_or_mends_it_reads_through_no_map() {
+fn inspection_and_repair_do_not_use_mmap() {
     let root = tempfile::tempdir().unwrap();
     let entropy = Box::new(SeededEntropy::new(1));
     let (mut wal, _) = Wal::open_with(Arc::new(RealDisk), root.path(), key(), OPTIONS, entropy, false).unwrap();

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_spent_is_shown_per_operation_and_not_across_a_restart() {
+    fn cost_is_per_operation_and_omitted_after_a_restart() {
         let look = |syncs| Sample { node: "n".into(), numbers: BTreeMap::from([("syncs", syncs)]) };
         assert_eq!(look(30).per_operation(&look(10), 40).unwrap()["syncs"], 0.5);
         assert_eq!(look(3).per_operation(&look(10), 40), None);

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_very_same_bytes_are_known() {
+    fn only_identical_short_bodies_hit_the_cache() {
         let (mut seen, mut body) = (Seen::new(), vec![1; 100]);
         seen.put(&body, 7);
         assert_eq!(seen.get(&body), Some(7));

@@ -186,7 +186,7 @@ fn every_write_is_one_operation_with_an_id_and_a_name_of_its_own() {
 }
 
 #[test]
-fn a_rate_is_not_exceeded_and_waiting_for_a_client_counts() {
+fn the_rate_is_not_exceeded_and_latency_includes_queueing() {
     let (measured, _) = drive_plan(BenchPlan { clients: 8, total: 51, rate: Some(500), ..plan() }, None);
     assert_eq!((measured.writes.total(), measured.errors), (51, 0));
     assert!(measured.elapsed >= Duration::from_millis(100), "the last was due then: {:?}", measured.elapsed);
@@ -214,7 +214,7 @@ fn writing_over_takes_the_objects_in_turn_and_creates_none() {
 }
 
 #[test]
-fn a_run_that_is_told_to_stop_gives_what_it_has() {
+fn a_stopped_run_returns_its_partial_results() {
     let (measured, _) = drive_plan(BenchPlan { stop: Arc::new(true.into()), ..plan() }, None);
     assert_eq!((measured.writes.total(), measured.errors), (0, 0));
 }

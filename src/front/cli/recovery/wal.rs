@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn of_damage_it_is_first_asked_what_cutting_it_off_would_lose() {
+    fn the_hint_for_damage_suggests_a_dry_run_before_rejoining() {
         let failure = verdict(&[problem(false)]).expect_err("it is damage");
         assert_eq!(failure.message, "wal-1 is damaged at byte 1024: torn");
         let (first, rejoin) = failure.hint.split_once("; with a majority of the others alive, ").expect("both ways");

@@ -133,7 +133,7 @@ mod tests {
     use crate::node::{Config, Node};
 
     #[test]
-    fn the_key_is_told_once_more_before_managers_stop_to_lock() {
+    fn the_unlock_key_is_shown_before_autolock_is_turned_off() {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::start(Config::local(dir.path())).unwrap();
         let socket = node.socket().display().to_string();

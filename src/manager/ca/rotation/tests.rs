@@ -279,7 +279,7 @@ fn every_node_moves_while_all_stay_connected_and_the_new_root_takes_over() {
 }
 
 #[test]
-fn thirty_nodes_are_told_every_three_seconds() {
+fn thirty_nodes_are_asked_to_renew_every_three_seconds() {
     let mut swarm = Harness::of(65);
     swarm.rotate(10, &[]);
     for (after_ms, told) in [(0, 30), (10, 0), (2980, 0), (10, 30), (2990, 0), (10, 5), (3000, 0)] {
@@ -296,7 +296,7 @@ fn thirty_nodes_are_told_every_three_seconds() {
 }
 
 #[test]
-fn a_deadline_is_set_for_whoever_is_not_told_yet_and_for_nobody_else() {
+fn a_deadline_is_set_only_while_nodes_remain_to_be_asked() {
     let mut swarm = Harness::of(31);
     assert_eq!(swarm.look(), []);
     assert_eq!(swarm.service.next_deadline(), None);
@@ -314,7 +314,7 @@ fn a_deadline_is_set_for_whoever_is_not_told_yet_and_for_nobody_else() {
 }
 
 #[test]
-fn a_node_that_is_down_holds_the_end_up_until_it_is_back() {
+fn a_node_that_is_down_blocks_the_rotation_until_it_returns() {
     let mut swarm = Harness::of(3);
     swarm.machines.get_mut(&NodeId(3)).unwrap().up = false;
     let new = swarm.rotate(10, &[]);
@@ -364,7 +364,7 @@ fn a_skipped_node_that_comes_back_in_time_moves_like_the_others() {
 }
 
 #[test]
-fn voters_without_whom_there_is_no_majority_are_waited_for_though_skipped() {
+fn the_rotation_waits_for_skipped_voters_that_the_majority_needs() {
     let mut swarm = Harness::of(3);
     for id in [2, 3_u64] {
         let (raft_id, node_id) = (RaftId(id), NodeId(id.into()));
@@ -408,7 +408,7 @@ fn three_rotations_in_a_row_end_at_the_last_root() {
 }
 
 #[test]
-fn an_end_that_was_decided_before_the_target_changed_is_refused() {
+fn completing_a_rotation_is_refused_after_its_target_changed() {
     let mut swarm = Harness::of(2);
     swarm.rotate(10, &[]);
     let (token, change) = loop {
@@ -432,7 +432,7 @@ fn an_end_that_was_decided_before_the_target_changed_is_refused() {
 }
 
 #[test]
-fn a_certificate_that_is_made_and_not_used_is_offered_again_after_a_minute() {
+fn an_unused_certificate_is_reissued_after_a_minute() {
     let mut swarm = Harness::of(2);
     swarm.machines.get_mut(&NodeId(2)).unwrap().stuck = true;
     let new = swarm.rotate(10, &[]);
@@ -466,7 +466,7 @@ fn a_refused_request_is_made_again_after_a_minute() {
 }
 
 #[test]
-fn another_leader_goes_on_where_the_former_one_was() {
+fn a_new_leader_continues_the_rotation() {
     let mut swarm = Harness::of(4);
     let new = swarm.rotate(10, &[]);
     while swarm.cluster().root_ca.rotation.is_some() {
@@ -480,7 +480,7 @@ fn another_leader_goes_on_where_the_former_one_was() {
 }
 
 #[test]
-fn the_same_state_asks_for_the_same_changes_and_another_term_for_others() {
+fn change_ids_are_stable_within_a_term_and_differ_between_terms() {
     let mut swarm = Harness::of(3);
     swarm.rotate(10, &[]);
     let ids = |swarm: &mut Harness| -> Vec<ChangeId> {
@@ -495,7 +495,7 @@ fn the_same_state_asks_for_the_same_changes_and_another_term_for_others() {
 }
 
 #[test]
-fn a_clock_that_is_set_back_holds_nobody_up_for_long() {
+fn setting_the_clock_back_delays_the_next_batch_by_at_most_one_pause() {
     let mut swarm = Harness::of(40);
     swarm.rotate(10, &[]);
     assert_eq!(swarm.look().len(), 30);

@@ -38,7 +38,7 @@ fn clean(swarm: &mut Swarm, now_ms: u64) -> (usize, Option<u64>) {
 }
 
 #[test]
-fn what_waited_for_a_broken_authority_is_signed_when_it_works_again() {
+fn deferred_requests_are_signed_when_the_root_key_is_restored() {
     let (mut swarm, _) = Swarm::founded();
     let key = swarm.break_ca();
     let joined = swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
@@ -93,7 +93,7 @@ fn a_stored_request_that_cannot_be_read_fails_for_good() {
 }
 
 #[test]
-fn who_asked_and_never_came_is_forgotten() {
+fn an_unfinished_join_is_removed_after_its_timeout() {
     let (mut swarm, _) = Swarm::founded();
     let tokens = swarm.tokens();
     let [silent, came, member] = [10, 11, 12].map(|change| swarm.join(&request(&tokens.manager), change).unwrap());
@@ -146,7 +146,7 @@ fn a_step_of_the_clock_does_not_change_how_long_a_node_is_waited_for() {
 }
 
 #[test]
-fn a_worker_that_never_came_needs_no_revocation() {
+fn an_unfinished_worker_join_needs_no_revocation() {
     let (mut swarm, _) = Swarm::founded();
     let id = swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
     assert_eq!(clean(&mut swarm, NOW_MS + SIGNED_JOIN_MS).0, 1);
@@ -154,7 +154,7 @@ fn a_worker_that_never_came_needs_no_revocation() {
 }
 
 #[test]
-fn a_node_that_comes_while_it_is_being_forgotten_stays() {
+fn a_node_that_connects_during_its_removal_is_kept() {
     let (mut swarm, _) = Swarm::founded();
     let id = swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
     let mut collector = collector(1);
@@ -176,7 +176,7 @@ fn a_node_that_comes_while_it_is_being_forgotten_stays() {
 }
 
 #[test]
-fn many_changes_are_one_look_and_no_work_is_lost() {
+fn passes_are_throttled_and_lose_no_work() {
     let (mut swarm, _) = Swarm::founded();
     for change in 10..110 {
         swarm.join(&request(&swarm.tokens().worker), change).unwrap();
@@ -211,7 +211,7 @@ fn a_token_that_ended_is_removed_a_day_later() {
 }
 
 #[test]
-fn a_token_of_a_former_root_goes_and_one_without_end_stays() {
+fn a_token_without_expiry_is_removed_only_when_its_root_is_replaced() {
     let (mut swarm, _) = Swarm::founded();
     let (_, token) = swarm.make_token(Role::Worker, None, None);
     assert_eq!(clean(&mut swarm, NOW_MS + 1000 * ENDED_TOKEN_MS).0, 0);
@@ -267,7 +267,7 @@ fn a_token_that_leaked_does_not_fill_the_store() {
 }
 
 #[test]
-fn a_crowd_that_never_came_keeps_nobody_out_for_long_and_a_few_have_their_hour() {
+fn unfinished_worker_joins_time_out_early_only_when_there_are_many() {
     let check = |workers: u128, role: Role, left: usize| {
         let (mut swarm, _) = Swarm::founded();
         let tokens = swarm.tokens();
@@ -299,7 +299,7 @@ fn a_crowd_that_never_came_keeps_nobody_out_for_long_and_a_few_have_their_hour()
 }
 
 #[test]
-fn managers_that_never_come_keep_no_worker_out() {
+fn unfinished_manager_joins_do_not_block_workers() {
     let (mut swarm, _) = Swarm::founded();
     let node = swarm.join(&request(&swarm.tokens().manager), 1).map(|id| swarm.node(id)).unwrap();
     for id in 1..MAX_UNFINISHED_MANAGERS as u128 {
@@ -312,7 +312,7 @@ fn managers_that_never_come_keep_no_worker_out() {
 }
 
 #[test]
-fn a_node_writes_of_itself_at_a_bounded_rate_and_holds_up_no_other() {
+fn each_node_has_its_own_write_rate_limit() {
     let mut limiter = RateLimiter::default();
     let mut writes = |node: u128, now_ms: u64, count: u64| {
         (0..count).filter(|_| limiter.write(NodeId(node), now_ms).is_ok()).count()
@@ -331,7 +331,7 @@ fn a_node_writes_of_itself_at_a_bounded_rate_and_holds_up_no_other() {
 }
 
 #[test]
-fn a_node_that_renews_its_certificate_has_come() {
+fn a_renewal_completes_a_join() {
     let (mut swarm, _) = Swarm::founded();
     let id = swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
     let next = pki::generate_key(&mut SeededEntropy::new(50));
@@ -342,7 +342,7 @@ fn a_node_that_renews_its_certificate_has_come() {
 }
 
 #[test]
-fn who_waits_for_approval_waits_for_a_month_unless_many_managers_do() {
+fn approval_times_out_after_a_month_unless_many_managers_wait() {
     let (mut swarm, _) = Swarm::founded();
     let policy = AcceptancePolicy { role: Role::Manager, autoaccept: false };
     swarm.set_cluster(|cluster| cluster.spec.acceptance_policies = vec![policy]);

@@ -13,7 +13,7 @@ fn begin(swarm: &Harness, stale: bool, confirmed: bool) -> Step<Feed> {
 }
 
 #[test]
-fn a_backup_waits_for_a_round_unless_it_may_be_stale() {
+fn a_backup_waits_for_a_read_barrier_unless_it_may_be_stale() {
     let swarm = Harness::ready();
     assert!(matches!(begin(&swarm, false, false), Step::Barrier));
     assert!(matches!(begin(&swarm, false, true), Step::Stream(Feed::Backup(_))));
@@ -21,7 +21,7 @@ fn a_backup_waits_for_a_round_unless_it_may_be_stale() {
 }
 
 #[test]
-fn two_backups_are_made_at_a_time() {
+fn at_most_two_backups_run_at_once() {
     let swarm = Harness::ready();
     let (first, _second) = (begin(&swarm, true, false), begin(&swarm, true, false));
     let Step::Refuse(status) = begin(&swarm, true, false) else { panic!("a third one is begun") };
@@ -43,7 +43,7 @@ fn a_manager_without_the_swarms_data_gives_no_backup() {
 }
 
 #[test]
-fn a_backup_is_the_state_at_one_revision_whatever_is_written_meanwhile_and_however_small_the_room() {
+fn a_backup_is_consistent_despite_concurrent_writes_and_a_small_window() {
     let mut swarm = Harness::ready();
     for number in 0..40 {
         swarm.write(secret(&format!("s{number}"))).unwrap();

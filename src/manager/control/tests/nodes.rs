@@ -61,7 +61,7 @@ const LAST: &str = "FailedPrecondition: attempting to demote the last manager of
 const QUORUM: &str = "FailedPrecondition: can't remove member from the raft: this would result in a loss of quorum";
 
 #[test]
-fn roles_labels_and_availability_are_written_down_as_wanted() {
+fn a_node_update_stores_the_desired_role_labels_and_availability() {
     let mut swarm = swarm(1);
     swarm.check(role("w", Role::Manager), "ok");
     let node = swarm.node(NodeId(9));
@@ -110,7 +110,7 @@ fn a_swarm_keeps_a_manager_and_a_majority() {
 }
 
 #[test]
-fn the_last_two_managers_cannot_be_demoted_both_by_two_who_do_not_know_of_each_other() {
+fn concurrent_requests_cannot_demote_both_remaining_managers() {
     let mut swarm = swarm(2);
     let requests = ["m1", "m2"].map(|node| swarm.request(demote(node)));
     let changes = requests.each_ref().map(|request| {
@@ -148,7 +148,7 @@ fn only_a_node_that_is_down_and_no_manager_is_removed_without_force() {
 }
 
 #[test]
-fn a_manager_that_is_removed_leaves_the_group_first_and_one_that_was_none_yet_goes_at_once() {
+fn a_removed_member_leaves_raft_first_and_a_non_member_is_removed_at_once() {
     let mut swarm = swarm(3);
     swarm.check(rm("m3", true), "ok");
     let node = swarm.node(NodeId(3));

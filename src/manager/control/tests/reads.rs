@@ -33,7 +33,7 @@ fn a_list_is_filtered_and_in_order_of_id() {
 }
 
 #[test]
-fn a_joiner_is_told_the_unlock_key_only_by_a_leader_that_is_confirmed() {
+fn the_unlock_key_is_returned_only_after_a_read_barrier() {
     let (swarm, request) = (Harness::ready(), incoming(Call::GetUnlockKey, envelope::encode(&())));
     assert!(matches!(swarm.control.decide(&request, 0, false, 0), Step::Barrier));
     assert!(matches!(swarm.control.decide(&request, 0, true, 0), Step::Answer(_)));
@@ -68,7 +68,7 @@ fn a_long_list_comes_in_pages() {
 }
 
 #[test]
-fn a_page_counts_objects_too_and_hidden_data_does_not_fill_it() {
+fn a_page_has_an_object_limit_and_does_not_count_redacted_bytes() {
     let mut swarm = Harness::new();
     let operations = (0..1500)
         .map(|number| {
@@ -88,7 +88,7 @@ fn a_page_counts_objects_too_and_hidden_data_does_not_fill_it() {
 }
 
 #[test]
-fn pages_of_what_a_filter_lets_through_are_full_and_end() {
+fn a_filtered_list_returns_full_pages_and_terminates() {
     let mut swarm = Harness::new();
     // Every third resource has the kind `other`. The last resource has the highest possible id.
     let resource = |number: u128| {
@@ -125,7 +125,7 @@ fn pages_of_what_a_filter_lets_through_are_full_and_end() {
 }
 
 #[test]
-fn what_the_swarm_keeps_for_itself_is_in_no_list() {
+fn internal_objects_are_not_listed() {
     let mut swarm = Harness::new();
     let mut secret = object::Secret { id: ObjectId(1), internal: true, ..Default::default() };
     secret.spec.annotations.name = "internal".to_owned();
@@ -159,7 +159,7 @@ fn an_object_is_found_by_name_id_or_the_beginning_of_its_id() {
 }
 
 #[test]
-fn a_search_that_looks_at_many_stops_and_says_where_it_goes_on() {
+fn a_list_stops_at_its_scan_limit_and_returns_a_cursor() {
     let mut swarm = Harness::new();
     let ids: BTreeSet<ObjectId> = (0..50).map(|n| swarm.create_config(&format!("c{n}"))).collect();
     swarm.write(label(Kind::Config, "c20", &[("tier", "1")], None)).unwrap();
@@ -191,7 +191,7 @@ fn a_search_that_looks_at_many_stops_and_says_where_it_goes_on() {
 }
 
 #[test]
-fn what_could_be_very_many_is_not_counted() {
+fn an_ambiguous_prefix_counts_at_most_100_matches() {
     let mut swarm = Harness::ready();
     let nodes = (100..300).map(|id| Operation::Create(Node::new(NodeId(id), Role::Worker).into()));
     swarm.apply(nodes.collect());
@@ -201,7 +201,7 @@ fn what_could_be_very_many_is_not_counted() {
 }
 
 #[test]
-fn tokens_are_told_only_when_asked_for() {
+fn the_token_query_returns_the_token_of_each_role() {
     let mut swarm = Harness::new();
     assert_eq!(swarm.ask(QueryKind::Token(Role::Worker)).unwrap_err().code, Code::FailedPrecondition);
     let mut with_tokens = cluster();
@@ -243,7 +243,7 @@ fn reads_are_linearizable_unless_they_are_local_or_may_be_stale() {
 }
 
 #[test]
-fn what_became_of_a_change_can_be_asked() {
+fn the_outcome_of_a_change_can_be_queried() {
     let mut swarm = Harness::new();
     let request = swarm.request(config("web"));
     let ask = |swarm: &Harness| match swarm.ask(QueryKind::Change(request.change, request.after)) {
@@ -269,7 +269,7 @@ fn order(swarm: &Harness, request: &Incoming) -> String {
 }
 
 #[test]
-fn orders_name_the_managers_they_mean() {
+fn admin_requests_resolve_their_target_manager() {
     let swarm = Harness::ready();
     let admin = |admin: Admin| incoming(Call::Admin, envelope::encode(&admin));
     let transfer = |to: &str| order(&swarm, &admin(Admin::Transfer { to: Some(to.to_owned()) }));
@@ -286,7 +286,7 @@ fn orders_name_the_managers_they_mean() {
 }
 
 #[test]
-fn a_manager_speaks_for_itself_only() {
+fn membership_requests_apply_only_to_the_calling_manager() {
     let mut swarm = Harness::ready();
     let by = |caller: Caller, call, body| Incoming { caller, addr: "10.0.0.3:5555".to_owned(), ..incoming(call, body) };
     let leave = |node_id| envelope::encode(&LeaveRequest { node_id, force: false });
@@ -336,7 +336,7 @@ fn a_manager_speaks_for_itself_only() {
 }
 
 #[test]
-fn a_members_address_is_told() {
+fn a_raft_id_resolves_to_its_members_address() {
     let swarm = Harness::ready();
     let ask = |raft_id| {
         let body = envelope::encode(&ResolveAddress { raft_id });

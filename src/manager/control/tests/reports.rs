@@ -25,7 +25,7 @@ fn link(id: u128) -> LinkReport {
 }
 
 #[test]
-fn status_says_what_the_swarm_can_bear() {
+fn status_reports_the_number_of_tolerated_failures() {
     for (voters, tolerates) in [(1, 0), (2, 0), (3, 1), (4, 1), (5, 2), (7, 3)] {
         let mut swarm = Harness::ready();
         swarm.control.context.raft = report(RaftState::Leader, voters);
@@ -65,7 +65,7 @@ fn full(level: DiskLevel) -> DiskSpace {
 }
 
 #[test]
-fn status_warns_of_what_will_hurt() {
+fn status_warns_about_quorum_clocks_and_disks() {
     type Case = (fn(&mut Context), &'static str);
     let cases: [Case; 11] = [
         (|context| context.raft.reachable.truncate(1), "only 1 of 3 managers can be reached from here; 2 are needed"),
@@ -188,7 +188,7 @@ fn a_lost_majority_is_explained() {
 }
 
 #[test]
-fn a_leader_that_cannot_begin_for_a_full_disk_says_so() {
+fn a_leader_reports_the_full_disk_that_blocks_its_majority() {
     let mut swarm = Harness::ready();
     let context = &mut swarm.control.context;
     context.raft = RaftReport { serving: false, ..report(RaftState::Leader, 3) };
@@ -213,7 +213,7 @@ fn a_leader_that_cannot_begin_for_a_full_disk_says_so() {
 }
 
 #[test]
-fn a_manager_that_a_later_history_turns_away_is_not_told_to_recover() {
+fn a_manager_rejected_by_a_newer_lineage_is_not_advised_to_recover() {
     let swarm = Harness::ready();
     let told = |notice: &str| {
         let mut context = swarm.control.context.clone();
@@ -231,7 +231,7 @@ fn a_manager_that_a_later_history_turns_away_is_not_told_to_recover() {
 }
 
 #[test]
-fn http_pages_answer_for_machines() {
+fn http_serves_health_readiness_and_metrics() {
     let mut swarm = Harness::ready();
     let metrics = Metrics::default();
     let get = |swarm: &Harness, path: &str| http(path, &swarm.control.context, swarm.control.store(), &metrics);
@@ -279,14 +279,14 @@ fn http_pages_answer_for_machines() {
 }
 
 #[test]
-fn a_root_that_ends_is_told_of_half_a_year_before() {
+fn root_expiry_causes_a_warning_half_a_year_ahead() {
     const DAY_MS: u64 = 86_400_000;
     assert_eq!(root_warning(NOW_MS + 190 * DAY_MS, NOW_MS), None);
     assert!(root_warning(NOW_MS + 100 * DAY_MS, NOW_MS).unwrap().contains("`skep ca rotate`"));
 }
 
 #[test]
-fn a_manager_whose_certificate_is_over_says_so_and_what_to_do_when_all_are() {
+fn an_expired_certificate_causes_a_warning_with_advice_if_there_is_no_leader() {
     let certificate = |trouble: &str| CertificateReport {
         role: Role::Manager,
         expires_at: Timestamp(NOW_MS),

@@ -145,7 +145,7 @@ fn a_repeated_request_begins_one_rotation() {
 }
 
 #[test]
-fn what_a_person_gives_must_be_a_root_that_the_swarm_can_live_with() {
+fn an_unsuitable_root_is_refused() {
     let mut swarm = Harness::rooted();
     let good = root(2);
     let with = |certificate: &str, key: &Sensitive| NewRoot {
@@ -194,7 +194,7 @@ fn what_a_person_gives_must_be_a_root_that_the_swarm_can_live_with() {
 }
 
 #[test]
-fn text_that_is_no_root_is_refused_with_a_reason() {
+fn an_unparsable_root_or_key_is_refused() {
     let mut swarm = Harness::rooted();
     let good = root(2);
     for certificate in ["hello", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"] {
@@ -211,7 +211,7 @@ fn text_that_is_no_root_is_refused_with_a_reason() {
 }
 
 #[test]
-fn the_present_certificate_ends_a_rotation_and_gives_back_a_lost_key() {
+fn rotating_to_the_current_root_cancels_a_rotation_and_restores_a_lost_key() {
     let (mut swarm, present) = (Harness::rooted(), root(1));
     swarm.write(rotate_to(&root(2), &[], false)).unwrap();
     swarm.write(rotate_to(&present, &[], false)).unwrap();
@@ -230,7 +230,7 @@ fn the_present_certificate_ends_a_rotation_and_gives_back_a_lost_key() {
 }
 
 #[test]
-fn the_present_certificate_is_taken_however_soon_it_ends() {
+fn the_current_root_is_exempt_from_the_minimum_lifetime() {
     let date = |ms: u64| time::OffsetDateTime::from_unix_timestamp(i64::try_from(ms / 1000).unwrap()).unwrap();
     let short = new_root(&made(|params| params.not_after = date(NOW_MS + 60_000)));
     let mut swarm = Harness::rooted_at(&short);
@@ -255,7 +255,7 @@ fn two_roots_never_share_a_key() {
 }
 
 #[test]
-fn the_same_target_goes_on_and_another_one_starts_again() {
+fn the_same_target_continues_a_rotation_and_a_new_target_restarts_it() {
     let mut swarm = Harness::rooted();
     swarm.write(rotate_to(&root(2), &["m2"], false)).unwrap();
     let first = swarm.rotation();
@@ -287,7 +287,7 @@ fn nodes_can_be_skipped_while_a_rotation_goes_on() {
 }
 
 #[test]
-fn a_root_for_nodes_only_says_that_it_cannot_be_left() {
+fn a_root_with_path_length_zero_cannot_be_replaced() {
     let narrow = made(|params| params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Constrained(0)));
     let mut swarm = Harness::rooted_at(&new_root(&narrow));
     let expected = "FailedPrecondition: the current root certificate has path length 0";
@@ -295,7 +295,7 @@ fn a_root_for_nodes_only_says_that_it_cannot_be_left() {
 }
 
 #[test]
-fn a_report_names_roots_and_whoever_is_waited_for() {
+fn the_report_lists_the_roots_and_the_pending_nodes() {
     let mut swarm = Harness::rooted();
     let quiet = swarm.report();
     assert_eq!(quiet.digest, pki::root_digest(&root(1).certificate));

@@ -163,7 +163,7 @@ fn a_token_with_conditions_is_made_listed_and_removed() {
 }
 
 #[test]
-fn conditions_that_mean_nothing_are_refused() {
+fn invalid_token_conditions_are_refused() {
     let mut swarm = swarm();
     for (ttl_ms, uses, words) in [
         (Some(0), None, "must be more than 0"),
@@ -180,7 +180,7 @@ fn conditions_that_mean_nothing_are_refused() {
 }
 
 #[test]
-fn approval_accepts_who_waits_and_lets_back_in_who_expired() {
+fn approval_accepts_a_pending_node_and_readmits_an_expired_one() {
     let mut swarm = swarm();
     set_node(&mut swarm, 1, |node| node.spec.membership = MembershipState::Pending);
     set_node(&mut swarm, 2, |node| node.certificate.expires_at = Timestamp(NOW_MS));
@@ -201,7 +201,7 @@ fn approval_accepts_who_waits_and_lets_back_in_who_expired() {
 }
 
 #[test]
-fn status_tells_who_waits_and_for_what() {
+fn status_warns_about_nodes_that_await_approval_or_a_certificate() {
     let mut swarm = swarm();
     let warnings = |swarm: &Harness| match swarm.ask(QueryKind::Status) {
         Ok(Answer::Status(status)) => status.warnings,

@@ -73,7 +73,7 @@ fn in_words(item: &WatchItem) -> String {
 }
 
 #[test]
-fn a_snapshot_that_is_looked_for_in_many_objects_lets_others_be_served() {
+fn a_long_snapshot_scan_yields_between_pulls() {
     let mut swarm = Harness::new();
     swarm.create_config("web");
     for first in (0..25_000).step_by(1000) {
@@ -233,7 +233,7 @@ fn a_change_is_one_item_with_all_its_events() {
 }
 
 #[test]
-fn marks_are_not_sent_all_the_time() {
+fn progress_marks_are_rate_limited() {
     let mut swarm = Harness::new();
     let request = WatchRequest { kinds: vec![Kind::Secret], ..WatchRequest::default() };
     let mut watcher = Watcher::begin(&swarm, request);
@@ -249,7 +249,7 @@ fn marks_are_not_sent_all_the_time() {
 }
 
 #[test]
-fn what_a_watcher_does_not_want_is_passed_without_a_pull() {
+fn unmatched_changes_are_skipped_without_a_pull() {
     let mut swarm = Harness::new();
     let request = WatchRequest { kinds: vec![Kind::Secret], ..WatchRequest::default() };
     let mut watcher = Watcher::begin(&swarm, request);
@@ -286,7 +286,7 @@ fn what_a_watcher_does_not_want_is_passed_without_a_pull() {
 }
 
 #[test]
-fn what_the_ring_no_longer_holds_ends_the_watch() {
+fn a_watch_ends_when_its_unread_events_are_evicted() {
     let mut swarm = Harness::with_ring(1000);
     let mut slow = Watcher::begin(&swarm, WatchRequest::default());
     slow.check(&swarm, "begin 0");
@@ -377,7 +377,7 @@ fn a_filter_that_makes_no_sense_is_refused() {
 }
 
 #[test]
-fn what_comes_between_the_news_and_the_pull_is_told_after_the_next_news() {
+fn a_change_just_before_a_pull_is_delivered_with_the_next_batch() {
     let mut swarm = Harness::new();
     let request = WatchRequest { kinds: vec![Kind::Config], ..WatchRequest::default() };
     let mut watcher = Watcher::begin(&swarm, request);
@@ -395,7 +395,7 @@ fn what_comes_between_the_news_and_the_pull_is_told_after_the_next_news() {
 }
 
 #[test]
-fn a_watcher_that_collects_news_outlasts_the_ring_but_collects_only_so_much() {
+fn queued_changes_survive_eviction_and_are_bounded() {
     let mut swarm = Harness::with_ring(1000);
     let request = WatchRequest { kinds: vec![Kind::Config], ..WatchRequest::default() };
     let mut watcher = Watcher::begin(&swarm, request);
@@ -412,7 +412,7 @@ fn a_watcher_that_collects_news_outlasts_the_ring_but_collects_only_so_much() {
 }
 
 #[test]
-fn news_wait_only_while_they_are_few_and_no_change_can_push_them_out_of_the_ring() {
+fn changes_are_deferred_only_while_small_and_safe_from_eviction() {
     let create = |swarm: &mut Harness, bytes: usize, may_wait: bool| {
         let mut config = crate::base::types::object::Config { id: ObjectId(swarm.changes), ..Default::default() };
         (config.spec.annotations.name, config.spec.data) = (format!("c{}", swarm.changes), vec![0; bytes]);

@@ -150,7 +150,7 @@ fn a_removal_names_at_most_ten_users() {
 }
 
 #[test]
-fn what_a_service_uses_stays() {
+fn a_secret_in_use_cannot_be_removed() {
     let mut swarm = Harness::new();
     let (id, _) = swarm.write(secret("key")).unwrap();
     swarm.apply(vec![Operation::Create(service(1, "api", &[id])), Operation::Create(service(2, "web", &[id]))]);
@@ -159,7 +159,7 @@ fn what_a_service_uses_stays() {
 }
 
 #[test]
-fn what_must_hold_is_checked_again_when_the_change_is_applied() {
+fn preconditions_are_checked_again_at_apply() {
     // Each case has the setup, the write, a concurrent change that commits first, and the expected error.
     type Race = (Vec<Write>, Write, fn(&Harness) -> Vec<Operation>, &'static str);
     fn of(swarm: &Harness, kind: Kind, name: &str) -> ObjectId {
@@ -254,7 +254,7 @@ fn what_must_hold_is_checked_again_when_the_change_is_applied() {
 }
 
 #[test]
-fn a_version_that_the_caller_names_is_not_guessed_again() {
+fn a_conflict_on_the_callers_version_is_not_retried() {
     let mut swarm = Harness::new();
     swarm.write(config("web")).unwrap();
     let stale = "Aborted: update out of sequence: config web is at version 2, not 1";
@@ -271,7 +271,7 @@ fn a_version_that_the_caller_names_is_not_guessed_again() {
 }
 
 #[test]
-fn a_conflict_with_another_writer_is_built_again_and_repeats_the_same() {
+fn a_conflicting_write_is_rebuilt_and_stays_idempotent() {
     let mut swarm = Harness::new();
     let id = swarm.create_config("web");
     let request = swarm.request(label(Kind::Config, "web", &[("mine", "1")], None));
@@ -314,7 +314,7 @@ fn a_repeated_write_gets_the_first_answer_whatever_came_after() {
 }
 
 #[test]
-fn the_id_of_another_change_is_no_answer() {
+fn reusing_a_change_id_for_a_different_write_is_refused() {
     let mut swarm = Harness::new();
     let payload = |object: &str, payload: &[u8]| Write::UpdateResource {
         object: object.to_owned(),
@@ -381,7 +381,7 @@ fn an_attempt_has_an_id_of_its_own() {
 }
 
 #[test]
-fn refusals_drawn_from_the_store_ask_to_be_confirmed() {
+fn refusals_based_on_the_store_need_confirmation() {
     let mut swarm = Harness::new();
     swarm.create_config("web");
     for write in [

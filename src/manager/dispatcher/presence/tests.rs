@@ -159,7 +159,7 @@ fn two_machines_with_one_certificate_are_told_apart_from_one_that_moved() {
 }
 
 #[test]
-fn a_clock_that_is_set_and_a_look_between_rounds_make_nobody_silent() {
+fn clock_steps_and_extra_passes_mark_no_node_down() {
     let mut bench = Bench::new(1);
     bench.look();
     for _ in 0..50 {
@@ -179,7 +179,7 @@ fn a_clock_that_is_set_and_a_look_between_rounds_make_nobody_silent() {
 }
 
 #[test]
-fn nobody_is_down_before_every_manager_that_can_be_reached_has_spoken() {
+fn no_node_is_down_until_every_reachable_manager_has_reported() {
     let mut bench = Bench::new(1);
     bench.reachable.push(NodeId(2));
     bench.look();
@@ -195,7 +195,7 @@ fn nobody_is_down_before_every_manager_that_can_be_reached_has_spoken() {
 }
 
 #[test]
-fn a_rack_that_goes_and_comes_back_is_written_down_as_fast_as_may_be() {
+fn state_changes_of_many_nodes_are_written_without_pauses() {
     let many = MAX_UNDER_WAY as u128 * 3 + 1;
     let mut bench = Bench::new(many);
     bench.look();
@@ -373,7 +373,7 @@ fn each_node_that_goes_or_returns_is_logged_once_and_a_rack_in_one_line() {
 }
 
 #[test]
-fn nobody_is_down_while_a_crowd_reconnects_but_not_for_ever() {
+fn a_mass_reconnection_delays_marking_nodes_down_for_a_bounded_time() {
     let first_loss = |returning_rounds: u32| {
         let mut bench = Bench::new(CROWD as u128 * u128::from(returning_rounds) + 1);
         bench.look();

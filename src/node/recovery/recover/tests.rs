@@ -260,7 +260,7 @@ fn a_snapshot_alone_is_enough_when_nothing_of_the_log_stands() {
 }
 
 #[test]
-fn a_page_of_the_log_that_the_disk_cannot_deliver_keeps_nobody_from_the_snapshot() {
+fn an_unreadable_log_page_does_not_prevent_recovery_from_the_snapshot() {
     let dir = stopped();
     Recovery::open(dir.path(), Basis::Log, None).unwrap().carry_out(None).unwrap();
     append_uncommitted(dir.path(), 3);
@@ -419,7 +419,7 @@ fn a_manager_that_has_lost_the_note_of_who_it_is_is_recovered_all_the_same() {
 }
 
 #[test]
-fn what_is_no_member_is_not_recovered() {
+fn a_non_member_cannot_be_recovered() {
     let refusal = |path: &Path| {
         let error = Recovery::open(path, Basis::Log, None).unwrap_err();
         // A locked directory is a transient failure: the other process may exit soon.

@@ -307,7 +307,7 @@ fn a_peer_that_takes_what_it_is_sent_is_not_silent() {
 }
 
 #[test]
-fn what_is_urgent_takes_the_other_connection_while_one_is_full() {
+fn urgent_messages_use_the_other_connection_while_one_is_full() {
     let swarm = Authority::new(43);
     // Neither connection answers pings, and both must stay open however long the queue takes to fill.
     let limits = Limits { queue_bytes: 8 << 20, missed_pings: 200, ..Limits::default() };
@@ -345,7 +345,7 @@ fn a_connection_for_calls_of_its_own_is_no_link() {
 }
 
 #[test]
-fn who_lost_its_place_is_told_on_the_link_and_keeps_what_else_is_open() {
+fn a_former_member_gets_the_reason_on_its_link_and_keeps_other_connections() {
     let swarm = Authority::new(31);
     let (mut one, mut two) = pair(&swarm);
     let mut other = Client::secure(&one, swarm.client(Some(&swarm.identity(two.id, Role::Worker))));

@@ -245,7 +245,7 @@ fn assert_served(worker: &mut Client<Secure>, stream: u32) {
 }
 
 #[test]
-fn who_is_removed_or_demoted_loses_what_it_has_open_at_once_in_both_directions() {
+fn removal_or_demotion_closes_inbound_and_outbound_connections_at_once() {
     let swarm = Authority::new(61);
     let stand = standings(&[(1, Standing::Manager), (2, Standing::Manager), (3, Standing::Manager)]);
     let mut one = Running::start_with(&swarm, 1, Setup { standings: stand.clone(), ..Setup::default() });
@@ -280,7 +280,7 @@ fn who_is_removed_or_demoted_loses_what_it_has_open_at_once_in_both_directions()
 }
 
 #[test]
-fn after_a_snapshot_every_connection_is_looked_at_and_nobody_is_called_removed_without_proof() {
+fn a_snapshot_rechecks_all_connections_and_reports_no_unproven_removal() {
     let swarm = Authority::new(62);
     let stand = standings(&[(4, Standing::Worker), (5, Standing::Worker)]);
     let one = Running::start_with(&swarm, 1, Setup { standings: stand.clone(), ..Setup::default() });

@@ -165,7 +165,7 @@ fn a_removed_manager_is_refused_and_told_so() {
 }
 
 #[test]
-fn nobody_is_judged_before_its_hello_has_said_who_it_is() {
+fn a_removed_manager_is_refused_only_after_its_hello() {
     let swarm = Authority::new(32);
     let told = standings(&[]);
     let net = Running::start_with(&swarm, 1, Setup { standings: told.clone(), ..Setup::default() });
@@ -259,7 +259,7 @@ fn renewed_certificates_are_used_by_connections_that_begin_later() {
 }
 
 #[test]
-fn a_replaced_root_vouches_for_nobody_any_more_on_connections_that_are_open_or_being_made() {
+fn a_replaced_root_is_distrusted_on_open_and_pending_connections() {
     let swarm = Authority::new(15);
     let next = Authority { cluster: swarm.cluster, ..Authority::new(16) };
     let setup = Setup { standings: standings(&[(7, Standing::Worker)]), ..Setup::default() };

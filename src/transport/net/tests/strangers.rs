@@ -146,7 +146,7 @@ fn mutated_frames_disturb_nobody_else() {
 }
 
 #[test]
-fn what_is_no_tls_is_closed() {
+fn a_connection_without_tls_is_closed() {
     let swarm = Authority::new(3);
     let net = Running::start(&swarm, 1);
     for input in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"SSH-2.0-scanner\r\n", &[0; 4096], &[0x16, 3, 1, 0xff, 0xff, 1, 1]] {
@@ -211,7 +211,7 @@ fn a_thousand_silent_connections_keep_no_peer_out() {
 }
 
 #[test]
-fn who_says_nothing_is_closed_after_a_while() {
+fn an_idle_unauthenticated_connection_times_out() {
     let swarm = Authority::new(6);
     let limits = Limits { handshake: Duration::from_millis(300), ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
@@ -257,7 +257,7 @@ fn a_stranger_that_waits_for_an_answer_is_closed_like_any_other() {
 }
 
 #[test]
-fn a_worker_has_so_many_connections_and_its_oldest_makes_room() {
+fn a_worker_over_its_connection_limit_loses_its_oldest_connection() {
     let swarm = Authority::new(13);
     let limits = Limits { per_worker: 2, ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });

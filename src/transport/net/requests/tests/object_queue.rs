@@ -22,7 +22,7 @@ fn updates_of_one_object_take_turns_in_order_of_arrival() {
 }
 
 #[test]
-fn a_turn_passes_on_from_whoever_cannot_take_it() {
+fn the_object_queue_skips_cancelled_and_refused_writes() {
     let mut run = Run::under(1);
     run.check(ask(1, Call::Write, "update"), "propose t1 attempt 0")
         .check(ask(2, Call::Write, "update"), "")
@@ -79,7 +79,7 @@ fn what_waits_for_a_turn_is_bounded() {
 }
 
 #[test]
-fn who_waits_for_a_turn_until_the_deadline_has_written_nothing() {
+fn a_write_that_times_out_in_the_queue_is_never_proposed() {
     let mut run = Run::under(1);
     run.check(ask(1, Call::Write, "update"), "propose t1 attempt 0")
         .check(ask(2, Call::Write, "update"), "")

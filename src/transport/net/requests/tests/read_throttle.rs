@@ -113,7 +113,7 @@ fn no_read_is_held_back_for_more_than_50_ms() {
 }
 
 #[test]
-fn who_reads_little_or_writes_in_between_or_has_no_time_passes_the_flood() {
+fn light_readers_writers_and_short_deadlines_bypass_the_throttle() {
     let mut manager = Manager::busy();
     assert_eq!([manager.read(FLOOD, 10), manager.read(3, 64)], [0, 64]);
     manager.write(3, 1, 40);
@@ -159,7 +159,7 @@ fn lists_and_other_calls_that_need_a_round_are_no_part_of_a_flood() {
 }
 
 #[test]
-fn a_read_that_gives_way_hears_at_once_that_the_majority_is_lost() {
+fn a_throttled_read_fails_at_once_when_the_majority_is_lost() {
     let mut manager = Manager::busy();
     manager.read(FLOOD, 1);
     manager.run.check(no_majority(), &format!("refuse s{} Unavailable", manager.streams)).at(50).turn("");

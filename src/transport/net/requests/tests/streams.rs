@@ -38,7 +38,7 @@ fn a_part_larger_than_the_window_waits_until_the_receiver_takes_so_much() {
 }
 
 #[test]
-fn who_takes_nothing_of_what_is_held_for_him_for_a_minute_loses_his_stream() {
+fn a_stream_that_holds_a_snapshot_ends_after_stalling_for_a_minute() {
     let begun = |holds| {
         let mut run = Run::under(1);
         run.machine.service.holds = holds;
@@ -125,7 +125,7 @@ fn streams_that_send_much_take_turns() {
 }
 
 #[test]
-fn a_stream_that_wants_nothing_of_what_is_new_waits_for_its_time() {
+fn a_stream_without_matching_changes_waits_for_its_timer() {
     let mut run = Run::under(1);
     run.machine.service.wake = Some(at(500));
     run.check(ask(1, Call::Watch, "watch"), "").turn("");
@@ -222,7 +222,7 @@ fn streams_whose_time_comes_at_once_take_turns() {
 }
 
 #[test]
-fn after_many_streams_had_news_the_next_wait_a_moment() {
+fn notifying_many_streams_delays_the_next_notification() {
     for (streams, rest_ms) in [(99, 0), (100, 3), (1020, 30)] {
         let mut run = Run::under(1);
         run.machine.service.can_wait = true;
@@ -245,7 +245,7 @@ fn after_many_streams_had_news_the_next_wait_a_moment() {
 }
 
 #[test]
-fn the_rest_begins_when_the_last_was_told_and_ends_though_that_takes_long() {
+fn the_pause_starts_after_the_last_stream_is_pulled_and_is_bounded() {
     // More streams than one turn can pull.
     const STREAMS: u32 = 1500;
     for (last_told_ms, is_cancelled, ends_ms) in [(10, false, 40), (50, false, 60), (10, true, 60)] {
@@ -264,7 +264,7 @@ fn the_rest_begins_when_the_last_was_told_and_ends_though_that_takes_long() {
 }
 
 #[test]
-fn news_that_can_wait_are_shown_when_the_rest_ends() {
+fn deferred_changes_are_sent_when_the_pause_ends() {
     let mut run = Run::under(1);
     (run.machine.service.can_wait, run.machine.service.news_can_wait) = (true, true);
     for number in 1..=100 {

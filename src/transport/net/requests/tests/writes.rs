@@ -166,7 +166,7 @@ fn an_unknown_outcome_at_the_leader_is_asked_about_again() {
 }
 
 #[test]
-fn a_write_whose_outcome_is_forgotten_after_an_answer_was_lost_is_no_new_one() {
+fn a_forgotten_outcome_after_a_lost_answer_invites_no_retry_with_a_new_id() {
     let forgotten = || Status { hopeless: true, ..Status::new(Code::Unknown, FORGOTTEN) };
     let refuse = |token| Event::Replied { token, reply: Reply::Refused(forgotten()) };
     let mut run = Run::under(2);

@@ -264,7 +264,7 @@ fn a_lost_quorum_names_who_is_gone_and_the_next_commands() {
 }
 
 #[test]
-fn a_manager_that_a_later_history_turns_away_is_not_told_to_recover() {
+fn a_manager_rejected_by_a_newer_lineage_is_not_advised_to_recover() {
     let outlived = |facts: &mut Facts| {
         for member in &mut manager_mut(facts).members[1..] {
             member.reachable = false;
@@ -360,7 +360,7 @@ fn what_is_wrong_with_the_disk() {
 }
 
 #[test]
-fn damage_is_told_from_what_passes() {
+fn damage_is_distinguished_from_other_failures() {
     use Severity::{Damage, Fail};
     let alarm = |facts: &mut Facts| manager_mut(facts).diagnosis.raft.alarms = vec!["member 3 differs".to_owned()];
     let findings = check(alarm, "alarm", Damage, &["member 3 differs", "`skep debug bundle FILE`"]);
