@@ -1,5 +1,7 @@
 //! Upgrades hosts with built-in containers from the binary `SKEP_OLD_BIN`, under load. `scripts/compat` runs it.
 
+mod features;
+
 use std::path::{Path, PathBuf};
 
 use crate::frame::{Host, IMAGE, Lan, Runtime, binary, eventually, quote};
@@ -9,12 +11,11 @@ const FLAGS: &str = "--containers builtin";
 #[test]
 #[ignore = "needs the binary of a release: run scripts/compat"]
 fn an_upgrade_changes_no_pid_and_fails_no_request() {
-    let old = PathBuf::from(std::env::var_os("SKEP_OLD_BIN").expect("SKEP_OLD_BIN names the release's binary"));
     let lan = Lan::start().expect("the machine can run system tests");
     let hosts = [("m", Runtime::Crun), ("w1", Runtime::Runc), ("w2", Runtime::Crun)];
     let hosts = hosts.map(|(name, runtime)| lan.host_with(name, runtime));
     let [m, w1, w2] = &hosts;
-    hosts.iter().for_each(|host| install(host, &old));
+    hosts.iter().for_each(|host| install(host, &old_binary()));
     m.start_node(FLAGS);
     [w1, w2].iter().for_each(|worker| worker.join(m, "worker", FLAGS));
     deploy(m);
@@ -26,10 +27,7 @@ fn an_upgrade_changes_no_pid_and_fails_no_request() {
     let load = Load::start(&lan, &hosts);
     // One worker is new beside an old manager, and the other is old beside a new one.
     for host in [w1, m, w2] {
-        install(host, &binary());
-        host.kill("node", "TERM");
-        host.start_node(FLAGS);
-        host.until("[ /proc/$(pgrep -of '[s]kep shim')/exe -ef bin/skep ]");
+        upgrade(host);
         m.until("skep service create -q --name once --mode global-job host true && skep service rm once");
         load.check(&format!("the upgrade of {}", host.name));
     }
@@ -44,6 +42,18 @@ fn an_upgrade_changes_no_pid_and_fails_no_request() {
     }
     m.skep("service rm web client").ok();
     hosts.iter().for_each(|host| drop(host.until("! pgrep -f '^httpd -f' && [ -z \"$(ls data/shim/tasks)\" ]")));
+}
+
+fn old_binary() -> PathBuf {
+    std::env::var_os("SKEP_OLD_BIN").expect("SKEP_OLD_BIN names the release's binary").into()
+}
+
+fn upgrade(host: &Host) {
+    install(host, &binary());
+    host.kill("node", "TERM");
+    host.start_node(FLAGS);
+    // A node that has had no task may have no shim.
+    host.until("! shim=$(pgrep -of '[s]kep shim') || [ /proc/$shim/exe -ef bin/skep ]");
 }
 
 /// Replaces the file, as a package does. The shim executes its own path again when its daemon restarts.

@@ -1,0 +1,244 @@
+//! Pinned volumes, pushed images and encrypted traffic in a swarm of old and new nodes. It runs with every release.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use super::{FLAGS, install, old_binary, running_tasks, upgrade};
+use crate::command::Ended;
+use crate::frame::{Host, Image, Lan, Runtime, binary, eventually, quote};
+use crate::needs;
+
+/// The feature level that brought all three.
+const LEVEL: u64 = 4;
+/// A node below this level has no tasks, and so no traffic to encrypt.
+const WORKLOAD_LEVEL: u64 = 3;
+
+#[test]
+#[ignore = "needs the binary of a release: run scripts/compat"]
+fn volumes_images_and_encryption_work_at_each_stage() {
+    let lan = Lan::start().filter(|_| ["tcpdump", "wg", "wireguard-go"].into_iter().all(needs::tool));
+    let lan = lan.expect("the machine can run system tests with WireGuard and tcpdump");
+    // On a busy machine 0.3.0 kills some containers as crun starts them.
+    let hosts = ["m1", "m2", "m3", "w1", "w2"].map(|name| lan.host_with(name, Runtime::Runc));
+    let mut swarm = Swarm::start(&lan.outside, &hosts);
+    if swarm.level() >= LEVEL {
+        from_a_release_with_the_features(&mut swarm);
+    } else {
+        from_a_release_without_them(&mut swarm);
+    }
+}
+
+fn from_a_release_with_the_features(swarm: &mut Swarm) {
+    let ([m1, m2, m3, w1, w2], old, new) = (swarm.hosts, old_binary(), binary());
+    let level = swarm.level();
+    swarm.clients.push(old.clone());
+    swarm.deploy(5);
+    swarm.encrypt_all();
+    swarm.add(&old, m1, w1);
+    swarm.add(&old, m1, w2);
+    for host in [w1, m1, m2, m3, w2] {
+        upgrade(host);
+        match &*host.name {
+            "m3" | "w2" => eventually("the level rises", || (swarm.level() > level).then_some(())),
+            _ => assert_eq!(swarm.level(), level),
+        }
+        // While managers differ, m1 is new and m3 old. Each write passes through the one that does not lead.
+        let clients = if host.name == "m2" { [&new, &old] } else { [&old, &new] };
+        for (leader, follower, client, worker) in [(m3, m1, clients[0], w1), (m1, m3, clients[1], w2)] {
+            eprintln!("{} is upgraded, and {} leads", host.name, leader.name);
+            lead(leader);
+            swarm.add(client, follower, worker);
+            swarm.check();
+        }
+    }
+}
+
+fn from_a_release_without_them(swarm: &mut Swarm) {
+    let ([m1, m2, m3, w1, w2], new) = (swarm.hosts, binary());
+    let runs_tasks = swarm.level() >= WORKLOAD_LEVEL;
+    [w1, m1, m2].into_iter().for_each(upgrade);
+    lead(m1);
+    let push = format!("image push -q {}", swarm.archive("early"));
+    let pin = "service create -d --name early -l skep.volumes=pin --mount src=early,dst=/data app";
+    for early in [&push, pin, "network create --opt encrypted net", "cluster update --encrypt-traffic"] {
+        m1.skep(early).refused(3, &["upgrade", "manager"]);
+    }
+
+    upgrade(m3);
+    eventually("the level rises", || (swarm.level() >= LEVEL).then_some(()));
+    swarm.deploy(4);
+    swarm.add(&new, m3, w1);
+    if runs_tasks {
+        m1.skep("cluster update --encrypt-traffic").refused(3, &["w2", "too old"]);
+    } else {
+        swarm.encrypt_all();
+    }
+    swarm.check();
+
+    upgrade(w2);
+    swarm.await_web(5);
+    swarm.encrypt_all();
+    swarm.add(&new, m3, w2);
+    swarm.check();
+}
+
+/// Three managers and two workers, and what they must keep.
+struct Swarm<'a> {
+    outside: &'a Host,
+    hosts: &'a [Host; 5],
+    image: Image,
+    /// The command lines that know the features.
+    clients: Vec<PathBuf>,
+    /// The tasks of `web`, with their pids.
+    web: Vec<(String, u64)>,
+    /// The node of each volume. Its file `name` has its name, and it has a service of that name.
+    volumes: BTreeMap<String, String>,
+    /// As `NAME@DIGEST`.
+    images: BTreeSet<String>,
+    is_all_encrypted: bool,
+}
+
+impl<'a> Swarm<'a> {
+    fn start(outside: &'a Host, hosts: &'a [Host; 5]) -> Self {
+        let [m1, m2, m3, w1, w2] = hosts;
+        hosts.iter().for_each(|host| install(host, &old_binary()));
+        let flags = if m1.skep("run --help").ok().contains("--containers") { FLAGS } else { "" };
+        m1.start_node(flags);
+        for (host, role) in [(m2, "manager"), (m3, "manager"), (w1, "worker"), (w2, "worker")] {
+            // 1acec49 has no default port.
+            let token = m1.skep(&format!("token show --role {role}")).ok();
+            host.start_node(&format!("--join {}:4242 --token {token} {flags}", m1.address));
+        }
+        let (web, volumes, images) = Default::default();
+        let image = Image::busybox().unwrap();
+        Self { outside, hosts, image, clients: vec![binary()], web, volumes, images, is_all_encrypted: false }
+    }
+
+    fn level(&self) -> u64 {
+        let line = self.hosts[0].until("skep cluster inspect --json | grep -o '\"feature_level\": *[0-9]*'");
+        line.trim_start_matches(|c: char| !c.is_ascii_digit()).parse().unwrap()
+    }
+
+    /// Runs a pushed image on an encrypted network, on each node that can. A task logs and serves the name of its node.
+    fn deploy(&mut self, nodes: usize) {
+        let m1 = &self.hosts[0];
+        self.push(Path::new("skep"), m1, "web");
+        m1.skep("network create --opt encrypted net").ok();
+        let flags = "--name web --mode global --network net -p 8080:80 -e 'NODE={{.Node.Hostname}}'";
+        m1.skep(&format!("service create -d {flags} app:web sh -c 'echo $NODE | tee /node; exec httpd -f -h /'")).ok();
+        self.await_web(nodes);
+        let between_nodes = format!("not port 4242 and not host {}", self.outside.address);
+        self.outside.spawn("capture", &format!("tcpdump -Z root -U -i lan -w capture {between_nodes}"));
+        self.outside.until("grep listening capture.log");
+    }
+
+    fn await_web(&mut self, nodes: usize) {
+        let tasks =
+            eventually("web runs", || Some(running_tasks(&self.hosts[0], "web")).filter(|it| it.len() == nodes));
+        assert!(self.web.iter().all(|task| tasks.contains(task)), "{:?} became {tasks:?}", self.web);
+        self.web = tasks;
+    }
+
+    fn encrypt_all(&mut self) {
+        self.hosts[0].skep("cluster update --encrypt-traffic").ok();
+        self.is_all_encrypted = true;
+    }
+
+    /// Pushes a new image, and runs it on `worker` with a new pinned volume.
+    fn add(&mut self, client: &Path, manager: &Host, worker: &Host) {
+        let (name, node) = (format!("v{}", self.volumes.len()), &worker.name);
+        self.push(client, manager, &name);
+        let flags = format!("-l skep.volumes=pin --mount src={name},dst=/data --constraint node.hostname=={node}");
+        let write = format!("app:{name} sh -c 'cat /tag >>/data/name; exec sleep 9999'");
+        run(client, manager, &format!("service create -q --name {name} {flags} {write}")).ok();
+        manager.until(&format!("skep exec {name}.1 test -s /data/name"));
+        self.volumes.insert(name, node.clone());
+    }
+
+    fn push(&mut self, client: &Path, manager: &Host, tag: &str) {
+        let pushed = run(client, manager, &format!("image push --json {}", self.archive(tag))).json();
+        self.images.insert(format!("app:{tag}@{}", pushed[0]["digest"].as_str().unwrap()));
+    }
+
+    /// The path of an archive of the image `app:TAG`, which has busybox and its tag in `/tag`.
+    fn archive(&self, tag: &str) -> String {
+        self.image.write("/tag", format!("{tag}\n"));
+        quote(&self.image.archive(&format!("app:{tag}")))
+    }
+
+    fn check(&self) {
+        let [m1, _, m3, ..] = self.hosts;
+        for client in &self.clients {
+            [m1, m3].into_iter().for_each(|manager| self.check_view(client, manager));
+        }
+        self.check_data();
+        self.check_traffic();
+        assert_eq!(running_tasks(m1, "web"), self.web);
+        for (_, digest) in self.images.iter().map(|image| image.rsplit_once(':').unwrap()) {
+            self.hosts[..3].iter().for_each(|manager| drop(manager.until(&format!("test -s data/blobs/{digest}"))));
+        }
+    }
+
+    /// The listings, `exec` and logs.
+    fn check_view(&self, client: &Path, manager: &Host) {
+        let (skep, who) = (|line: &str| run(client, manager, line), (client, &manager.name));
+        let rows = skep("volume ls --json").json();
+        let present = rows.as_array().unwrap().iter().filter(|row| row["state"] == "present");
+        let listed = present.map(|row| ["name", "node"].map(|key| row[key].as_str().unwrap().to_owned()).into());
+        assert_eq!(BTreeMap::from_iter(listed), self.volumes, "{who:?}: {rows}");
+        assert_eq!(lines(&skep("image ls -q").ok()), self.images, "{who:?}");
+        let inside = self.web.iter().map(|(task, _)| skep(&format!("exec {task} cat /node")).ok());
+        assert_eq!(BTreeSet::from_iter(inside), self.web_nodes(), "{who:?}");
+        assert_eq!(lines(&skep("service logs --raw web").ok()), self.web_nodes(), "{who:?}");
+    }
+
+    /// The claims alone lead a new task to the volumes of a node. A writer that was restarted would have added a line.
+    fn check_data(&self) {
+        let m2 = &self.hosts[1];
+        for node in BTreeSet::from_iter(self.volumes.values()) {
+            let names = Vec::from_iter(self.volumes.iter().filter(|it| it.1 == node).map(|it| it.0.as_str()));
+            let mounts = String::from_iter(names.iter().map(|name| format!("--mount src={name},dst=/data/{name} ")));
+            let read = "app:web sh -c 'cat /data/*/name'";
+            m2.skep(&format!("service create -q --name read --mode replicated-job {mounts} {read}")).ok();
+            assert_eq!(m2.skep("service logs --raw read").ok(), names.join("\n"));
+            m2.skep("service rm read").ok();
+        }
+    }
+
+    /// Each task reaches all others, and no request can be read between the nodes.
+    fn check_traffic(&self) {
+        let ([m1, m2, ..], count) = (self.hosts, self.web.len());
+        let reach_all = |from: &Host, program: &str, host: &str| {
+            let urls = format!("{host}/node?sealed-request ").repeat(2 * count);
+            from.until(&format!("[ $({program} {urls} | sort -u | wc -l) = {count} ]"));
+        };
+        for (task, _) in &self.web {
+            reach_all(m1, &format!("skep exec {task} timeout 5 wget -qO-"), "web");
+        }
+        for host in self.hosts[..count].iter().filter(|_| self.is_all_encrypted) {
+            reach_all(self.outside, "curl -fsS -m 2", &format!("{}:8080", host.address));
+        }
+        // The control: the way from a client to a published port is plain.
+        let plain = format!("plain-request-{}", self.volumes.len());
+        m1.until(&format!("curl -fsS -m 2 {}:8080/node?{plain}", m2.address));
+        self.outside.until(&format!("grep -q {plain} capture"));
+        assert_eq!(self.outside.sh("grep -c sealed-request capture").stdout, "0\n");
+    }
+
+    fn web_nodes(&self) -> BTreeSet<String> {
+        self.hosts[..self.web.len()].iter().map(|host| host.name.clone()).collect()
+    }
+}
+
+#[track_caller]
+fn run(client: &Path, host: &Host, line: &str) -> Ended {
+    host.sh(&format!("{} {line}", quote(client.to_str().unwrap())))
+}
+
+fn lead(manager: &Host) {
+    manager.until(&format!("skep raft transfer {}", manager.name));
+}
+
+fn lines(text: &str) -> BTreeSet<String> {
+    text.lines().map(str::to_owned).collect()
+}
