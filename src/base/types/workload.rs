@@ -13,11 +13,11 @@ use super::object::{
 use super::{NodeId, ObjectId};
 
 pub(crate) mod addresses;
-pub(crate) mod capabilities;
 pub(crate) mod change;
 pub(crate) mod devices;
 pub(crate) mod docker_socket;
 pub(crate) mod drain;
+pub(crate) mod facts;
 pub(crate) mod image;
 pub(crate) mod instance;
 pub(crate) mod log_details;

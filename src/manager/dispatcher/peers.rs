@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::base::types::NodeId;
 use crate::base::types::object::{MembershipState, Node};
 use crate::base::types::workload::DOCKER_EXECUTOR;
-use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::wire::Assignment;
 use crate::consensus::store::State;
 use crate::manager::constraint::host;

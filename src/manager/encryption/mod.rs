@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use crate::base::types::object::{MembershipState, Node, NodeState, PublishMode, Service, ServiceSpec, TaskSpec};
 use crate::base::types::workload::addresses::AddressCheck;
-use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::network::HOST_NETWORK_ID;
 use crate::base::types::workload::tunnel::{self, Encryption, PATH_MTUS, Peer, Report, Settings};
 use crate::base::types::workload::wire::EncryptionChange;

@@ -4,8 +4,8 @@
 //! they can be reaped. Constraints are the orchestrator's: it sees them beside the service.
 
 use crate::base::types::object::{Node, NodeState, Task, TaskState, TaskStatus};
-use crate::base::types::workload::capabilities::ExecutorState;
 use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::{NodeId, Selector, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};

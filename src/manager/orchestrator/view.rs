@@ -9,9 +9,9 @@ use crate::base::types::object::{
     Availability, MembershipState, Node, NodeState, Service, ServiceMode, Task, TaskSpec, TaskState, UpdateConfig,
     UpdateOrder, UpdateState,
 };
-use crate::base::types::workload::capabilities::ExecutorState;
 use crate::base::types::workload::devices::{Device, HostAccess};
 use crate::base::types::workload::drain;
+use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
 use crate::manager::constraint::{Constraint, has_platform};

@@ -7,8 +7,8 @@ use crate::base::types::duration::short_duration;
 use crate::base::types::object::{
     Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, PublishMode, Service, Task,
 };
-use crate::base::types::workload::capabilities::ExecutorState;
 use crate::base::types::workload::devices::{self, HostAccess};
+use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::volumes::{self as volume_types, Claim};
 use crate::base::types::workload::{docker_socket, drain, stream};
 use crate::consensus::store::State;

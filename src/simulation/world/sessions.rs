@@ -4,7 +4,7 @@ use super::{DOWN_AFTER_MS, World};
 use crate::base::sys::time::Instant;
 use crate::base::types::NodeId;
 use crate::base::types::object::NodeState;
-use crate::base::types::workload::capabilities::SHUTTING_DOWN;
+use crate::base::types::workload::facts::SHUTTING_DOWN;
 use crate::simulation::node::EXECUTORS;
 use crate::worker::tasks::LeaseRequest;
 

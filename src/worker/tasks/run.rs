@@ -24,7 +24,7 @@ use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::sys::wake::Wake;
 use crate::base::template::NodeFields;
 use crate::base::types::object::NodeDescription;
-use crate::base::types::workload::capabilities::SHUTTING_DOWN;
+use crate::base::types::workload::facts::SHUTTING_DOWN;
 use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
 use crate::base::types::workload::{LogPage, LogPosition, log_details};

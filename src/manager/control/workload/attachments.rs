@@ -11,7 +11,7 @@ use crate::base::types::object::{
     NetworkAttachment, NetworkAttachmentConfig, Runtime, Task, TaskSpec, TaskState, TaskStatus,
 };
 use crate::base::types::workload::DOCKER_EXECUTOR;
-use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::wire::{AttachmentAction, AttachmentProgress, AttachmentRequest};
 use crate::base::types::{Change, Code, NodeId, ObjectId, Operation, Outcome, Refusal, Selector, Status, Timestamp};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::read::{node_name, short_name};
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::{NodeState, PublishMode, Service, Task, TaskState};
-use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::volumes::Claim;
 use crate::base::types::workload::{Convergence, DOCKER_EXECUTOR, Explanation, Reason};
 use crate::base::types::{NodeId, Revision, Selector};

@@ -10,7 +10,7 @@ use crate::base::sys::time::wall_ms;
 use crate::base::types::api::Filter;
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::{Node, NodeState, TaskState};
-use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
 use crate::base::types::{Kind, NodeId, Object};
 use crate::front::command::args::LsArgs;
