@@ -118,7 +118,7 @@ impl World {
         node.status = NodeStatus { state: NodeState::Ready, message: String::new(), addr: format!("10.0.0.{number}") };
         node.description =
             NodeDescription { hostname: format!("n{number}"), memory_bytes: 4 * GIB, ..Default::default() };
-        EXECUTORS.into_iter().for_each(|executor| node.description.add_executor(executor, None));
+        node.description.update_facts(|facts| facts.executors = EXECUTORS.map(|name| (name.to_owned(), Ok(()))).into());
         self.nodes.push(SimNode::new(node.id));
         self.commit(vec![Operation::Create(node.into())]);
     }

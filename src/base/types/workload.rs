@@ -17,9 +17,11 @@ pub(crate) mod change;
 pub(crate) mod devices;
 pub(crate) mod docker_socket;
 pub(crate) mod drain;
+mod extensible;
 pub(crate) mod facts;
 pub(crate) mod image;
 pub(crate) mod instance;
+pub(crate) mod legacy;
 pub(crate) mod log_details;
 pub mod network;
 pub(crate) mod overview;
@@ -174,6 +176,11 @@ impl Task {
     pub fn is_serving(&self) -> bool {
         self.status.state == TaskState::Running && self.status.error.is_empty()
     }
+}
+
+/// The beginning of a text that a node or a task has chosen, fit for a terminal.
+fn printable(text: &str, max_chars: usize) -> String {
+    text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(max_chars).collect()
 }
 
 /// The task label that marks a task of a global job.

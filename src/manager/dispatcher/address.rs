@@ -12,14 +12,14 @@ use crate::base::types::workload::addresses::{AddressCheck, is_relative};
 use crate::manager::constraint::host_of;
 
 /// Judges the address that a node states. `source` is where it connects from, as `host:port`.
-pub fn check<'a>(role: Role, stated: &'a str, source: &str) -> AddressCheck<'a> {
+pub fn check(role: Role, stated: &str, source: &str) -> AddressCheck {
     let ip = |address| host_of(address).split('%').next()?.parse::<IpAddr>().ok().map(|ip| ip.to_canonical());
     let (stated_ip, source_ip) = (ip(stated), ip(source));
     // A connection from the loopback is from a manager's machine, as in a swarm on one machine.
     let is_confirmed = source_ip.is_some_and(|source| source.is_loopback() || stated_ip == Some(source));
     match stated_ip {
         _ if role == Role::Manager || stated.is_empty() || is_confirmed => AddressCheck::Trusted,
-        Some(ip) if is_relative(ip) => AddressCheck::Refused(stated),
+        Some(ip) if is_relative(ip) => AddressCheck::Refused(stated.to_owned()),
         _ => AddressCheck::Unconfirmed,
     }
 }
@@ -43,12 +43,12 @@ mod tests {
         for stated in
             ["127.0.0.1", "127.9.9.9:80", "[::1]", "[::ffff:127.0.0.1]", "0.0.0.0", "169.254.7.7", "[fe80::1%2]"]
         {
-            assert_eq!(of_worker(stated, "10.0.0.7:5"), AddressCheck::Refused(stated));
+            assert_eq!(of_worker(stated, "10.0.0.7:5"), AddressCheck::Refused(stated.to_owned()));
         }
-        assert_eq!(of_worker("169.254.7.7", "169.254.7.8:5"), AddressCheck::Refused("169.254.7.7"));
+        assert_eq!(of_worker("169.254.7.7", "169.254.7.8:5"), AddressCheck::Refused("169.254.7.7".to_owned()));
         assert_eq!(
             [of_worker("10.0.0.8", "10.0.0.7:5"), of_worker("w1", "10.0.0.7:5")],
-            [AddressCheck::Unconfirmed; 2]
+            [AddressCheck::Unconfirmed, AddressCheck::Unconfirmed]
         );
         for (stated, source) in [
             ("127.0.40.1", "127.0.0.1:5"),

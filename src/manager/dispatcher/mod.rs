@@ -224,8 +224,8 @@ pub fn report<W>(store: &Store, request: &Incoming, confirmed: bool, now_ms: u64
         next.status.state = NodeState::Ready;
         next.status.message.clear();
         let check = address::check(node.role, &report.addr, &request.addr);
-        next.description.set_address_check(check);
         let is_stated = !report.addr.is_empty() && !matches!(check, AddressCheck::Refused(_));
+        next.description.update_facts(|facts| facts.address_check = check);
         next.status.addr = if is_stated { report.addr.clone() } else { host(&request.addr) };
         crate::manager::encryption::refuse_copied_key(state, node, &mut next);
         Ok(Ok((next != *node).then_some(next)))

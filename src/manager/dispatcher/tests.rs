@@ -251,7 +251,7 @@ fn a_worker_that_states_a_loopback_address_is_recorded_where_it_connects_from() 
     let Step::Propose(change) = swarm.report(1, &NodeDescription::default(), "127.0.0.1") else { panic!() };
     let [Operation::Update(Object::Node(node))] = &change.operations[..] else { panic!() };
     assert_eq!(node.status.addr, "10.9.9.9");
-    assert_eq!(node.description.address_check(), AddressCheck::Refused("127.0.0.1"));
+    assert_eq!(node.description.address_check(), AddressCheck::Refused("127.0.0.1".to_owned()));
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn a_session_ends_when_another_instance_has_reported_and_is_not_given_again() {
     let mut session = begin(&swarm);
     read(session.pull(at(0), 1 << 20));
     let other = crate::base::types::workload::instance::Instance::new(12);
-    swarm.set_node(WORKER, |node| node.description.state_instance(other));
+    swarm.set_node(WORKER, |node| node.description.update_facts(|facts| facts.instance = Some(other)));
     assert!(matches!(session.pull(at(500), 1 << 20), Pull::End(status) if status.code == Code::Aborted));
     assert!(matches!(open(&swarm, WORKER, false), Step::RefuseIfConfirmed(status) if status.code == Code::Aborted));
 }

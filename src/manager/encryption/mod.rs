@@ -51,7 +51,7 @@ pub fn refuse_copied_key(state: &State, stored: &Node, reported: &mut Node) {
     let Some(new) = key(reported).filter(|new| key(stored).as_ref() != Some(new)) else { return };
     if let Some(other) = state.nodes().find(|other| key(other).as_ref() == Some(&new)) {
         let error = Some(format!("node {} has the same key", other.description.hostname));
-        reported.description.state_tunnel(&Report { error, ..Report::default() });
+        reported.description.update_facts(|facts| facts.tunnel = Report { error, ..Report::default() });
     }
 }
 

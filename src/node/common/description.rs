@@ -13,7 +13,7 @@ pub fn describe(name: Option<&str>) -> NodeDescription {
 /// Adds the addresses that the machine has now.
 pub fn with_links(mut description: NodeDescription) -> NodeDescription {
     match super::links::addresses() {
-        Ok(addresses) => description.add_link_addresses(&addresses),
+        Ok(addresses) => description.update_facts(|facts| facts.link_addresses = addresses),
         Err(error) => debug!("cannot list the addresses of this machine: {error}"),
     }
     description

@@ -67,12 +67,8 @@ impl TaskHost {
             generic_resources: options.generic_resources,
             ..describe_machine(config.name.as_deref())
         };
-        options.task_ports.iter().for_each(|ports| description.state_task_ports(ports));
         // A node without executors publishes no ports, so it has no facts about ports to save for `skep doctor`.
         let notes = if options.executors.is_empty() { Default::default() } else { addresses.notes.clone() };
-        for (port, flag) in addresses.daemon_ports().into_iter().filter(|_| !options.executors.is_empty()) {
-            description.add_daemon_port(port, flag);
-        }
         for ip in notes.absent_ips() {
             warn!("this machine does not have the address {ip} of --publish-addr; ports answer there once it does");
         }
@@ -80,10 +76,16 @@ impl TaskHost {
         let dir = std::fs::metadata(&config.data_dir)?;
         let instance =
             Instance::new(digest128(&[boot_id().as_bytes(), &dir.dev().to_le_bytes(), &dir.ino().to_le_bytes()]));
-        // The leader asks a node's task manager whether the node still runs.
-        if !options.executors.is_empty() {
-            description.state_instance(instance);
-        }
+        description.update_facts(|facts| {
+            facts.task_ports.clone_from(&options.task_ports);
+            if !options.executors.is_empty() {
+                facts
+                    .daemon_ports
+                    .extend(addresses.daemon_ports().into_iter().map(|(port, flag)| (port, flag.to_owned())));
+                // The leader asks a node's task manager whether the node still runs.
+                facts.instance = Some(instance);
+            }
+        });
         let uplink = Uplink { own: own.clone(), instance, source: Arc::default(), fallback: Arc::default() };
         let (id, hostname) = (own.identity().node_id, description.hostname.clone());
         let (architecture, os) = (description.architecture.clone(), description.os.clone());

@@ -6,8 +6,8 @@ use crate::base::types::{Code, Operation, Status};
 use crate::manager::allocator::networks;
 
 fn add_links(world: &mut World, node: usize, addresses: &[&str]) {
-    let addresses: Vec<_> = addresses.iter().map(|address| address.parse().unwrap()).collect();
-    world.change_node(node, |node| node.description.add_link_addresses(&addresses));
+    let addresses: Vec<ipnet::IpNet> = addresses.iter().map(|address| address.parse().unwrap()).collect();
+    world.change_node(node, |node| node.description.update_facts(|facts| facts.link_addresses.extend(addresses)));
 }
 
 fn next_subnet(world: &mut World) -> String {
@@ -70,9 +70,9 @@ fn a_port_of_a_daemon_is_not_published_and_stops_no_service_that_has_it() {
     let web = |port| Spec::replicated("web", 1).publish(PublishMode::Ingress, port);
     let mut world = settled(2, &web(8080));
     world.change_node(2, |node| {
-        node.description.add_daemon_port(4242, "--listen");
-        node.description.add_daemon_port(8080, "--http");
-        node.description.add_daemon_port(30_000, "--http");
+        let ports =
+            [(4242, "--listen"), (8080, "--http"), (30_000, "--http")].map(|(port, flag)| (port, flag.to_owned()));
+        node.description.update_facts(|facts| facts.daemon_ports = ports.into());
     });
     world.scale("web", 2);
     let refusal = world.try_update(&web(4242)).unwrap_err();
@@ -89,14 +89,14 @@ fn a_worker_that_does_not_connect_from_its_address_cannot_name_any_port_there() 
         world.run(100);
         Vec::from_iter(world.node(1).routes[0].backends.iter().map(|backend| backend.port))
     };
-    world.change_node(2, |node| node.description.set_address_check(AddressCheck::Unconfirmed));
+    world.change_node(2, |node| node.description.update_facts(|facts| facts.address_check = AddressCheck::Unconfirmed));
     assert_eq!(backends(&mut world), [20_000]);
     let mut task = world.tasks("web").remove(0);
     task.status.ports[0].published_port = 22;
     world.commit(vec![Operation::Update(task.into())]);
     assert_eq!(backends(&mut world), [0; 0]);
     assert!(world.why("web")[0].contains("gets no traffic on port 22"), "{:?}", world.why("web"));
-    world.change_node(2, |node| node.description.set_address_check(AddressCheck::Trusted));
+    world.change_node(2, |node| node.description.update_facts(|facts| facts.address_check = AddressCheck::Trusted));
     assert_eq!(backends(&mut world), [22]);
 }
 

@@ -24,7 +24,7 @@ fn report(world: &mut World, number: usize, link_mtu: u32, error: Option<&str>) 
         ..Report::default()
     };
     world.change_node(number, |node| node.description.state_feature_level());
-    world.change_node(number, |node| node.description.state_tunnel(&report));
+    world.change_node(number, |node| node.description.update_facts(|facts| facts.tunnel = report));
     world.settle();
 }
 

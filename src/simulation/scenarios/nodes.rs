@@ -88,8 +88,8 @@ fn an_executor_that_is_unavailable_keeps_its_tasks_and_gets_no_new_ones() {
     let mut world = settled(1, &Spec::replicated("a", 1));
     replaces_nothing(&mut world, 1, |world| {
         world.change_node(1, |node| {
-            node.description.plugins.clear();
-            node.description.add_executor("process", Some("no shim answers"));
+            let executors = [("process".to_owned(), Err("no shim answers".to_owned()))];
+            node.description.update_facts(|facts| facts.executors = executors.into());
         });
         world.scale("a", 2);
     });

@@ -169,12 +169,16 @@ fn a_task_goes_only_to_a_node_that_has_its_devices() {
     assert!(world.why("a")[0].contains("2 have a skep too old for devices"), "{:?}", world.why("a"));
     for number in [1, 2] {
         world.change_node(number, |node| node.description.state_feature_level());
-        world.change_node(number, |node| node.description.add_device("/dev/ttyUSB0", false));
+        world.change_node(number, |node| {
+            node.description.update_facts(|facts| facts.devices = [("/dev/ttyUSB0".to_owned(), false)].into())
+        });
     }
     world.create(&with_device(Spec::new("b", ServiceMode::Global)));
     world.settle();
     assert_eq!([world.why("a"), world.why("b")], [["0 of 2 nodes: 2 lack the device /dev/ttyUSB0"]; 2]);
-    world.change_node(2, |node| node.description.add_device("/dev/ttyUSB0", true));
+    world.change_node(2, |node| {
+        node.description.update_facts(|facts| facts.devices = [("/dev/ttyUSB0".to_owned(), true)].into())
+    });
     world.settle();
     assert_eq!([world.spread("a"), world.spread("b")], [[0, 1]; 2]);
     let before = world.serving("a");

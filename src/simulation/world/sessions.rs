@@ -4,7 +4,6 @@ use super::{DOWN_AFTER_MS, World};
 use crate::base::sys::time::Instant;
 use crate::base::types::NodeId;
 use crate::base::types::object::NodeState;
-use crate::base::types::workload::facts::SHUTTING_DOWN;
 use crate::simulation::node::EXECUTORS;
 use crate::worker::tasks::LeaseRequest;
 
@@ -55,7 +54,7 @@ impl World {
 
     /// The node announces a shutdown and stops its tasks. Its daemon stays connected.
     pub fn shut_down(&mut self, number: usize) {
-        self.describe_executors(number, Some(SHUTTING_DOWN));
+        self.describe_executors(number, true);
         let now = Instant::from_nanos(self.now_ms * 1_000_000);
         self.node(number).machine.shut_down(now, true, Default::default());
     }
@@ -63,13 +62,16 @@ impl World {
     /// After [`Self::shut_down`].
     pub fn boot(&mut self, number: usize) {
         self.reboot(number);
-        self.describe_executors(number, None);
+        self.describe_executors(number, false);
     }
 
-    fn describe_executors(&mut self, number: usize, unavailable: Option<&str>) {
+    fn describe_executors(&mut self, number: usize, is_shutting_down: bool) {
         self.change_node(number, |node| {
             node.description.plugins.clear();
-            EXECUTORS.into_iter().for_each(|executor| node.description.add_executor(executor, unavailable));
+            node.description.update_facts(|facts| {
+                facts.executors = EXECUTORS.map(|name| (name.to_owned(), Ok(()))).into();
+                facts.is_shutting_down = is_shutting_down;
+            });
         });
     }
 

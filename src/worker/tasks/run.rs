@@ -24,7 +24,6 @@ use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::sys::wake::Wake;
 use crate::base::template::NodeFields;
 use crate::base::types::object::NodeDescription;
-use crate::base::types::workload::facts::SHUTTING_DOWN;
 use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
 use crate::base::types::workload::{LogPage, LogPosition, log_details};
@@ -127,19 +126,17 @@ impl TaskManager {
     /// Adds the executors, the engine's labels and version, devices, the tunnel, and the ports that cannot be served, to the node's description.
     pub fn describe(&self, description: &mut NodeDescription) {
         let state = self.shared.lock();
-        for (name, readiness) in &state.readiness {
-            let obstacle = match readiness {
-                _ if state.shutdown != ShutdownState::NotBegun => Some(SHUTTING_DOWN),
-                Some(readiness) => readiness.as_ref().err().map(String::as_str),
-                None => Some("it is starting"),
-            };
-            description.add_executor(name, obstacle);
-        }
         description.engine_labels.clone_from(&state.engine_labels);
-        state.engine_version.iter().for_each(|version| description.state_container_engine_version(version));
-        state.devices.found().iter().for_each(|(path, is_there)| description.add_device(path, *is_there));
-        description.state_tunnel(&lock(&self.shared.tunnel).report());
-        state.port_errors.iter().for_each(|(port, error)| description.add_port_error(port, error));
+        description.update_facts(|facts| {
+            for (name, readiness) in state.readiness.clone() {
+                facts.executors.insert(name, readiness.unwrap_or_else(|| Err("it is starting".to_owned())));
+            }
+            facts.is_shutting_down = state.shutdown != ShutdownState::NotBegun;
+            facts.container_engine_version.clone_from(&state.engine_version);
+            facts.devices = state.devices.found();
+            facts.tunnel = lock(&self.shared.tunnel).report();
+            facts.port_errors.clone_from(&state.port_errors);
+        });
     }
 
     /// The leader has stored this description of the node.

@@ -1,26 +1,62 @@
-//! What a node can do, as its description states it.
+//! What a node states of itself beyond the fields of its description, whose layout is frozen.
 //!
-//! The layout of a node is fixed, so these facts are entries of `plugins`, each with a type of its own.
+//! A new fact is a new field of [`NodeFacts`]. Such fields are JSON in one entry of `plugins`, which managers of every release
+//! store unread. The facts of 0.3.0 stay in the entries that its managers read and edit (`legacy::plugins`), and have no copy
+//! in the JSON that could fall behind. Each report replaces the whole description, so a downgraded node leaves nothing stale.
 
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::addresses::AddressCheck;
+use super::instance::Instance;
+use super::legacy::plugins;
+use super::{extensible, printable, tunnel};
 use crate::base::types::api::FEATURE_LEVEL;
 use crate::base::types::object::NodeDescription;
 
-const FEATURE_LEVEL_ENTRY: &str = "FeatureLevel";
-const ENGINE_VERSION: &str = "EngineVersion";
-const EXECUTOR: &str = "Executor";
-const EXECUTOR_UNAVAILABLE: &str = "ExecutorUnavailable";
-const PORT_UNAVAILABLE: &str = "PortUnavailable";
-const DEVICE: &str = "Device";
-const DEVICE_MISSING: &str = "DeviceMissing";
+/// A node that does not state a fact has its default. A whole description has at most 16 KiB.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeFacts {
+    /// `None` for a node without executors, and for a node of version 0.3.0 or earlier.
+    pub instance: Option<Instance>,
+    /// The node has announced a shutdown, and has not started since. All its executors are then unavailable.
+    pub is_shutting_down: bool,
 
-/// Why the executors of a node that shuts down are unavailable. In this form, older managers also give the node no tasks.
-pub(crate) const SHUTTING_DOWN: &str = "the node is shutting down";
-
-/// The level of the releases that do not state theirs.
-const UNSTATED_LEVEL: u32 = 2;
-/// A description has at most 16 KiB.
-const MAX_PORT_ERRORS: usize = 16;
-const MAX_REASON_CHARS: usize = 200;
+    // The facts of 0.3.0. `NodeDescription` also has a method that reads each one alone, for loops over nodes or tasks.
+    /// Of the node's build. Releases below level 3 do not state it.
+    #[serde(skip)]
+    pub feature_level: Option<u32>,
+    /// `None` for the default.
+    #[serde(skip)]
+    pub task_ports: Option<RangeInclusive<u16>>,
+    /// The TCP ports that the node cannot publish because its daemon needs them, each with the flag that sets it.
+    #[serde(skip)]
+    pub daemon_ports: Vec<(u16, String)>,
+    /// The addresses of the node's links, the most important first.
+    #[serde(skip)]
+    pub link_addresses: Vec<IpNet>,
+    /// By name. An error says why the executor cannot start tasks now.
+    #[serde(skip)]
+    pub executors: BTreeMap<String, Result<(), String>>,
+    /// Of the node's Docker or Podman. The description's `engine_version` is that of skep.
+    #[serde(skip)]
+    pub container_engine_version: Option<String>,
+    /// Whether the node has each device that a service asks for.
+    #[serde(skip)]
+    pub devices: BTreeMap<String, bool>,
+    #[serde(skip)]
+    pub tunnel: tunnel::Report,
+    /// Why the node cannot serve a published port, which is written as `80/tcp`.
+    #[serde(skip)]
+    pub port_errors: BTreeMap<String, String>,
+    /// The leader sets it, whatever the node has stated.
+    #[serde(skip)]
+    pub address_check: AddressCheck,
+}
 
 /// Whether a node can run the tasks of an executor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,76 +68,131 @@ pub(crate) enum ExecutorState<'a> {
 }
 
 impl NodeDescription {
-    /// The feature level of the node's build; `None` if the node has not described itself.
-    pub(crate) fn feature_level(&self) -> Option<u32> {
-        let stated = self.entries(FEATURE_LEVEL_ENTRY).find_map(|level| level.parse().ok());
-        stated.or_else(|| (!self.engine_version.is_empty()).then_some(UNSTATED_LEVEL))
+    /// Decodes all facts, which is too slow to do for each task.
+    pub(crate) fn facts(&self) -> NodeFacts {
+        plugins::read(self, self.json_facts())
     }
 
+    /// Facts that only a newer release knows are kept.
+    pub(crate) fn update_facts(&mut self, change: impl FnOnce(&mut NodeFacts)) {
+        let before = self.facts();
+        let mut after = before.clone();
+        change(&mut after);
+        if after == before {
+            return;
+        }
+        let json = extensible::update(self.entries(ENTRY).next().unwrap_or(extensible::EMPTY), &before, &after);
+        plugins::write(self, &after);
+        self.plugins.retain(|(kind, _)| kind != ENTRY);
+        if json != extensible::EMPTY {
+            self.plugins.push((ENTRY.to_owned(), printable(&json, usize::MAX)));
+        }
+    }
+
+    /// States the level of this build.
     pub(crate) fn state_feature_level(&mut self) {
-        self.plugins.push((FEATURE_LEVEL_ENTRY.to_owned(), FEATURE_LEVEL.to_string()));
+        self.update_facts(|facts| facts.feature_level = Some(FEATURE_LEVEL));
     }
 
-    /// The version of the node's Docker or Podman. The field `engine_version` has that of skep.
-    pub(crate) fn container_engine_version(&self) -> Option<&str> {
-        self.entries(ENGINE_VERSION).next()
+    /// [`NodeFacts::instance`] alone.
+    pub(crate) fn instance(&self) -> Option<Instance> {
+        self.json_facts().instance
     }
 
-    pub(crate) fn state_container_engine_version(&mut self, version: &str) {
-        self.plugins.push((ENGINE_VERSION.to_owned(), version.chars().filter(char::is_ascii_graphic).collect()));
-    }
-
-    pub(crate) fn executor(&self, name: &str) -> ExecutorState<'_> {
-        if self.entries(EXECUTOR).any(|ready| ready == name) {
-            return ExecutorState::Ready;
-        }
-        self.reason(EXECUTOR_UNAVAILABLE, name).map_or(ExecutorState::Missing, ExecutorState::Unavailable)
-    }
-
-    pub(crate) fn add_executor(&mut self, name: &str, unavailable: Option<&str>) {
-        match unavailable {
-            None => self.plugins.push((EXECUTOR.to_owned(), name.to_owned())),
-            Some(reason) => self.add_reason(EXECUTOR_UNAVAILABLE, name, reason),
-        }
-    }
-
-    /// Whether the node has announced a shutdown, and has not started since.
+    /// [`NodeFacts::is_shutting_down`] alone. Routes ask for each task, so the usual answer decodes nothing.
     pub(crate) fn is_shutting_down(&self) -> bool {
-        self.entries(EXECUTOR_UNAVAILABLE).any(|entry| entry.ends_with(SHUTTING_DOWN))
-    }
-
-    /// Why the node cannot serve a published port, which is written as `80/tcp`.
-    pub(crate) fn port_error(&self, port: &str) -> Option<&str> {
-        self.reason(PORT_UNAVAILABLE, port)
-    }
-
-    pub(crate) fn add_port_error(&mut self, port: &str, reason: &str) {
-        if self.entries(PORT_UNAVAILABLE).count() < MAX_PORT_ERRORS {
-            self.add_reason(PORT_UNAVAILABLE, port, reason);
-        }
-    }
-
-    /// Whether the node has a device that a service asks for. `None` until it has looked.
-    pub(crate) fn has_device(&self, path: &str) -> Option<bool> {
-        let is_listed = |kind| self.entries(kind).any(|listed| listed == path);
-        is_listed(DEVICE).then_some(true).or(is_listed(DEVICE_MISSING).then_some(false))
-    }
-
-    pub(crate) fn add_device(&mut self, path: &str, is_there: bool) {
-        self.plugins.push((if is_there { DEVICE } else { DEVICE_MISSING }.to_owned(), path.to_owned()));
+        !plugins::has_ready_executor(self) && self.json_facts().is_shutting_down
     }
 
     pub(super) fn entries(&self, wanted: &'static str) -> impl Iterator<Item = &str> {
         self.plugins.iter().filter(move |(kind, _)| kind == wanted).map(|(_, value)| value.as_str())
     }
 
-    fn reason(&self, kind: &'static str, subject: &str) -> Option<&str> {
-        self.entries(kind).find_map(|entry| entry.strip_prefix(subject)?.strip_prefix(": "))
+    /// The fields that serde does not skip.
+    fn json_facts(&self) -> NodeFacts {
+        let of_older_node =
+            || NodeFacts { is_shutting_down: plugins::says_shutting_down(self), ..NodeFacts::default() };
+        self.entries(ENTRY).next().map_or_else(of_older_node, extensible::decode)
+    }
+}
+
+/// The type of the entry that holds the JSON.
+const ENTRY: &str = "Facts";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::NodeId;
+
+    fn sample() -> NodeFacts {
+        NodeFacts {
+            instance: Some(Instance::new(u128::MAX)),
+            feature_level: Some(5),
+            task_ports: Some(100..=200),
+            daemon_ports: vec![(4242, "--listen".to_owned())],
+            link_addresses: vec!["10.0.0.1/24".parse().expect("it is an address")],
+            executors: [("docker".to_owned(), Err("no: none".to_owned())), ("process".to_owned(), Ok(()))].into(),
+            container_engine_version: Some("27.1".to_owned()),
+            devices: [("/dev/a".to_owned(), true), ("/dev/b".to_owned(), false)].into(),
+            tunnel: tunnel::Report {
+                end: Some(tunnel::End { public_key: "A".repeat(43) + "=", port: 4243, link_mtu: 1400 }),
+                error: Some("no port".to_owned()),
+                follows: Some((tunnel::Encryption::Preparing, 3)),
+                faults: [(NodeId(7), tunnel::Fault::MtuTooLarge)].into(),
+            },
+            port_errors: [("80/tcp".to_owned(), "in use".to_owned())].into(),
+            address_check: AddressCheck::Refused("127.0.0.1".to_owned()),
+            ..NodeFacts::default()
+        }
     }
 
-    fn add_reason(&mut self, kind: &str, subject: &str, reason: &str) {
-        let reason: String =
-            reason.chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_REASON_CHARS).collect();
-        self.plugins.push((kind.to_owned(), format!("{subject}: {reason}")));
+    fn described(stated: NodeFacts) -> NodeDescription {
+        let mut description = NodeDescription::default();
+        description.update_facts(|facts| *facts = stated);
+        description
+    }
+
+    #[test]
+    fn facts_survive_the_description() {
+        assert_eq!(described(sample()).facts(), sample());
+    }
+
+    #[test]
+    fn a_malformed_key_does_not_reach_other_nodes() {
+        for public_key in ["A".repeat(42) + "B=", "-".repeat(42) + "A=", "remove".to_owned()] {
+            let mut facts = sample();
+            facts.tunnel.end = Some(tunnel::End { public_key, port: 4243, link_mtu: 1400 });
+            assert_eq!(described(facts).facts().tunnel.end, None);
+        }
+    }
+
+    #[test]
+    fn a_shutdown_depends_on_its_sentence_only_for_an_older_node() {
+        let stated = described(NodeFacts { is_shutting_down: true, ..sample() });
+        let check = |has_json: bool, words: &str| {
+            let mut description = stated.clone();
+            description.plugins.retain(|(kind, _)| has_json || kind != ENTRY);
+            description.plugins.iter_mut().for_each(|(_, text)| *text = text.replace("shutting down", words));
+            description.is_shutting_down()
+        };
+        assert!(check(true, "going away") && check(false, "shutting down") && !check(false, "going away"));
+        assert!(!described(NodeFacts { executors: stated.facts().executors, ..sample() }).is_shutting_down());
+    }
+
+    #[test]
+    fn what_an_older_leader_has_changed_counts() {
+        let mut description = described(sample());
+        description.plugins.retain(|(kind, _)| kind != "TunnelEnd" && kind != "AddressRefused");
+        description.plugins.push(("AddressUnconfirmed".to_owned(), "true".to_owned()));
+        let facts = description.facts();
+        assert_eq!((facts.tunnel.end, facts.address_check), (None, AddressCheck::Unconfirmed));
+    }
+
+    #[test]
+    fn facts_of_a_newer_node_hide_no_others_and_survive_an_update() {
+        let entry = (ENTRY.to_owned(), r#"{"future":1,"instance":{"new":2},"is_shutting_down":true}"#.to_owned());
+        let mut description = NodeDescription { plugins: vec![entry.clone()], ..NodeDescription::default() };
+        description.update_facts(|facts| facts.address_check = AddressCheck::Unconfirmed);
+        assert!(description.is_shutting_down() && description.plugins.contains(&entry));
     }
 }

@@ -94,7 +94,7 @@ impl Encryption {
         }
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         [Self::Off, Self::Preparing, Self::On].into_iter().find(|it| it.name() == text)
     }
 }
@@ -176,45 +176,13 @@ impl NetworkSpec {
 }
 
 impl NodeDescription {
-    /// `None` also for an end that is malformed. Its key becomes an argument of `wg` on other nodes.
-    pub(crate) fn tunnel_end(&self) -> Option<End> {
-        let mut words = self.entries(END).next()?.split(' ');
-        let public_key = words.next().filter(|key| is_key(key))?.to_owned();
-        let port = words.next()?.parse().ok().filter(|port| *port > 0)?;
-        let link_mtu = words.next()?.parse::<u32>().ok()?.clamp(*PATH_MTUS.start(), *PATH_MTUS.end());
-        Some(End { public_key, port, link_mtu })
-    }
-
     /// Why the node cannot encrypt traffic now.
     pub(crate) fn tunnel_obstacle(&self) -> Option<&str> {
-        match self.entries(ERROR).next() {
+        match self.tunnel_error() {
             _ if self.feature_level() < Some(LEVEL) => Some("its skep is too old"),
-            None if self.entries(END).next().is_none() => Some(NO_KEY),
+            None if !self.has_tunnel_end() => Some(NO_KEY),
             error => error,
         }
-    }
-
-    pub(crate) fn tunnel_report(&self) -> Report {
-        let pairs = |kind| self.entries(kind).filter_map(|entry| entry.split_once(' '));
-        let fault = |name: &str| Fault::ALL.into_iter().find(|fault| fault.name() == name);
-        Report {
-            end: self.tunnel_end(),
-            error: self.entries(ERROR).next().map(str::to_owned),
-            follows: pairs(FOLLOWS).find_map(|(mode, number)| Encryption::parse(mode).zip(number.parse().ok())),
-            faults: pairs(FAULT).filter_map(|(node, name)| node.parse().ok().zip(fault(name))).collect(),
-        }
-    }
-
-    pub(crate) fn state_tunnel(&mut self, Report { end, error, follows, faults }: &Report) {
-        self.plugins.retain(|(kind, _)| ![END, ERROR, FOLLOWS, FAULT].contains(&kind.as_str()));
-        let printable = |text: &String| text.chars().filter(|c| !c.is_control()).take(MAX_ERROR_CHARS).collect();
-        let single = [
-            (END, end.as_ref().map(|end| format!("{} {} {}", end.public_key, end.port, end.link_mtu))),
-            (ERROR, error.as_ref().map(printable)),
-            (FOLLOWS, follows.map(|(mode, generation)| format!("{} {generation}", mode.name()))),
-        ];
-        let faults = faults.iter().take(MAX_FAULTS).map(|(node, it)| (FAULT, Some(format!("{node} {}", it.name()))));
-        self.plugins.extend(single.into_iter().chain(faults).filter_map(|(kind, it)| Some((kind.to_owned(), it?))));
     }
 }
 
@@ -252,34 +220,10 @@ pub const NO_KEY: &str = "it has made no key yet";
 const ENCRYPTION_LABEL: &str = "skep.encrypt-traffic";
 const GENERATION_LABEL: &str = "skep.traffic-key-generation";
 const PATH_MTU_LABEL: &str = "skep.path-mtu";
-const END: &str = "TunnelEnd";
-const ERROR: &str = "TunnelError";
-const FOLLOWS: &str = "TunnelFollows";
-const FAULT: &str = "TunnelFault";
-/// A description has at most 16 KiB.
-const MAX_FAULTS: usize = 16;
-const MAX_ERROR_CHARS: usize = 200;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_report_survives_the_description_unless_its_key_is_malformed() {
-        let check = |public_key: String| {
-            let report = Report {
-                end: Some(End { public_key, port: 4243, link_mtu: 1400 }),
-                error: Some("no port".to_owned()),
-                follows: Some((Encryption::Preparing, 3)),
-                faults: [(NodeId(7), Fault::MtuTooLarge)].into(),
-            };
-            let mut description = NodeDescription::default();
-            description.state_tunnel(&report);
-            description.tunnel_report() == report
-        };
-        assert!(check("A".repeat(43) + "="));
-        assert!(!["A".repeat(42) + "B=", "-".repeat(42) + "A=", "remove".to_owned()].into_iter().any(check));
-    }
 
     #[test]
     fn the_address_of_a_node_is_the_same_in_every_version() {

@@ -80,7 +80,7 @@ fn describe(name: &str, number: usize) -> NodeDescription {
         ..NodeDescription::default()
     };
     description.state_feature_level();
-    description.add_executor(name, None);
+    description.update_facts(|facts| facts.executors = [(name.to_owned(), Ok(()))].into());
     description
 }
 

@@ -80,7 +80,7 @@ impl AddressFacts {
         }
         for node in &nodes {
             if let AddressCheck::Refused(stated) = node.description.address_check() {
-                facts.refused.push((node.description.hostname.clone(), stated.to_owned(), host(node).to_owned()));
+                facts.refused.push((node.description.hostname.clone(), stated, host(node).to_owned()));
             }
         }
         facts
