@@ -7,10 +7,12 @@ use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
 use crate::base::template::NodeFields;
 use crate::base::types::object::{PortConfig, Task, TaskState, TaskStatus};
+use crate::base::types::workload::details::{TaskCause, Why};
+use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::pull::PullState;
-use crate::base::types::workload::status::{ENDED_BY_REBOOT, FINISHED, OUT_OF_MEMORY};
-use crate::base::types::workload::wire::Assignment;
+use crate::base::types::workload::status::DetailedStatus;
+use crate::base::types::workload::wire::{Assignment, StatusBatch};
 use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR, Route};
 use crate::base::types::{NodeId, ObjectId, Timestamp};
 use crate::worker::executor::Reports;
@@ -43,11 +45,23 @@ pub struct SimNode {
     pub is_frozen: bool,
     /// How far its wall clock is ahead of the true time.
     pub clock_error_ms: i64,
+    pub dialect: Dialect,
+}
+
+/// How a node reports statuses.
+#[derive(Clone, Copy)]
+pub enum Dialect {
+    Present,
+    /// Without details, as 0.3.0 does.
+    Older,
+    /// With words that no release knows.
+    Reworded,
 }
 
 pub struct Process {
     pub task: Task,
     pub status: TaskStatus,
+    cause: Option<TaskCause>,
     /// Its next state, and when.
     next: Option<(u64, TaskState)>,
     is_removed: bool,
@@ -76,6 +90,7 @@ impl SimNode {
             is_deaf: false,
             is_frozen: false,
             clock_error_ms: 0,
+            dialect: Dialect::Present,
         };
         node.restart_daemon();
         node
@@ -102,9 +117,26 @@ impl SimNode {
     fn report(&mut self, tasks: &[ObjectId], readiness: Option<Result<(), String>>) {
         for (index, executor) in EXECUTORS.into_iter().enumerate() {
             let own = tasks.iter().map(|id| &self.processes[id]).filter(|it| it.task.spec.executor() == executor);
-            let statuses = own.map(|process| (process.task.id, process.status.clone())).collect();
+            let statuses = own.map(|it| (it.task.id, DetailedStatus::new(it.status.clone(), it.cause))).collect();
             self.machine.reports(index, Reports { readiness: readiness.clone(), statuses, ..Reports::default() });
         }
+    }
+
+    /// The task manager's next report, in the node's dialect.
+    pub fn take_report(&mut self, now: Instant) -> Option<StatusBatch> {
+        let (report, dialect) = (self.machine.take_report(now)?, self.dialect);
+        let entries = report.into_statuses().flat_map(|(id, mut reported)| {
+            match dialect {
+                Dialect::Present => {}
+                Dialect::Older => return vec![(id, reported.status)],
+                Dialect::Reworded => {
+                    reported.status.message.make_ascii_uppercase();
+                    reported.status.error.make_ascii_uppercase();
+                }
+            }
+            StatusBatch::of(id, reported).0
+        });
+        Some(StatusBatch(entries.collect()))
     }
 
     pub fn live(&self) -> impl Iterator<Item = &Process> {
@@ -124,19 +156,19 @@ impl SimNode {
 
     /// Returns the tasks that ran.
     pub fn end_by_reboot(&mut self, now_ms: u64) -> Vec<ObjectId> {
-        self.fail_all(now_ms, ENDED_BY_REBOOT)
+        self.fail_all(now_ms, &sentences::ended_by_reboot())
     }
 
     pub fn run_out_of_memory(&mut self, now_ms: u64) {
-        let failed = self.fail_all(now_ms, OUT_OF_MEMORY);
+        let failed = self.fail_all(now_ms, &sentences::out_of_memory(137));
         self.report(&failed, None);
     }
 
-    fn fail_all(&mut self, now_ms: u64, error: &str) -> Vec<ObjectId> {
+    fn fail_all(&mut self, now_ms: u64, why: &Why) -> Vec<ObjectId> {
         let live: Vec<ObjectId> = self.live().map(|process| process.task.id).collect();
         for process in self.processes.values_mut().filter(|process| !process.status.state.is_terminal()) {
             process.enter(now_ms, TaskState::Failed);
-            process.status.error = error.to_owned();
+            (process.cause, process.status.error) = (why.cause, why.error.clone());
         }
         live
     }
@@ -228,6 +260,7 @@ impl Process {
         Self {
             task,
             status,
+            cause: None,
             next: Some((now_ms, first)),
             is_removed: false,
             is_stopping: false,
@@ -242,7 +275,8 @@ impl Process {
         self.has_finished = state == TaskState::Complete && !self.is_stopping;
         let has_degraded = state == TaskState::Running && self.status.state == state;
         let error = if state >= TaskState::Failed || has_degraded { "it is broken" } else { "" }.to_owned();
-        let message = if self.has_finished { FINISHED } else { "" }.to_owned();
+        let message = if self.has_finished { sentences::FINISHED } else { "" }.to_owned();
+        self.cause = self.has_finished.then_some(TaskCause::Finished);
         self.status =
             TaskStatus { timestamp: Timestamp(now_ms), state, message, error, ports, ..TaskStatus::default() };
         self.next = match (state, Program::of(&self.task)) {

@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::base::sys::metrics::Gauge;
-use crate::base::types::object::{TaskState, TaskStatus};
-use crate::base::types::workload::change::{FINISHED_LEVEL, TaskEdit};
-use crate::base::types::workload::status::bounded;
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::status::DetailedStatus;
 use crate::base::types::workload::wire::StatusBatch;
 use crate::base::types::{Code, NodeId, ObjectId, Status};
 use crate::consensus::store::State;
@@ -18,7 +17,7 @@ use crate::manager::controller::{Batch, Changed, Clock, Controller};
 /// Statuses that wait to be written: one for each task at most, so the store bounds it. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct StatusInbox {
-    waiting: Arc<Mutex<BTreeMap<ObjectId, TaskStatus>>>,
+    waiting: Arc<Mutex<BTreeMap<ObjectId, DetailedStatus>>>,
     depth: Gauge,
 }
 
@@ -30,7 +29,8 @@ impl StatusInbox {
     /// Takes a node's report on the leader `here`. A status of another node's task refuses all of it.
     pub fn accept(&self, state: &State, here: NodeId, node: NodeId, report: StatusBatch) -> Result<(), Status> {
         let mut accepted = Vec::new();
-        for (id, status) in report.0 {
+        for (id, mut reported) in report.into_statuses() {
+            let status = &mut reported.status;
             // It may have been reaped meanwhile.
             let Some(task) = state.task(id) else { continue };
             if task.node_id != Some(node) || task.status.state < TaskState::Assigned {
@@ -42,12 +42,13 @@ impl StatusInbox {
                     format!("a node cannot report this status of task {id}"),
                 ));
             }
-            accepted.push((id, TaskStatus { applied_by: Some(here), ..bounded(status) }));
+            status.applied_by = Some(here);
+            accepted.push((id, reported.bounded()));
         }
         let mut waiting = self.lock();
-        for (id, status) in accepted {
-            if waiting.get(&id).is_none_or(|earlier| earlier.state <= status.state) {
-                waiting.insert(id, status);
+        for (id, reported) in accepted {
+            if waiting.get(&id).is_none_or(|earlier| earlier.status.state <= reported.status.state) {
+                waiting.insert(id, reported);
             }
         }
         self.depth.set(waiting.len() as u64);
@@ -60,7 +61,7 @@ impl StatusInbox {
         self.depth.set(0);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ObjectId, TaskStatus>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ObjectId, DetailedStatus>> {
         self.waiting.lock().expect("no code panics while it holds this lock")
     }
 }
@@ -90,13 +91,11 @@ impl Controller for StatusWriter {
             && let Some(id) = waiting.range(self.last..).next().or(waiting.first_key_value()).map(|(id, _)| *id)
         {
             self.last = id;
-            let (Some(status), Some(task)) = (waiting.remove(&id), state.task(id)) else { continue };
+            let (Some(reported), Some(task)) = (waiting.remove(&id), state.task(id)) else { continue };
+            let status = &reported.status;
             let is_known = (task.status.state, task.status.timestamp) == (status.state, status.timestamp);
             if !is_known && status.state >= task.status.state && !task.status.state.is_terminal() {
-                let finishes_job =
-                    task.job_iteration.is_some() && status.has_finished() && state.feature_level() >= FINISHED_LEVEL;
-                let edit = if finishes_job { TaskEdit::SetFinished } else { TaskEdit::SetStatus };
-                batch.edit(task, edit(status.into()));
+                batch.edit(task, reported.into_edit(task, state.feature_level()));
             }
         }
         self.inbox.depth.set(waiting.len() as u64);

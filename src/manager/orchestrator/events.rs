@@ -125,7 +125,7 @@ impl EventLog {
         if let Some(left) = is_assignment.then(|| volumes::left_behind(state, new)).flatten() {
             self.write(Level::Warn, format!("{}: {left}", describe(state, new)));
         }
-        if new.status.was_out_of_memory() && !old.is_some_and(|old| old.status.was_out_of_memory()) {
+        if new.was_out_of_memory() && !old.is_some_and(|old| old.was_out_of_memory()) {
             if self.kills.named.len() < NAMED_KILLS && self.kills.named.insert(new.service_id) {
                 self.write(Level::Warn, format!("{} was {}", describe(state, new), new.status.error));
             } else {

@@ -97,8 +97,8 @@ fn is_completed(view: &View<'_>, slot: &Slot<'_>) -> bool {
 }
 
 /// Whether a task that was given up may have done its work, or a part of it.
-fn has_unknown_outcome(Task { status, .. }: &Task) -> bool {
-    !status.state.is_terminal() || status.state == TaskState::Orphaned || status.was_lost_with_node()
+fn has_unknown_outcome(task: &Task) -> bool {
+    !task.status.state.is_terminal() || task.status.state == TaskState::Orphaned || task.was_lost_with_node()
 }
 
 /// The numbered slots, and how many slots may be active at once.

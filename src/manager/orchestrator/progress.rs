@@ -196,9 +196,12 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
         }
         node => {
             let node = node.map_or("its node", |node| &node.description.hostname);
-            // Any other message names its own cause, such as a pull or a health check.
-            let servers =
-                if status.message == status.state.name() { servers_if_slow(view, task) } else { String::new() };
+            // The message names any other cause, such as a pull or a health check.
+            let servers = if status.state > TaskState::Assigned && task.cause().is_none() {
+                servers_if_slow(view, task)
+            } else {
+                String::new()
+            };
             format!("is {} on {node}: {}{servers}", status.state.name(), status.message)
         }
     })
@@ -228,7 +231,7 @@ fn ending(view: &View<'_>, task: &Task) -> String {
         TaskState::Failed => format!("failed: {}", status.error),
         TaskState::Rejected => format!("could not start: {}", status.error),
         TaskState::Orphaned => format!("was given up: {}", status.message),
-        _ if status.was_stopped_for_shutdown() => format!("was {}", status.message),
+        _ if task.was_stopped_for_shutdown() => format!("was {}", status.message),
         _ if view.is_unreachable(task) => "was lost with its node".to_owned(),
         _ => "was stopped".to_owned(),
     }

@@ -48,7 +48,7 @@ pub(super) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exh
 /// The record of another attempt after `last`, whatever the policy's limits are.
 pub(super) fn retry(view: &View<'_>, last: &Entry<'_>) -> Record {
     let Record { restarts, delay_ms, replacement, monitored, failed_update, had_no_node, .. } = last.record.clone();
-    let is_lost = last.task.status.was_lost_with_node() || view.is_unreachable(last.task) && !ended_by_itself(last);
+    let is_lost = last.task.was_lost_with_node() || view.is_unreachable(last.task) && !ended_by_itself(last);
     let started_ms = last.task.meta.created_at.0.saturating_add(delay_ms);
     let has_ended = last.task.status.state.is_terminal() && !is_lost;
     let was_quick = has_ended && ended_ms(view, last).saturating_sub(started_ms) < QUICK_MS;
@@ -72,9 +72,8 @@ pub(super) fn retry(view: &View<'_>, last: &Entry<'_>) -> Record {
 
 /// Whether the task's own program or spec ended it, and not its node or a decision of the swarm.
 pub(super) fn ended_by_itself(entry: &Entry<'_>) -> bool {
-    let status = &entry.task.status;
-    matches!(status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
-        && !status.was_lost_with_node()
+    matches!(entry.task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+        && !entry.task.was_lost_with_node()
 }
 
 /// When a task ended, on the clock of its creation. Once the task is retired the answer is stored, so that all managers agree

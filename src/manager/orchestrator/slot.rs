@@ -7,7 +7,6 @@ use super::{global, restart, update};
 use crate::base::types::object::{Task, TaskState};
 use crate::base::types::{Kind, Object};
 use crate::manager::allocator::networks;
-use crate::manager::scheduler::NEEDS_STOP_FIRST;
 
 /// What was done in a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,7 +109,7 @@ fn hand_over(plan: &mut Plan<'_, '_>, older: &Entry<'_>, newer: &Entry<'_>) -> b
         // A rebalance is not worth a task that serves.
         plan.set_record(older.task, &Record { must_move: false, ..older.record.clone() });
         newer
-    } else if newer.task.status.message == NEEDS_STOP_FIRST && !view.is_paused() {
+    } else if newer.task.needs_stop_first() && !view.is_paused() {
         if view.is_updating() {
             plan.set_update_state(view.update_state(), FELL_BACK);
         }

@@ -318,7 +318,7 @@ fn failure(view: &View<'_>, entry: &Entry<'_>) -> String {
     let (task, status) = (entry.task, &entry.task.status);
     let what = match status.state {
         TaskState::Complete => "exited during its monitor period".to_owned(),
-        state if state.is_terminal() && !status.was_lost_with_node() => "failed".to_owned(),
+        state if state.is_terminal() && !task.was_lost_with_node() => "failed".to_owned(),
         _ => format!("did not start within {}", short_duration(view.settings.update_deadline_ms)),
     };
     let place = view.node_of(task).map(|node| format!(" on {}", node.description.hostname)).unwrap_or_default();

@@ -211,8 +211,7 @@ impl<'a> View<'a> {
     /// Whether the slot of a task that was stopped for a shutdown waits for the task's node, as it would for a silent node. A
     /// reboot must not send a database to an empty volume on another node.
     pub fn awaits_node(&self, task: &Task) -> bool {
-        let Some(node) = self.node_of(task).filter(|_| task.is_wanted() && task.status.was_stopped_for_shutdown())
-        else {
+        let Some(node) = self.node_of(task).filter(|_| task.is_wanted() && task.was_stopped_for_shutdown()) else {
             return false;
         };
         let is_bound =

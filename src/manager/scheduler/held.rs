@@ -98,7 +98,7 @@ pub fn is_updating(service: &Service) -> bool {
 /// The last task that had a node in the slot of `task`, while an update has yet to give the slot its next one.
 pub fn room_holder<'a>(state: &'a State, task: &Task) -> Option<&'a Task> {
     state.service(task.service_id?).filter(|service| is_updating(service))?;
-    let last = slot_tasks(state, task).filter(|it| it.status.was_assigned()).max_by_key(|it| it.meta.version);
+    let last = slot_tasks(state, task).filter(|it| it.was_assigned()).max_by_key(|it| it.meta.version);
     last.filter(|last| leaves_room(state, last))
 }
 

@@ -7,6 +7,7 @@ use rustc_hash::FxHashMap;
 use crate::base::types::object::{
     GenericResource, Node, PortConfig, Protocol, PublishMode, ResourceReservations, Task, TaskState,
 };
+use crate::base::types::workload::details::TaskCause;
 use crate::base::types::{NodeId, ObjectId};
 use crate::consensus::store::State;
 
@@ -45,8 +46,8 @@ pub fn holds_resources(task: &Task) -> bool {
 /// Whether a task speaks against its node. One that a reboot or a crash of the node has ended does not.
 pub(super) fn has_failed(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
-        && !task.status.was_lost_with_node()
-        && !task.status.ended_unobserved()
+        && !task.was_lost_with_node()
+        && task.cause() != Some(TaskCause::Unobserved)
 }
 
 pub(super) fn reservations(task: &Task) -> Option<&ResourceReservations> {

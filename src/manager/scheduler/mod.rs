@@ -11,6 +11,9 @@ use std::collections::BTreeSet;
 
 use crate::base::types::object::{ContainerSpec, GenericResource, NodeState, Service, Task, TaskState, TaskStatus};
 use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::workload::details::TaskCause;
+use crate::base::types::workload::legacy::sentences::NEEDS_STOP_FIRST;
+use crate::base::types::workload::status::DetailedStatus;
 use crate::base::types::workload::volumes::Claim;
 use crate::base::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
 use crate::consensus::store::State;
@@ -30,9 +33,6 @@ pub use held::{is_updating, room_holder};
 use load::has_failed;
 pub use load::{Loads, NodeLoad, holds_resources};
 use spread::{Placer, place_on, place_quickly};
-
-/// The status message of a start-first task that fits only once the task that it replaces has ended.
-pub const NEEDS_STOP_FIRST: &str = "waiting for the resources of the task that it replaces";
 
 /// The label of a task that names the node which the scheduler takes if it can.
 pub const PREFERRED_NODE_LABEL: &str = "skep.preferred-node";
@@ -221,7 +221,13 @@ impl<'a> Round<'a, '_> {
             && let Some(task) = tasks.next()
         {
             if may_be_needless(self.state, task) {
-                self.explain(task, "waiting for the task before it", "the task before it may have completed", batch);
+                self.explain(
+                    task,
+                    None,
+                    "waiting for the task before it",
+                    "the task before it may have completed",
+                    batch,
+                );
                 continue;
             }
             let outgoing = outgoing(self.state, task);
@@ -241,7 +247,7 @@ impl<'a> Round<'a, '_> {
                 Some((node, generic)) => self.assign(task, node, generic, batch),
                 None => {
                     let error = error.get_or_insert_with(|| self.no_node(task));
-                    self.explain(task, WAITING, error, batch);
+                    self.explain(task, None, WAITING, error, batch);
                 }
             }
         }
@@ -286,7 +292,9 @@ impl<'a> Round<'a, '_> {
             self.loads.count(old, 1);
             fits
         });
-        self.explain(task, if fits_afterwards { NEEDS_STOP_FIRST } else { WAITING }, &error, batch);
+        let (cause, message) =
+            if fits_afterwards { (Some(TaskCause::NeedsStopFirst), NEEDS_STOP_FIRST) } else { (None, WAITING) };
+        self.explain(task, cause, message, &error, batch);
     }
 
     fn assign(&mut self, task: &'a Task, node: NodeId, generic_resources: Vec<GenericResource>, batch: &mut Batch) {
@@ -308,11 +316,11 @@ impl<'a> Round<'a, '_> {
         }
     }
 
-    fn explain(&self, task: &Task, message: &str, error: &str, batch: &mut Batch) {
+    fn explain(&self, task: &Task, cause: Option<TaskCause>, message: &str, error: &str, batch: &mut Batch) {
         if task.status.message != message || task.status.error != error {
             let (message, error) = (message.to_owned(), error.to_owned());
             let status = TaskStatus { timestamp: Timestamp(self.wall_ms), message, error, ..task.status.clone() };
-            batch.edit(task, TaskEdit::SetStatus(status.into()));
+            batch.edit(task, DetailedStatus::new(status, cause).into_edit(task, self.state.feature_level()));
         }
     }
 }

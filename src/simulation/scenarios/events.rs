@@ -57,6 +57,9 @@ fn of_many_tasks_that_are_killed_for_memory_one_is_named_and_the_others_are_coun
     let now_ms = world.now_ms;
     world.node(1).run_out_of_memory(now_ms);
     world.run(130_000);
-    let lines = [("task a.", " on n1 was killed: out of memory"), ("49 more tasks were killed for memory", " on n1")];
+    let lines = [
+        ("task a.", " on n1 was killed: out of memory (exit code 137)"),
+        ("49 more tasks were killed for memory", " on n1"),
+    ];
     check(&mut world, &lines);
 }

@@ -30,6 +30,7 @@ mod tools;
 mod unplaced;
 mod updates;
 mod volumes;
+mod wording;
 
 const CRASH: Program = Program::Exit { after_ms: 100, code: 1 };
 

@@ -123,7 +123,7 @@ impl World {
         let now = Instant::from_nanos(self.now_ms * 1_000_000);
         is_busy |= is_heard && self.serve_lease(index, now);
         while self.nodes[index].stream.is_some()
-            && let Some(report) = self.nodes[index].machine.take_report(now)
+            && let Some(report) = self.nodes[index].take_report(now)
         {
             if is_heard && self.random.below(100) >= self.trouble {
                 self.statuses.accept(&self.state(), NodeId(1), id, report).unwrap();

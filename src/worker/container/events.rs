@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::base::sys::time::wall_ms;
 use crate::base::types::object::TaskState;
-use crate::base::types::workload::status::OUT_OF_MEMORY;
+use crate::base::types::workload::details::TaskCause;
 use crate::worker::executor::events::ContainerEvent;
 use crate::worker::executor::status::Status;
 use crate::worker::oci::bundle::Plan;
@@ -39,7 +39,7 @@ impl Events {
 }
 
 pub fn is_unhealthy(status: &Status) -> bool {
-    status.error.starts_with("unhealthy")
+    status.cause() == Some(TaskCause::Unhealthy)
 }
 
 /// Statuses may be skipped, so one change can stand for several events.
@@ -51,7 +51,7 @@ fn actions(old: &Status, new: &Status, has_health_check: bool) -> Vec<&'static s
         ("start", is_started),
         ("health_status: healthy", has_health_check && is_ready),
         ("health_status: unhealthy", is_unhealthy(new) && !is_unhealthy(old)),
-        ("oom", has_ended && new.error.contains(OUT_OF_MEMORY)),
+        ("oom", has_ended && new.cause() == Some(TaskCause::OutOfMemory)),
         ("die", has_ended && new.process.is_some()),
     ];
     actions.into_iter().filter_map(|(action, is_due)| is_due.then_some(action)).collect()
@@ -76,7 +76,8 @@ mod tests {
         assert_eq!(check(TaskState::Preparing, status(TaskState::Complete, "")), "create, start, die");
         assert_eq!(check(TaskState::Starting, status(TaskState::Running, "")), "health_status: healthy");
         assert_eq!(check(TaskState::Running, status(TaskState::Running, "")), "");
-        assert_eq!(check(TaskState::Running, status(TaskState::Failed, OUT_OF_MEMORY)), "oom, die");
+        let killed = Status::new(TaskState::Failed, "failed", TaskCause::OutOfMemory);
+        assert_eq!(check(TaskState::Running, Status { process: Some(Default::default()), ..killed }), "oom, die");
         assert_eq!(check(TaskState::Preparing, status(TaskState::Rejected, "no image")), "");
     }
 }

@@ -17,6 +17,7 @@ use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::ObjectId;
 use crate::base::types::object::{Task, TaskState};
+use crate::base::types::workload::details::TaskCause;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route};
 use crate::worker::executor::access::Helpers;
@@ -173,7 +174,7 @@ fn advance(shared: &Arc<Shared>, launch: Arc<Launch>, starts: &Pool) {
     match fetch.clone().map(|fetch| fetch.progress()) {
         Ok(Progress::Pulling(message)) => {
             entry.stage = Stage::Fetching(launch, fetch.ok());
-            shared.set_state(&mut table, id, TaskState::Preparing, &message, String::new());
+            shared.set_state(&mut table, id, TaskState::Preparing, &message, TaskCause::Pulling);
         }
         Ok(Progress::Done(Ok(image))) => {
             entry.stage = Stage::Preparing;

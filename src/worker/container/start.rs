@@ -11,9 +11,11 @@ use super::{defaults, networks};
 use crate::base::sys::mutex::lock;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::object::{ContainerSpec, Driver, MountKind, PublishMode, Task};
+use crate::base::types::workload::details::Notes;
 use crate::base::types::workload::docker_socket;
 use crate::base::types::workload::drain;
-use crate::base::types::workload::image::note;
+use crate::base::types::workload::image::noted_digests;
+use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::network::overlays_of;
 use crate::base::types::workload::process::check_ulimits;
 use crate::base::types::workload::volumes::check_not_vanished;
@@ -122,9 +124,12 @@ fn prepare(
         network,
     };
     ignored.0.extend(warning.clone());
-    let warnings = note(&spec.image, image.names.iter().map(String::as_str)).into_iter().chain(ignored.0).collect();
+    let digests = noted_digests(&spec.image, image.names.iter().map(String::as_str));
+    let notes = Notes { digests, warnings: ignored.0.join("; "), ..Notes::default() };
+    let warnings = sentences::write_notes(&notes).into_iter().flatten().collect();
+    let drain_ms = drain.as_millis() as u64;
     let drain_limit_ms = drain::limit_ms(&task.service_annotations.labels);
-    Ok(shim::ContainerSpec { plan, ports, rotation, drain_ms: drain.as_millis() as u64, drain_limit_ms, warnings })
+    Ok(shim::ContainerSpec { plan, ports, rotation, drain_ms, drain_limit_ms, notes: Some(notes), warnings })
 }
 
 /// Chosen again after its package was removed.

@@ -14,6 +14,7 @@ use crate::base::sys::time::wall_ms;
 use crate::base::sys::wake::Wake;
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
+use crate::base::types::workload::details::Why;
 use crate::worker::executor::choice::{self, BUILTIN};
 use crate::worker::executor::status::{Status, next_timestamp};
 use crate::worker::executor::{Launch, NodeInfo, Reporter};
@@ -74,12 +75,7 @@ pub enum Stage {
 
 impl Entry {
     pub fn new(stage: Stage) -> Self {
-        let status = Status {
-            state: TaskState::Accepted,
-            message: "accepted".to_owned(),
-            time_ms: wall_ms(),
-            ..Status::default()
-        };
+        let status = Status::new(TaskState::Accepted, "accepted", "");
         Self { stage, status, plan: None, must_stop: false, is_removed: false }
     }
 }
@@ -118,15 +114,11 @@ impl Shared {
     }
 
     /// Sets the status of a task that the shim does not have.
-    pub fn set_state(&self, table: &mut Table, id: ObjectId, state: TaskState, message: &str, error: String) {
+    pub fn set_state(&self, table: &mut Table, id: ObjectId, state: TaskState, message: &str, why: impl Into<Why>) {
         let Some(Entry { status, .. }) = table.entries.get(&id) else { return };
         if (status.state, status.message.as_str()) != (state, message) {
             let time_ms = next_timestamp(status.time_ms, wall_ms());
-            self.set_status(
-                table,
-                id,
-                Status { time_ms, state, message: message.to_owned(), error, ..Status::default() },
-            );
+            self.set_status(table, id, Status { time_ms, ..Status::new(state, message, why) });
         }
     }
 
@@ -171,7 +163,7 @@ impl Shared {
             self.shim.notify(Call::Release(id));
         }
         match (entry.is_removed, &entry.stage) {
-            (false, _) => self.reporter.status(id, entry.status.clone().into()),
+            (false, _) => self.reporter.status_with_details(id, entry.status.clone().into()),
             (true, Stage::Ended) => self.delete(table, id),
             (true, _) => {}
         }
@@ -194,7 +186,7 @@ impl Shared {
         choice::save_state(&self.node.data_dir, &state)
             .unwrap_or_else(|error| debug!("cannot save the state: {error}"));
         let known = table.entries.iter().filter(|(_, entry)| !entry.is_removed);
-        self.reporter.recovered(known.map(|(id, entry)| (*id, entry.status.clone().into())));
+        self.reporter.recovered_with_details(known.map(|(id, entry)| (*id, entry.status.clone().into())));
         if let Some(reason) = table.missing.clone() {
             warn!("this node cannot start containers: {reason}");
             self.reporter.unavailable_with_inventory(reason, table.entries.keys().copied().collect());

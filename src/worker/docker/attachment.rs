@@ -11,6 +11,8 @@ use super::start::{Obstacle, unwritable};
 use super::task::{Next, Order, Step, Task};
 use crate::base::http::encode_path;
 use crate::base::types::object::{ContainerStatus, TaskState};
+use crate::base::types::workload::details::{TaskCause, Why};
+use crate::base::types::workload::legacy::sentences;
 
 impl Task {
     pub(super) fn attach(&mut self, step: &Step<'_>, container: &str) -> Result<(), Obstacle> {
@@ -28,10 +30,13 @@ impl Task {
             self.end(step, TaskState::Complete, "");
             return Ok(());
         };
-        let (message, error) =
-            if found.is_alive() || found.was_never_started() { ("started", "") } else { ("stopped", STOPPED) };
+        let (message, why) = if found.is_alive() || found.was_never_started() {
+            (sentences::STARTED, Why::default())
+        } else {
+            ("stopped", sentences::container_stopped())
+        };
         self.record.status.process = Some(ContainerStatus { container_id: found.id, pid: found.pid, exit_code: 0 });
-        self.report(step, TaskState::Running, message, error);
+        self.report(step, TaskState::Running, message, why);
         if step.order == Order::Run {
             step.shared.networks.follow(&step.engine, &self.record.container, self.record.network_names.is_empty())?;
         }
@@ -56,7 +61,8 @@ impl Task {
     fn keep_removed_network(&self, step: &Step<'_>) -> Result<(), EngineError> {
         let Record { member, container, network_names, status, .. } = &self.record;
         let names = step.shared.networks.names(member);
-        let is_removed = |id| status.error == STOPPED && names.get(id).is_some_and(String::is_empty);
+        let is_stopped = status.cause() == Some(TaskCause::ContainerStopped);
+        let is_removed = |id| is_stopped && names.get(id).is_some_and(String::is_empty);
         for network in member.networks.iter().filter(|it| is_removed(&it.network_id)) {
             let Some(name) = network_names.get(&network.network_id) else { continue };
             let body = json!({ "Container": container, "EndpointConfig": { "Aliases": network.aliases.get(1..) } });
@@ -70,5 +76,3 @@ impl Task {
         Ok(())
     }
 }
-
-const STOPPED: &str = "its container is stopped";

@@ -7,16 +7,11 @@ use super::start::Obstacle;
 use super::task::Step;
 use super::warnings;
 use crate::base::http::Query;
+use crate::base::types::workload::details::Notes;
 use crate::worker::executor::container::{DATA_DIR_LABEL, TASK_ID_LABEL};
 
-pub struct Created {
-    pub id: String,
-    /// The settings that the engine has dropped.
-    pub warnings: Vec<String>,
-}
-
-/// May be repeated after an error.
-pub fn container(step: &Step<'_>, name: &str, mut body: Value) -> Result<Created, Obstacle> {
+/// Returns the container's id, and notes the settings that the engine has dropped. May be repeated after an error.
+pub fn container(step: &Step<'_>, name: &str, mut body: Value, notes: &mut Notes) -> Result<String, Obstacle> {
     let (engine, log_limits) = (&step.engine, &step.shared.log_limits);
     log_limits.apply(&mut body);
     let (mut found, mut warnings) = request(engine, name, &body)?;
@@ -25,8 +20,9 @@ pub fn container(step: &Step<'_>, name: &str, mut body: Value) -> Result<Created
         log_limits.apply(&mut body);
         (found, warnings) = request(engine, name, &body)?;
     }
-    warnings.splice(..0, warnings::of_limits(&body["HostConfig"], &found["HostConfig"]));
-    Ok(Created { id: text(&found["Id"]), warnings })
+    warnings::of_limits(&body["HostConfig"], &found["HostConfig"], notes);
+    warnings.iter().for_each(|warning| notes.warn(warning));
+    Ok(text(&found["Id"]))
 }
 
 /// Returns the inspected container, and the engine's warnings.

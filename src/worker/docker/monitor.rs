@@ -48,7 +48,7 @@ impl Monitor {
                 mut task => {
                     task.end_if_rebooted(&shared);
                     if task.has_ended() {
-                        shared.reporter.status(id, task.record.status.clone().into());
+                        shared.reporter.status_with_details(id, task.record.status.clone().into());
                     }
                     shared.table().insert(task);
                 }
@@ -153,7 +153,7 @@ impl Monitor {
             (table.engine, table.outage) = (Some(Arc::new(engine)), None);
             table.entries.values_mut().for_each(Entry::mark_stale);
             let known = table.entries.iter().filter(|(_, entry)| entry.order != Order::Remove);
-            shared.reporter.recovered(known.map(|(id, entry)| (*id, entry.record.status.clone().into())));
+            shared.reporter.recovered_with_details(known.map(|(id, entry)| (*id, entry.record.status.clone().into())));
         });
         self.reported = None;
         Ok(())

@@ -16,6 +16,8 @@ use super::health::ContainerHealth;
 use super::networks::Member;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::object::TaskState;
+use crate::base::types::workload::details::{Notes, TaskCause, TaskDetails, Why};
+use crate::base::types::workload::legacy::sentences;
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::choice::STATE_FILE;
 use crate::worker::executor::health::HealthCheck;
@@ -40,6 +42,9 @@ pub struct Record {
     /// The names of its overlays. The container of a task that has ended still shows them.
     pub network_names: BTreeMap<ObjectId, String>,
     pub has_tty: bool,
+    /// `None` in a record of 0.3.0 or earlier, which has only the next two fields.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notes: Option<Notes>,
     /// The settings that have no effect, as the end of every status message; empty if there are none.
     pub warnings: String,
     /// The part of the status message that names the image's digest. `None` in a record of version 0.1.0.
@@ -57,6 +62,9 @@ pub struct Record {
     pub api_inode: Option<u64>,
     /// Set once the task is being stopped: its error, which is empty if the stop was requested.
     pub stop_error: Option<String>,
+    /// The cause of that error. A record of 0.3.0 or earlier has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop_cause: Option<TaskCause>,
     /// When the stop signal was sent, in milliseconds since 1970. No deadline depends on it.
     pub signalled_ms: Option<u64>,
     /// The same moment in milliseconds since the boot.
@@ -99,13 +107,40 @@ impl Record {
         self.image_note.as_ref().and_then(|note| message.strip_suffix(note)).unwrap_or(message)
     }
 
+    pub fn notes(&self) -> Notes {
+        let parts = || [self.image_note.as_deref().unwrap_or_default(), &self.warnings].concat();
+        self.notes.clone().unwrap_or_else(|| sentences::read_notes(&parts()))
+    }
+
+    /// Every later status has them.
+    pub fn set_notes(&mut self, notes: Notes) {
+        let [image, warnings] =
+            sentences::write_notes(&notes).map(|part| part.map(|part| format!("; {part}")).unwrap_or_default());
+        (self.notes, self.image_note, self.warnings) = (Some(notes), Some(image), warnings);
+    }
+
+    /// Why the task is being stopped, if it is.
+    pub fn stop(&self) -> Option<Why> {
+        let error = self.stop_error.clone()?;
+        Some(Why { cause: self.stop_cause.or_else(|| sentences::read_error(&error)), error })
+    }
+
+    pub fn set_stop(&mut self, Why { cause, error }: Why) {
+        (self.stop_cause, self.stop_error) = (cause, Some(error));
+    }
+
     /// Changes the state, with a new timestamp. Returns whether anything has changed.
-    pub fn set_state(&mut self, state: TaskState, message: &str, error: &str) -> bool {
+    pub fn set_state(&mut self, state: TaskState, message: &str, why: impl Into<Why>) -> bool {
+        let (Why { cause, error }, mut notes) = (why.into(), self.notes());
+        if state < TaskState::Running {
+            notes.digests.clear();
+        }
         let note = self.image_note.as_deref().filter(|_| state >= TaskState::Running).unwrap_or_default();
         let (status, message) = (&mut self.status, format!("{message}{note}{}", self.warnings));
-        let is_new = (status.state, status.message.as_str(), status.error.as_str()) != (state, message.as_str(), error);
+        let is_new = (status.state, &status.message, &status.error) != (state, &message, &error);
         if is_new {
-            (status.state, status.message, status.error) = (state, message, error.to_owned());
+            (status.state, status.message, status.error) = (state, message, error);
+            status.details = Some(TaskDetails { cause, notes, ..TaskDetails::default() });
             status.time_ms = next_timestamp(status.time_ms, wall_ms());
         }
         is_new

@@ -20,6 +20,7 @@ use crate::base::sys::error::describe;
 use crate::base::types::object::{
     self, ContainerSpec, Driver, FileTarget, MountKind, PublishMode, Runtime, Seccomp, TaskState,
 };
+use crate::base::types::workload::details::{Notes, TaskCause, Why};
 use crate::base::types::workload::drain;
 use crate::base::types::workload::network::HOST_NETWORK;
 use crate::base::types::workload::{docker_socket, image, pushed};
@@ -34,7 +35,7 @@ use crate::worker::shim::{self, Answer, ApiTarget, Call, Needs, Reservation};
 #[derive(Debug)]
 pub enum Obstacle {
     /// The task shows this message, and is tried again soon.
-    Wait(String),
+    Wait(TaskCause, String),
     /// The task ends with this error.
     Reject(String),
     /// The engine did not answer. The step is repeated.
@@ -70,15 +71,15 @@ impl Task {
         match prepared {
             Ok(()) => (self.launch, self.pull, self.is_stale) = (None, None, true),
             Err(Obstacle::Engine(error)) => return Err(error),
-            Err(Obstacle::Wait(message)) => {
-                self.report(step, TaskState::Preparing, &message, "");
+            Err(Obstacle::Wait(cause, message)) => {
+                self.report(step, TaskState::Preparing, &message, cause);
                 return Ok(Some(Next::after(WAIT_POLL)));
             }
             // The shim may have been detached first. The next daemon starts the task again.
             Err(Obstacle::Reject(_)) if step.shared.table().is_detached => return Ok(Some(Next::OnChange)),
             Err(Obstacle::Reject(error)) => {
                 self.record.status.ports.clear();
-                self.end(step, TaskState::Rejected, &error);
+                self.end(step, TaskState::Rejected, error);
             }
         }
         Ok(None)
@@ -157,26 +158,27 @@ impl Task {
         let setting = Setting { node, engine, plan: &plan, reservation: &reservation, seccomp_file };
         warnings.extend(warnings::of_spec(&launch.task, spec, &setting, self.record.health_check.is_some()));
         let name = launch.task.full_name();
-        let created = create::container(step, &name, spec::body(launch, spec, &setting));
+        let mut notes = Notes { warnings: warnings.join("; "), ..self.record.notes() };
+        let created = create::container(step, &name, spec::body(launch, spec, &setting), &mut notes);
         step.shared.records.delete_seccomp(self.id);
         // A container with that name is not this task's, and must not be removed with it.
         if let Err(Obstacle::Reject(_)) = created {
             self.record.container.clear();
         }
-        let created = created?;
+        self.record.container = created?;
         ContainerKind::Engine.save(&step.shared.node.data_dir);
-        self.record.container = created.id;
-        warnings.extend(created.warnings);
-        warnings.extend(failed_pull.as_deref().map(image::own_copy_warning));
-        warnings.iter().for_each(|warning| warn!("task {name}: {warning}"));
-        self.record.warnings = warnings.iter().flat_map(|warning| ["; ", warning.as_str()]).collect();
+        failed_pull.iter().for_each(|error| notes.warn(&image::own_copy_warning(error)));
+        if !notes.warnings.is_empty() {
+            warn!("task {name}: {}", notes.warnings);
+        }
+        self.record.set_notes(notes);
         step.shared.networks.connect(&step.engine, &self.record.member, spec, &plan, &self.record.container)
     }
 
     /// Makes the status say which digest a task without one runs. `inspected` is the engine's image.
     fn note_image(&mut self, name: &str, inspected: &Value) {
         let digests = inspected["RepoDigests"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        self.record.image_note = Some(image::note(name, digests).map(|note| format!("; {note}")).unwrap_or_default());
+        self.record.set_notes(Notes { digests: image::noted_digests(name, digests), ..self.record.notes() });
     }
 
     /// Does that for a running container that version 0.1.0 has started.
@@ -186,7 +188,7 @@ impl Task {
         let inspected = if_found(step.engine.call("GET", &path, None))?.unwrap_or_default();
         let (message, error) = (self.record.message().to_owned(), self.record.status.error.clone());
         self.note_image(&text(&container["Config"]["Image"]), &inspected);
-        self.report(step, TaskState::Running, &message, &error);
+        self.report(step, TaskState::Running, &message, Why { cause: self.record.status.cause(), error });
         Ok(())
     }
 
@@ -204,7 +206,7 @@ impl Task {
         }
         let pull = self.pull.get_or_insert_with(|| step.shared.pulls.join(step.shared, &step.engine, task, spec));
         let error = match Arc::clone(pull).progress() {
-            Progress::Pulling(message) => return Err(Obstacle::Wait(message)),
+            Progress::Pulling(message) => return Err(Obstacle::Wait(TaskCause::Pulling, message)),
             Progress::Done => "the engine does not have it afterwards".to_owned(),
             Progress::Failed(error) => error,
         };

@@ -119,7 +119,7 @@ impl Shared {
         let mut table = self.table();
         let Some(entry) = table.entries.get_mut(&id) else { return };
         if entry.order != Order::Remove && entry.record.status != record.status {
-            self.reporter.status(id, record.status.clone().into());
+            self.reporter.status_with_details(id, record.status.clone().into());
         }
         entry.record = record.clone();
     }

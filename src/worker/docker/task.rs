@@ -15,7 +15,8 @@ use super::table::Shared;
 use crate::base::sys::queue::Latest;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::object::{ContainerStatus, TaskState};
-use crate::base::types::workload::status::{ENDED_BY_REBOOT, ENDED_WITHOUT_ENGINE, FINISHED, OUT_OF_MEMORY};
+use crate::base::types::workload::details::{TaskCause, Why};
+use crate::base::types::workload::legacy::sentences::{self, FINISHED, STARTED};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::Launch;
 use crate::worker::executor::health::{Health, WAITING_FOR_HEALTH};
@@ -129,10 +130,10 @@ impl Task {
         if self.has_ended() || self.record.is_attachment || !shared.boot.is_after(&self.record) {
             return;
         }
-        let (state, error) = self.stopped_as().unwrap_or((TaskState::Failed, ENDED_BY_REBOOT.to_owned()));
+        let (state, why) = self.stopped_as().unwrap_or_else(|| (TaskState::Failed, sentences::ended_by_reboot()));
         self.set_exit_code(-1);
         self.record.health.iter_mut().for_each(|health| health.status = HealthStatus::Unhealthy);
-        self.record.set_state(state, state.name(), &error);
+        self.record.set_state(state, state.name(), why);
         self.save(shared);
     }
 
@@ -189,8 +190,8 @@ impl Task {
     }
 
     /// Sets and reports a status.
-    pub(super) fn report(&mut self, step: &Step<'_>, state: TaskState, message: &str, error: &str) {
-        if self.record.set_state(state, message, error) {
+    pub(super) fn report(&mut self, step: &Step<'_>, state: TaskState, message: &str, why: impl Into<Why>) {
+        if self.record.set_state(state, message, why) {
             if state >= TaskState::Starting {
                 self.save(step.shared);
             }
@@ -199,14 +200,17 @@ impl Task {
     }
 
     /// Sets the terminal status, and drops what only a live task needs.
-    pub(super) fn end(&mut self, step: &Step<'_>, state: TaskState, error: &str) {
+    pub(super) fn end(&mut self, step: &Step<'_>, state: TaskState, why: impl Into<Why>) {
         (self.launch, self.pull, self.probe, self.record.health_check) = (None, None, None, None);
         // As in Docker, a container that has ended is unhealthy.
         self.record.health.iter_mut().for_each(|health| health.status = HealthStatus::Unhealthy);
         if std::mem::take(&mut self.record.uses_shim) {
             step.shared.shim.notify(Call::Release(self.id));
         }
-        self.report(step, state, if state == TaskState::Complete { FINISHED } else { state.name() }, error);
+        match state {
+            TaskState::Complete => self.report(step, state, FINISHED, TaskCause::Finished),
+            _ => self.report(step, state, state.name(), why),
+        }
     }
 
     pub fn has_ended(&self) -> bool {
@@ -214,9 +218,9 @@ impl Task {
     }
 
     /// The last state and the error of a task that is being stopped.
-    fn stopped_as(&self) -> Option<(TaskState, String)> {
-        let error = self.record.stop_error.clone()?;
-        Some((if error.is_empty() { TaskState::Shutdown } else { TaskState::Failed }, error))
+    fn stopped_as(&self) -> Option<(TaskState, Why)> {
+        let why = self.record.stop()?;
+        Some((if why.error.is_empty() { TaskState::Shutdown } else { TaskState::Failed }, why))
     }
 
     fn set_exit_code(&mut self, exit_code: i32) {
@@ -248,7 +252,7 @@ impl Task {
             }
             match step.engine.call("POST", &format!("/containers/{}/start", self.record.container), None) {
                 Err(EngineError::Refused { message, .. }) => {
-                    self.end(step, TaskState::Rejected, &format!("cannot start the container: {message}"));
+                    self.end(step, TaskState::Rejected, format!("cannot start the container: {message}"));
                     return Ok(());
                 }
                 result => drop(result?),
@@ -280,7 +284,7 @@ impl Task {
             return Ok(true);
         }
         if step.shared.boot.may_be_after(&self.record) {
-            self.record.stop_error = Some(ENDED_BY_REBOOT.to_owned());
+            self.record.set_stop(sentences::ended_by_reboot());
             return Ok(true);
         }
         let Some(container) = container.filter(|it| !it.was_never_started()) else { return Ok(true) };
@@ -293,11 +297,11 @@ impl Task {
         }
         let ending =
             if step.was_signalled { Ending::Signalled } else { ending::of(&step.engine, &self.record.container)? };
-        self.record.stop_error = match ending {
-            Ending::Signalled => Some(STOPPED_FROM_OUTSIDE.to_owned()),
-            Ending::Forgotten if self.was_unobserved => Some(ENDED_WITHOUT_ENGINE.to_owned()),
-            Ending::Forgotten | Ending::Unprompted => None,
-        };
+        match ending {
+            Ending::Signalled => self.record.set_stop(STOPPED_FROM_OUTSIDE.into()),
+            Ending::Forgotten if self.was_unobserved => self.record.set_stop(sentences::ended_without_engine()),
+            Ending::Forgotten | Ending::Unprompted => {}
+        }
         Ok(true)
     }
 
@@ -325,8 +329,8 @@ impl Task {
             let container_id = container.id.clone();
             self.record.status.process = Some(ContainerStatus { container_id, pid: container.pid, exit_code: 0 });
             match self.record.health_check {
-                Some(_) => self.report(step, TaskState::Starting, WAITING_FOR_HEALTH, ""),
-                None => self.report(step, TaskState::Running, "started", ""),
+                Some(_) => self.report(step, TaskState::Starting, WAITING_FOR_HEALTH, TaskCause::Waiting),
+                None => self.report(step, TaskState::Running, STARTED, ""),
             }
         }
         (self.container, self.was_unobserved, self.exit_report_at) = (container, false, None);
@@ -339,19 +343,17 @@ impl Task {
     fn on_exit(&mut self, step: &Step<'_>, container: Option<&Container>) {
         let exit_code = container.map_or(-1, |container| container.exit_code);
         self.set_exit_code(exit_code);
-        let (state, error) = match (self.stopped_as(), container) {
+        let (state, why) = match (self.stopped_as(), container) {
             (Some(stopped), _) => stopped,
-            (None, None) => (TaskState::Failed, "its container was removed".to_owned()),
+            (None, None) => (TaskState::Failed, "its container was removed".into()),
             (None, Some(it)) if it.was_never_started() => {
-                (TaskState::Rejected, format!("cannot start the container: {}", it.error))
+                (TaskState::Rejected, format!("cannot start the container: {}", it.error).into())
             }
-            (None, Some(_)) if exit_code == 0 => (TaskState::Complete, String::new()),
-            (None, Some(it)) if it.was_out_of_memory => {
-                (TaskState::Failed, format!("{OUT_OF_MEMORY} (exit code {exit_code})"))
-            }
-            (None, Some(_)) => (TaskState::Failed, format!("non-zero exit ({exit_code})")),
+            (None, Some(_)) if exit_code == 0 => (TaskState::Complete, Why::default()),
+            (None, Some(it)) if it.was_out_of_memory => (TaskState::Failed, sentences::out_of_memory(exit_code)),
+            (None, Some(_)) => (TaskState::Failed, format!("non-zero exit ({exit_code})").into()),
         };
-        self.end(step, state, &error);
+        self.end(step, state, why);
     }
 
     fn check_health(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {
@@ -371,7 +373,7 @@ impl Task {
             Outcome::Ran(result) if result.exit_code == 0 => {
                 health.on_success(&check, now);
                 note_check(step, &mut self.record, result, 0);
-                self.report(step, TaskState::Running, "started", "");
+                self.report(step, TaskState::Running, STARTED, "");
             }
             Outcome::Ran(result) => {
                 health.on_failure(&check, now);
@@ -384,10 +386,10 @@ impl Task {
                     // A check also fails in a container that has just exited.
                     self.observe(step)?;
                     if !self.has_ended() && self.exit_report_at.is_none() {
-                        self.begin_stop(step, &format!("unhealthy: {output}"));
+                        self.begin_stop(step, sentences::unhealthy(&output));
                     }
                 } else if let Some(message) = health.starting_message(now, self.record.message(), &output) {
-                    self.report(step, TaskState::Starting, &message, "");
+                    self.report(step, TaskState::Starting, &message, TaskCause::Waiting);
                 }
             }
             Outcome::Unknown => health.next_probe = now + PROBE_RETRY_PAUSE,
@@ -395,12 +397,13 @@ impl Task {
         Ok(Next::At(now))
     }
 
-    /// `error` is empty if the stop was requested.
-    fn begin_stop(&mut self, step: &Step<'_>, error: &str) {
+    /// The error is empty if the stop was requested.
+    fn begin_stop(&mut self, step: &Step<'_>, why: impl Into<Why>) {
         if self.record.stop_error.is_some() {
             return;
         }
-        self.record.stop_error = Some(error.to_owned());
+        let why = why.into();
+        self.record.set_stop(why.clone());
         if self.record.status.state != TaskState::Running {
             return self.save(step.shared);
         }
@@ -408,10 +411,10 @@ impl Task {
             (self.draining_since, self.record.uses_shim) = (Some(monotonic()), true);
             step.shared.shim.notify(Call::Exclude(self.id));
         }
-        match error {
+        match why.error.as_str() {
             "" => self.save(step.shared),
             // Takes the task out of the other nodes' balancers.
-            _ => self.report(step, TaskState::Running, "stopping", error),
+            _ => self.report(step, TaskState::Running, "stopping", why),
         }
     }
 

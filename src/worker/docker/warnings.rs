@@ -5,6 +5,8 @@ use serde_json::Value;
 use super::mounts::as_bind;
 use super::spec::Setting;
 use crate::base::types::object::{ContainerSpec, MountKind, Task};
+use crate::base::types::workload::details::Notes;
+use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::network::HOST_NETWORK;
 use crate::worker::executor::ignored::Ignored;
 
@@ -35,7 +37,7 @@ pub fn of_spec(task: &Task, spec: &ContainerSpec, setting: &Setting<'_>, has_hea
 }
 
 /// Compares the `HostConfig` that was asked for with the container's. An engine drops a limit that it cannot apply.
-pub fn of_limits(wanted: &Value, found: &Value) -> Option<String> {
+pub fn of_limits(wanted: &Value, found: &Value, notes: &mut Notes) {
     let count = |ulimits: &Value| ulimits.as_array().map_or(0, Vec::len);
     let is_dropped = |field: &str| match (field, &wanted[field], &found[field]) {
         ("Ulimits", wanted, found) => count(found) < count(wanted),
@@ -45,7 +47,10 @@ pub fn of_limits(wanted: &Value, found: &Value) -> Option<String> {
         (_, wanted, found) => wanted.as_i64().is_some_and(|limit| limit != 0) && wanted != found,
     };
     let dropped: Vec<&str> = LIMITS.into_iter().filter(|(field, _)| is_dropped(field)).map(|(_, flag)| flag).collect();
-    (!dropped.is_empty()).then(|| format!("limits are not enforced ({}): the engine dropped them", dropped.join(", ")))
+    notes.is_memory_unlimited = is_dropped("Memory");
+    if !dropped.is_empty() {
+        notes.warn(&sentences::not_enforced(&dropped, "the engine dropped them"));
+    }
 }
 
 /// Fields of `HostConfig`, and their flags.

@@ -19,6 +19,7 @@ use crate::base::sys::time::Instant;
 use crate::base::sys::wake::Wake;
 use crate::base::types::object::{FileTarget, Sensitive, Task, TaskStatus};
 use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::status::DetailedStatus;
 use crate::base::types::workload::{LogPage, LogPosition, ProxyCounts, Route};
 use crate::base::types::{NodeId, ObjectId};
 
@@ -175,7 +176,7 @@ pub(crate) struct Reports {
     pub readiness: Option<Result<(), String>>,
     /// With an `Err` in `readiness`: the node does not list the executor at all.
     pub is_absent: bool,
-    pub statuses: BTreeMap<ObjectId, TaskStatus>,
+    pub statuses: BTreeMap<ObjectId, DetailedStatus>,
     /// From an executor that is not ready: it has started no other task, and has dropped the requests to start one.
     pub inventory: Option<BTreeSet<ObjectId>>,
     /// The tasks that wait for a [`Reporter::permit`].
@@ -199,6 +200,10 @@ impl Reporter {
     /// The executor is ready, and these are all the tasks that it has, running or ended. Call it again after each time that
     /// requests may have been lost: the task manager then repeats those that are still due.
     pub fn recovered(&self, tasks: impl IntoIterator<Item = (ObjectId, TaskStatus)>) {
+        self.recovered_with_details(tasks.into_iter().map(|(id, status)| (id, status.into())));
+    }
+
+    pub(crate) fn recovered_with_details(&self, tasks: impl IntoIterator<Item = (ObjectId, DetailedStatus)>) {
         let statuses = tasks.into_iter().collect();
         self.update(|reports| {
             (reports.readiness, reports.statuses, reports.inventory) = (Some(Ok(())), statuses, None)
@@ -228,6 +233,10 @@ impl Reporter {
 
     /// A task has a new status. Its `timestamp` must change whenever anything else in it does, and only then.
     pub fn status(&self, task: ObjectId, status: TaskStatus) {
+        self.status_with_details(task, status.into());
+    }
+
+    pub(crate) fn status_with_details(&self, task: ObjectId, status: DetailedStatus) {
         self.update(|reports| drop(reports.statuses.insert(task, status)));
     }
 

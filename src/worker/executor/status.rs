@@ -5,8 +5,11 @@ use serde::{Deserialize, Serialize};
 use crate::base::sys::time::wall_ms;
 use crate::base::types::Timestamp;
 use crate::base::types::object::{ContainerStatus, PortConfig, TaskState, TaskStatus};
+use crate::base::types::workload::details::{TaskCause, TaskDetails, Why};
+use crate::base::types::workload::legacy::sentences;
+use crate::base::types::workload::status::DetailedStatus;
 
-/// A [`TaskStatus`] that can be read from JSON.
+/// A [`DetailedStatus`] that can be read from JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     pub time_ms: u64,
@@ -15,24 +18,33 @@ pub struct Status {
     pub error: String,
     pub process: Option<ContainerStatus>,
     pub ports: Vec<PortConfig>,
+    /// `None` from a shim or a record of 0.3.0 or earlier. Such a release also drops the field when it rewrites a record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<TaskDetails>,
 }
 
 impl Status {
+    /// Of a task that has no process yet, and enters `state` now.
+    pub fn new(state: TaskState, message: &str, why: impl Into<Why>) -> Self {
+        let Why { cause, error } = why.into();
+        let details = Some(TaskDetails { cause, ..TaskDetails::default() });
+        Self { time_ms: wall_ms(), state, message: message.to_owned(), error, details, ..Self::default() }
+    }
+
     pub fn rejected(error: String) -> Self {
-        Self {
-            time_ms: wall_ms(),
-            state: TaskState::Rejected,
-            message: "rejected".to_owned(),
-            error,
-            ..Self::default()
-        }
+        Self::new(TaskState::Rejected, "rejected", error)
+    }
+
+    pub fn cause(&self) -> Option<TaskCause> {
+        self.details.as_ref().map_or_else(|| DetailedStatus::from(self.clone()).details.cause, |details| details.cause)
     }
 }
 
-impl From<Status> for TaskStatus {
-    fn from(status: Status) -> Self {
-        let Status { time_ms, state, message, error, process, ports } = status;
-        Self { timestamp: Timestamp(time_ms), state, message, error, container: process, ports, ..Self::default() }
+impl From<Status> for DetailedStatus {
+    fn from(Status { time_ms, state, message, error, process: container, ports, details }: Status) -> Self {
+        let timestamp = Timestamp(time_ms);
+        let status = TaskStatus { timestamp, state, message, error, container, ports, ..TaskStatus::default() };
+        Self { details: details.unwrap_or_else(|| sentences::read(&status)), status }
     }
 }
 

@@ -18,6 +18,8 @@ use serde::{Deserialize, Serialize};
 use super::procfs;
 use crate::base::sys::error::describe;
 use crate::base::types::ObjectId;
+use crate::base::types::workload::details::Notes;
+use crate::base::types::workload::legacy::sentences;
 use crate::worker::executor::spec::Limits;
 
 /// The cgroups of one task: one in version 2, one for each controller in version 1.
@@ -38,15 +40,18 @@ impl Limits {
         limits.into_iter().filter_map(|(controller, limit)| limit.map(|_| controller))
     }
 
-    /// Calls `apply` for each controller with a limit. Says which have failed, and why.
-    fn enforce(&self, mut apply: impl FnMut(&str, &Self) -> Result<(), String>) -> Option<String> {
+    /// Calls `apply` for each controller with a limit. Notes which have failed, and why.
+    fn enforce(&self, notes: &mut Notes, mut apply: impl FnMut(&str, &Self) -> Result<(), String>) {
         if self.pids.is_none() {
             // The spec has not asked for it, so a failure is no warning.
             let _ = apply("pids", &Self { pids: Some(default_pids()), ..Self::default() });
         }
         let (controllers, reasons): (Vec<_>, Vec<_>) =
             self.controllers().filter_map(|it| Some((it, apply(it, self).err()?))).unzip();
-        reasons.first().map(|why| format!("limits are not enforced ({}): {why}", controllers.join(", ")))
+        notes.is_memory_unlimited = controllers.contains(&"memory");
+        if let Some(why) = reasons.first() {
+            notes.warn(&sentences::not_enforced(&controllers, why));
+        }
     }
 
     fn write(&self, controller: &str, version: Version, dir: &Path) -> Result<(), String> {
@@ -81,15 +86,16 @@ impl Limits {
 }
 
 impl Cgroup {
-    /// Creates what the limits need. The text says which limits are not enforced and why; it is empty if all are.
-    pub fn create(task: ObjectId, limits: &Limits) -> (Self, String) {
+    /// Creates what the limits need. The notes say which limits are not enforced, and why.
+    pub fn create(task: ObjectId, limits: &Limits) -> (Self, Notes) {
         let mut cgroup = Self::default();
         for (version, parent) in outside_unit() {
             // Without it the task runs too, but would end with the unit.
             let _ = cgroup.add_dir(version, parent.join(name_of(task)));
         }
-        let warning = limits.enforce(|controller, limits| cgroup.add(task, controller, limits));
-        (cgroup, warning.unwrap_or_default())
+        let mut notes = Notes::default();
+        limits.enforce(&mut notes, |controller, limits| cgroup.add(task, controller, limits));
+        (cgroup, notes)
     }
 
     /// Chooses the cgroups of a container without creating them. Also returns their path for the runtime.
@@ -115,14 +121,14 @@ impl Cgroup {
         (Self { dirs: vec![(Version::V2, dir)] }, path)
     }
 
-    /// Sets the limits at a path of [`Self::of_container`]. Says which are not enforced, and why.
-    pub fn limit(path: &Path, limits: &Limits) -> Option<String> {
-        limits.enforce(|controller, limits| {
+    /// Sets the limits at a path of [`Self::of_container`]. Notes which are not enforced, and why.
+    pub fn limit(path: &Path, limits: &Limits, notes: &mut Notes) {
+        limits.enforce(notes, |controller, limits| {
             let (version, hierarchy) = if is_unified() { (Version::V2, "") } else { (Version::V1, controller) };
             let dir = Path::new(ROOT).join(hierarchy).join(path.strip_prefix("/").unwrap_or(path));
             dir.parent().filter(|_| version == Version::V2).map_or(Ok(()), |parent| enable(parent, controller))?;
             create_dir(&dir).and_then(|()| limits.write(controller, version, &dir))
-        })
+        });
     }
 
     fn add(&mut self, task: ObjectId, controller: &str, limits: &Limits) -> Result<(), String> {

@@ -439,7 +439,7 @@ impl Link {
             Event::Stopping => self.set_unavailable("the shim is stopping".to_owned()),
             Event::Status(id, status) => match &self.containers {
                 Some(containers) if containers.has(id) => containers.on_status(id, status),
-                _ => self.reporter.status(id, status.into()),
+                _ => self.reporter.status_with_details(id, status.into()),
             },
             Event::Prepared(id) => {
                 self.prepared.insert(id);
@@ -475,7 +475,7 @@ impl Link {
             match order {
                 Order::Start(launch) => match ProcessSpec::new(&launch, &self.node) {
                     Ok(spec) => return Some(Request::Start(Box::new(spec))),
-                    Err(error) => self.reporter.status(id, Status::rejected(error).into()),
+                    Err(error) => self.reporter.status_with_details(id, Status::rejected(error).into()),
                 },
                 Order::StartContainer(spec) => return Some(Request::StartContainer(spec)),
                 Order::Stop => return Some(Request::Stop(id)),
@@ -511,7 +511,7 @@ impl Link {
         // The task manager repeats the starts that are still due. The lock is held so that no start comes in between.
         let mut pending = self.mailbox.lock();
         pending.orders.retain(|_, order| !matches!(order, Order::Start(_)));
-        self.reporter.recovered(tasks.into_iter().map(|(id, status)| (id, status.into())));
+        self.reporter.recovered_with_details(tasks.into_iter().map(|(id, status)| (id, status.into())));
         drop(pending);
         super::layout::forget_unavailable_reason(&self.node.data_dir);
     }

@@ -20,9 +20,10 @@ use super::spec::ProcessSpec;
 use super::volumes::{self, Source};
 use crate::base::sys::mutex::lock;
 use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
+use crate::base::types::workload::details::TaskCause;
 use crate::worker::executor::permits::uptime;
 use crate::worker::executor::status::Status;
 use crate::worker::linux::budget::{self, Claim};
@@ -150,7 +151,7 @@ impl Pending {
         self.tasks.iter().filter_map(move |(id, progress)| {
             let (what, _) = lock(progress).wait.take_if(|(_, since)| now.since(*since) >= QUIET_WAIT)?;
             let message = format!("waiting for {what}");
-            Some((*id, Status { time_ms: wall_ms(), state: TaskState::Preparing, message, ..Status::default() }))
+            Some((*id, Status::new(TaskState::Preparing, &message, TaskCause::Waiting)))
         })
     }
 }

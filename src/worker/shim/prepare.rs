@@ -33,7 +33,9 @@ pub fn start(
     record.directories =
         Directories::choose(spec.has_files(), spec.volumes.iter().map(|it| it.source.clone()).collect())?;
     record.status.ports = ports.assign(&spec.ports, &settings.task_ports, monotonic())?;
-    (record.cgroup, record.limits_warning) = Cgroup::create(spec.id, &spec.limits);
+    let (cgroup, notes) = Cgroup::create(spec.id, &spec.limits);
+    record.cgroup = cgroup;
+    record.set_notes(notes);
     record.drain_limit_ms = spec.drain_limit_ms;
     (record.stop_signal, record.stop_grace_ms, record.rotation) = (spec.stop_signal, spec.stop_grace_ms, spec.rotation);
     let environment = environment(ready, record);

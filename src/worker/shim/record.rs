@@ -16,8 +16,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::sys::time::wall_ms;
 use crate::base::types::object::{ContainerStatus, TaskState};
+use crate::base::types::workload::details::{Notes, TaskCause, TaskDetails, Why};
+use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::process::{Rotation, signal_name};
-use crate::base::types::workload::status::{ENDED_BY_REBOOT, ENDED_WITHOUT_SHIM, FINISHED, OUT_OF_MEMORY};
 use crate::worker::executor::health::{HealthCheck, WAITING_FOR_HEALTH};
 use crate::worker::executor::status::{Status, next_timestamp};
 use crate::worker::linux::cgroup::Cgroup;
@@ -42,7 +43,7 @@ pub struct Record {
     pub health_check: Option<(HealthCheck, Environment)>,
     pub directories: Directories,
     pub cgroup: Cgroup,
-    /// Why limits or other settings have no effect; empty if all have one.
+    /// The notes of the status, as the end of its message.
     pub limits_warning: String,
     pub stop_cause: Option<StopCause>,
     /// When the stop signal was sent, in milliseconds since 1970.
@@ -126,11 +127,11 @@ impl Record {
     fn without_probe_output(&self) -> Self {
         let mut record = self.clone();
         if self.status.state == TaskState::Starting && self.health_check.is_some() && self.process.is_some() {
-            record.set_state(TaskState::Starting, WAITING_FOR_HEALTH, String::new());
+            record.set_state(TaskState::Starting, WAITING_FOR_HEALTH, TaskCause::Waiting);
         }
         if let Some(cause @ StopCause::Unhealthy(_)) = &mut record.stop_cause {
             *cause = StopCause::Unhealthy("the check's output was lost when the node's shim restarted".to_owned());
-            record.status.error = cause.error().filter(|_| !self.status.error.is_empty()).unwrap_or_default();
+            record.status.error = cause.error().filter(|_| !self.status.error.is_empty()).unwrap_or_default().error;
         }
         record.status.time_ms = self.status.time_ms;
         record
@@ -183,13 +184,21 @@ impl Record {
         without_warning.unwrap_or(message)
     }
 
+    /// Every later status has them.
+    pub fn set_notes(&mut self, notes: Notes) {
+        self.limits_warning = Vec::from_iter(sentences::write_notes(&notes).into_iter().flatten()).join("; ");
+        self.status.details.get_or_insert_default().notes = notes;
+    }
+
     /// Changes the state and the timestamp.
-    pub fn set_state(&mut self, state: TaskState, message: &str, error: String) {
+    pub fn set_state(&mut self, state: TaskState, message: &str, why: impl Into<Why>) {
         let message = match self.limits_warning.as_str() {
             "" => message.to_owned(),
             warning => format!("{message}; {warning}"),
         };
-        let status = &mut self.status;
+        let (status, Why { cause, error }) = (&mut self.status, why.into());
+        let notes = status.details.take().map_or_else(|| sentences::read_notes(&self.limits_warning), |it| it.notes);
+        status.details = Some(TaskDetails { cause, notes, ..TaskDetails::default() });
         (status.state, status.message, status.error) = (state, message, error);
         status.time_ms = next_timestamp(status.time_ms, wall_ms());
     }
@@ -208,9 +217,11 @@ impl Record {
                 Some(error) => error,
                 None => return self.set_state(TaskState::Shutdown, "shutdown", String::new()),
             },
-            (None, Exit::Code(0)) => return self.set_state(TaskState::Complete, FINISHED, String::new()),
-            (None, _) if was_out_of_memory => format!("{OUT_OF_MEMORY} (exit code {})", exit.code()),
-            (None, _) => exit.to_string(),
+            (None, Exit::Code(0)) => {
+                return self.set_state(TaskState::Complete, sentences::FINISHED, TaskCause::Finished);
+            }
+            (None, _) if was_out_of_memory => sentences::out_of_memory(exit.code()),
+            (None, _) => exit.error(),
         };
         self.set_state(TaskState::Failed, "failed", error);
     }
@@ -218,12 +229,12 @@ impl Record {
 
 impl StopCause {
     /// `None` if the stop is no failure.
-    pub fn error(&self) -> Option<String> {
+    pub fn error(&self) -> Option<Why> {
         match self {
             Self::Requested => None,
-            Self::SocketLost => Some("its Docker socket was lost when the node's shim ended".to_owned()),
-            Self::Unhealthy(output) => Some(format!("unhealthy: {output}")),
-            Self::ShimStopped => Some(format!("{ENDED_BY_REBOOT}, or its shim was stopped")),
+            Self::SocketLost => Some("its Docker socket was lost when the node's shim ended".into()),
+            Self::Unhealthy(output) => Some(sentences::unhealthy(output)),
+            Self::ShimStopped => Some(sentences::ended_with_shim()),
         }
     }
 }
@@ -244,24 +255,28 @@ impl Exit {
             Self::Unknown | Self::Reboot => -1,
         }
     }
+
+    fn error(self) -> Why {
+        match self {
+            Self::Code(code) => format!("non-zero exit ({code})").into(),
+            Self::Signal(signal) => format!("killed by {} (exit code {})", signal_name(signal), self.code()).into(),
+            Self::Unknown => sentences::ended_without_shim(),
+            Self::Reboot => sentences::ended_by_reboot(),
+        }
+    }
 }
 
 impl std::fmt::Display for Exit {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match *self {
-            Self::Code(code) => write!(f, "non-zero exit ({code})"),
-            Self::Signal(signal) => write!(f, "killed by {} (exit code {})", signal_name(signal), self.code()),
-            Self::Unknown => f.write_str(ENDED_WITHOUT_SHIM),
-            Self::Reboot => f.write_str(ENDED_BY_REBOOT),
-        }
+        f.write_str(&self.error().error)
     }
 }
 
 const VERSION: u32 = 1;
 /// The most saves after the first: launched, started, healthy, draining, signalled, removed, exited, ended.
 const SAVES: usize = 8;
-/// A later save has a status, and may have an error twice.
-const GROWTH_BYTES: usize = 1536;
+/// A later save has a status with its details, and may have an error twice.
+const GROWTH_BYTES: usize = 2048;
 const FILE: &str = "record";
 const ENVIRONMENT_FILE: &str = "environment";
 
@@ -269,7 +284,6 @@ const ENVIRONMENT_FILE: &str = "environment";
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::object::TaskStatus;
 
     #[test]
     fn the_last_whole_save_counts() {
@@ -308,8 +322,21 @@ mod tests {
         for (stop_cause, exit) in [(None, Exit::Reboot), (Some(StopCause::ShimStopped), Exit::Code(0))] {
             let mut record = Record { stop_cause, ..Record::default() };
             record.set_ended(exit, false);
-            assert!(TaskStatus::from(record.status).was_lost_with_node());
+            assert_eq!((record.status.state, record.status.cause()), (TaskState::Failed, Some(TaskCause::Reboot)));
         }
+    }
+
+    #[test]
+    fn the_notes_and_the_cause_survive_a_shim_that_knows_no_details() {
+        let warnings = sentences::not_enforced(&["memory"], "no cgroups");
+        let notes = Notes { digests: vec!["sha256:0a".to_owned()], warnings, is_memory_unlimited: true };
+        let mut record = Record::default();
+        record.set_notes(notes.clone());
+        record.set_state(TaskState::Starting, WAITING_FOR_HEALTH, TaskCause::Waiting);
+        record.status.details = None;
+        assert_eq!(record.status.cause(), Some(TaskCause::Waiting));
+        record.set_state(TaskState::Running, "up", "");
+        assert_eq!(record.status.details, Some(TaskDetails { notes, ..TaskDetails::default() }));
     }
 
     #[test]

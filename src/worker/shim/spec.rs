@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::types::ObjectId;
 use crate::base::types::object::{Mount, PortConfig, PublishMode, Task, Ulimit};
+use crate::base::types::workload::details::Notes;
 use crate::base::types::workload::drain;
 use crate::base::types::workload::process::{Rotation, signal_number};
 use crate::base::types::workload::volumes::check_not_vanished;
@@ -59,7 +60,10 @@ pub struct ContainerSpec {
     /// The longest wait for its connections, if the service sets one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_limit_ms: Option<u64>,
-    /// For its status message: the digest of an image that is not pinned, and the settings that have no effect.
+    /// For its status. `None` from a daemon of 0.3.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notes: Option<Notes>,
+    /// The notes as parts of a message, which is how 0.3.0 sends and reads them.
     pub warnings: Vec<String>,
 }
 

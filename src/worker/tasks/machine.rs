@@ -16,9 +16,11 @@ use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
 use crate::base::template::NodeFields;
 use crate::base::types::object::{RestartCondition, Task, TaskState, TaskStatus};
+use crate::base::types::workload::details::{TaskCause, TaskDetails, Why};
+use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::network::{Overlay, overlays_of};
-use crate::base::types::workload::pull::{self, PullState};
-use crate::base::types::workload::status::{ENDED_WITHOUT_RECORD, STOPPED_FOR_SHUTDOWN, bounded};
+use crate::base::types::workload::pull::PullState;
+use crate::base::types::workload::status::DetailedStatus;
 use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::wire::{AssignedTask, Assignment, ShutdownState, StatusBatch};
 use crate::base::types::workload::{PROCESS_EXECUTOR, Route};
@@ -120,6 +122,8 @@ struct Entry {
     /// The executor that has the task, or was asked to start it.
     holder: Option<usize>,
     status: Option<TaskStatus>,
+    /// Those of `status`.
+    details: TaskDetails,
     is_told_to_stop: bool,
     /// Its executor waits for [`Effect::Permit`].
     is_prepared: bool,
@@ -155,12 +159,13 @@ impl Entry {
         self.note.as_ref().filter(|_| status.state == TaskState::Running).map_or(status.timestamp, |note| note.2)
     }
 
-    fn report(&self) -> Option<TaskStatus> {
-        let mut status = self.status.clone()?;
+    fn report(&self) -> Option<DetailedStatus> {
+        let (mut status, mut details) = (self.status.clone()?, self.details.clone());
         if let Some((version, state, timestamp)) = self.note.as_ref().filter(|_| status.state == TaskState::Running) {
-            (status.message, status.timestamp) = (pull::with_note(&status.message, *version, state), *timestamp);
+            (status.message, status.timestamp) = (sentences::with_pull(&status.message, *version, state), *timestamp);
+            details.pull = Some((*version, state.clone()));
         }
-        Some(bounded(status))
+        Some(DetailedStatus { status, details }.bounded())
     }
 }
 
@@ -333,14 +338,16 @@ impl Machine {
     /// The statuses to send now, as many as fit into one call.
     pub fn take_report(&mut self, now: Instant) -> Option<StatusBatch> {
         let (mut statuses, mut bytes) = (Vec::new(), 0);
-        while bytes < REPORT_BYTES
-            && let Some(&(_, id)) = self.unconfirmed.first().filter(|(at, _)| *at <= now && self.incoming.is_none())
-        {
-            self.schedule_report(id, Some(now + REPEAT));
+        while let Some(&(_, id)) = self.unconfirmed.first().filter(|(at, _)| *at <= now && self.incoming.is_none()) {
             if let Some(status) = self.tasks.get(&id).and_then(Entry::report) {
-                bytes += envelope::encoded_len(&(id, &status));
-                statuses.push((id, status));
+                let StatusBatch(entries) = StatusBatch::of(id, status);
+                bytes += envelope::encoded_len(&entries);
+                if bytes > REPORT_BYTES && !statuses.is_empty() {
+                    break;
+                }
+                statuses.extend(entries);
             }
+            self.schedule_report(id, Some(now + REPEAT));
         }
         (!statuses.is_empty()).then_some(StatusBatch(statuses))
     }
@@ -547,12 +554,12 @@ impl Machine {
             return (must_stop && !std::mem::replace(&mut entry.is_told_to_stop, true))
                 .then_some(Effect::Stop(holder, id));
         }
-        let (state, error) = match (executor, &assigned.task) {
-            _ if must_stop => (TaskState::Shutdown, String::new()),
-            _ if entry.may_have_started() => (TaskState::Failed, ENDED_WITHOUT_RECORD.to_owned()),
-            _ if self.shutdown.stops_tasks() => (TaskState::Shutdown, String::new()),
+        let (state, Why { cause, error }) = match (executor, &assigned.task) {
+            _ if must_stop => (TaskState::Shutdown, Why::default()),
+            _ if entry.may_have_started() => (TaskState::Failed, sentences::ended_without_record()),
+            _ if self.shutdown.stops_tasks() => (TaskState::Shutdown, Why::default()),
             _ if self.shutdown != Shutdown::NotBegun => return None,
-            (None, _) => (TaskState::Rejected, format!("the node has no {} executor", assigned.executor)),
+            (None, _) => (TaskState::Rejected, format!("the node has no {} executor", assigned.executor).into()),
             (Some(_), Some(task)) if !is_listed(task, &self.overlays) => {
                 self.awaiting_overlays.insert(id);
                 return None;
@@ -576,13 +583,14 @@ impl Machine {
                         entry.holder = Some(executor);
                         return Some(Effect::Start(executor, launch.into()));
                     }
-                    Err(error) => (TaskState::Rejected, error),
+                    Err(error) => (TaskState::Rejected, error.into()),
                 }
             }
             (Some(_), _) => return None,
         };
         let (timestamp, message) = (Timestamp(now_ms), state.name().to_owned());
-        self.observe(id, TaskStatus { timestamp, state, message, error, ..TaskStatus::default() });
+        let status = TaskStatus { timestamp, state, message, error, ..TaskStatus::default() };
+        self.observe(id, DetailedStatus::new(status, cause));
         None
     }
 
@@ -592,12 +600,14 @@ impl Machine {
         if entry.status.as_ref().is_none_or(|status| status.state < state) {
             (entry.is_announced, self.announced_changed) = (true, true);
             let (timestamp, message) = (Timestamp(now_ms), "starting".to_owned());
-            self.observe(id, TaskStatus { timestamp, state, message, ..TaskStatus::default() });
+            let status = TaskStatus { timestamp, state, message, ..TaskStatus::default() };
+            self.observe(id, DetailedStatus::new(status, None));
         }
     }
 
-    fn observe(&mut self, id: ObjectId, status: TaskStatus) {
-        let (mut status, entry) = (bounded(status), self.tasks.entry(id).or_default());
+    fn observe(&mut self, id: ObjectId, reported: DetailedStatus) {
+        let (DetailedStatus { mut status, mut details }, entry) =
+            (reported.bounded(), self.tasks.entry(id).or_default());
         if status.state >= TaskState::Starting {
             self.announced_changed |= std::mem::take(&mut entry.is_announced);
         } else if entry.is_announced && status.state == TaskState::Preparing {
@@ -606,9 +616,12 @@ impl Machine {
         }
         // A program that exits with 0 at its stop signal has not finished its work.
         let was_stopped = status.state == TaskState::Shutdown
-            || status.state == TaskState::Complete && entry.is_told_to_stop && !status.has_finished();
+            || status.state == TaskState::Complete
+                && entry.is_told_to_stop
+                && details.cause != Some(TaskCause::Finished);
         if was_stopped && self.shutdown.stops_tasks() {
-            (status.state, status.message) = (TaskState::Shutdown, STOPPED_FOR_SHUTDOWN.to_owned());
+            (status.state, status.message) = (TaskState::Shutdown, sentences::STOPPED_FOR_SHUTDOWN.to_owned());
+            details = TaskDetails { cause: Some(TaskCause::NodeShutdown), ..TaskDetails::default() };
         }
         self.dirty.insert(id);
         let is_news =
@@ -618,7 +631,7 @@ impl Machine {
             && entry.status.as_ref().is_none_or(is_news)
         {
             entry.note.iter_mut().for_each(|note| note.2 = status.timestamp.max(Timestamp(note.2.0 + 1)));
-            entry.status = Some(status);
+            (entry.status, entry.details) = (Some(status), details);
             self.schedule_report(id, None);
         }
     }
@@ -649,7 +662,7 @@ fn is_listed(task: &Task, overlays: &BTreeMap<ObjectId, Overlay>) -> bool {
 
 /// A status that the assignments do not show after this time is sent again.
 const REPEAT: Duration = Duration::from_secs(1);
-/// With one more status of the largest size this stays below the 32 KiB of a report.
+/// Only a report of a single status is longer, and the largest status stays below the 32 KiB of a call.
 const REPORT_BYTES: usize = 12 << 10;
 
 #[cfg(test)]

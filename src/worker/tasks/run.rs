@@ -24,6 +24,7 @@ use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::sys::wake::Wake;
 use crate::base::template::NodeFields;
 use crate::base::types::object::NodeDescription;
+use crate::base::types::workload::details::TaskCause;
 use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
 use crate::base::types::workload::{LogPage, LogPosition, log_details};
@@ -302,10 +303,10 @@ impl Runner {
                 self.connector.set_heartbeat(ASSUMED_PERIOD);
             }
             // With its readiness an executor repeats old statuses.
-            for (id, status) in
-                reports.statuses.iter().filter(|it| reports.readiness.is_none() && it.1.was_out_of_memory())
-            {
-                warn!("task {id} was {}", status.error);
+            for (id, reported) in reports.statuses.iter().filter(|_| reports.readiness.is_none()) {
+                if reported.details.cause == Some(TaskCause::OutOfMemory) {
+                    warn!("task {id} was {}", reported.status.error);
+                }
             }
             reports.proxy.take().into_iter().for_each(|counts| self.meters.set_proxy(counts));
             self.machine.reports(index, reports);

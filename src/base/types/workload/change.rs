@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::status::NEVER_STARTED;
+use super::legacy::sentences::NEVER_STARTED;
 use crate::base::types::object::{GenericResource, NetworkAttachment, Task, TaskState, TaskStatus};
 use crate::base::types::{Change, NodeId, ObjectId, Operation, Timestamp};
 
@@ -43,12 +43,15 @@ pub(crate) enum TaskEdit {
     Remove,
     /// Gives an assigned task its addresses, before its node has seen it.
     SetAddresses(Vec<NetworkAttachment>),
-    /// As [`Self::SetStatus`], for a job's task that has run to its end. It is complete even if it is no longer wanted.
-    SetFinished(Box<TaskStatus>),
+    /// As [`Self::SetStatus`]. Needs feature level 5.
+    SetDetailedStatus {
+        status: Box<TaskStatus>,
+        /// JSON that is stored unread, so that managers which know different details store the same.
+        details: Option<String>,
+        /// A job's task has run to its end. It is complete even if it is no longer wanted.
+        finishes_job: bool,
+    },
 }
-
-/// The feature level of [`TaskEdit::SetFinished`].
-pub(crate) const FINISHED_LEVEL: u32 = 5;
 
 impl TaskChange {
     /// Whether it only removes tasks or says how they are, so that a leader with a low disk takes it. Without new tasks such
@@ -61,7 +64,7 @@ impl TaskChange {
                 TaskEdit::Remove
                     | TaskEdit::SetDesiredState(TaskState::Remove)
                     | TaskEdit::SetStatus(_)
-                    | TaskEdit::SetFinished(_)
+                    | TaskEdit::SetDetailedStatus { .. }
             )
         };
         self.change.operations.iter().all(requires) && self.tasks.iter().all(winds_down)
@@ -80,23 +83,25 @@ impl TaskEdit {
             ..TaskStatus::default()
         };
         match self {
-            Self::SetStatus(mut status) => {
+            Self::SetStatus(status) => {
+                Self::SetDetailedStatus { status, details: None, finishes_job: false }.applied_to(task, time)
+            }
+            Self::SetDetailedStatus { mut status, details, finishes_job } => {
                 // A job's task that was told to stop has not finished, whatever its exit code. Its slot runs again.
-                if status.state == TaskState::Complete && task.job_iteration.is_some() && !task.is_wanted() {
+                let was_stopped = task.job_iteration.is_some() && !task.is_wanted() && !finishes_job;
+                if status.state == TaskState::Complete && was_stopped {
                     status.state = TaskState::Shutdown;
                 }
                 // `applied_at` is when the task entered its state.
                 status.applied_at = if status.state == state { task.status.applied_at } else { Some(time) };
                 let is_news = status.state > state || status.state == state && *status != task.status;
-                (is_news && !state.is_terminal()).then(|| Task { status: *status, ..task.clone() })
+                (is_news && !state.is_terminal()).then(|| task.with_status(*status, details))
             }
-            Self::SetFinished(status) => (!state.is_terminal())
-                .then(|| Task { status: TaskStatus { applied_at: Some(time), ..*status }, ..task.clone() }),
             Self::SetDesiredState(desired_state) if desired_state > task.desired_state => {
                 let mut task = Task { desired_state, ..task.clone() };
                 if !task.is_wanted() && state < TaskState::Assigned {
-                    task.status =
-                        TaskStatus { error: task.status.error, ..entering(TaskState::Shutdown, NEVER_STARTED) };
+                    let error = task.status.error.clone();
+                    task = task.with_status(TaskStatus { error, ..entering(TaskState::Shutdown, NEVER_STARTED) }, None);
                 }
                 Some(task)
             }
@@ -106,23 +111,14 @@ impl TaskEdit {
                 Some(Task {
                     node_id: Some(node),
                     assigned_generic_resources: generic_resources,
-                    status: entering(TaskState::Assigned, "assigned to a node"),
-                    ..task.clone()
+                    ..task.with_status(entering(TaskState::Assigned, "assigned to a node"), None)
                 })
             }
-            Self::SetLabels(labels) if labels != task.annotations.labels => {
-                let mut task = task.clone();
-                task.annotations.labels = labels;
-                Some(task)
-            }
+            Self::SetLabels(labels) => Some(task.with_labels(labels)).filter(|new| new.annotations != task.annotations),
             Self::SetAddresses(networks) if state == TaskState::Assigned => {
-                Some(Task { networks, status: entering(state, "assigned to a node"), ..task.clone() })
+                Some(Task { networks, ..task.with_status(entering(state, "assigned to a node"), None) })
             }
-            Self::SetDesiredState(_)
-            | Self::Assign { .. }
-            | Self::SetLabels(_)
-            | Self::Remove
-            | Self::SetAddresses(_) => None,
+            Self::SetDesiredState(_) | Self::Assign { .. } | Self::Remove | Self::SetAddresses(_) => None,
         }
     }
 }
@@ -177,9 +173,13 @@ mod tests {
 
     #[test]
     fn a_finish_keeps_its_position_in_the_log_and_revives_no_ended_task() {
-        let edit = TaskEdit::SetFinished(task(Complete, Complete).status.into());
+        let status = task(Complete, Complete).status.into();
+        let edit = TaskEdit::SetDetailedStatus { status, details: None, finishes_job: true };
         assert_eq!(bincode::serialize(&edit).expect("it is plain data")[0], 6);
-        assert_eq!(check(&task(Running, Shutdown), edit.clone()), Some((Complete, Shutdown)));
+        assert_eq!(
+            check(&Task { job_iteration: Some(0), ..task(Running, Shutdown) }, edit.clone()),
+            Some((Complete, Shutdown))
+        );
         assert_eq!(check(&task(Orphaned, Shutdown), edit), None);
     }
 

@@ -7,6 +7,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
+pub fn encode<T: Serialize + Default>(value: &T) -> String {
+    update(EMPTY, &T::default(), value)
+}
+
 /// Text that is not JSON gives the default.
 pub fn decode<T: DeserializeOwned + Default>(json: &str) -> T {
     serde_json::from_str(json).unwrap_or_else(|_| {

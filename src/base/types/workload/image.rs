@@ -1,6 +1,6 @@
 //! Pinned images: `nginx:1.27@sha256:…` names a tag, and the digest that the tag had when the service was written.
 //!
-//! A task of an image without a digest says in its status message which one it runs. The leader needs that to tell whether
+//! A task of an image without a digest says in its status which one it runs. The leader needs that to tell whether
 //! pinning the tag changes anything.
 
 use crate::base::types::object::Task;
@@ -31,11 +31,11 @@ pub fn added_digest<'a>(name: &str, pinned: &'a str) -> Option<&'a str> {
     digest.filter(|_| !is_pinned(name) && has_tag(tagged) && normalized(name) == normalized(tagged))
 }
 
-/// The part of a status message for a task of `image`, given the `NAME@DIGEST` that the node knows of its image.
-pub fn note<'a>(image: &str, repo_digests: impl IntoIterator<Item = &'a str>) -> Option<String> {
+/// The digests that a task of `image` reports, given the `NAME@DIGEST` that the node knows of its image.
+pub fn noted_digests<'a>(image: &str, repo_digests: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     let own = repo_digests.into_iter().map(split).filter(|(name, _)| repository(name) == repository(image));
-    let digests = Vec::from_iter(own.filter_map(|(_, digest)| digest?.get(..NOTED_CHARS)).take(MAX_NOTED));
-    (!is_pinned(image) && !digests.is_empty()).then(|| format!("{NOTE}{}", digests.join(" ")))
+    let digests = own.filter(|_| !is_pinned(image)).filter_map(|(_, digest)| digest?.get(..NOTED_CHARS));
+    digests.take(MAX_NOTED).map(str::to_owned).collect()
 }
 
 /// The warning of a task that starts although its pull has failed.
@@ -45,16 +45,8 @@ pub fn own_copy_warning(error: &str) -> String {
 
 /// Whether a task runs the image with this digest. `None` if its node has not said which it runs.
 pub fn runs(task: &Task, digest: &str) -> Option<bool> {
-    let noted = task.status.message.split("; ").find_map(|part| part.strip_prefix(NOTE))?;
-    Some(noted.split(' ').any(|start| digest.get(..NOTED_CHARS) == Some(start)))
-}
-
-/// The additions to a status message without the [`note`], which comes first. `None` if there are no others.
-pub fn without_note(additions: &str) -> Option<&str> {
-    match additions.strip_prefix(NOTE).is_some_and(|rest| rest.starts_with("sha256:")) {
-        true => additions.split_once("; ").map(|(_, others)| others),
-        false => Some(additions),
-    }
+    let noted = task.details().notes.digests;
+    (!noted.is_empty()).then(|| noted.iter().any(|start| digest.get(..NOTED_CHARS) == Some(start.as_str())))
 }
 
 /// A colon before the last slash begins the port of a registry.
@@ -81,11 +73,10 @@ pub fn is_restart(task: &Task) -> bool {
     task.annotations.labels.contains_key(RESTARTS_LABEL)
 }
 
-const NOTE: &str = "image ";
 /// `sha256:` and twelve digits.
-const NOTED_CHARS: usize = 19;
+pub(super) const NOTED_CHARS: usize = 19;
 /// An image has a digest for each index that names it.
-const MAX_NOTED: usize = 3;
+pub(super) const MAX_NOTED: usize = 3;
 
 #[cfg(test)]
 mod tests {
@@ -106,12 +97,11 @@ mod tests {
     fn a_task_says_which_digest_of_its_own_repository_it_runs() {
         let [own, other] = ["1", "2"].map(|digit| format!("sha256:{}", digit.repeat(64)));
         let known = [format!("docker.io/library/app@{own}"), format!("r:5000/app@{other}")];
-        let note_for = |image: &str| note(image, known.iter().map(String::as_str));
-        let mut task = Task::default();
-        assert_eq!(runs(&task, &own), None);
-        task.status.message = format!("started; {}; a warning", note_for("app:1").unwrap_or_default());
+        let noted = |image: &str| noted_digests(image, known.iter().map(String::as_str));
+        assert_eq!(runs(&Task::default(), &own), None);
+        let details = serde_json::json!({ "notes": { "digests": noted("app:1") } });
+        let task = Task::default().with_status(Default::default(), Some(details.to_string()));
         assert_eq!([runs(&task, &own), runs(&task, &other)], [Some(true), Some(false)]);
-        assert_eq!(task.status.message.strip_prefix("started; ").and_then(without_note), Some("a warning"));
-        assert_eq!([note_for(&pinned("app", &own)), note_for("local")], [None, None]);
+        assert!(noted(&pinned("app", &own)).is_empty() && noted("local").is_empty());
     }
 }

@@ -1,77 +1,158 @@
-//! The causes in a task's status that managers act on.
+//! Carries the [`TaskDetails`] of a status from the node to the store, and reads them there.
 //!
-//! The layout of a status is fixed, so a cause is a part of its `error` or `message`. Nodes of every release use these words.
+//! The layouts of a status and of a task are frozen, so the details are JSON: an extra entry in the node's report, and from
+//! feature level 5 a label of the task. Every edit that replaces the status replaces or removes that label. Details therefore
+//! never outlive their status, as when a node is downgraded. Without the JSON, `legacy::sentences` reads the status.
 
-use crate::base::types::Timestamp;
+use std::collections::BTreeMap;
+
+use super::change::TaskEdit;
+use super::details::{TaskCause, TaskDetails};
+use super::legacy::sentences;
+use super::pull::PullState;
+use super::wire::StatusBatch;
+use super::{extensible, image, printable};
 use crate::base::types::object::{Task, TaskState, TaskStatus};
+use crate::base::types::{ObjectId, Timestamp};
 
-/// The error of a task that ran when its machine was restarted.
-pub(crate) const ENDED_BY_REBOOT: &str = "ended when the node was restarted";
-/// The message of a task that its node has stopped for a clean shutdown.
-pub(crate) const STOPPED_FOR_SHUTDOWN: &str = "stopped because its node was shut down";
-/// Begins the message of a task that has exited with 0 before any stop signal.
-pub(crate) const FINISHED: &str = "finished";
-/// The message of a task that was given up before the scheduler had assigned it.
-pub(crate) const NEVER_STARTED: &str = "never started";
-/// Begins the error of a task that the kernel killed for memory.
-pub(crate) const OUT_OF_MEMORY: &str = "killed: out of memory";
+/// A status on its way to the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DetailedStatus {
+    pub status: TaskStatus,
+    pub details: TaskDetails,
+}
 
-/// In the message of a task, begins the list of its limits that have no effect.
-const NOT_ENFORCED: &str = "limits are not enforced (";
-
-/// The errors of tasks that ended while nothing watched them.
-pub(crate) const ENDED_WITHOUT_SHIM: &str = "ended with an unknown exit code: the shim that started it is gone";
-pub(crate) const ENDED_WITHOUT_ENGINE: &str = "its container ended while the engine or the node was down";
-pub(crate) const ENDED_WITHOUT_RECORD: &str = "its node has lost track of it, as after a reboot";
-
-impl TaskStatus {
-    /// Whether the program has run to its end. An embedder's executor may also report `Complete` for an exit at a stop signal.
-    pub(crate) fn has_finished(&self) -> bool {
-        self.state == TaskState::Complete && self.message.split(';').next() == Some(FINISHED)
+impl DetailedStatus {
+    pub fn new(status: TaskStatus, cause: Option<TaskCause>) -> Self {
+        Self { status, details: TaskDetails { cause, ..TaskDetails::default() } }
     }
 
-    pub(crate) fn was_assigned(&self) -> bool {
-        self.state >= TaskState::Assigned && self.message != NEVER_STARTED
+    /// With short and printable texts. Tasks choose them, and they are stored on every manager and shown on terminals.
+    pub fn bounded(mut self) -> Self {
+        let Self { status, details: TaskDetails { notes, pull, .. } } = &mut self;
+        if status.state != TaskState::Running || !status.error.is_empty() {
+            notes.warnings = String::new();
+        }
+        let container_id = status.container.iter_mut().map(|container| &mut container.container_id);
+        for text in [&mut status.message, &mut status.error, &mut notes.warnings].into_iter().chain(container_id) {
+            *text = printable(text.trim(), MAX_TEXT_CHARS);
+        }
+        if let Some((_, PullState::Pulling(text) | PullState::Failed(text))) = pull {
+            *text = printable(text.trim(), MAX_PULL_CHARS);
+        }
+        notes.digests.truncate(image::MAX_NOTED);
+        notes.digests.iter_mut().for_each(|digest| *digest = printable(digest, image::NOTED_CHARS));
+        status.ports.iter_mut().for_each(|port| port.name.clear());
+        self
     }
 
-    /// Whether nobody saw how the task ended. One crash ends all tasks of a node in this way.
-    pub(crate) fn ended_unobserved(&self) -> bool {
-        [ENDED_WITHOUT_SHIM, ENDED_WITHOUT_ENGINE, ENDED_WITHOUT_RECORD].iter().any(|it| self.error.starts_with(it))
+    /// The edit that makes it the status of `task`, in a swarm at this feature level.
+    pub fn into_edit(self, task: &Task, level: u32) -> TaskEdit {
+        let finishes_job = task.job_iteration.is_some()
+            && (self.status.state, self.details.cause) == (TaskState::Complete, Some(TaskCause::Finished));
+        let (details, status) = (self.json(), Box::new(self.status));
+        match level >= LEVEL && (finishes_job || details.is_some()) {
+            true => TaskEdit::SetDetailedStatus { status, details, finishes_job },
+            false => TaskEdit::SetStatus(status),
+        }
     }
 
-    /// Whether the task's node ended it, and not its own program.
-    pub(crate) fn was_lost_with_node(&self) -> bool {
-        self.state == TaskState::Failed && self.error.starts_with(ENDED_BY_REBOOT) || self.was_stopped_for_shutdown()
+    /// `None` for a status of an uneventful life whose words give exactly these details. A swarm may have a million of those,
+    /// and a task's first label takes more than 500 bytes.
+    fn json(&self) -> Option<String> {
+        let is_uneventful = self.details.pull.is_none()
+            && matches!(self.details.cause, None | Some(TaskCause::Pulling | TaskCause::Waiting | TaskCause::Finished));
+        let is_implied = is_uneventful && sentences::read(&self.status) == self.details;
+        (!is_implied).then(|| extensible::encode(&self.details))
+    }
+}
+
+/// For a status that comes without details.
+impl From<TaskStatus> for DetailedStatus {
+    fn from(status: TaskStatus) -> Self {
+        Self { details: sentences::read(&status), status }
+    }
+}
+
+/// The details of a status are the `message` of the next entry, whose id no task has. Leaders of every release skip a task that
+/// they do not know, so a node need not know which release leads behind its manager.
+impl StatusBatch {
+    pub fn of(task: ObjectId, report: DetailedStatus) -> Self {
+        let details = report.json().map(|message| (NO_TASK, TaskStatus { message, ..TaskStatus::default() }));
+        Self([(task, report.status)].into_iter().chain(details).collect())
     }
 
-    pub(crate) fn was_stopped_for_shutdown(&self) -> bool {
-        self.state == TaskState::Shutdown && self.message == STOPPED_FOR_SHUTDOWN
-    }
-
-    /// The settings of a running task that have no effect on its node, such as `limits are not enforced`.
-    pub(crate) fn warnings(&self) -> Option<&str> {
-        super::pull::without_note(&self.message)
-            .strip_prefix("started; ")
-            .filter(|_| self.state == TaskState::Running)
-            .and_then(super::image::without_note)
-    }
-
-    /// Whether the node has said that the task's memory limit has no effect. The shim names controllers, and Docker's executor flags.
-    pub(crate) fn is_memory_unlimited(&self) -> bool {
-        let lists = self.message.split(NOT_ENFORCED).skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
-        lists.flat_map(|list| list.split(", ")).any(|limit| ["memory", "limit-memory"].contains(&limit))
-    }
-
-    pub(crate) fn was_unhealthy(&self) -> bool {
-        self.error.starts_with("unhealthy")
-    }
-
-    pub(crate) fn was_out_of_memory(&self) -> bool {
-        self.state == TaskState::Failed && self.error.starts_with(OUT_OF_MEMORY)
+    pub fn into_statuses(self) -> impl Iterator<Item = (ObjectId, DetailedStatus)> {
+        let mut entries = self.0.into_iter().peekable();
+        std::iter::from_fn(move || {
+            let (task, status) = entries.next()?;
+            Some(match entries.next_if(|(id, _)| *id == NO_TASK) {
+                Some((_, json)) => (task, DetailedStatus { status, details: extensible::decode(&json.message) }),
+                None => (task, status.into()),
+            })
+        })
     }
 }
 
 impl Task {
+    pub(crate) fn details(&self) -> TaskDetails {
+        self.stored_details().unwrap_or_else(|| sentences::read(&self.status))
+    }
+
+    pub(crate) fn cause(&self) -> Option<TaskCause> {
+        self.stored_details().map_or_else(|| sentences::read_cause(&self.status), |details| details.cause)
+    }
+
+    pub(crate) fn was_assigned(&self) -> bool {
+        self.status.state >= TaskState::Assigned && !self.is(TaskState::Shutdown, TaskCause::NeverAssigned)
+    }
+
+    pub(crate) fn needs_stop_first(&self) -> bool {
+        self.is(TaskState::Pending, TaskCause::NeedsStopFirst)
+    }
+
+    /// Whether the task's node ended it, and not its own program.
+    pub(crate) fn was_lost_with_node(&self) -> bool {
+        self.is(TaskState::Failed, TaskCause::Reboot) || self.was_stopped_for_shutdown()
+    }
+
+    pub(crate) fn was_stopped_for_shutdown(&self) -> bool {
+        self.is(TaskState::Shutdown, TaskCause::NodeShutdown)
+    }
+
+    pub(crate) fn was_out_of_memory(&self) -> bool {
+        self.is(TaskState::Failed, TaskCause::OutOfMemory)
+    }
+
+    /// The task with other records of the orchestrator. Its details stay.
+    pub(crate) fn with_labels(&self, mut labels: BTreeMap<String, String>) -> Self {
+        let mut task = self.clone();
+        labels.extend(task.annotations.labels.remove_entry(LABEL));
+        task.annotations.labels = labels;
+        task
+    }
+
+    /// The task with another status, and with the JSON of that status's details.
+    pub(super) fn with_status(&self, status: TaskStatus, details: Option<String>) -> Self {
+        let mut task = Self { status, ..self.clone() };
+        let labels = &mut task.annotations.labels;
+        if labels.remove(LABEL).is_some() && labels.is_empty() {
+            // An emptied map keeps its memory.
+            *labels = BTreeMap::new();
+        }
+        labels.extend(details.map(|json| (LABEL.to_owned(), json)));
+        task
+    }
+
+    /// Compares the state first, so that most tasks are not decoded.
+    fn is(&self, state: TaskState, cause: TaskCause) -> bool {
+        self.status.state == state && self.cause() == Some(cause)
+    }
+
+    fn stored_details(&self) -> Option<TaskDetails> {
+        self.annotations.labels.get(LABEL).map(|json| extensible::decode(json))
+    }
+
     /// Whether it has finished the slot of a job in this iteration.
     pub(crate) fn completes(&self, iteration: Option<u64>) -> bool {
         iteration.is_some() && self.job_iteration == iteration && self.status.state == TaskState::Complete
@@ -84,21 +165,32 @@ impl Task {
     }
 }
 
-/// A status whose texts are short and printable. Tasks choose them, and they are stored on every manager and shown on terminals.
-pub(crate) fn bounded(mut status: TaskStatus) -> TaskStatus {
-    let container_id = status.container.iter_mut().map(|container| &mut container.container_id);
-    for text in [&mut status.message, &mut status.error].into_iter().chain(container_id) {
-        *text = text.trim().chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_TEXT_CHARS).collect();
-    }
-    status.ports.iter_mut().for_each(|port| port.name.clear());
-    status
-}
-
+/// The feature level of [`TaskEdit::SetDetailedStatus`].
+const LEVEL: u32 = 5;
+const LABEL: &str = "skep.details";
+const NO_TASK: ObjectId = ObjectId(0);
+const MAX_PULL_CHARS: usize = 450;
 const MAX_TEXT_CHARS: usize = 1000;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::types::Revision;
+    use crate::base::types::workload::details::Notes;
+
+    fn status(state: TaskState, message: &str, error: &str) -> TaskStatus {
+        TaskStatus { state, message: message.to_owned(), error: error.to_owned(), ..TaskStatus::default() }
+    }
+
+    /// The task after its node has sent this report.
+    fn stored(task: &Task, report: DetailedStatus) -> Task {
+        let (_, report) = StatusBatch::of(ObjectId(1), report).into_statuses().next().expect("it has one");
+        report.bounded().into_edit(task, LEVEL).applied_to(task, Timestamp(1)).expect("it is news")
+    }
+
+    fn notes() -> Notes {
+        Notes { digests: vec!["sha256:0a".to_owned()], warnings: "no limit".to_owned(), is_memory_unlimited: true }
+    }
 
     #[test]
     fn the_age_of_a_state_does_not_depend_on_a_wrong_clock_of_the_node() {
@@ -112,11 +204,63 @@ mod tests {
     }
 
     #[test]
-    fn a_memory_limit_holds_unless_the_node_names_it() {
-        let check =
-            |message: &str| TaskStatus { message: message.to_owned(), ..TaskStatus::default() }.is_memory_unlimited();
-        assert!(check("started; limits are not enforced (memory, pids): no cgroup file system is mounted"));
-        assert!(check("started; limits are not enforced (limit-cpu, limit-memory): the engine dropped them"));
-        assert!(!check("started") && !check("started; limits are not enforced (memory-swap): no memory"));
+    fn details_reach_the_store_whatever_the_words_say() {
+        let pull = Some((Revision(3), PullState::Failed("no".to_owned())));
+        for (status, details) in [
+            (status(TaskState::Running, "up", ""), TaskDetails { notes: notes(), ..TaskDetails::default() }),
+            (status(TaskState::Running, "up", ""), TaskDetails { pull, ..TaskDetails::default() }),
+            (
+                status(TaskState::Complete, "done", ""),
+                TaskDetails { cause: Some(TaskCause::Finished), ..TaskDetails::default() },
+            ),
+            (status(TaskState::Failed, "failed", &sentences::ended_by_reboot().error), TaskDetails::default()),
+        ] {
+            let task = stored(&Task::default(), DetailedStatus { status: status.clone(), details: details.clone() });
+            assert_eq!((task.details(), task.cause()), (details.clone(), details.cause));
+            assert_eq!(TaskStatus { applied_at: None, ..task.status }, status);
+        }
+    }
+
+    #[test]
+    fn details_outlive_new_records_but_not_the_next_status_of_a_downgraded_node() {
+        let unhealthy = DetailedStatus::new(status(TaskState::Running, "stopping", "ill"), Some(TaskCause::Unhealthy));
+        let apply = |task: &Task, edit: TaskEdit| edit.applied_to(task, Timestamp(2)).expect("it is news");
+        let records = BTreeMap::from([("skep.sequence".to_owned(), "1".to_owned())]);
+        let task = apply(&stored(&Task::default(), unhealthy), TaskEdit::SetLabels(records.clone()));
+        assert_eq!(task.cause(), Some(TaskCause::Unhealthy));
+        let task = stored(&task, status(TaskState::Failed, "failed", "non-zero exit (1)").into());
+        assert_eq!((task.cause(), task.annotations.labels), (None, records));
+    }
+
+    #[test]
+    fn an_uneventful_task_gets_no_label() {
+        for (state, message) in [
+            (TaskState::Preparing, "pulling a"),
+            (TaskState::Running, "started; image sha256:0a; no limit"),
+            (TaskState::Complete, "finished; no limit"),
+        ] {
+            let task = stored(&Task::default(), status(state, message, "").into());
+            assert!(task.details() != TaskDetails::default() && task.annotations.labels.is_empty(), "{message}");
+        }
+    }
+
+    #[test]
+    fn details_of_a_newer_release_hide_no_others() {
+        let json = r#"{"cause":"evicted","future":1,"pull":[3,"paused"],"notes":{"is_memory_unlimited":true}}"#;
+        let details = Task::default().with_status(TaskStatus::default(), Some(json.to_owned())).details();
+        assert_eq!(
+            (details.cause, details.pull, details.notes.is_memory_unlimited),
+            (Some(TaskCause::Unknown), None, true)
+        );
+    }
+
+    #[test]
+    fn the_texts_of_details_are_short_and_printable() {
+        let text = "\x1b[2Jx".repeat(1000);
+        let notes = Notes { digests: vec![text.clone(); 200], warnings: text.clone(), ..notes() };
+        let details = TaskDetails { cause: None, notes, pull: Some((Revision(3), PullState::Failed(text))) };
+        let task = stored(&Task::default(), DetailedStatus { status: status(TaskState::Running, "up", ""), details });
+        let json = &task.annotations.labels[LABEL];
+        assert!(json.len() < 2000 && !json.contains("u001b"), "{json}");
     }
 }

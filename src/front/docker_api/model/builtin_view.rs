@@ -9,8 +9,8 @@ use serde_json::{Map, Value, json};
 use super::engine_view::health_check;
 use crate::base::types::Timestamp;
 use crate::base::types::object::{Mount, MountKind};
+use crate::base::types::workload::details::TaskCause;
 use crate::base::types::workload::image;
-use crate::base::types::workload::status::OUT_OF_MEMORY;
 use crate::worker::container::Container;
 use crate::worker::executor::container::{Binding, protocol_name};
 use crate::worker::network::overlay::mac;
@@ -162,7 +162,7 @@ fn inspected_state(container: &Container) -> Value {
         "Paused": false,
         "Restarting": false,
         "Dead": false,
-        "OOMKilled": status.error.contains(OUT_OF_MEMORY),
+        "OOMKilled": status.cause() == Some(TaskCause::OutOfMemory),
         "Pid": status.process.as_ref().map_or(0, |it| it.pid),
         "ExitCode": exit_code(container),
         "Error": "",

@@ -11,6 +11,7 @@ use std::fmt;
 use crate::base::types::Selector;
 use crate::base::types::object::{NodeState, Service, Task, TaskState, UpdateState};
 use crate::base::types::workload::Convergence;
+use crate::base::types::workload::details::TaskCause;
 use crate::consensus::store::State;
 use crate::manager::allocator::{networks, port_name};
 use crate::manager::orchestrator::progress::{self, Holdup};
@@ -94,7 +95,7 @@ fn of_tasks(state: &State, now_ms: u64, service: &Service) -> Vec<Cause> {
             Holdup::Failed(_) => Cause::GivenUp(Ending::of(task)),
             _ if node.is_some_and(|node| node.status.state == NodeState::Down) => Cause::NodeDown,
             _ if task.status.state.is_terminal() => restarted(task),
-            _ if task.status.was_unhealthy() => Cause::Unhealthy,
+            _ if task.cause() == Some(TaskCause::Unhealthy) => Cause::Unhealthy,
             _ if task.status.state == TaskState::Running || !task.is_wanted() => Cause::Leaving,
             _ if task.desired_state == TaskState::Ready && Record::of(task).restarts.count > 0 => restarted(task),
             _ => Cause::InState(task.status.state),
@@ -116,12 +117,13 @@ fn obstacles(state: &State, loads: &Loads, task: &Task) -> Vec<Cause> {
 }
 
 impl Ending {
-    fn of(Task { status, .. }: &Task) -> Self {
+    fn of(task: &Task) -> Self {
+        let (status, cause) = (&task.status, task.cause());
         let code = status.container.as_ref().map(|it| it.exit_code).filter(|code| *code > 0);
         match status.state {
-            _ if status.was_lost_with_node() || status.ended_unobserved() => Self::Lost,
-            _ if status.was_unhealthy() => Self::Unhealthy,
-            _ if status.was_out_of_memory() => Self::OutOfMemory,
+            _ if task.was_lost_with_node() || cause == Some(TaskCause::Unobserved) => Self::Lost,
+            _ if cause == Some(TaskCause::Unhealthy) => Self::Unhealthy,
+            _ if task.was_out_of_memory() => Self::OutOfMemory,
             TaskState::Complete => Self::Exited(0),
             TaskState::Failed => code.map_or(Self::Failed, Self::Exited),
             TaskState::Rejected => Self::Rejected,

@@ -13,7 +13,7 @@ use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
 use crate::manager::allocator::{TaskPorts, links, networks, port_name};
 use crate::manager::orchestrator::progress::{self, CrashLoop, Holdup};
-use crate::manager::scheduler::{self, Loads, NEEDS_STOP_FIRST, Needs, Obstacle};
+use crate::manager::scheduler::{self, Loads, Needs, Obstacle};
 use crate::manager::{encryption, volumes};
 
 pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanation {
@@ -98,7 +98,7 @@ impl<'a> Explainer<'a> {
 
     fn add_holdup(&mut self, task: &Task, holdup: Holdup) {
         let text = match holdup {
-            Holdup::Unplaced if task.status.message == NEEDS_STOP_FIRST => format!("is {NEEDS_STOP_FIRST}"),
+            Holdup::Unplaced if task.needs_stop_first() => format!("is {}", task.status.message),
             Holdup::Unplaced => self.placement(task),
             Holdup::Waiting(text) | Holdup::Failed(text) | Holdup::Leaving(text) => text,
         };
@@ -124,7 +124,8 @@ impl<'a> Explainer<'a> {
     }
 
     fn add_warnings(&mut self, task: &Task) {
-        if let Some(warnings) = task.status.warnings() {
+        let warnings = task.details().notes.warnings;
+        if !warnings.is_empty() {
             self.add(Some(task), format!("runs, but {warnings}"));
         }
         if let Some(left) = volumes::left_behind(self.state, task) {

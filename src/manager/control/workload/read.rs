@@ -136,7 +136,7 @@ pub(crate) fn running(state: &State, task: &Task) -> Option<RunningTask> {
         service: task.service_annotations.name.clone(),
         node_id: node.id,
         node: node.description.hostname.clone(),
-        memory_limit_bytes: limit.filter(|bytes| *bytes > 0 && !task.status.is_memory_unlimited()),
+        memory_limit_bytes: limit.filter(|bytes| *bytes > 0 && !task.details().notes.is_memory_unlimited),
         restarts: Record::of(task).restarts.count,
     })
 }

@@ -279,9 +279,7 @@ fn mark_to_move(state: &State, service: &Service, tasks: &[ObjectId]) -> Vec<Ope
     let tasks = tasks.iter().filter_map(|id| state.task(*id));
     let marked =
         tasks.filter(|task| is_movable && task.service_id == Some(service.id) && task.is_wanted()).map(|task| {
-            let mut task = task.clone();
-            task.annotations.labels = Record { must_move: true, ..Record::of(&task) }.labels();
-            Operation::Update(task.into())
+            Operation::Update(task.with_labels(Record { must_move: true, ..Record::of(task) }.labels()).into())
         });
     let exists =
         Operation::Require { kind: Kind::Service, id: service.id, expect: crate::base::types::Expect::Present };

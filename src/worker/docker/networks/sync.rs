@@ -16,6 +16,7 @@ use super::{Member, mtu};
 use crate::base::sys::mutex::lock;
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::workload::details::TaskCause;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::docker::engine::{Engine, EngineError};
@@ -171,8 +172,9 @@ impl Shared {
             return Err(Obstacle::Reject(format!("overlay networks need Docker, and the node has {}", engine.name)));
         }
         let overlays = lock(&self.state).overlays_of(member, self.node);
-        let overlays =
-            overlays.ok_or_else(|| Obstacle::Wait("waiting for the addresses of its networks".to_owned()))?;
+        let overlays = overlays.ok_or_else(|| {
+            Obstacle::Wait(TaskCause::Waiting, "waiting for the addresses of its networks".to_owned())
+        })?;
         let has_gateway = member.publishes_ports || overlays.iter().any(|(overlay, _)| !overlay.internal);
         let for_gateway = overlays.first().map(|(overlay, _)| overlay).filter(|_| has_gateway);
         let _turn = lock(&self.engine_turn);
@@ -254,7 +256,10 @@ impl Shared {
         for bridge in found.iter().filter(|bridge| bridge.overlaps(subnet)) {
             if lock(&self.state).has_members(bridge) {
                 let whose = if bridge.name == name { "earlier tasks on" } else { "tasks of a removed network in" };
-                return Err(Obstacle::Wait(format!("waiting for {whose} the subnet {subnet} to stop")));
+                return Err(Obstacle::Wait(
+                    TaskCause::Waiting,
+                    format!("waiting for {whose} the subnet {subnet} to stop"),
+                ));
             }
             self.remove(engine, bridge)?;
         }

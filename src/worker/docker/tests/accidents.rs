@@ -8,7 +8,7 @@ use super::{Fixture, launch, name};
 use crate::base::sys::time::{monotonic, wall_ms};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{ContainerSpec, HealthConfig, TaskState};
-use crate::base::types::workload::status::ENDED_BY_REBOOT;
+use crate::base::types::workload::legacy::sentences::ended_by_reboot;
 use crate::worker::docker::has_records;
 use crate::worker::docker::record::Record;
 use crate::worker::executor::Executor as _;
@@ -54,7 +54,7 @@ fn a_reboot_ends_all_tasks_before_the_engine_answers_and_whatever_it_says() {
             state.exit(&name(1), 0);
         });
     });
-    (1..=3).for_each(|number| assert_eq!(it.reach(number, TaskState::Failed), ENDED_BY_REBOOT));
+    (1..=3).for_each(|number| assert_eq!(it.reach(number, TaskState::Failed), ended_by_reboot().error));
     it.reach(4, TaskState::Shutdown);
     let reported = it.statuses.clone();
     it.begin_restart(|_| {});
@@ -83,10 +83,10 @@ fn a_record_without_a_boot_id_is_ended_only_if_it_is_old_and_its_container_is_go
             state.exit(&name(3), 0);
         });
     });
-    assert_eq!(it.reach(1, TaskState::Failed), ENDED_BY_REBOOT);
+    assert_eq!(it.reach(1, TaskState::Failed), ended_by_reboot().error);
     assert_eq!(it.statuses.len(), 1);
     it.engine.change(|state| state.is_down = false);
-    assert_eq!(it.reach(3, TaskState::Failed), ENDED_BY_REBOOT);
+    assert_eq!(it.reach(3, TaskState::Failed), ended_by_reboot().error);
     for number in [2, 4] {
         it.until(|it| it.saved(number)["record"]["boot_id"] == crate::worker::linux::procfs::boot_id());
         it.engine.change(|state| state.exit(&name(number), 0));

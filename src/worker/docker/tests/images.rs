@@ -30,5 +30,6 @@ fn a_task_warns_of_a_failed_pull_unless_its_image_was_built_on_the_node() {
     it.engine.change(|state| state.repo_digests = vec!["localhost/box@sha256:0123456789abcdef"]);
     it.run(3);
     let warning = "its image is the node's own copy, because the pull failed: denied";
-    assert_eq!([1, 2, 3].map(|number| it.statuses[&ObjectId(number)].warnings()), [None, Some(warning), None]);
+    let warnings = [1, 2, 3].map(|number| sentences::read(&it.statuses[&ObjectId(number)]).notes.warnings);
+    assert_eq!(warnings, ["", warning, ""]);
 }

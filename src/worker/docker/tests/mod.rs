@@ -21,6 +21,8 @@ use super::{Discovery, DockerExecutor, has_records, remove_containers};
 use crate::base::sys::time::monotonic;
 use crate::base::sys::wake::Wake;
 use crate::base::types::object::{ContainerSpec, Runtime, Task, TaskState, TaskStatus};
+use crate::base::types::workload::legacy::sentences;
+use crate::base::types::workload::status::DetailedStatus;
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::choice;
 use crate::worker::executor::container::TASK_ID_LABEL;
@@ -108,7 +110,13 @@ impl Fixture {
         loop {
             let reports = self.reporter.take();
             self.is_ready = reports.readiness.map(|readiness| readiness.is_ok()).or(self.is_ready);
-            self.statuses.extend(reports.statuses);
+            for (id, reported) in reports.statuses {
+                let DetailedStatus { status, details } = reported.clone().bounded();
+                if status.state >= TaskState::Running {
+                    assert_eq!(details, sentences::read(&status), "older managers must read the same in {status:?}");
+                }
+                self.statuses.insert(id, reported.status);
+            }
             self.permits += reports.prepared.len();
             reports.prepared.iter().for_each(|task| self.reporter.permit(*task, uptime() + self.lease));
             if condition(self) {

@@ -13,6 +13,8 @@ use mio::Token;
 use super::{ADOPTION_POLL, Adoption, Context, Phase, Task, descriptors};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::object::TaskState;
+use crate::base::types::workload::details::TaskCause;
+use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::process::signal_number;
 use crate::worker::executor::health::HealthCheck;
 use crate::worker::executor::spec::DEFAULT_PATH;
@@ -76,8 +78,9 @@ impl Task {
         (record.cgroup, cgroup_path) = Cgroup::of_container(self.id);
         record.save(&self.dir).and_then(|()| record.reserve_space(&self.dir)).map_err(unwritable)?;
 
-        let warnings = spec.warnings.iter().cloned().chain(Cgroup::limit(&cgroup_path, &plan.description.limits));
-        record.limits_warning = Vec::from_iter(warnings).join("; ");
+        let mut notes = spec.notes.clone().unwrap_or_else(|| sentences::read_notes(&spec.warnings.join("; ")));
+        Cgroup::limit(&cgroup_path, &plan.description.limits, &mut notes);
+        record.set_notes(notes);
         record.set_state(TaskState::Starting, "starting", String::new());
         let slot = Slot::open(&self.dir, Role::Main).map_err(unwritable)?;
         let streams;
@@ -114,7 +117,7 @@ impl Task {
             self.phase = Phase::Launching { launcher, kill_at: now + ADOPTION_POLL };
         } else if let Some(message) = Bundle(&self.dir).waiting().filter(|it| it != self.record.message()) {
             // Not saved: the next shim reads the file again.
-            self.record.set_state(TaskState::Starting, &message, String::new());
+            self.record.set_state(TaskState::Starting, &message, TaskCause::Waiting);
         }
     }
 

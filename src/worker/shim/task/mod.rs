@@ -18,6 +18,8 @@ use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{ContainerStatus, Protocol, PublishMode, TaskState};
+use crate::base::types::workload::details::TaskCause;
+use crate::base::types::workload::legacy::sentences::STARTED;
 use crate::worker::executor::health::{Health, HealthCheck, WAITING_FOR_HEALTH};
 use crate::worker::executor::stop::{SHORTEST_DRAIN, drain_limit, drain_pause};
 use crate::worker::linux::budget::{Claim, Pool};
@@ -172,8 +174,8 @@ impl Task {
         self.record.status.process =
             Some(ContainerStatus { pid, container_id: self.record.container_id(), exit_code: 0 });
         match self.record.health_check {
-            Some(_) => self.record.set_state(TaskState::Starting, WAITING_FOR_HEALTH, String::new()),
-            None => self.record.set_state(TaskState::Running, "started", String::new()),
+            Some(_) => self.record.set_state(TaskState::Starting, WAITING_FOR_HEALTH, TaskCause::Waiting),
+            None => self.record.set_state(TaskState::Running, STARTED, String::new()),
         }
     }
 
@@ -563,7 +565,7 @@ impl Task {
             health.next_probe = health.next_probe.max(earliest);
             // Not saved: the next shim probes again.
             if let Some(message) = health.starting_message(now, self.record.message(), &error) {
-                self.record.set_state(TaskState::Starting, &message, String::new());
+                self.record.set_state(TaskState::Starting, &message, TaskCause::Waiting);
             }
             self.probe_error = error;
             return;
@@ -571,7 +573,7 @@ impl Task {
         health.on_success(check, now);
         health.next_probe = health.next_probe.max(earliest);
         if self.record.status.state == TaskState::Starting {
-            self.record.set_state(TaskState::Running, "started", String::new());
+            self.record.set_state(TaskState::Running, STARTED, String::new());
             self.save();
         }
     }

@@ -11,6 +11,7 @@ use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{ContainerStatus, TaskState};
+use crate::base::types::workload::details::TaskCause;
 use crate::worker::linux::budget::Claim;
 use crate::worker::linux::directories::Directories;
 use crate::worker::linux::pid_file::{self, Role};
@@ -60,7 +61,7 @@ impl Task {
             self.record.set_state(
                 TaskState::Starting,
                 "waiting for its working directory or its program",
-                String::new(),
+                TaskCause::Waiting,
             );
         }
         let Some((pid, outcome)) = self.spawning.as_mut().and_then(|it| Some((it.pid, it.outcome()?))) else { return };

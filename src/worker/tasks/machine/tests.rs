@@ -177,7 +177,7 @@ fn a_removed_task_stays_only_while_it_has_ended_and_is_followed() {
     // The follower reads at these times, and has caught up at the last one. Returns when the task is removed.
     let check = |state, reads_ms: &[u64]| {
         let mut machine = ready_machine();
-        let statuses = [(TASK, TaskStatus { state, ..TaskStatus::default() })].into();
+        let statuses = [(TASK, TaskStatus { state, ..TaskStatus::default() }.into())].into();
         machine.reports(0, Reports { statuses, ..Reports::default() });
         assert_eq!(machine.assignment(Assignment::TaskRemoved(TASK)), Ok(()));
         (0..100_000).step_by(100).find(|ms| {
@@ -215,7 +215,7 @@ fn a_prepared_task_needs_a_new_lease_and_gets_no_permit_if_it_was_withdrawn() {
 fn a_task_that_its_executor_has_forgotten_is_started_again_only_if_it_was_still_waiting() {
     let forget = |state| {
         let mut machine = ready_machine();
-        let statuses = [(TASK, TaskStatus { state, ..TaskStatus::default() })].into();
+        let statuses = [(TASK, TaskStatus { state, ..TaskStatus::default() }.into())].into();
         machine.reports(0, Reports { statuses, ..Reports::default() });
         set_ready(&mut machine);
         machine

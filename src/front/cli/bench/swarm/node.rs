@@ -162,7 +162,7 @@ impl SimulatedNode {
 
     fn report(&mut self, id: ObjectId, state: TaskState) {
         let (timestamp, message) = (Timestamp(wall_ms()), state.name().to_owned());
-        let statuses = [(id, TaskStatus { timestamp, state, message, ..TaskStatus::default() })].into();
+        let statuses = [(id, TaskStatus { timestamp, state, message, ..TaskStatus::default() }.into())].into();
         self.machine.reports(0, Reports { statuses, ..Reports::default() });
     }
 }

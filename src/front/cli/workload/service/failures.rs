@@ -131,7 +131,7 @@ fn is_own_failure(service: &Service, after: Revision, task: &Task) -> bool {
     task.meta.version > after
         && (task.spec_version == service.spec_version || task.spec == service.spec.task)
         && task.desired_state != TaskState::Remove
-        && !task.status.was_lost_with_node()
+        && !task.was_lost_with_node()
 }
 
 /// Whether a reason only names the step that a start has reached. A slow machine takes seconds for each.
@@ -157,7 +157,7 @@ const MAX_WARNINGS: usize = 10;
 mod tests {
     use super::*;
     use crate::base::types::object::TaskStatus;
-    use crate::base::types::workload::status::ENDED_BY_REBOOT;
+    use crate::base::types::workload::legacy::sentences;
 
     #[test]
     fn a_slow_start_is_no_warning_unless_the_reason_names_a_cause() {
@@ -180,6 +180,6 @@ mod tests {
         assert!(!is_own(|task| (task.spec_version, task.spec.force_update) = (Some(Revision(2)), 1)));
         assert!(!is_own(|task| task.meta.version = Revision(10)));
         assert!(!is_own(|task| task.desired_state = TaskState::Remove));
-        assert!(!is_own(|task| task.status.error = ENDED_BY_REBOOT.to_owned()));
+        assert!(!is_own(|task| task.status.error = sentences::ended_by_reboot().error));
     }
 }
