@@ -275,7 +275,14 @@ impl Process {
         self.has_finished = state == TaskState::Complete && !self.is_stopping;
         let has_degraded = state == TaskState::Running && self.status.state == state;
         let error = if state >= TaskState::Failed || has_degraded { "it is broken" } else { "" }.to_owned();
-        let message = if self.has_finished { sentences::FINISHED } else { "" }.to_owned();
+        let message = if self.has_finished {
+            sentences::FINISHED
+        } else if state == TaskState::Starting {
+            state.name()
+        } else {
+            ""
+        }
+        .to_owned();
         self.cause = self.has_finished.then_some(TaskCause::Finished);
         self.status =
             TaskStatus { timestamp: Timestamp(now_ms), state, message, error, ports, ..TaskStatus::default() };

@@ -290,6 +290,16 @@ pub struct Reason {
     pub text: String,
 }
 
+/// What a [`Reason`] means to someone who waits for the service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ReasonKind {
+    /// It only names the step that a start has reached. A slow machine takes seconds for each.
+    Step,
+    /// A pull takes its time, and is no fault.
+    Pull,
+    Obstacle,
+}
+
 /// A task that a rebalance replaces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -7,7 +7,8 @@ use super::update;
 use super::view::{Entry, Slot, SlotKey, View};
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::{Service, ServiceMode, Task, TaskState, UpdateState};
-use crate::base::types::workload::{Convergence, ServiceSummary};
+use crate::base::types::workload::details::TaskCause;
+use crate::base::types::workload::{Convergence, ReasonKind, ServiceSummary};
 use crate::consensus::store::State;
 use crate::manager::{scheduler, volumes};
 
@@ -17,7 +18,7 @@ pub enum Holdup {
     /// The scheduler has found no node for the task.
     Unplaced,
     /// The swarm is working on it.
-    Waiting(String),
+    Waiting(ReasonKind, String),
     /// The swarm has given up.
     Failed(String),
     /// The task runs, and is to be replaced or to stop.
@@ -166,7 +167,7 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
     let (task, status) = (entry.task, &entry.task.status);
     let ago = |at_ms: u64| short_duration(view.now_ms.saturating_sub(at_ms));
     let predecessor = slot.entries.iter().rev().find(|earlier| earlier.record.sequence < entry.record.sequence);
-    Holdup::Waiting(match view.node_of(task) {
+    let text = match view.node_of(task) {
         Some(node) if view.awaits_node(task) => {
             let end = match volumes::claims(view.state, task).first() {
                 Some(claim) => format!("its volume {} is pinned there", claim.name),
@@ -182,7 +183,9 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
             _ if slot.entries.iter().any(|it| view.is_stopping(it.task)) => {
                 "waits for the task before it to stop".to_owned()
             }
-            _ if entry.record.delay_ms == 0 => "is about to start".to_owned(),
+            _ if entry.record.delay_ms == 0 => {
+                return Holdup::Waiting(ReasonKind::Step, "is about to start".to_owned());
+            }
             Some(last) => format!("waits for its restart delay; the task before it {}", ending(view, last.task)),
             None => "waits for its restart delay".to_owned(),
         },
@@ -197,14 +200,21 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
         node => {
             let node = node.map_or("its node", |node| &node.description.hostname);
             // The message names any other cause, such as a pull or a health check.
-            let servers = if status.state > TaskState::Assigned && task.cause().is_none() {
+            let cause = task.cause();
+            let servers = if status.state > TaskState::Assigned && cause.is_none() {
                 servers_if_slow(view, task)
             } else {
                 String::new()
             };
-            format!("is {} on {node}: {}{servers}", status.state.name(), status.message)
+            let kind = match cause {
+                None if servers.is_empty() => ReasonKind::Step,
+                Some(TaskCause::Pulling) => ReasonKind::Pull,
+                _ => ReasonKind::Obstacle,
+            };
+            return Holdup::Waiting(kind, format!("is {} on {node}: {}{servers}", status.state.name(), status.message));
         }
-    })
+    };
+    Holdup::Waiting(ReasonKind::Obstacle, text)
 }
 
 /// Names the file servers of a task whose start or stop makes no progress.
@@ -246,7 +256,7 @@ fn trouble(slot: &Slot<'_>, task: &Task, holdup: Holdup) -> String {
         _ if task.status.state <= TaskState::Assigned && !task.status.error.is_empty() => {
             format!("{name}: {}", task.status.error)
         }
-        (Holdup::Waiting(_) | Holdup::Unplaced, Some(failed)) if failed.spec_version == task.spec_version => {
+        (Holdup::Waiting(..) | Holdup::Unplaced, Some(failed)) if failed.spec_version == task.spec_version => {
             format!("{name}: {}", failed.status.error)
         }
         _ => String::new(),

@@ -1,6 +1,8 @@
 //! At feature level 5, no decision depends on the words of a task's status.
 
 use super::*;
+use crate::base::types::workload::ReasonKind;
+use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
 use crate::simulation::node::Dialect;
 
 /// `story` says whether the swarm has understood its nodes. The swarm fails only if it has neither details nor the old words.
@@ -67,5 +69,15 @@ fn a_task_that_runs_out_of_memory_is_logged() {
         world.run(200);
         let failed = world.tasks("a").into_iter().find(|task| task.status.state == TaskState::Failed).unwrap();
         world.log.lock().unwrap().iter().any(|line| line.ends_with(&format!(" was {}", failed.status.error)))
+    });
+}
+
+#[test]
+fn a_slow_start_is_no_obstacle() {
+    check(|world| {
+        world.create(&Spec::replicated("a", 1).runs(Program::Healthy { after_ms: 4000 }));
+        world.run(2000);
+        let answer = world.read(&WorkloadRead::Reasons("a".to_owned()));
+        matches!(answer, Ok(WorkloadAnswer::Reasons(reasons)) if matches!(reasons[..], [(ReasonKind::Step, _)]))
     });
 }

@@ -10,10 +10,13 @@ use crate::base::codec::envelope;
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::{Call, Filter};
 use crate::base::types::object::{Sensitive, ServiceSpec};
+use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::wire::{
     Page, WorkloadAnswer, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
-use crate::base::types::workload::{Convergence, Explanation, ServiceSummary, TaskFilter, TaskMove, TaskSummary};
+use crate::base::types::workload::{
+    Convergence, Explanation, Reason, ReasonKind, ServiceSummary, TaskFilter, TaskMove, TaskSummary,
+};
 use crate::base::types::{ObjectId, Revision};
 
 impl Client {
@@ -131,6 +134,22 @@ impl Client {
         self.explain(WorkloadRead::ExplainService(service.to_owned()), stale, timeout)
     }
 
+    /// The reasons of [`Self::explain_service`] with their kinds, as the connected manager knows them.
+    pub(crate) fn reasons(
+        &mut self,
+        service: &str,
+        timeout: Duration,
+    ) -> Result<Vec<(ReasonKind, Reason)>, ClientError> {
+        if self.hello.feature_level < REASONS_LEVEL {
+            let reasons = self.explain_service(service, true, timeout)?.reasons;
+            return Ok(reasons.into_iter().map(|reason| (sentences::read_reason(&reason.text), reason)).collect());
+        }
+        match self.read_workload(WorkloadRead::Reasons(service.to_owned()), true, timeout)? {
+            WorkloadAnswer::Reasons(reasons) => Ok(reasons),
+            _ => Err(self.unexpected()),
+        }
+    }
+
     /// Why a task is in its state.
     pub fn explain_task(&mut self, task: &str, stale: bool, timeout: Duration) -> Result<Explanation, ClientError> {
         self.explain(WorkloadRead::ExplainTask(task.to_owned()), stale, timeout)
@@ -232,3 +251,6 @@ pub(super) fn all_pages<T>(
 
 /// The minimum timeout of each read in [`Client::wait_for_service`], even just before the deadline.
 const SHORTEST_READ: Duration = Duration::from_secs(1);
+
+/// The feature level of [`WorkloadRead::Reasons`].
+const REASONS_LEVEL: u32 = 5;

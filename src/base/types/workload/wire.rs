@@ -20,7 +20,9 @@ use super::pushed::{ImageSummary, Version};
 use super::stream::TaskUsage;
 use super::tunnel::{self, Encryption};
 use super::volumes::VolumeSummary;
-use super::{Explanation, LogPage, LogPosition, Route, ServiceSummary, TaskFilter, TaskMove, TaskSummary};
+use super::{
+    Explanation, LogPage, LogPosition, Reason, ReasonKind, Route, ServiceSummary, TaskFilter, TaskMove, TaskSummary,
+};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{
     ConfigSpec, Network, NetworkSpec, SecretSpec, Sensitive, ServiceSpec, Task, TaskState, TaskStatus,
@@ -175,6 +177,8 @@ pub(crate) enum WorkloadRead {
     },
     /// Needs a manager of feature level 5.
     Records(RecordRead),
+    /// The reasons of [`Self::ExplainService`] with their kinds. Needs a manager of feature level 5.
+    Reasons(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -194,6 +198,7 @@ pub(crate) enum WorkloadAnswer {
     Volumes(Vec<VolumeSummary>),
     /// Redacted, in JSON.
     Records(Page<Versioned<Sensitive>>),
+    Reasons(Vec<(ReasonKind, Reason)>),
 }
 
 /// What `skep top` and the metrics show of a task besides its usage.
@@ -306,6 +311,8 @@ pub(crate) enum AttachmentProgress {
 }
 
 /// The statuses of a node's own tasks. The node repeats a status until its assignments show it.
+///
+/// Some entries hold details: use [`Self::of`] and [`Self::into_statuses`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StatusBatch(pub Vec<(ObjectId, TaskStatus)>);
 

@@ -8,7 +8,7 @@ use crate::base::types::duration::short_duration;
 use crate::base::types::object::{NodeState, PublishMode, Service, Task, TaskState};
 use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::{Convergence, DOCKER_EXECUTOR, Explanation, Reason};
+use crate::base::types::workload::{Convergence, DOCKER_EXECUTOR, Explanation, Reason, ReasonKind};
 use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
 use crate::manager::allocator::{TaskPorts, links, networks, port_name};
@@ -16,7 +16,19 @@ use crate::manager::orchestrator::progress::{self, CrashLoop, Holdup};
 use crate::manager::scheduler::{self, Loads, Needs, Obstacle};
 use crate::manager::{encryption, volumes};
 
-pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanation {
+/// An [`Explanation`] whose reasons have kinds.
+pub(super) struct Findings {
+    summary: String,
+    pub reasons: Vec<(ReasonKind, Reason)>,
+}
+
+impl From<Findings> for Explanation {
+    fn from(Findings { summary, reasons }: Findings) -> Self {
+        Self { summary, reasons: reasons.into_iter().map(|(_, reason)| reason).collect() }
+    }
+}
+
+pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Findings {
     let (counts, name) = (progress::summary(now_ms, state, service), &service.spec.annotations.name);
     if service.awaits_first_run() {
         return Explainer::new(state, now_ms).finish(format!("{name}: waits for the first time of its schedule"));
@@ -51,7 +63,7 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanat
     explainer.finish(summary)
 }
 
-pub(super) fn task(state: &State, now_ms: u64, task: &Task) -> Explanation {
+pub(super) fn task(state: &State, now_ms: u64, task: &Task) -> Findings {
     let (status, node) = (&task.status, node_name(state, task.node_id));
     let age = short_duration(now_ms.saturating_sub(status.applied_at.unwrap_or(status.timestamp).0));
     let place = if node.is_empty() { node } else { format!(" on {node}") };
@@ -88,7 +100,7 @@ struct Explainer<'a> {
     loads: OnceCell<Loads>,
     /// Caches explanations by spec version and assigned node, because tasks that share both have the same obstacles.
     placements: BTreeMap<(Option<Revision>, Option<NodeId>), String>,
-    reasons: BTreeMap<String, Reason>,
+    reasons: BTreeMap<String, (ReasonKind, Reason)>,
 }
 
 impl<'a> Explainer<'a> {
@@ -100,7 +112,8 @@ impl<'a> Explainer<'a> {
         let text = match holdup {
             Holdup::Unplaced if task.needs_stop_first() => format!("is {}", task.status.message),
             Holdup::Unplaced => self.placement(task),
-            Holdup::Waiting(text) | Holdup::Failed(text) | Holdup::Leaving(text) => text,
+            Holdup::Waiting(kind, text) => return self.add_as(kind, Some(task), text),
+            Holdup::Failed(text) | Holdup::Leaving(text) => text,
         };
         self.add(Some(task), text);
     }
@@ -179,7 +192,12 @@ impl<'a> Explainer<'a> {
     }
 
     fn add(&mut self, task: Option<&Task>, text: String) {
-        let reason = self.reasons.entry(text.clone()).or_insert_with(|| Reason { text, ..Reason::default() });
+        self.add_as(ReasonKind::Obstacle, task, text);
+    }
+
+    fn add_as(&mut self, kind: ReasonKind, task: Option<&Task>, text: String) {
+        let (_, reason) =
+            self.reasons.entry(text.clone()).or_insert_with(|| (kind, Reason { text, ..Reason::default() }));
         reason.count += u64::from(task.is_some());
         if reason.tasks.len() < NAMED_TASKS {
             reason.tasks.extend(task.map(short_name));
@@ -236,11 +254,11 @@ impl<'a> Explainer<'a> {
     }
 
     /// Sorts the reasons: those about the whole service first, then those that affect the most tasks.
-    fn finish(self, summary: String) -> Explanation {
+    fn finish(self, summary: String) -> Findings {
         let mut reasons = Vec::from_iter(self.reasons.into_values());
-        reasons.sort_by_key(|reason| (reason.count > 0, std::cmp::Reverse(reason.count)));
+        reasons.sort_by_key(|(_, reason)| (reason.count > 0, std::cmp::Reverse(reason.count)));
         reasons.truncate(REASONS);
-        Explanation { summary, reasons }
+        Findings { summary, reasons }
     }
 }
 

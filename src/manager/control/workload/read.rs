@@ -31,10 +31,13 @@ pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Wo
             WorkloadAnswer::Tasks(Page { items: vec![task_summary(state, find_task(state, reference)?)], after: None })
         }
         WorkloadRead::ExplainService(reference) => {
-            WorkloadAnswer::Explanation(explain::service(state, now_ms, find_service(state, reference)?))
+            WorkloadAnswer::Explanation(explain::service(state, now_ms, find_service(state, reference)?).into())
+        }
+        WorkloadRead::Reasons(reference) => {
+            WorkloadAnswer::Reasons(explain::service(state, now_ms, find_service(state, reference)?).reasons)
         }
         WorkloadRead::ExplainTask(reference) => {
-            WorkloadAnswer::Explanation(explain::task(state, now_ms, find_task(state, reference)?))
+            WorkloadAnswer::Explanation(explain::task(state, now_ms, find_task(state, reference)?).into())
         }
         WorkloadRead::Networks { filter, after } => WorkloadAnswer::Networks(networks::list(state, filter, *after)?),
         WorkloadRead::Network(reference) => {

@@ -14,7 +14,7 @@ use super::{logs, why};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::Revision;
 use crate::base::types::object::{Service, Task, TaskState};
-use crate::base::types::workload::{Reason, TaskFilter, TaskSummary};
+use crate::base::types::workload::{Reason, ReasonKind, TaskFilter, TaskSummary};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::output::{tell, warn};
@@ -85,11 +85,11 @@ impl FailureWatch {
 
     /// Warns once of each reason that has lasted for `patience`. Ordinary steps, such as a start, pass sooner.
     pub fn warn_of_reasons(&mut self, context: &mut CommandContext, progress: &mut Progress, patience: Duration) {
-        let Ok(explanation) = context.client.explain_service(&self.service.id.to_string(), true, READ_TIMEOUT) else {
+        let Ok(reasons) = context.client.reasons(&self.service.id.to_string(), READ_TIMEOUT) else {
             return;
         };
         let (now, earlier) = (monotonic(), std::mem::take(&mut self.reasons));
-        for reason in &explanation.reasons {
+        for (reason_kind, reason) in &reasons {
             let kind = kind(&reason.text);
             // It quotes the error of a task, which was reported.
             if self.reported.iter().any(|error| !error.is_empty() && kind.ends_with(error)) {
@@ -98,13 +98,10 @@ impl FailureWatch {
             let since = *self.reasons.entry(kind.clone()).or_insert(earlier.get(&kind).copied().unwrap_or(now));
             if now.since(since) >= patience && self.warned.len() < MAX_WARNINGS && self.warned.insert(kind) {
                 progress.clear();
-                match self.describe(reason) {
-                    text if is_step(&text) && context.out.json => {}
-                    // A pull takes its time, and is no fault.
-                    text if !context.out.json && (is_step(&text) || text.contains(": pulling ")) => {
-                        progress.note(&text)
-                    }
-                    text => warn(context.out.json, &text),
+                match (reason_kind, context.out.json) {
+                    (ReasonKind::Step, true) => {}
+                    (ReasonKind::Step | ReasonKind::Pull, false) => progress.note(&self.describe(reason)),
+                    (_, json) => warn(json, &self.describe(reason)),
                 }
             }
         }
@@ -134,12 +131,6 @@ fn is_own_failure(service: &Service, after: Revision, task: &Task) -> bool {
         && !task.was_lost_with_node()
 }
 
-/// Whether a reason only names the step that a start has reached. A slow machine takes seconds for each.
-fn is_step(reason: &str) -> bool {
-    let steps = ["assigned to a node", "accepted", "preparing", "starting", "is about to start"];
-    reason.rsplit_once(": ").is_some_and(|(_, step)| steps.contains(&step))
-}
-
 /// A key for a text that stays the same when only a count or an age in it changes.
 fn kind(text: &str) -> String {
     text.split(' ')
@@ -158,12 +149,6 @@ mod tests {
     use super::*;
     use crate::base::types::object::TaskStatus;
     use crate::base::types::workload::legacy::sentences;
-
-    #[test]
-    fn a_slow_start_is_no_warning_unless_the_reason_names_a_cause() {
-        assert!(is_step("a.1: is assigned on vm2: assigned to a node") && is_step("a.1: is starting on vm2: starting"));
-        assert!(!is_step("a.1: is starting on vm2: starting; volume data may be waiting for its server nas"));
-    }
 
     #[test]
     fn only_a_new_failure_of_the_present_spec_is_the_commands_own() {
