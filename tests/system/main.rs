@@ -12,8 +12,10 @@ mod frame;
 #[path = "../process/needs.rs"]
 mod needs;
 
+mod databases;
 mod disclosure;
 mod draining;
+mod engines;
 mod flushed_firewall;
 mod guests;
 mod install;
@@ -22,6 +24,7 @@ mod names;
 mod networks;
 mod nodes;
 mod orchestration;
+mod reach;
 mod registries;
 mod runtimes;
 mod traffic_keys;
