@@ -1,4 +1,4 @@
-//! Overlay networks between hosts with a real Docker engine each. `scripts/check-containers` checks more.
+//! Overlay networks between hosts with a real Docker engine each. `tests/system/engines` checks more.
 
 use std::collections::BTreeSet;
 
