@@ -17,6 +17,7 @@ pub mod ids;
 pub mod limits;
 pub mod log;
 pub mod member;
+pub(crate) mod labels;
 pub mod object;
 pub(crate) mod record;
 pub mod selector;

@@ -2,16 +2,16 @@
 //!
 //! [`limits`] bounds its size, and [`warnings`] lists what a valid spec says without effect.
 
-pub mod duration;
 pub mod limits;
 pub mod proxy_protocol;
-mod schedule;
 pub mod warnings;
 
 use std::collections::BTreeMap;
 
 use jiff::tz::TimeZone;
 
+use crate::base::types::labels::duration;
+use crate::base::types::labels::schedule::{self, Schedule};
 use crate::base::types::object::{
     ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, Service, ServiceSpec, Task,
     TaskSpec, UpdateConfig,
@@ -19,8 +19,6 @@ use crate::base::types::object::{
 use crate::base::types::workload::devices::{self, HostAccess};
 use crate::base::types::workload::{docker_socket, drain, image, volumes};
 use crate::base::types::{Code, Status};
-
-use schedule::Schedule;
 
 /// The settings that the stored spec has no field for.
 #[derive(Clone, Debug)]

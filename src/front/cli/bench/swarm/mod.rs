@@ -18,6 +18,7 @@ use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::limits::allow_open_files;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::api::{Answer, Call, Filter, QueryKind, Write};
+use crate::base::types::labels::duration::label_ms;
 use crate::base::types::object::{
     Annotations, RestartPolicy, Runtime, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig,
 };
@@ -27,7 +28,6 @@ use crate::front::command::args::Common;
 use crate::front::command::context::{CommandContext, unexpected};
 use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::output::{Output, tell};
-use crate::manager::settings::duration::label_ms;
 use crate::transport::client::{Client, ClientError};
 
 mod dial;

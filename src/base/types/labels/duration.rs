@@ -18,7 +18,7 @@ pub fn label_ms(text: &str) -> Result<u64, String> {
 }
 
 /// What a label's duration means, if it reads like something else.
-pub(super) fn surprise(text: &str) -> Option<&'static str> {
+pub fn surprise(text: &str) -> Option<&'static str> {
     label_ms(text).ok().filter(|ms| *ms != u64::MAX)?;
     if text.contains('M') {
         Some("M means months; write m for minutes")
@@ -28,7 +28,7 @@ pub(super) fn surprise(text: &str) -> Option<&'static str> {
 }
 
 /// Whether managers of feature level 3 read the label. They use `humantime`, which refuses `.5h` and `0.3333h`.
-pub(super) fn is_read_at_level_3(text: &str) -> bool {
+pub fn is_read_at_level_3(text: &str) -> bool {
     // `humantime` panics on a sum that just exceeds a `Duration`.
     let fits = label_ms(text).is_ok_and(|ms| ms != u64::MAX);
     text.eq_ignore_ascii_case("never") || fits && humantime::parse_duration(text).is_ok()

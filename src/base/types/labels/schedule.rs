@@ -10,12 +10,12 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 pub struct Schedule {
     cron: Cron,
     /// No day matches both day fields, so a day that matches one counts, as it did when such a label was first accepted.
-    pub(super) is_relaxed: bool,
+    pub is_relaxed: bool,
 }
 
 impl Schedule {
     /// As in Vixie cron, a day must match both day fields if one of them begins with `*`, and else either.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let is_star = |index| text.split_whitespace().nth(index).is_some_and(|field| field.starts_with(['*', '?']));
         let read = |needs_both, is_relaxed| {
             let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
@@ -32,7 +32,7 @@ impl Schedule {
     }
 
     /// The first time of the schedule after `after_ms`. A fixed time that daylight saving skips or repeats comes once.
-    pub(super) fn next_run_ms(&self, after_ms: u64, zone: &TimeZone) -> Option<u64> {
+    pub fn next_run_ms(&self, after_ms: u64, zone: &TimeZone) -> Option<u64> {
         let after = Timestamp::from_second(i64::try_from(after_ms / 1000).ok()?).ok()?;
         let next = self.cron.find_next_occurrence(&after.to_zoned_datetime(zone.clone()), false).ok()?;
         u64::try_from(next.timestamp().as_millisecond()).ok()
@@ -40,7 +40,7 @@ impl Schedule {
 }
 
 /// A zone of the built-in database. The files of a machine are never read: they may differ from manager to manager.
-pub(super) fn time_zone(name: &str) -> Result<TimeZone, &'static str> {
+pub fn time_zone(name: &str) -> Result<TimeZone, &'static str> {
     let zone = TimeZoneDatabase::bundled().get(name).ok().filter(|zone| !zone.is_unknown());
     zone.ok_or("it must be the name of a time zone, such as Europe/Berlin")
 }
