@@ -10,6 +10,7 @@ use clap_complete::Shell;
 
 use super::bench::args::BenchCommand;
 use super::groups::with_grouped_help;
+use super::label_help;
 use super::recovery::args::{BackupCommand, DebugCommand, RecoverArgs, SnapshotCommand, WalCommand};
 use super::swarm::ca::CaCommand;
 use super::swarm::cluster::ClusterCommand;
@@ -57,6 +58,7 @@ impl Cli {
             ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
                 with_grouped_help(command()).try_get_matches_from(arguments)
             }
+            ErrorKind::InvalidSubcommand => Err(label_help::requested(command(), arguments).unwrap_or(error)),
             _ => Err(error),
         })?;
         let mut cli = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut Self::command()))?;

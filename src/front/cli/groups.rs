@@ -25,7 +25,11 @@ pub fn with_grouped_help(grammar: Command) -> Command {
         template += &format!("\n{style}{heading}:{style:#}\n");
         template.extend(names.iter().filter_map(|name| entries.get(*name)).map(String::as_str));
     }
-    grammar.mut_subcommands(|command| command.hide(true)).help_template(template + "\n{all-args}{after-help}")
+    let topics = "`skep help labels` lists the settings that are service labels, like schedules and pinned volumes.";
+    grammar
+        .after_help(topics)
+        .mut_subcommands(|command| command.hide(true))
+        .help_template(template + "\n{all-args}{after-help}")
 }
 
 /// The lines of each visible command, as clap aligns, wraps and styles them.

@@ -31,6 +31,7 @@
 //! | `swarm` | `status`, `node`, `cluster`, `token`, `ca`, `raft`, `secret` and the other stored objects |
 //! | `bench` | `bench` |
 //! | `groups` | the headings of `skep --help` |
+//! | `label_help` | `skep help labels` |
 //! | `grammar` | the list of commands |
 //! | `review` | warnings about a command line as it was typed |
 //! | `fuzz` | exports for the fuzz targets |
@@ -56,6 +57,7 @@ mod bench;
 pub mod fuzz;
 mod grammar;
 mod groups;
+mod label_help;
 mod recovery;
 mod review;
 mod swarm;

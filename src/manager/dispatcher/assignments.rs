@@ -18,6 +18,7 @@ use super::routes::routes_of;
 use super::tunnels::{TunnelFeed, Tunnels};
 use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
+use crate::base::types::labels::DEVICES;
 use crate::base::types::object::{ContainerSpec, PublishMode, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
 use crate::base::types::workload::network::{Overlay, overlays_of};
 use crate::base::types::workload::tunnel::Encryption;
@@ -257,8 +258,7 @@ impl<K: Copy + Ord> Assignments<K> {
                 }
             }
             Changed::Service { old, new } => {
-                if old.into_iter().chain(new).any(|it| it.spec.annotations.labels.contains_key(devices::DEVICES_LABEL))
-                {
+                if old.into_iter().chain(new).any(|it| it.spec.annotations.labels.contains_key(DEVICES.key)) {
                     self.devices = None;
                     self.woken.extend(self.streams.keys());
                 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::base::template::{Context, NodeFields};
+use crate::base::types::labels::DNS_UNREADY;
 use crate::base::types::object::{ContainerSpec, Node, NodeDescription, Runtime, Service, Task, TaskState};
 use crate::base::types::workload::DOCKER_EXECUTOR;
 use crate::base::types::workload::network::{
@@ -15,7 +16,6 @@ use crate::consensus::store::State;
 use crate::manager::allocator::networks;
 use crate::manager::constraint::host;
 use crate::manager::controller::Changed;
-use crate::manager::settings::Settings;
 
 /// The overlays that streams have sent. One is computed again only when a stream is about to send it.
 #[derive(Debug, Default)]
@@ -125,7 +125,7 @@ fn describe(service: &Service, network: ObjectId, process_hosts: BTreeSet<String
         id: service.id,
         names: std::iter::once(&service.spec.annotations.name).chain(aliases).cloned().collect(),
         virtual_ip: virtual_ip.filter(|_| has_containers).and_then(|it| parse_address(&it.addr)),
-        lists_unready: Settings::of(&service.spec).dns_lists_unready,
+        lists_unready: DNS_UNREADY.of(&service.spec.annotations.labels),
         process_hosts: Vec::from_iter(process_hosts),
     }
 }

@@ -3,6 +3,7 @@
 use super::record::Record;
 use super::restart;
 use super::view::{Entry, Slot, SlotKey, View};
+use crate::base::types::labels;
 use crate::base::types::object::{
     Annotations, ContainerSpec, Endpoint, NetworkAttachment, NetworkAttachmentConfig, Service, Task, TaskState,
     TaskStatus, UpdateState, UpdateStatus,
@@ -10,7 +11,7 @@ use crate::base::types::object::{
 use crate::base::types::workload::change::TaskEdit;
 use crate::base::types::{Expect, Kind, NodeId, Operation, Timestamp};
 use crate::manager::controller::Batch;
-use crate::manager::settings::{TASK_LABELS, proxy_protocol};
+use crate::manager::settings::proxy_protocol;
 use crate::manager::volumes;
 
 /// The operations of one pass over one service. They are committed only if the service has not changed meanwhile.
@@ -228,7 +229,7 @@ const REJECTIONS: u64 = 5;
 /// A copy of `model` keeps the labels that are part of a task.
 fn service_annotations(service: &Service, model: Option<&Task>, feature_level: u32) -> Annotations {
     let mut annotations = Annotations { indices: Default::default(), ..service.spec.annotations.clone() };
-    for (model, key) in model.into_iter().flat_map(|model| TASK_LABELS.map(|key| (model, key))) {
+    for (model, key) in model.into_iter().flat_map(|model| labels::of_tasks().map(move |label| (model, label.key))) {
         annotations.labels.remove(key);
         annotations.labels.extend(model.service_annotations.labels.get(key).map(|it| (key.to_owned(), it.clone())));
     }

@@ -1,4 +1,4 @@
-//! What a service's spec means: its defaults, its `skep.` labels, and when two specs run the same task.
+//! What a service's spec means: its defaults, the feature level of its [`labels`], and when two specs run the same task.
 //!
 //! [`limits`] bounds its size, and [`warnings`] lists what a valid spec says without effect.
 
@@ -7,20 +7,22 @@ pub mod proxy_protocol;
 pub mod warnings;
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use jiff::tz::TimeZone;
 
-use crate::base::types::labels::duration;
-use crate::base::types::labels::schedule::{self, Schedule};
+use crate::base::types::labels::schedule::Schedule;
+use crate::base::types::labels::{
+    self, DISCONNECT_WAIT, Label, RUN_AT_CREATION, SCHEDULE, TIME_ZONE, UPDATE_DEADLINE, duration,
+};
 use crate::base::types::object::{
     ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, Service, ServiceSpec, Task,
     TaskSpec, UpdateConfig,
 };
-use crate::base::types::workload::devices::{self, HostAccess};
-use crate::base::types::workload::{docker_socket, drain, image, volumes};
+use crate::base::types::workload::{WORKLOAD_LEVEL, image};
 use crate::base::types::{Code, Status};
 
-/// The settings that the stored spec has no field for.
+/// The labels that set the orchestrator's timers, parsed once for all tasks of a service.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// How long a node may be down before its tasks are replaced; `u64::MAX` is never.
@@ -30,43 +32,18 @@ pub struct Settings {
     pub schedule: Option<Schedule>,
     time_zone: TimeZone,
     runs_at_creation: bool,
-    pub proxy_protocol: Option<u8>,
-    /// DNS lists its tasks before they are healthy.
-    pub dns_lists_unready: bool,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            disconnect_wait_ms: 0,
-            update_deadline_ms: 600_000,
-            schedule: None,
-            time_zone: TimeZone::UTC,
-            runs_at_creation: true,
-            proxy_protocol: None,
-            dns_lists_unready: false,
-        }
-    }
 }
 
 impl Settings {
-    /// The error names the label.
-    pub fn parse(labels: &BTreeMap<String, String>) -> Result<Self, String> {
-        let mut settings = Self::default();
-        for (key, value) in own_labels(labels) {
-            settings.set(key, value).map_err(|why| format!("label {key:.80}: {why}"))?;
-        }
-        Ok(settings)
-    }
-
-    /// The settings of a stored spec. Each label is read alone: one that another version accepted and this one cannot read
-    /// leaves the others in effect.
     pub fn of(spec: &ServiceSpec) -> Self {
-        let mut settings = Self::default();
-        for (key, value) in own_labels(&spec.annotations.labels) {
-            let _ = settings.set(key, value);
+        let labels = &spec.annotations.labels;
+        Self {
+            disconnect_wait_ms: DISCONNECT_WAIT.of(labels),
+            update_deadline_ms: UPDATE_DEADLINE.of(labels),
+            schedule: SCHEDULE.of(labels),
+            time_zone: TIME_ZONE.of(labels),
+            runs_at_creation: RUN_AT_CREATION.of(labels),
         }
-        settings
     }
 
     /// The first time of the schedule after `after_ms`.
@@ -78,46 +55,18 @@ impl Settings {
     pub const fn defers_first_run(&self) -> bool {
         self.schedule.is_some() && !self.runs_at_creation
     }
-
-    /// Changes nothing if it fails.
-    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
-        match (key, value) {
-            (WAIT_LABEL, _) => self.disconnect_wait_ms = duration::label_ms(value)?,
-            (DEADLINE_LABEL, _) => {
-                self.update_deadline_ms =
-                    Some(duration::label_ms(value)?).filter(|ms| *ms > 0).ok_or("it must be above 0")?;
-            }
-            (proxy_protocol::LABEL, "v1") => self.proxy_protocol = Some(1),
-            (proxy_protocol::LABEL, "v2") => self.proxy_protocol = Some(2),
-            (proxy_protocol::LABEL, _) => return Err("it must be v1 or v2".to_owned()),
-            ("skep.dns.unready", _) => self.dns_lists_unready = boolean(value)?,
-            // Tasks carry this label, and `docker_socket` reads it.
-            (docker_socket::LABEL, docker_socket::READ_ONLY) => {}
-            (docker_socket::LABEL, _) => return Err("it must be read-only".to_owned()),
-            (volumes::LABEL, volumes::PIN) => {}
-            (volumes::LABEL, _) => return Err("it must be pin".to_owned()),
-            // Tasks carry these labels.
-            (drain::LABEL, _) => _ = drain::parse_ms(value)?,
-            _ if devices::LABELS.contains(&key) => HostAccess::default().set(key, value)?,
-            (SCHEDULE_LABEL, _) => self.schedule = Some(Schedule::parse(value)?),
-            (TIME_ZONE_LABEL, _) => self.time_zone = schedule::time_zone(value)?,
-            (RUN_AT_CREATION_LABEL, _) => self.runs_at_creation = boolean(value)?,
-            _ => return Err("skep has no such setting".to_owned()),
-        }
-        Ok(())
-    }
 }
 
 /// Refuses a label that a manager of the swarm's feature level cannot read. As leader, it would drop all of the settings.
 pub fn check_level(labels: &BTreeMap<String, String>, feature_level: u32) -> Result<(), Status> {
-    let of_devices = devices::LABELS.map(|label| (label, devices::LEVEL));
-    let mut levels = LABEL_LEVELS.iter().copied().chain(of_devices);
-    if let Some((label, level)) = levels.find(|(label, level)| labels.contains_key(*label) && feature_level < *level) {
-        let message = format!("label {label} needs feature level {level}");
+    // Below the level of services, the write as a whole is refused.
+    let mut too_new = labels::ALL.iter().filter(|label| label.level > feature_level.max(WORKLOAD_LEVEL));
+    if let Some(label) = too_new.find(|label| labels.contains_key(label.key)) {
+        let message = format!("label {} needs feature level {}", label.key, label.level);
         return Err(Status::new(Code::FailedPrecondition, message).with_hint("upgrade every manager"));
     }
-    let is_new = |(key, value): &(&str, &str)| is_duration_label(key) && !duration::is_read_at_level_3(value);
-    match own_labels(labels).find(is_new).filter(|_| feature_level < SHARED_DURATIONS_LEVEL) {
+    let is_new = |(_, value): &(&str, &str)| !duration::is_read_at_level_3(value);
+    match durations(labels).find(is_new).filter(|_| feature_level < SHARED_DURATIONS_LEVEL) {
         None => Ok(()),
         Some((key, _)) => {
             let message = format!("label {key}: this spelling needs feature level {SHARED_DURATIONS_LEVEL}");
@@ -127,48 +76,13 @@ pub fn check_level(labels: &BTreeMap<String, String>, feature_level: u32) -> Res
     }
 }
 
-fn own_labels(labels: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
-    labels.iter().filter(|(key, _)| key.starts_with("skep.")).map(|(key, value)| (key.as_str(), value.trim()))
+/// The keys and texts of the durations that level 3 had, with its own spellings.
+fn durations(labels: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
+    [DISCONNECT_WAIT.key, UPDATE_DEADLINE.key].into_iter().filter_map(|key| Some((key, labels.get(key)?.trim())))
 }
 
-fn boolean(value: &str) -> Result<bool, &'static str> {
-    value.to_ascii_lowercase().parse().map_err(|_| "it must be true or false")
-}
-
-fn is_duration_label(key: &str) -> bool {
-    matches!(key, WAIT_LABEL | DEADLINE_LABEL)
-}
-
-/// The feature level that has introduced each label, if it is above that of services.
-const LABEL_LEVELS: &[(&str, u32)] = &[
-    (docker_socket::LABEL, docker_socket::LEVEL),
-    (volumes::LABEL, volumes::LEVEL),
-    (drain::LABEL, drain::LEVEL),
-    (TIME_ZONE_LABEL, 5),
-    (RUN_AT_CREATION_LABEL, 5),
-];
 /// From this level on, labels take every duration that flags take.
 const SHARED_DURATIONS_LEVEL: u32 = 4;
-const WAIT_LABEL: &str = "skep.disconnect.wait";
-const DEADLINE_LABEL: &str = "skep.update.deadline";
-pub const SCHEDULE_LABEL: &str = "skep.schedule";
-const TIME_ZONE_LABEL: &str = "skep.schedule.timezone";
-const RUN_AT_CREATION_LABEL: &str = "skep.schedule.run-at-creation";
-/// The labels, for hints.
-pub const LABELS: &str = "skep.disconnect.wait=10m|never, skep.update.deadline=10m|never, skep.schedule='0 3 * * *', \
-                          skep.schedule.timezone=Europe/Berlin, skep.schedule.run-at-creation=false, \
-                          skep.proxy-protocol=v1|v2, skep.dns.unready=true, skep.docker-socket=read-only, \
-                          skep.volumes=pin, skep.devices=/dev/A,/dev/B, skep.privileged=true, skep.shm-size=256m, \
-                          skep.port-addresses=127.0.0.1:8080:80, skep.drain=30s";
-/// The service labels that change the task itself, so that a change replaces it.
-pub const TASK_LABELS: [&str; 6] = [
-    drain::LABEL,
-    docker_socket::LABEL,
-    devices::DEVICES_LABEL,
-    devices::PRIVILEGED_LABEL,
-    devices::SHM_SIZE_LABEL,
-    devices::PORT_ADDRESSES_LABEL,
-];
 
 /// How tasks are replaced, with Docker's defaults where the spec has none.
 pub fn update_config(config: Option<UpdateConfig>) -> UpdateConfig {
@@ -210,9 +124,8 @@ pub fn has_same_effect(left: &ServiceSpec, right: &ServiceSpec) -> bool {
 pub struct TaskTemplate {
     spec: TaskSpec,
     ports: Vec<PortConfig>,
-    has_read_only_socket: bool,
-    host_access: HostAccess,
-    drain_limit_ms: Option<u64>,
+    labels: Vec<TaskLabel>,
+    /// Not among `labels`, because a task's copy of that label may be stale.
     proxy_protocol: Option<u8>,
 }
 
@@ -262,14 +175,9 @@ impl TaskTemplate {
         let mut ports: Vec<PortConfig> = ports.iter().map(seen_by_task).collect();
         ports.sort();
         ports.dedup();
-        Self {
-            spec,
-            ports,
-            has_read_only_socket: docker_socket::is_read_only(service_labels),
-            host_access: HostAccess::of(service_labels),
-            drain_limit_ms: drain::limit_ms(service_labels),
-            proxy_protocol: None,
-        }
+        let in_effect =
+            |label: &'static Label| Some(TaskLabel(label, label.text_in_effect(service_labels)?.to_owned()));
+        Self { spec, ports, labels: labels::of_tasks().filter_map(in_effect).collect(), proxy_protocol: None }
     }
 
     pub fn of(spec: &ServiceSpec) -> Self {
@@ -292,6 +200,21 @@ impl TaskTemplate {
             container.image.clone_from(pinned);
         }
         Some(image::runs(task, digest) == Some(true) && own == *self)
+    }
+}
+
+/// A label with its text. Two spellings of one value are equal.
+struct TaskLabel(&'static Label, String);
+
+impl PartialEq for TaskLabel {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.key == other.0.key && self.0.reader.is_same(Some(&self.1), Some(&other.1))
+    }
+}
+
+impl fmt::Debug for TaskLabel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", self.0.key, self.1)
     }
 }
 
@@ -322,10 +245,70 @@ const DEFAULT_STOP_GRACE_MS: u64 = 10_000;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::types::api::FEATURE_LEVEL;
+    use crate::base::types::labels::OnChange;
     use crate::base::types::object::ResourceRequirements;
 
+    fn spec(key: &str, value: Option<&str>) -> ServiceSpec {
+        let mut spec = ServiceSpec::default();
+        spec.annotations.labels.extend(value.map(|value| (key.to_owned(), value.to_owned())));
+        spec
+    }
+
     fn parse(key: &str, value: &str) -> Result<Settings, String> {
-        Settings::parse(&[(key.to_owned(), value.to_owned())].into())
+        let spec = spec(key, Some(value));
+        labels::check(&spec.annotations.labels).map(|()| Settings::of(&spec)).map_err(|error| format!("{error:?}"))
+    }
+
+    #[test]
+    fn every_row_takes_its_example_and_explains_a_mistake() {
+        for label in labels::ALL {
+            let key = label.key;
+            assert_eq!(labels::ALL.iter().filter(|other| other.key == key).count(), 1, "{key}");
+            parse(key, label.example).expect(key);
+            assert!(!label.reader.is_same(Some(label.example), None), "{key}");
+            let is_default_a_value = label.reader.check(label.default).is_ok();
+            assert!(!is_default_a_value || label.reader.is_same(Some(label.default), None), "{key}");
+            assert!(parse(key, "?").expect_err(key).contains(&format!("the syntax is {key}={}", label.syntax)));
+            let misspelt = parse(&key[..key.len() - 1], label.example).expect_err(key);
+            assert!(misspelt.contains(&format!("did you mean {key}?")), "{misspelt}");
+        }
+        assert!(parse("skep.colour", "x").is_err_and(|it| it.contains("no such setting") && !it.contains("you mean")));
+    }
+
+    #[test]
+    fn a_label_replaces_tasks_exactly_if_its_row_says_so() {
+        let ingress = PortConfig { publish_mode: PublishMode::Ingress, ..PortConfig::default() };
+        for label in labels::ALL {
+            let replaces = [vec![], vec![ingress.clone()]].map(|ports| {
+                let [old, new] = [None, Some(label.example)].map(|value| {
+                    let mut spec = spec(label.key, value);
+                    spec.endpoint.get_or_insert_default().ports.clone_from(&ports);
+                    TaskTemplate::of(&spec)
+                });
+                old != new
+            });
+            let expected = [label.on_change == OnChange::ReplacesTasks, label.on_change != OnChange::KeepsTasks];
+            assert_eq!(replaces, expected, "{}", label.key);
+            assert!(label.node.is_none() || replaces[0], "{}: a node would keep its old copy", label.key);
+        }
+    }
+
+    #[test]
+    fn another_spelling_of_a_value_replaces_no_task() {
+        for (key, value, same, different) in [
+            ("skep.drain", "1m", Some(" 60s"), Some("61s")),
+            ("skep.shm-size", "1k", Some("1024"), Some("1000")),
+            ("skep.shm-size", "unreadable", None, Some("1k")),
+            ("skep.privileged", "False", None, Some("true")),
+            ("skep.devices", "/dev/a,/dev/b", Some("/dev/b:rwm, /dev/a"), Some("/dev/a")),
+            ("skep.port-addresses", "[::1]:1:2", Some("[::1]:1:2/tcp"), Some("[::1]:1:2/udp")),
+            ("skep.docker-socket", "unreadable", Some("read-only"), None),
+        ] {
+            let template = |value| TaskTemplate::of(&spec(key, value));
+            assert_eq!(template(Some(value)), template(same));
+            assert_ne!(template(Some(value)), template(different));
+        }
     }
 
     #[test]
@@ -340,10 +323,10 @@ mod tests {
             ("skep.update.deadline", "0s"),
             ("skep.schedule", "* * * * * *"),
             ("skep.schedule", "0 0 30 2 *"),
-            (TIME_ZONE_LABEL, "Europe/Nowhere"),
-            (TIME_ZONE_LABEL, "Etc/Unknown"),
-            (TIME_ZONE_LABEL, "UTC+2"),
-            (RUN_AT_CREATION_LABEL, "no"),
+            (TIME_ZONE.key, "Europe/Nowhere"),
+            (TIME_ZONE.key, "Etc/Unknown"),
+            (TIME_ZONE.key, "UTC+2"),
+            (RUN_AT_CREATION.key, "no"),
             ("skep.proxy-protocol", "v3"),
         ] {
             assert!(parse(key, value).is_err_and(|error| error.contains(key)), "{key}={value}");
@@ -353,7 +336,7 @@ mod tests {
     #[test]
     fn a_stored_label_that_cannot_be_read_leaves_the_others_in_effect() {
         let mut spec = ServiceSpec::default();
-        let labels = [("skep.a", "x"), (WAIT_LABEL, "1s"), (DEADLINE_LABEL, "0")];
+        let labels = [("skep.a", "x"), (DISCONNECT_WAIT.key, "1s"), (UPDATE_DEADLINE.key, "0")];
         spec.annotations.labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let settings = Settings::of(&spec);
         assert_eq!((settings.disconnect_wait_ms, settings.update_deadline_ms), (1000, 600_000));
@@ -361,16 +344,23 @@ mod tests {
 
     #[test]
     fn a_duration_that_older_managers_cannot_read_waits_for_the_level() {
-        let is_allowed = |value: &str, level| check_level(&[(WAIT_LABEL.into(), value.into())].into(), level).is_ok();
+        let is_allowed =
+            |value: &str, level| check_level(&[(DISCONNECT_WAIT.key.into(), value.into())].into(), level).is_ok();
         assert!(["1.5h", "1h 30m", "1M", "Never"].iter().all(|value| is_allowed(value, 3)));
         assert!(!is_allowed(".5h", 3) && is_allowed(".5h", 4));
     }
 
     #[test]
     fn a_label_that_older_managers_do_not_know_waits_for_its_level() {
-        for &(label, level) in LABEL_LEVELS {
-            let check = |level| check_level(&[(label.into(), "1s".into())].into(), level).map_err(|it| it.message);
-            assert_eq!(check(level - 1), Err(format!("label {label} needs feature level {level}")));
+        for label in labels::ALL {
+            let (key, level) = (label.key, label.level);
+            let set = spec(key, Some(label.example)).annotations.labels;
+            assert!((WORKLOAD_LEVEL..=FEATURE_LEVEL).contains(&level), "{key}");
+            assert!(labels::node_levels(&set).eq(label.node), "{key}");
+            let check = |level| check_level(&set, level).map_err(|it| it.message);
+            if level > WORKLOAD_LEVEL {
+                assert_eq!(check(level - 1), Err(format!("label {key} needs feature level {level}")));
+            }
             assert_eq!(check(level), Ok(()));
         }
     }

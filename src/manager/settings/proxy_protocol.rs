@@ -3,15 +3,15 @@
 //! Below feature level 5 the label applied to running tasks at once, so their copy of it may be stale. Newer tasks therefore have
 //! a note, and a task without one follows its service. At the next change, the service notes the version for all such tasks.
 
-use super::{Settings, ports};
+use super::ports;
 use crate::base::types::Selector;
+use crate::base::types::labels::PROXY_PROTOCOL;
 use crate::base::types::object::{PublishMode, Service, ServiceSpec, Task};
 use crate::consensus::store::State;
 
 /// `None` also without an ingress port, where the label has no effect.
 pub fn of_spec(spec: &ServiceSpec) -> Option<u8> {
-    let has_label = spec.annotations.labels.contains_key(LABEL);
-    if has_label && is_proxied(spec) { Settings::of(spec).proxy_protocol } else { None }
+    PROXY_PROTOCOL.of(&spec.annotations.labels).filter(|_| is_proxied(spec))
 }
 
 pub fn of_task(task: &Task, service: &Service) -> Option<u8> {
@@ -45,6 +45,5 @@ fn is_proxied(spec: &ServiceSpec) -> bool {
     ports(spec).iter().any(|port| port.publish_mode == PublishMode::Ingress)
 }
 
-pub const LABEL: &str = "skep.proxy-protocol";
 const NOTE: &str = "skep.task.proxy-protocol";
 const LEVEL: u32 = 5;

@@ -3,9 +3,9 @@
 //! These are warnings because Swarm or released versions accept such specs. A message names a field as the leader's refusals do,
 //! and never shows the value of a variable.
 
-use super::{
-    DEADLINE_LABEL, RUN_AT_CREATION_LABEL, SCHEDULE_LABEL, Settings, TIME_ZONE_LABEL, duration, is_duration_label,
-    own_labels, ports,
+use super::{durations, ports};
+use crate::base::types::labels::{
+    DNS_UNREADY, PROXY_PROTOCOL, RUN_AT_CREATION, SCHEDULE, TIME_ZONE, UPDATE_DEADLINE, duration,
 };
 use crate::base::types::object::{
     ContainerSpec, FailureAction, GenericResource, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol,
@@ -66,30 +66,31 @@ impl Warnings {
     }
 
     fn labels(&mut self, spec: &ServiceSpec) {
-        let (labels, settings) = (&spec.annotations.labels, Settings::of(spec));
+        let labels = &spec.annotations.labels;
+        let schedule = SCHEDULE.of(labels);
         for key in labels.keys() {
             let is_misspelt = !key.starts_with("skep.") && key.trim().to_ascii_lowercase().starts_with("skep.");
             self.ignored_if(is_misspelt, &format!("label {key:?}"), "a setting begins with skep. in lower case");
         }
-        for (key, value) in own_labels(labels).filter(|(key, _)| is_duration_label(key)) {
+        for (key, value) in durations(labels) {
             self.0.extend(duration::surprise(value).map(|meaning| format!("label {key}: {meaning}")));
         }
-        for label in [TIME_ZONE_LABEL, RUN_AT_CREATION_LABEL] {
-            let is_unused = labels.contains_key(label) && settings.schedule.is_none();
+        for label in [TIME_ZONE.key, RUN_AT_CREATION.key] {
+            let is_unused = labels.contains_key(label) && schedule.is_none();
             self.ignored_if(is_unused, &format!("label {label}"), "the service has no label skep.schedule");
         }
-        if settings.schedule.is_some_and(|schedule| schedule.is_relaxed) {
-            self.0.push(format!("label {SCHEDULE_LABEL}: no day matches both day fields, so it runs when one matches"));
+        if schedule.is_some_and(|schedule| schedule.is_relaxed) {
+            self.0.push(format!("label {}: no day matches both day fields, so it runs when one matches", SCHEDULE.key));
         }
-        let has_deadline = labels.contains_key(DEADLINE_LABEL);
+        let has_deadline = labels.contains_key(UPDATE_DEADLINE.key);
         self.ignored_if(has_deadline && spec.mode.is_job(), "label skep.update.deadline", "a job has no updates");
         let is_proxied =
             ports(spec).iter().any(|it| it.publish_mode == PublishMode::Ingress && it.protocol == Protocol::Tcp);
         let why = "the service has no TCP port in ingress mode";
-        self.ignored_if(settings.proxy_protocol.is_some() && !is_proxied, "label skep.proxy-protocol", why);
+        self.ignored_if(PROXY_PROTOCOL.of(labels).is_some() && !is_proxied, "label skep.proxy-protocol", why);
         let has_overlay = spec.task.networks.iter().chain(&spec.networks).any(|it| it.target != HOST_NETWORK_ID);
         let why = "the service is on no overlay network";
-        self.ignored_if(settings.dns_lists_unready && !has_overlay, "label skep.dns.unready", why);
+        self.ignored_if(DNS_UNREADY.of(labels) && !has_overlay, "label skep.dns.unready", why);
         let is_balanced = is_proxied || has_overlay && spec.task.container().is_some_and(|it| !it.is_host());
         let why = "the service has neither a TCP port in ingress mode nor containers on an overlay network";
         self.ignored_if(labels.contains_key(drain::LABEL) && !is_balanced, "label skep.drain", why);

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::base::types::Operation;
+use crate::base::types::labels::PROXY_PROTOCOL;
 use crate::base::types::workload::drain;
-use crate::manager::settings::proxy_protocol::LABEL;
 
 fn published() -> Spec {
     Spec::replicated("a", 3).publish(PublishMode::Ingress, 80).updates(UpdateOrder::StartFirst, 1, FailureAction::Pause)
@@ -33,14 +33,14 @@ fn check(world: &mut World, [before, after]: [Option<u8>; 2], spec: &Spec) {
 #[test]
 fn the_proxy_protocol_changes_with_each_task() {
     let mut world = settled(2, &published());
-    check(&mut world, [None, Some(1)], &published().label(LABEL, "v1"));
-    check(&mut world, [Some(1), Some(2)], &published().label(LABEL, "v2"));
+    check(&mut world, [None, Some(1)], &published().label(PROXY_PROTOCOL.key, "v1"));
+    check(&mut world, [Some(1), Some(2)], &published().label(PROXY_PROTOCOL.key, "v2"));
     check(&mut world, [Some(2), None], &published());
 }
 
 #[test]
 fn a_task_that_restarts_in_a_paused_update_keeps_its_proxy_protocol() {
-    let mut world = settled(1, &published().label(LABEL, "v1"));
+    let mut world = settled(1, &published().label(PROXY_PROTOCOL.key, "v1"));
     world.update(&published().runs(CRASH));
     world.run(10_000);
     assert_eq!(update_status(&world).state, UpdateState::Paused);
@@ -58,7 +58,7 @@ fn tasks_that_got_the_proxy_protocol_while_they_ran_keep_it_after_an_upgrade() {
     world.create(&published());
     world.settle();
     let (tasks, mut service) = (world.serving("a"), world.summary("a").service);
-    service.spec.annotations.labels.insert(LABEL.to_owned(), "v2".to_owned());
+    service.spec.annotations.labels.insert(PROXY_PROTOCOL.key.to_owned(), "v2".to_owned());
     world.commit(vec![Operation::Update(service.into())]);
     set_level(&mut world, 5);
     world.change_leader(0);
@@ -74,7 +74,7 @@ fn an_upgrade_in_a_paused_update_changes_no_header_and_a_rollback_changes_it_wit
     world.create(&published());
     world.settle();
     let old = world.serving("a");
-    world.update(&published().runs(Program::Missing).label(LABEL, "v1"));
+    world.update(&published().runs(Program::Missing).label(PROXY_PROTOCOL.key, "v1"));
     world.run(10_000);
     assert_eq!(update_status(&world).state, UpdateState::Paused);
     set_level(&mut world, 5);

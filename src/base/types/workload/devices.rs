@@ -8,16 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use super::docker_socket::clean;
+use crate::base::types::labels::{DEVICES, PORT_ADDRESSES, PRIVILEGED, SHM_SIZE};
 use crate::base::types::object::{PortConfig, Protocol, PublishMode, ServiceSpec};
-use crate::base::types::size;
 
-/// Devices, separated by commas.
-pub const DEVICES_LABEL: &str = "skep.devices";
-pub const PRIVILEGED_LABEL: &str = "skep.privileged";
-pub const SHM_SIZE_LABEL: &str = "skep.shm-size";
-/// Ports in host mode with their addresses, separated by commas.
-pub const PORT_ADDRESSES_LABEL: &str = "skep.port-addresses";
-pub const LABELS: [&str; 4] = [DEVICES_LABEL, PRIVILEGED_LABEL, SHM_SIZE_LABEL, PORT_ADDRESSES_LABEL];
 /// A manager or node below this level would ignore the labels.
 pub const LEVEL: u32 = 4;
 /// Of all services together. The answers for so many fit into a node's description.
@@ -56,31 +49,12 @@ pub struct Device {
 impl HostAccess {
     /// `labels` are those of a service. One that cannot be read gives nothing.
     pub fn of(labels: &BTreeMap<String, String>) -> Self {
-        let mut access = Self::default();
-        for (key, value) in LABELS.into_iter().filter_map(|key| Some((key, labels.get(key)?))) {
-            let _ = access.set(key, value.trim());
+        Self {
+            devices: DEVICES.of(labels),
+            is_privileged: PRIVILEGED.of(labels),
+            shm_bytes: SHM_SIZE.of(labels),
+            port_addresses: PORT_ADDRESSES.of(labels),
         }
-        access
-    }
-
-    /// `key` is one of [`LABELS`].
-    pub fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
-        match key {
-            DEVICES_LABEL => self.devices = parse_list(value)?,
-            PRIVILEGED_LABEL => {
-                self.is_privileged = value.to_ascii_lowercase().parse().map_err(|_| "it must be true or false")?;
-            }
-            PORT_ADDRESSES_LABEL => {
-                let all = value.split(',').map(|text| PortAddress::parse(text.trim())).collect::<Option<_>>();
-                self.port_addresses =
-                    all.ok_or("it must be a list of IP:PUBLISHED:TARGET, such as 127.0.0.1:8080:80")?;
-            }
-            _ => {
-                let bytes = size::parse_binary(value).ok().filter(|bytes| (1..1 << 62).contains(bytes));
-                self.shm_bytes = Some(bytes.ok_or("it must be a size above 0, such as 256m or 1g")?);
-            }
-        }
-        Ok(())
     }
 
     /// Replaces the labels, in the form that all of skep's commands write.
@@ -93,7 +67,7 @@ impl HostAccess {
             self.shm_bytes.map(|bytes| bytes.to_string()),
             Some(addresses).filter(|text| !text.is_empty()),
         ];
-        for (key, value) in LABELS.into_iter().zip(values) {
+        for (key, value) in [DEVICES.key, PRIVILEGED.key, SHM_SIZE.key, PORT_ADDRESSES.key].into_iter().zip(values) {
             labels.remove(key);
             labels.extend(value.map(|value| (key.to_owned(), value)));
         }
@@ -167,7 +141,12 @@ pub fn paths<'a>(specs: impl Iterator<Item = &'a ServiceSpec>) -> BTreeSet<Strin
     specs.flat_map(|spec| HostAccess::of(&spec.annotations.labels).devices).map(|device| device.source).collect()
 }
 
-fn parse_list(text: &str) -> Result<Vec<Device>, String> {
+pub fn parse_addresses(text: &str) -> Result<BTreeSet<PortAddress>, String> {
+    let all: Option<_> = text.split(',').map(|text| PortAddress::parse(text.trim())).collect();
+    all.ok_or_else(|| "it must be a list of IP:PUBLISHED:TARGET, such as 127.0.0.1:8080:80".into())
+}
+
+pub fn parse_list(text: &str) -> Result<Vec<Device>, String> {
     let mut access = HostAccess::default();
     for (count, device) in text.split(',').map(str::trim).enumerate() {
         access.add(Device::parse(device)?);
@@ -189,8 +168,9 @@ mod tests {
     #[test]
     fn each_spelling_of_the_labels_has_one_written_form() {
         let check = |key: &str, value: &str| {
-            let (mut access, mut labels) = (HostAccess::default(), BTreeMap::new());
-            access.set(key, value).ok()?;
+            let mut labels = BTreeMap::from([(key.to_owned(), value.to_owned())]);
+            crate::base::types::labels::check(&labels).ok()?;
+            let access = HostAccess::of(&labels);
             access.write_to(&mut labels);
             assert_eq!(HostAccess::of(&labels), access);
             Some(labels.remove(key).unwrap_or_default())
@@ -202,16 +182,15 @@ mod tests {
             ("nvidia.com/gpu=all", None),
             ("", None),
         ] {
-            assert_eq!(check(DEVICES_LABEL, value).as_deref(), written, "{value}");
+            assert_eq!(check(DEVICES.key, value).as_deref(), written, "{value}");
         }
-        let addresses =
-            ["[::1]:53:53/udp, 127.0.0.1:0:80/tcp", "127.0.0.1:80"].map(|it| check(PORT_ADDRESSES_LABEL, it));
+        let addresses = ["[::1]:53:53/udp, 127.0.0.1:0:80/tcp", "127.0.0.1:80"].map(|it| check(PORT_ADDRESSES.key, it));
         assert_eq!(addresses, [Some("127.0.0.1:0:80,[::1]:53:53/udp".into()), None]);
-        assert_eq!(["True", "false"].map(|it| check(PRIVILEGED_LABEL, it)), [Some("true".into()), Some(String::new())]);
+        assert_eq!(["True", "false"].map(|it| check(PRIVILEGED.key, it)), [Some("true".into()), Some(String::new())]);
         assert_eq!(
-            ["1024", "1k", "1 KiB", "1kb"].map(|it| check(SHM_SIZE_LABEL, it)),
+            ["1024", "1k", "1 KiB", "1kb"].map(|it| check(SHM_SIZE.key, it)),
             [(); 4].map(|()| Some("1024".into()))
         );
-        assert_eq!(["0", "-1", "1x", "m", "99999999999t"].map(|it| check(SHM_SIZE_LABEL, it)), [const { None }; 5]);
+        assert_eq!(["0", "-1", "1x", "m", "99999999999t"].map(|it| check(SHM_SIZE.key, it)), [const { None }; 5]);
     }
 }

@@ -8,7 +8,7 @@ use crate::base::types::object::{ContainerSpec, MountKind, ServiceSpec};
 use crate::base::types::workload::devices::{self, HostAccess, MAX_PATHS};
 use crate::base::types::workload::network::HOST_NETWORK_ID;
 use crate::base::types::workload::volumes;
-use crate::base::types::{Code, Status};
+use crate::base::types::{Code, Status, labels};
 use crate::consensus::store::State;
 use crate::manager::settings;
 
@@ -18,7 +18,7 @@ pub(super) fn check(spec: &ServiceSpec) -> Checked {
     let hint = "a process has the devices of its node that its user may open; see --user and --group";
     demand(access == HostAccess::default() || container.is_some_and(|it| !it.is_host()), message, hint)?;
     for address in &access.port_addresses {
-        let message = || format!("label {}: no port in host mode is {address}", devices::PORT_ADDRESSES_LABEL);
+        let message = || format!("label {}: no port in host mode is {address}", labels::PORT_ADDRESSES.key);
         let has_port = settings::ports(spec).iter().any(|port| address.is_for(port));
         demand(has_port, message, "publish it with mode=host, or take it out of the label")?;
         let message = || format!("port {address}: on the network host, the program itself chooses its address");
@@ -58,7 +58,7 @@ pub(super) fn check_swarm(state: &State, spec: &ServiceSpec) -> Checked {
         );
     }
     let others = state.services().map(|it| &it.spec).filter(|it| it.annotations.name != spec.annotations.name);
-    if spec.annotations.labels.contains_key(devices::DEVICES_LABEL)
+    if spec.annotations.labels.contains_key(labels::DEVICES.key)
         && devices::paths(others.chain([spec])).len() > MAX_PATHS
     {
         let message = format!("the services of a swarm ask for at most {MAX_PATHS} different devices");

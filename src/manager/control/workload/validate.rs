@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use super::super::validate::attributes;
 use crate::base::template::{Context, NodeFields};
+use crate::base::types::labels::{self, SCHEDULE};
 use crate::base::types::object::*;
 use crate::base::types::workload::process::{Rotation, ULIMITS, check_ulimits, signal_number};
 use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
 use crate::base::types::{Code, NodeId, Status};
 use crate::manager::constraint::{self, Constraint};
 use crate::manager::orchestrator::record::MAX_ATTEMPTS_IN_WINDOW;
-use crate::manager::settings::{self, Settings};
+use crate::manager::settings;
 
 const MAX_NAME_LENGTH: usize = 63;
 /// The maximum of any resource quantity, chosen so that sums of reservations cannot overflow.
@@ -38,10 +39,10 @@ pub(crate) fn service(spec: &ServiceSpec) -> Checked {
     settings::limits::check(spec)?;
     name(&spec.annotations.name)?;
     attributes([&spec.annotations.labels])?;
-    let settings = Settings::parse(&spec.annotations.labels)
-        .map_err(|why| invalid(why, &format!("the labels under skep. are {}", settings::LABELS)))?;
-    let message = || format!("label {}: only a job can have a schedule", settings::SCHEDULE_LABEL);
-    demand(settings.schedule.is_none() || spec.mode.is_job(), message, "add `--mode replicated-job`")?;
+    labels::check(&spec.annotations.labels)?;
+    let has_schedule = spec.annotations.labels.contains_key(SCHEDULE.key);
+    let message = || format!("label {}: only a job can have a schedule", SCHEDULE.key);
+    demand(!has_schedule || spec.mode.is_job(), message, "add `--mode replicated-job`")?;
     let has_update = spec.update.is_some() || spec.rollback.is_some();
     let message = || "a job has no update or rollback settings".to_owned();
     demand(!(spec.mode.is_job() && has_update), message, "leave out the --update-* and --rollback-* flags")?;

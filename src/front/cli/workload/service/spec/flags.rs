@@ -275,7 +275,7 @@ pub struct Additions<const UPDATE: bool> {
     /// A file of NAME=VALUE lines, or `-` for standard input
     #[arg(long, value_name = "FILE|-")]
     pub env_file: Vec<PathBuf>,
-    /// A label of the service
+    /// A label of the service; see `skep help labels` for settings
     #[arg(long = if UPDATE { "label-add" } else { "label" }, value_name = "K[=V]", value_parser = values::label, short = (!UPDATE).then_some('l'))]
     pub label: Vec<(String, String)>,
     /// A port: [PUBLISHED:]TARGET[/udp], or target=80,published=8080,protocol=tcp,mode=host

@@ -1,0 +1,252 @@
+//! Every label that a user sets on a service, in the order of the help. Durations are in milliseconds, and sizes in bytes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use jiff::tz::TimeZone;
+
+use super::schedule::{self, Schedule};
+use super::{Label, OnChange, Reader, duration};
+use crate::base::types::duration::any_duration;
+use crate::base::types::size;
+use crate::base::types::workload::devices::{self, Device, PortAddress};
+use crate::base::types::workload::{WORKLOAD_LEVEL, docker_socket, volumes};
+
+/// Declares a constant for each row, and lists them, so that no row can be left out.
+macro_rules! table {
+    ($($name:ident: $value:ty = $row:expr;)*) => {
+        $(pub const $name: Label<Reader<$value>> = $row;)*
+        pub const ALL: &[&Label] = &[$(&$name),*];
+    };
+}
+
+table! {
+    DISCONNECT_WAIT: u64 = Label {
+        key: "skep.disconnect.wait",
+        reader: Reader::new(duration::label_ms, || 0),
+        level: WORKLOAD_LEVEL,
+        node: None,
+        on_change: OnChange::KeepsTasks,
+        syntax: "DURATION|never",
+        example: "10m",
+        default: "0s",
+        help: "How long a node may be down before its tasks are replaced.",
+        set_by: None,
+        page: Some("services.md#nodes"),
+    };
+
+    UPDATE_DEADLINE: u64 = Label {
+        key: "skep.update.deadline",
+        reader: Reader::new(deadline_ms, || 600_000),
+        level: WORKLOAD_LEVEL,
+        node: None,
+        on_change: OnChange::KeepsTasks,
+        syntax: "DURATION|never",
+        example: "30m",
+        default: "10m",
+        help: "A new task of an update fails its slot if it does not run within this time.",
+        set_by: None,
+        page: Some("updates.md"),
+    };
+
+    SCHEDULE: Option<Schedule> = Label {
+        key: "skep.schedule",
+        reader: Reader::new(|text| Schedule::parse(text).map(Some), || None),
+        level: WORKLOAD_LEVEL,
+        node: None,
+        on_change: OnChange::KeepsTasks,
+        syntax: "MINUTE HOUR DAY MONTH WEEKDAY",
+        example: "30 3 * * *",
+        default: "no schedule",
+        help: "Runs a job at these times. The five fields are those of a crontab.",
+        set_by: None,
+        page: Some("updates.md#schedules"),
+    };
+
+    TIME_ZONE: TimeZone = Label {
+        key: "skep.schedule.timezone",
+        reader: Reader::new(|text| Ok(schedule::time_zone(text)?), || TimeZone::UTC),
+        level: 5,
+        node: None,
+        on_change: OnChange::KeepsTasks,
+        syntax: "ZONE",
+        example: "Europe/Berlin",
+        default: "UTC",
+        help: "The time zone of the schedule.",
+        set_by: None,
+        page: Some("updates.md#schedules"),
+    };
+
+    RUN_AT_CREATION: bool = Label {
+        key: "skep.schedule.run-at-creation",
+        reader: Reader::new(boolean, || true),
+        level: 5,
+        node: None,
+        on_change: OnChange::KeepsTasks,
+        syntax: "true|false",
+        example: "false",
+        default: "true",
+        help: "Whether a job with a schedule also runs when it is created.",
+        set_by: None,
+        page: Some("updates.md#schedules"),
+    };
+
+    VOLUMES: bool = Label {
+        key: volumes::LABEL,
+        reader: Reader::protection(|text| keyword(text, volumes::PIN)),
+        level: volumes::LEVEL,
+        node: None,
+        on_change: OnChange::KeepsTasks,
+        syntax: "pin",
+        example: "pin",
+        default: "not pinned",
+        help: "Pins each local named volume to one node. A task runs on that node, or waits for it.",
+        set_by: Some("`stack deploy --compose`"),
+        page: Some("volumes.md#pinned-volumes"),
+    };
+
+    DOCKER_SOCKET: bool = Label {
+        key: docker_socket::LABEL,
+        reader: Reader::protection(|text| keyword(text, docker_socket::READ_ONLY)),
+        level: docker_socket::LEVEL,
+        node: Some((docker_socket::LEVEL, docker_socket::LABEL)),
+        on_change: OnChange::ReplacesTasks,
+        syntax: "read-only",
+        example: "read-only",
+        default: "full access",
+        help: "A task that mounts the Docker socket can only read through it.",
+        set_by: None,
+        page: Some("security.md#a-read-only-docker-socket"),
+    };
+
+    DEVICES: Vec<Device> = Label {
+        key: "skep.devices",
+        reader: Reader::new(devices::parse_list, Vec::new),
+        level: devices::LEVEL,
+        node: HOST_ACCESS,
+        on_change: OnChange::ReplacesTasks,
+        syntax: "PATH[:TARGET][:rwm],...",
+        example: "/dev/dri,/dev/ttyUSB0",
+        default: "no devices",
+        help: "Gives a container these devices. Its task goes only to a node that has them all.",
+        set_by: Some("`--device`; `devices` with `--compose`"),
+        page: Some("volumes.md#devices-and-privileges"),
+    };
+
+    PRIVILEGED: bool = Label {
+        key: "skep.privileged",
+        reader: Reader::new(boolean, || false),
+        level: devices::LEVEL,
+        node: HOST_ACCESS,
+        on_change: OnChange::ReplacesTasks,
+        syntax: "true|false",
+        example: "true",
+        default: "false",
+        help: "Makes a container privileged, which gives it root on its node.",
+        set_by: Some("`--privileged`; `privileged` with `--compose`"),
+        page: Some("volumes.md#devices-and-privileges"),
+    };
+
+    SHM_SIZE: Option<u64> = Label {
+        key: "skep.shm-size",
+        reader: Reader::new(|text| size_bytes(text).map(Some), || None),
+        level: devices::LEVEL,
+        node: HOST_ACCESS,
+        on_change: OnChange::ReplacesTasks,
+        syntax: "SIZE",
+        example: "256m",
+        default: "that of the node's executor",
+        help: "The size of a container's `/dev/shm`.",
+        set_by: Some("`--shm-size`; `shm_size` with `--compose`"),
+        page: Some("volumes.md#devices-and-privileges"),
+    };
+
+    PORT_ADDRESSES: BTreeSet<PortAddress> = Label {
+        key: "skep.port-addresses",
+        reader: Reader::new(devices::parse_addresses, BTreeSet::new),
+        level: devices::LEVEL,
+        node: HOST_ACCESS,
+        on_change: OnChange::ReplacesTasks,
+        syntax: "IP:PUBLISHED:TARGET[/udp],...",
+        example: "127.0.0.1:8080:80",
+        default: "the node's addresses for published ports",
+        help: "A container's port in host mode listens only at this address.",
+        set_by: Some("an address in `ports` with `--compose`"),
+        page: Some("compose.md"),
+    };
+
+    DRAIN: Option<u64> = Label {
+        key: "skep.drain",
+        reader: Reader::new(|text| drain_ms(text).map(Some), || None),
+        level: 5,
+        node: Some((5, "skep.drain")),
+        on_change: OnChange::ReplacesTasks,
+        syntax: "DURATION",
+        example: "30s",
+        default: "the node's limit of 2s",
+        help: "How long a stopping task may keep its open TCP connections, at most 1h.",
+        set_by: None,
+        page: Some("updates.md#open-connections"),
+    };
+
+    PROXY_PROTOCOL: Option<u8> = Label {
+        key: "skep.proxy-protocol",
+        reader: Reader::new(|text| proxy_version(text).map(Some), || None),
+        level: WORKLOAD_LEVEL,
+        node: None,
+        on_change: OnChange::ReplacesProxiedTasks,
+        syntax: "v1|v2",
+        example: "v2",
+        default: "no header",
+        help: "Ingress ports pass the client's address to the task in a PROXY header.",
+        set_by: None,
+        page: Some("updates.md#published-ports"),
+    };
+
+    DNS_UNREADY: bool = Label {
+        key: "skep.dns.unready",
+        reader: Reader::new(boolean, || false),
+        level: WORKLOAD_LEVEL,
+        node: None,
+        on_change: OnChange::KeepsTasks,
+        syntax: "true|false",
+        example: "true",
+        default: "false",
+        help: "Whether DNS on overlay networks also lists the tasks that are still starting.",
+        set_by: None,
+        page: Some("networking.md#names"),
+    };
+}
+
+const HOST_ACCESS: Option<(u32, &str)> =
+    Some((devices::LEVEL, "devices, privileges, --shm-size and the addresses of ports"));
+
+fn boolean(text: &str) -> Result<bool, String> {
+    text.to_ascii_lowercase().parse().map_err(|_| "it must be true or false".into())
+}
+
+fn keyword(text: &str, word: &str) -> Result<bool, String> {
+    if text == word { Ok(true) } else { Err(format!("it must be {word}")) }
+}
+
+fn deadline_ms(text: &str) -> Result<u64, String> {
+    Some(duration::label_ms(text)?).filter(|ms| *ms > 0).ok_or_else(|| "it must be above 0".into())
+}
+
+fn drain_ms(text: &str) -> Result<u64, String> {
+    let limit = any_duration(text).filter(|limit| *limit <= Duration::from_secs(3600));
+    Ok(limit.ok_or("it must be a duration of at most 1h, such as 30s")?.as_millis() as u64)
+}
+
+fn size_bytes(text: &str) -> Result<u64, String> {
+    let bytes = size::parse_binary(text).ok().filter(|bytes| (1..1 << 62).contains(bytes));
+    bytes.ok_or_else(|| "it must be a size above 0, such as 256m or 1g".into())
+}
+
+fn proxy_version(text: &str) -> Result<u8, String> {
+    match text {
+        "v1" => Ok(1),
+        "v2" => Ok(2),
+        _ => Err("it must be v1 or v2".into()),
+    }
+}
