@@ -98,6 +98,7 @@
 //! | `consensus/apply` | committed entries to store; deterministic, exactly once, the one writer |
 //! | `consensus/backup` | the file that holds a whole swarm: written as a stream, sealed, checked |
 //! | `consensus/raft` | agreement: tikv/raft-rs wrapped in a machine; membership, proposals, reads, snapshots |
+//! | `transport/access` | who may do what, and the log of who did it |
 //! | `transport/net` | sockets, TLS, frames, peers, routing by call and role; knows no service |
 //! | `transport/stream` | connections of their own for exec, forwarded ports and blobs, on blocking threads |
 //! | `transport/client` | a blocking caller for the command line, for joining, and for embedders |

@@ -1,5 +1,6 @@
 //! Both ends of skep's protocol: the server's event loop and the blocking client.
 
+pub(crate) mod access;
 pub mod client;
 pub mod net;
 pub(crate) mod stream;

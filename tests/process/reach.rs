@@ -191,7 +191,7 @@ fn the_certificate_of_a_worker_opens_no_stream_to_a_task() {
         answers.into_iter().find(|answer| answer.contains("Titles"))
     });
     assert!(answer.contains("sleep 1000"), "{answer}");
-    assert!(ask("w1", &request).contains("a worker may only fetch the images of its own tasks"));
+    assert!(ask("w1", &request).contains("is for managers only, and the caller is a worker"));
     // `Request::DialBack`.
     assert!(ask("w1", &[&[2, 0, 0, 0], &[7; 16]]).contains("the ticket is not this node's"));
 }

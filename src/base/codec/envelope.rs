@@ -9,11 +9,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::DecodeError;
+use crate::base::types::access::Principal;
 
 /// The version of everything that is stored in the state, and of the calls of feature level 2.
 pub const VERSION: u8 = 1;
 /// The version of the log entries and calls of feature level 3: `types::workload`.
 const VERSION_2: u8 = 2;
+/// The version of a call of feature level 5 that names its principal. The call's own envelope follows the principal.
+const VERSION_3: u8 = 3;
 
 /// Enough for most requests, answers and objects.
 const USUAL_BYTES: usize = 512;
@@ -75,6 +78,21 @@ pub(crate) fn encoded_len<T: Serialize>(value: &T) -> usize {
     1 + options().serialized_size(value).expect("our types have no unsized sequences") as usize
 }
 
+/// Puts `principal` before the envelope of a call.
+pub(crate) fn with_principal(principal: Principal, envelope: &[u8]) -> Vec<u8> {
+    let mut bytes = encode(&principal);
+    bytes[0] = VERSION_3;
+    bytes.extend_from_slice(envelope);
+    bytes
+}
+
+/// Undoes [`with_principal`]. An envelope of another version is returned as it is.
+pub(crate) fn split_principal(bytes: &[u8]) -> Result<(Option<Principal>, &[u8]), DecodeError> {
+    let Some(mut rest) = bytes.strip_prefix(&[VERSION_3]) else { return Ok((None, bytes)) };
+    let principal = options().with_limit(USUAL_BYTES as u64).deserialize_from(&mut rest);
+    Ok((Some(principal.map_err(|_| DecodeError::Malformed)?), rest))
+}
+
 fn decode_version<T: DeserializeOwned>(bytes: &[u8], known: u8, limit: usize) -> Result<T, DecodeError> {
     let (&version, body) = bytes.split_first().ok_or(DecodeError::Truncated)?;
     if version != known {
@@ -99,6 +117,16 @@ mod tests {
         for value in (0..2 * USUAL_BYTES).map(|length| ("x".repeat(length), 7_u32)) {
             assert_eq!(encode_to_send(&value), encode(&value));
         }
+    }
+
+    #[test]
+    fn a_principal_is_split_from_its_call() {
+        let (principal, call) = (Principal::from(&crate::base::types::Caller::Local), encode(&7_u8));
+        let bytes = with_principal(principal, &call);
+        assert_eq!(bytes, [3, 2, 0, 0, 0, 0, 1, 0, 0, 0, 0, 1, 7]);
+        assert_eq!(split_principal(&bytes), Ok((Some(principal), &call[..])));
+        assert_eq!(split_principal(&call), Ok((None, &call[..])));
+        assert_eq!(split_principal(&bytes[..8]), Err(DecodeError::Malformed));
     }
 
     #[test]

@@ -1,39 +1,115 @@
-//! Who asks, and what a request needs.
+//! Who asks, and what a request needs. `transport::access` decides with these.
+
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{NodeId, ObjectId, Role};
+use super::{Caller, NodeId, ObjectId, Role};
 
-/// On whose behalf a request is made.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The feature level from which a node can be told for whom a request is made.
+pub(crate) const PRINCIPAL_LEVEL: u32 = 5;
+
+/// For whom a request is made. Variants are append-only: the encoding stores their position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Principal {
     /// A caller on TLS without a certificate.
     Anonymous,
-    /// A node, by its certificate.
+    /// A node by its certificate, in the role that the store allows it.
     Node { node: NodeId, role: Role, is_expired: bool },
-    /// The daemon's own process.
-    Daemon { node: NodeId },
-    /// Another process that could open the control socket or the Docker socket of `node`.
-    Local { node: NodeId, uid: Option<u32> },
-    /// A container that mounts the Docker socket.
-    Task { node: NodeId, task: Option<ObjectId>, is_read_only: bool },
+    /// A caller on the control socket or the Docker socket of `node`, which is `None` on that node itself.
+    Local { node: Option<NodeId>, caller: LocalCaller },
+}
+
+/// Who has connected to a Unix socket of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum LocalCaller {
+    /// The daemon's own process, which includes a program that embeds the node.
+    Daemon,
+    /// Another process. A manager below [`PRINCIPAL_LEVEL`] forwards no uid.
+    Account { uid: Option<u32> },
+    /// A container that mounts the Docker socket. The shim cannot name a container whose process it does not see.
+    Task { task: Option<ObjectId>, is_read_only: bool },
 }
 
 /// What a request needs of its principal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permission {
-    /// To read services, tasks, nodes and networks, as the read-only Docker socket does.
+    /// To ask for a certificate. The authority checks the join token.
+    Enroll,
+    /// To make the reads behind the read-only Docker socket. The Docker API removes the confidential fields.
     View,
     /// To read all other state, and the logs of tasks.
     Read,
     /// To read what admits to the swarm or decrypts its data.
     ReadKeys,
-    /// To change workloads: services, networks, secrets, configs and images.
+    /// To change workloads: services, networks, secrets, configs and the names of images.
     Deploy,
+    /// To upload the blobs of an image.
+    Push,
+    /// To run a program in a task, or connect to its ports.
+    Exec,
     /// To change the swarm itself: its settings, nodes, keys and volumes.
     Administer,
-    /// To speak for one node.
+    /// To control the node that is asked: its daemon, its copy of the store, and its container engine.
+    Operate,
+    /// To connect a standalone container of the caller's node to a network.
+    Attach,
+    /// To speak for the caller's node, and receive its tasks with their secrets and images.
     Node,
     /// To take part in the work of the managers.
     Manager,
+}
+
+impl Principal {
+    /// A caller on a socket of this node.
+    pub const fn local(caller: LocalCaller) -> Self {
+        Self::Local { node: None, caller }
+    }
+
+    /// The principal as other nodes know it, if `origin` is the node that passes its request on.
+    pub fn passed_on_by(self, origin: NodeId) -> Self {
+        match self {
+            Self::Local { node: None, caller } => Self::Local { node: Some(origin), caller },
+            Self::Anonymous | Self::Node { .. } | Self::Local { .. } => self,
+        }
+    }
+
+    /// Whether the caller lacks a valid certificate, and so could be anyone.
+    pub const fn is_stranger(self) -> bool {
+        matches!(self, Self::Anonymous | Self::Node { is_expired: true, .. })
+    }
+}
+
+impl From<&Caller> for Principal {
+    fn from(caller: &Caller) -> Self {
+        match *caller {
+            Caller::Local => Self::local(LocalCaller::Account { uid: None }),
+            Caller::Anonymous => Self::Anonymous,
+            Caller::Node { node_id, role, expired, .. } => Self::Node { node: node_id, role, is_expired: expired },
+        }
+    }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Anonymous => f.write_str("a caller without a certificate"),
+            Self::Node { node, role, is_expired: false } => write!(f, "{} {node}", role.name()),
+            Self::Node { node, role, is_expired: true } => write!(f, "{} {node} (expired)", role.name()),
+            Self::Local { node: None, caller } => caller.fmt(f),
+            Self::Local { node: Some(node), caller } => write!(f, "{caller} on node {node}"),
+        }
+    }
+}
+
+impl fmt::Display for LocalCaller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Daemon => f.write_str("the daemon"),
+            Self::Account { uid: Some(uid) } => write!(f, "uid {uid}"),
+            Self::Account { uid: None } => f.write_str("a user"),
+            Self::Task { task: Some(task), .. } => write!(f, "task {task}"),
+            Self::Task { task: None, .. } => f.write_str("a task"),
+        }
+    }
 }

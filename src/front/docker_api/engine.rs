@@ -16,6 +16,7 @@ use super::exchange::Reply;
 use super::server::{SERVER_PREFIX, send_error};
 use super::version::ApiVersion;
 use crate::base::http::{Body, Request, Response};
+use crate::transport::access::audit;
 use crate::transport::client::connect_unix;
 
 /// For the requests whose answers are merged with the swarm's. An engine that hangs delays those by this much.
@@ -102,7 +103,13 @@ impl Engine {
     /// Bytes are copied unparsed in both directions, so uploads, streams and upgraded connections are all alike. Both sides
     /// are told to close after this exchange, since the next request may be the swarm's. An error means that nothing has
     /// been sent to the client.
-    pub fn pass_through(&self, mut request: Request, early: &[u8], client: &UnixStream) -> Result<()> {
+    pub fn pass_through(
+        &self,
+        mut request: Request,
+        early: &[u8],
+        client: &UnixStream,
+        entry: &mut audit::Entry,
+    ) -> Result<()> {
         let (wanted, rest) = ApiVersion::split(&request.target);
         let version = self.at(wanted.unwrap_or(ApiVersion::CURRENT)).version()?;
         // Without a version an engine uses its newest, which may be newer than skep's. Podman's own API has other numbers.
@@ -113,7 +120,7 @@ impl Engine {
             request.headers.set("Connection", "close");
         }
         let engine = self.connect()?;
-        let relay = || {
+        let mut relay = || {
             for socket in [client, &engine] {
                 socket.set_read_timeout(None)?;
                 socket.set_write_timeout(None)?;
@@ -122,7 +129,7 @@ impl Engine {
             std::thread::scope(|scope| {
                 let thread = std::thread::Builder::new().name("docker-api-send".to_owned());
                 thread.spawn_scoped(scope, || upload(early, client, &engine))?;
-                if let Err(error) = download(&engine, client) {
+                if let Err(error) = download(&engine, client, entry) {
                     send_error(client, self.failure(&error));
                 }
                 // Both end `upload`, wherever it waits.
@@ -252,13 +259,14 @@ fn upload(early: &[u8], mut client: &UnixStream, mut engine: &UnixStream) {
 }
 
 /// Copies the response to the client. Fails only if the engine sent no final head.
-fn download(engine: &UnixStream, mut client: &UnixStream) -> io::Result<()> {
+fn download(engine: &UnixStream, mut client: &UnixStream, entry: &mut audit::Entry) -> io::Result<()> {
     let mut reader = BufReader::new(engine);
     let mut response = Response::read(&mut reader)?;
     while response.status == 100 {
         response.write(&mut client)?;
         response = Response::read(&mut reader)?;
     }
+    entry.end_with(response.status);
     if response.status != 101 {
         response.headers.set("Connection", "close");
     }

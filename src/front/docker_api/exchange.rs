@@ -15,6 +15,7 @@ use super::filters::Filters;
 use super::json::{self, FromJson};
 use super::version::ApiVersion;
 use crate::base::http::{ChunkedWriter, Headers, Query};
+use crate::base::types::access::Principal;
 use crate::base::types::api::{Answer, Filter, QueryKind, StatusReport};
 use crate::base::types::{Kind, Object, Revision};
 use crate::transport::client::Client;
@@ -27,6 +28,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(20);
 /// A request to one of the swarm's endpoints.
 pub struct Call<'a> {
     pub options: &'a Options,
+    pub principal: Principal,
     /// The connection's client of the control socket, once it has needed one.
     pub client: &'a mut Option<Client>,
     /// The object that the path names, decoded; empty if it names none.
@@ -44,7 +46,8 @@ impl Call<'_> {
     }
 
     fn client_within(&mut self, timeout: Duration) -> Result<&mut Client> {
-        let client = self.client.take().map_or_else(|| Client::local(&self.options.control_socket, timeout), Ok)?;
+        let connect = || Client::acting_for(&self.options.control_socket, self.principal, timeout);
+        let client = self.client.take().map_or_else(connect, Ok)?;
         Ok(self.client.insert(client))
     }
 

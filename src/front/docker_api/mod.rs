@@ -8,13 +8,15 @@
 //! - `routes` has the table of endpoints and a file for each resource.
 //! - `model` has Docker's JSON shapes and their conversion to and from the stored objects. It does no I/O.
 //! - `engine` passes requests through.
-//! - `read_only` limits the connections of a task with the label `skep.docker-socket`.
+//! - `access` finds who has connected, and has each request authorized and logged.
+//! - `read_only` limits what a task with the label `skep.docker-socket` is told.
 //!
 //! Not here: validation of specs, which the leader does, and state other than the execs of built-in containers.
 //! Nothing is cached between requests.
 //!
 //! Invariant: a value that the stored objects cannot hold is refused with the name of its field, unless it is a default.
 
+mod access;
 mod engine;
 mod error;
 mod exchange;

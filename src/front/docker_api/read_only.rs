@@ -1,33 +1,11 @@
-//! What a read-only connection may ask, and what it is told.
+//! What a read-only connection is told.
 //!
-//! Both are lists of what is allowed, so a new route or field stays hidden until it is added here. Such a connection is
+//! The functions list the fields that are shown, so a new one stays hidden until it is added here. Such a connection is
 //! served as on a node without an engine: nothing of the engine's can be passed through or merged into an answer.
 
-use super::error::{ApiError, Result};
 use super::model::container::ContainerSpec;
 use super::model::service::ServiceSpec;
 use super::model::task::{NetworkConfig, TaskSpec};
-use crate::base::types::workload::docker_socket::{LABEL, READ_ONLY};
-
-/// `path` is decoded and has no version.
-pub fn check_route(method: &str, path: &str) -> Result<()> {
-    let parts: Vec<&str> = path.trim_end_matches('/').split('/').collect();
-    match (method, parts.as_slice()) {
-        ("HEAD", ["", "_ping"])
-        | ("GET", ["", "_ping" | "version" | "info" | "events"])
-        | (
-            "GET",
-            ["", "services" | "tasks" | "nodes" | "networks"] | ["", "services" | "tasks" | "nodes" | "networks", _],
-        ) => Ok(()),
-        _ => Err(ApiError::new(
-            403,
-            format!(
-                "{method:.20} {path:.200} is not allowed: the service has the label {LABEL}={READ_ONLY}\nhint: this socket \
-                 only lists and inspects services, tasks, nodes and networks"
-            ),
-        )),
-    }
-}
 
 pub fn service_spec(spec: ServiceSpec) -> ServiceSpec {
     ServiceSpec {
@@ -73,32 +51,6 @@ mod tests {
     use super::*;
     use crate::base::types::ObjectId;
     use crate::base::types::object::{self as stored, UpdateState};
-
-    #[test]
-    fn only_the_listed_routes_are_allowed() {
-        let is_allowed = |line: &str| line.split_once(' ').is_some_and(|(method, it)| check_route(method, it).is_ok());
-        for line in ["HEAD /_ping", "GET /version", "GET /services/", "GET /tasks/a", "GET /nodes/a", "GET /networks"] {
-            assert!(is_allowed(line), "{line}");
-        }
-        for line in [
-            "GET /swarm",
-            "GET /swarm/unlockkey",
-            "GET /secrets",
-            "GET /configs/a",
-            "GET /services/a/logs",
-            "GET /tasks/a/logs",
-            "GET /containers/json",
-            "GET /containers/a/archive",
-            "GET /services/../swarm",
-            "GET //swarm",
-            "GET services",
-            "HEAD /services",
-            "POST /services/create",
-            "DELETE /nodes/a",
-        ] {
-            assert!(!is_allowed(line), "{line}");
-        }
-    }
 
     #[test]
     fn an_answer_has_labels_and_nothing_that_can_hold_a_password() {

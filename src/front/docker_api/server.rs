@@ -15,12 +15,14 @@ use super::exchange::{Call, Hijacker, Reply, Sink};
 use super::routes::exec::Execs;
 use super::routes::{builtin, remote};
 use super::version::ApiVersion;
-use super::{read_only, routes};
+use super::{access, routes};
 use crate::base::http::{self, Body, Framing, Request, Response};
 use crate::base::sys::limits::{allow_open_files, is_kept_back};
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::access::{LocalCaller, Principal};
 use crate::base::types::workload::docker_socket::{LOCAL_ONLY_HEADER, READ_ONLY_MARK};
+use crate::transport::access::audit;
 use crate::transport::client::Client;
 use crate::worker::container::ContainerHandle;
 use crate::worker::docker::Discovery;
@@ -125,8 +127,9 @@ fn admit(socket: UnixStream, options: &Arc<Options>) -> io::Result<()> {
         send_error(&socket, error);
         return Ok(());
     }
+    let caller = access::caller(&socket, options);
     let reader = BufReader::new(Timed { socket, deadline: Instant::default() });
-    let connection = Connection { options: options.clone(), reader, client: None };
+    let connection = Connection { options: options.clone(), caller, reader, client: None };
     let run = move || {
         if let Err(error) = connection.run() {
             debug!("a connection to the Docker API ended: {error}");
@@ -137,6 +140,7 @@ fn admit(socket: UnixStream, options: &Arc<Options>) -> io::Result<()> {
 
 struct Connection {
     options: Arc<Options>,
+    caller: LocalCaller,
     reader: BufReader<Timed>,
     client: Option<Client>,
 }
@@ -148,18 +152,19 @@ enum Next {
     /// The head of the reply has been sent.
     Hijack(Hijacker),
     /// The engine takes the connection over. The bytes are the body, if it has been read already.
-    PassThrough(Engine, Request, Zeroizing<Vec<u8>>),
+    PassThrough(Engine, Request, Zeroizing<Vec<u8>>, Box<audit::Entry>),
 }
 
 impl Connection {
     fn run(mut self) -> io::Result<()> {
-        if let Err(error) = self.check_peer() {
+        if let Err(error) = access::check_peer(self.socket(), &self.options) {
             return self.refuse(error);
         }
         self.allow(IDLE_TIMEOUT);
         let _counted;
         if self.reader.fill_buf()?.first() == Some(&READ_ONLY_MARK) {
             self.reader.consume(1);
+            self.caller = access::read_only(self.caller);
             // `admit` counts the connections by their references to the shared options.
             let read_only = Arc::new(self.options.read_only());
             _counted = std::mem::replace(&mut self.options, read_only);
@@ -180,10 +185,12 @@ impl Connection {
                     let _ = (socket.set_read_timeout(None), socket.set_write_timeout(None));
                     return hijacker(&socket, buffered);
                 }
-                Ok(Next::PassThrough(engine, request, body)) => {
+                Ok(Next::PassThrough(engine, request, body, mut entry)) => {
                     let (Timed { socket, .. }, buffered) = http::upgrade(self.reader);
                     drop(self.client);
-                    if let Err(error) = engine.pass_through(request, &[&body[..], &buffered].concat(), &socket) {
+                    let early = [&body[..], &buffered].concat();
+                    if let Err(error) = engine.pass_through(request, &early, &socket, &mut entry) {
+                        entry.end_with(error.status);
                         send_error(&socket, error);
                     }
                     return Ok(());
@@ -191,15 +198,6 @@ impl Connection {
                 Err(error) => return self.refuse(error),
             }
         }
-    }
-
-    fn check_peer(&self) -> Result<()> {
-        let owner = rustix::process::geteuid();
-        let peer = crate::base::sys::credentials::of_peer(self.socket());
-        if self.options.admits_group || peer.is_ok_and(|peer| peer.uid.is_root() || peer.uid == owner) {
-            return Ok(());
-        }
-        Err(ApiError::new(403, format!("this socket is for root and user {}", owner.as_raw())))
     }
 
     /// Handles one request. After an error the request's end is unknown, so the connection cannot go on.
@@ -211,33 +209,38 @@ impl Connection {
         let (version, path) = ApiVersion::split(request.path());
         version.map_or(Ok(()), ApiVersion::check)?;
         let path = http::decode_path(path).into_owned();
-        if self.options.is_read_only {
-            read_only::check_route(&request.method, &path)?;
-        }
-        let is_local = request.headers.get(LOCAL_ONLY_HEADER).is_some();
+        let (principal, method) = (Principal::local(self.caller), request.method.as_str());
+        let is_local = self.options.is_read_only || request.headers.get(LOCAL_ONLY_HEADER).is_some();
         let remote =
-            (!is_local).then(|| remote::find(&self.options, &mut self.client, &request.method, &path)).flatten();
-        let is_exec = request.method == "POST" && path.trim_end_matches('/').ends_with("/exec");
-        if is_exec && remote.is_none() && self.options.refuses_exec {
-            return Err(ApiError::new(403, "this node runs with --no-exec"));
-        }
-        let own = remote.as_ref().map(|(handler, task)| (*handler, task.as_str()));
-        let own = own.or_else(|| self.options.execs.route(&request.method, &path));
-        let own = own.or_else(|| self.options.builtin.as_ref().and_then(|_| builtin::find(&request.method, &path)));
-        let Some((handler, id)) = own.or_else(|| routes::find(&request.method, &path)) else {
-            let engine = Engine::find(&self.options).ok_or_else(|| self.options.missing(&request.method, &path))?;
-            return Ok(Next::PassThrough(engine, request, Zeroizing::default()));
+            (!is_local).then(|| remote::find(&self.options, principal, &mut self.client, method, &path)).flatten();
+        let own = remote.as_ref().map(|(route, task)| (*route, task.as_str()));
+        let own = own.or_else(|| self.options.execs.route(method, &path));
+        let own = own.or_else(|| self.options.builtin.as_ref().and_then(|_| builtin::find(method, &path)));
+        let own = own.or_else(|| routes::find(method, &path));
+        let mut entry = access::admit(principal, own.map(|(route, _)| route), method, &path)?;
+        let mut failed = |error: ApiError| {
+            entry.end_with(error.status);
+            error
         };
-        let body = self.read_body(&request, framing).map_err(|error| unreadable(&error, 413))?;
+        let is_exec = method == "POST" && path.trim_end_matches('/').ends_with("/exec");
+        if is_exec && remote.is_none() && self.options.refuses_exec {
+            return Err(failed(ApiError::new(403, "this node runs with --no-exec")));
+        }
+        let Some(((_, handler), id)) = own else {
+            let engine = Engine::find(&self.options).ok_or_else(|| failed(self.options.missing(method, &path)))?;
+            return Ok(Next::PassThrough(engine, request, Zeroizing::default(), Box::new(entry)));
+        };
+        let body = self.read_body(&request, framing).map_err(|error| failed(unreadable(&error, 413)))?;
         let (options, client, query) = (&*self.options, &mut self.client, request.query());
         let version = version.unwrap_or(ApiVersion::CURRENT);
-        let mut call = Call { options, client, id, version, query, headers: &request.headers, body: &body };
+        let mut call = Call { options, principal, client, id, version, query, headers: &request.headers, body: &body };
         let reply = match handler(&mut call).unwrap_or_else(Reply::from) {
             Reply::PassThrough => match Engine::find(options) {
                 Some(engine) => {
                     request.headers.remove("Transfer-Encoding");
                     request.headers.remove("Expect");
-                    return Ok(Next::PassThrough(engine, request.with("Content-Length", body.len()), body));
+                    let request = request.with("Content-Length", body.len());
+                    return Ok(Next::PassThrough(engine, request, body, Box::new(entry)));
                 }
                 None => options.missing(&request.method, &path).into(),
             },
@@ -246,12 +249,14 @@ impl Connection {
                     Some(_) => Response::new(101).with("Connection", "Upgrade").with("Upgrade", "tcp"),
                     None => Response::new(200),
                 };
+                entry.end_with(head.status);
                 // If the client is gone, the hijacker notices, and ends what it has started.
                 let _ = head.with("Content-Type", "application/vnd.docker.raw-stream").write(&mut self.socket());
                 return Ok(Next::Hijack(hijacker));
             }
             reply => reply,
         };
+        entry.end_with(if let Reply::Whole { status, .. } = reply { status } else { 200 });
         let keep_alive = request.keep_alive() && !matches!(reply, Reply::Stream { .. });
         Ok(match send(self.socket(), reply, &request, keep_alive) {
             Ok(()) if keep_alive => Next::KeepAlive,

@@ -90,6 +90,11 @@ impl<C> LogBroker<C> {
         (!is_here).then(|| Effect::AskPeers { read, peers, query: query(), deadline })
     }
 
+    /// Who waits for a read.
+    pub fn caller(&self, read: u64) -> Option<&C> {
+        self.reads.get(&read).map(|waiting| &waiting.caller)
+    }
+
     /// A node answers a read. Only the node that was asked can.
     pub fn node_answered(&mut self, from: NodeId, read: u64, result: Result<LogPages, Status>) -> Option<Effect<C>> {
         self.reads.get(&read).filter(|waiting| waiting.node == from && waiting.peers_left == 0)?;

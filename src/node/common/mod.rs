@@ -5,6 +5,7 @@ pub mod description;
 pub mod error;
 pub mod exposure;
 pub mod links;
+pub mod operations;
 mod options;
 pub mod sockets;
 pub mod startup_server;

@@ -138,6 +138,7 @@ impl StartupServer {
         let metrics = Metrics::default();
         let (handle, mut inbox) = net::channel(1, &metrics)?;
         inbox.site = handler.site();
+        inbox.operations = super::operations::of_call;
         let (node_id, cluster_id) = handler.identity();
         let config = net::Config {
             listen: None,

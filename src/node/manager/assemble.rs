@@ -41,6 +41,7 @@ use crate::manager::roles::level::{self, LevelRaiser, PeerLevels};
 use crate::manager::term::LeaderLoop;
 use crate::node::common::description::{describe, non_member_hello};
 use crate::node::common::error::internal;
+use crate::node::common::operations;
 use crate::node::common::sockets::{SocketAnchor, Sockets};
 use crate::node::common::stop::{StopCell, Stopped};
 use crate::node::common::task_host::Source;
@@ -114,6 +115,7 @@ impl<'a> Starter<'a> {
         net_inbox.site.clone_from(&context.site);
         let (streams, handovers) = bounded(STREAM_QUEUE, metrics.queue("streams"));
         let scrapes = context.sockets.http.as_ref().map(|_| bounded(SCRAPE_QUEUE, Gauge::default())).unzip();
+        net_inbox.operations = operations::of_call;
         (net_inbox.streams, net_inbox.scrapes) = (Some(streams), scrapes.0);
         let stream_inputs = Some(streams::Inputs { credentials: credentials.clone(), handovers, scrapes: scrapes.1 });
         let parts = Parts {

@@ -466,6 +466,14 @@ impl Handler for NodeHandler {
         }
     }
 
+    fn origin(&self, token: u64) -> Option<StreamId> {
+        if token < FIRST_OWN_TOKEN {
+            return self.member.as_ref()?.requests.origin(token);
+        }
+        let of_logs = self.relaying.get(&token).and_then(|read| self.logs.caller(*read));
+        of_logs.or_else(|| self.samples.relayed.get(&token)).copied()
+    }
+
     fn raft(&mut self, from: NodeId, body: Bytes, out: &mut Outbox) {
         if self.member.is_none() {
             return;

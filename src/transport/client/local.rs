@@ -16,8 +16,19 @@ pub(super) const MAX_SOCKET_PATH: usize = 107;
 /// Connects to the stream socket at `path`. A path that is too long for the system is reached through a descriptor of
 /// its directory; `InvalidInput` when even the file's name is too long for that.
 pub fn connect_unix(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
+    connect_socket(Socket::new(Domain::UNIX, Type::STREAM, None)?, path, timeout)
+}
+
+/// As [`connect_unix`], from the abstract address `name`. The server can read it as its peer's address.
+pub(crate) fn connect_unix_from(name: &str, path: &Path, timeout: Duration) -> io::Result<UnixStream> {
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    socket.bind(&SockAddr::unix(format!("\0{name}"))?)?;
+    connect_socket(socket, path, timeout)
+}
+
+fn connect_socket(socket: Socket, path: &Path, timeout: Duration) -> io::Result<UnixStream> {
     if path.as_os_str().len() <= MAX_SOCKET_PATH {
-        return connect_short(path, timeout);
+        return connect_short(socket, path, timeout);
     }
     let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
     let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
@@ -26,11 +37,10 @@ pub fn connect_unix(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
     if short.as_os_str().as_bytes().len() > MAX_SOCKET_PATH {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "the socket's file name is too long for the system"));
     }
-    connect_short(&short, timeout)
+    connect_short(socket, &short, timeout)
 }
 
-fn connect_short(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
-    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+fn connect_short(socket: Socket, path: &Path, timeout: Duration) -> io::Result<UnixStream> {
     // Bounds the wait for a place in the listener's backlog: unix(7) has no other timeout for connect.
     socket.set_write_timeout(Some(timeout.max(Duration::from_millis(1))))?;
     socket.connect(&SockAddr::unix(path)?)?;

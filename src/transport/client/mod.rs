@@ -34,6 +34,7 @@ use crate::base::codec::frame::{END, FrameKind};
 use crate::base::codec::{DecodeError, envelope, request};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::access::Principal;
 use crate::base::types::api::{
     Answer, Call, FORGOTTEN, Filter, Hello, Query, QueryKind, WatchRequest, Write, WriteRequest,
 };
@@ -68,6 +69,7 @@ pub use connection::Connection;
 pub(crate) use connection::connect_control_socket;
 pub use error::ClientError;
 pub use local::connect_unix;
+pub(crate) use local::connect_unix_from;
 pub use logs::{LogEvent, LogOptions, Logs};
 pub use root::{given_root, own_root};
 pub use session::Session;
@@ -128,6 +130,8 @@ pub struct TlsTarget {
 #[derive(Clone, Debug)]
 enum Target {
     Local(PathBuf),
+    /// The control socket of this process, with the principal of all requests.
+    ActingFor(PathBuf, Principal),
     Tls(Box<TlsTarget>),
     Ssh(SshTarget),
 }
@@ -136,6 +140,11 @@ impl Client {
     /// Connects to the control socket at `path`. Fails at once when nobody listens there.
     pub fn local(path: &Path, timeout: Duration) -> Result<Self, ClientError> {
         Self::connect(Target::Local(path.to_owned()), timeout)
+    }
+
+    /// As [`Self::local`], with the name and the permissions of `principal`. Only the daemon's own process may do this.
+    pub(crate) fn acting_for(path: &Path, principal: Principal, timeout: Duration) -> Result<Self, ClientError> {
+        Self::connect(Target::ActingFor(path.to_owned(), principal), timeout)
     }
 
     /// Connects to the control socket of another machine. `ssh` may ask for a password, which has no timeout.
@@ -441,11 +450,16 @@ fn exchange(connection: &mut Connection, request: &[u8], deadline: Instant) -> R
 impl Target {
     fn connect(&self, deadline: Instant) -> Result<(Connection, Hello), ClientError> {
         let mut connection = match self {
-            Self::Local(path) => Connection::local(path, deadline)?,
+            Self::Local(path) | Self::ActingFor(path, _) => Connection::local(path, deadline)?,
             Self::Tls(target) => Connection::tls(target, deadline)?,
             Self::Ssh(target) => Connection::ssh(target, Some(deadline))?,
         };
-        self.read_hello(&mut connection, deadline).map(|hello| (connection, hello))
+        let hello = self.read_hello(&mut connection, deadline)?;
+        if let Self::ActingFor(_, principal) = self {
+            let body = envelope::with_principal(*principal, &[]);
+            connection.send(FrameKind::Hello, 0, &body, deadline).map_err(ClientError::before_sending)?;
+        }
+        Ok((connection, hello))
     }
 
     fn read_hello(&self, connection: &mut Connection, deadline: Instant) -> Result<Hello, ClientError> {
@@ -462,7 +476,7 @@ impl Target {
             _ => return Err(ClientError::garbled("a first frame that is not a hello")),
         };
         let expected = match self {
-            Self::Local(_) | Self::Ssh(_) => None,
+            Self::Local(_) | Self::ActingFor(..) | Self::Ssh(_) => None,
             Self::Tls(target) => target.expected,
         };
         match expected {

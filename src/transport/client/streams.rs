@@ -33,9 +33,14 @@ impl Dialer {
 
     /// Connects and sends a request. `timeout` is for connecting.
     pub fn request(&self, request: Request, timeout: Duration) -> Result<Stream, Status> {
+        self.open(&Message::Open(request), timeout)
+    }
+
+    /// As [`Self::request`], with any first message.
+    pub fn open(&self, opening: &Message, timeout: Duration) -> Result<Stream, Status> {
         let stream = self.connect(timeout)?;
         stream.begin_requesting();
-        stream.send(&Message::Open(request)).map_err(of_manager)?;
+        stream.send(opening).map_err(of_manager)?;
         Ok(stream)
     }
 

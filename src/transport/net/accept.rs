@@ -18,8 +18,10 @@ use super::run::{HTTP, LISTEN, Net, Timer, UNIX};
 use super::site::UNKNOWN_HOST;
 use crate::base::sys::limits::{allow_open_files, is_kept_back};
 use crate::base::sys::time::Instant;
+use crate::base::types::access::Principal;
 use crate::base::types::error::{Code, Status};
 use crate::base::types::{Caller, NodeId};
+use crate::transport::access::{self, audit};
 
 /// The most unsent bytes that the kernel may buffer for one connection (`TCP_NOTSENT_LOWAT`).
 const MAX_UNSENT_BYTES: u32 = 128 << 10;
@@ -250,9 +252,14 @@ impl<H: Handler> Net<H> {
 
     fn accept_unix(&mut self, socket: UnixStream) {
         let refusal = self.refusal_of(&socket);
+        let principal = Principal::local(access::peer_of(&socket));
+        if let Some(denial) = refusal.as_ref().filter(|status| status.code == Code::PermissionDenied) {
+            audit::denied(principal, "", denial);
+        }
         let link = Link::new(Socket::Unix(socket), None);
         let mut connection = Connection::new(link, Stage::Open, Class::Local, None);
         connection.caller = Some(Caller::Local);
+        connection.local_principal = Some(principal);
         connection.authenticated = true;
         let Some(id) = self.admit(connection) else { return };
         match refusal {

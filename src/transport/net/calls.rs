@@ -14,6 +14,7 @@ use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
 use crate::base::codec::{envelope, request};
 use crate::base::sys::time::Instant;
 use crate::base::types::NodeId;
+use crate::base::types::access::{PRINCIPAL_LEVEL, Principal};
 use crate::base::types::api::{Call, Forwarded};
 use crate::base::types::error::{Code, Status};
 use crate::base::types::limits::MAX_FRAME_BYTES;
@@ -54,7 +55,9 @@ impl<H: Handler> Net<H> {
     ) {
         let margin_ms = (deadline_ms / 10).min(REPLY_MARGIN.as_millis() as u32);
         let callee_deadline_ms = if forwarded.is_some() { deadline_ms - margin_ms } else { deadline_ms };
-        let request = Bytes::from(request::encode(call, callee_deadline_ms, forwarded, body));
+        let named = self.principal_to_name(token, &to).map(|principal| envelope::with_principal(principal, body));
+        let request =
+            Bytes::from(request::encode(call, callee_deadline_ms, forwarded, named.as_deref().unwrap_or(body)));
         let timeout = Duration::from_millis(u64::from(deadline_ms));
         let deadline = self.now + timeout;
         let mut outgoing = OutgoingCall {
@@ -93,6 +96,15 @@ impl<H: Handler> Net<H> {
                 self.dial(peer, addr, Purpose::Call(token), false);
             }
         }
+    }
+
+    /// The principal for which a call is made, if the callee can read one. [`Forwarded`] already names a node or a stranger.
+    fn principal_to_name(&self, token: u64, to: &Target) -> Option<Principal> {
+        let Target::Node(node) = to else { return None };
+        self.connections.get(self.peers.best(*node)?).filter(|link| link.feature_level >= PRINCIPAL_LEVEL)?;
+        let origin = self.handler.origin(token)?;
+        let open = self.connections.get(origin.connection)?.incoming.get(&origin.stream)?;
+        Some(open.entry.as_ref()?.principal()).filter(|principal| matches!(principal, Principal::Local { .. }))
     }
 
     fn place_call(&mut self, id: ConnectionId, token: u64, request: Bytes) -> Option<(ConnectionId, u32, Serial)> {
@@ -229,6 +241,7 @@ impl<H: Handler> Net<H> {
             };
             *credit = left;
         }
+        open.entry.iter_mut().for_each(|entry| entry.end(Ok(())));
         if end {
             connection.incoming.remove(&to.stream);
         }
@@ -239,9 +252,8 @@ impl<H: Handler> Net<H> {
     /// Refuses a request.
     pub(super) fn send_refusal(&mut self, to: StreamId, status: &Status) {
         let Some(connection) = self.connections.get_mut(to.connection) else { return };
-        if connection.incoming.remove(&to.stream).is_none() {
-            return;
-        }
+        let Some(open) = connection.incoming.remove(&to.stream) else { return };
+        open.entry.into_iter().for_each(|mut entry| entry.end::<()>(Err(status)));
         // Drop the encoder's spare capacity: refusals are cheap to provoke, and thousands may be queued.
         let body = Bytes::from(envelope::encode(status).into_boxed_slice());
         connection.link.lanes.push(FrameKind::Error, END, to.stream, body);

@@ -12,8 +12,10 @@ use super::link::Link;
 use super::meters::Class;
 use crate::base::codec::frame::INITIAL_CREDIT;
 use crate::base::sys::time::Instant;
+use crate::base::types::access::Principal;
 use crate::base::types::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
 use crate::base::types::{Caller, NodeId};
+use crate::transport::access::audit;
 
 /// The lifecycle stage of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,10 +54,12 @@ pub(super) struct Dial {
 }
 
 /// An incoming request that is not fully answered yet.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Open {
     /// The caller's remaining credit in bytes; `None` when the answer is a single frame.
     pub credit: Option<u32>,
+    /// Set once the request is authorized.
+    pub entry: Option<audit::Entry>,
 }
 
 /// A connection that uses the frame protocol.
@@ -67,6 +71,10 @@ pub(super) struct Connection {
     pub class: Class,
     /// Who is at the other end; known once TLS is set up.
     pub caller: Option<Caller>,
+    /// On the local socket: the process at the other end, or the principal for which the daemon has connected.
+    pub local_principal: Option<Principal>,
+    /// From the hello of a manager at the other end; otherwise zero.
+    pub feature_level: u32,
     /// The other end's `host:port`; empty on the local socket.
     pub addr: String,
     /// The key for the per-source limit. Set on accepted TCP connections.
@@ -121,6 +129,8 @@ impl Connection {
             stage,
             class,
             caller: None,
+            local_principal: None,
+            feature_level: 0,
             addr: String::new(),
             source: None,
             next_stream: if dial.is_some() { 1 } else { 2 },
@@ -149,6 +159,11 @@ impl Connection {
     /// The node at the other end, if it presented a certificate.
     pub(super) fn node(&self) -> Option<NodeId> {
         self.caller.as_ref().and_then(Caller::node_id)
+    }
+
+    /// The principal at the other end. `caller` is that end in the role that the store allows it.
+    pub(super) fn principal(&self, caller: &Caller) -> Principal {
+        self.local_principal.unwrap_or_else(|| caller.into())
     }
 
     /// Whether the other side is a worker with an open answer stream. Such a worker pings, so silence means it is gone.
@@ -188,7 +203,7 @@ impl Connection {
 
 impl Open {
     pub(super) const fn new(is_stream: bool) -> Self {
-        Self { credit: if is_stream { Some(INITIAL_CREDIT) } else { None } }
+        Self { credit: if is_stream { Some(INITIAL_CREDIT) } else { None }, entry: None }
     }
 }
 

@@ -48,7 +48,7 @@ pub struct StreamId {
     pub stream: u32,
 }
 
-/// A complete request that the route table has authorized. Its `Debug` form shows only the length of the body, which
+/// A complete request that has been authorized. Its `Debug` form shows only the length of the body, which
 /// may be secret.
 #[derive(Clone)]
 pub struct Incoming {
@@ -145,6 +145,10 @@ pub trait Handler: Send {
     fn credit(&mut self, stream: StreamId, available: u32, out: &mut Outbox);
     /// The reply to a call made with this token.
     fn replied(&mut self, now: Instant, token: u64, reply: Reply, out: &mut Outbox);
+    /// The incoming request for which the call with this token is made. The loop tells the callee who made that request.
+    fn origin(&self, _token: u64) -> Option<StreamId> {
+        None
+    }
     /// Handles a frame of Raft messages from a manager whose hello was accepted.
     fn raft(&mut self, from: NodeId, body: Bytes, out: &mut Outbox);
     /// Appends for a manager were dropped, because no connection was up or the send queue was full. Called once for

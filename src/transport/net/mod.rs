@@ -21,7 +21,7 @@
 //!   the file mode admits.
 //! - HTTP, for probes.
 //!
-//! On TLS, the certificate identifies the caller, and `routes` lists what each kind of caller may request. Between
+//! On TLS, the certificate identifies the caller, and `transport::access` decides what it may request. Between
 //! managers, each side's first frame is its hello, and no other frame is processed until the handler has accepted it.
 //! The dialled side sends its own hello only then, so receiving a hello means that one's own was accepted. All other
 //! callers receive one hello and send none. A hello marked `END` opens a connection for its sender's calls only. Such a

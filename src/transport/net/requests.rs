@@ -20,7 +20,7 @@
 //! * A stream never exceeds its receiver's credit. It keeps only its position in the store's buffer of events and a
 //!   bounded buffer. When 100 or more streams have changes to send, they may wait 30 to 60 ms to batch further changes.
 //!
-//! Not here: what a request means ([`Responder`]), who may make it ([`super::routes`]), bytes on sockets.
+//! Not here: what a request means ([`Responder`]), who may make it (`transport::access`), bytes on sockets.
 //!
 //! | file | job |
 //! |---|---|
@@ -216,6 +216,11 @@ impl<S: Responder> Requests<S> {
     /// Whether any request or stream needs [`Event::StoreMoved`]. Node sessions do not: they poll the store on a timer.
     pub fn wants_news(&self) -> bool {
         self.len() > self.streams.sessions()
+    }
+
+    /// The request that waits for this token.
+    pub(crate) fn origin(&self, token: Token) -> Option<StreamId> {
+        Some(self.requests.get(self.tokens.get(&token)?)?.incoming.stream)
     }
 
     /// Marks a session as having output, so that the output is sent at the end of this iteration of the socket loop.

@@ -1,15 +1,18 @@
-//! The route table: for each call, who may make it, where it is served, how large it may be and how long it may take.
+//! The route table: for each call, the least that its caller needs, where it is served, how large it may be and how long
+//! it may take.
 //!
-//! The socket loop calls [`check`] or [`check_forwarded`] before it dispatches a request, and [`deadline`] for the
-//! timeout. The `Requests` state machine calls [`route`] to learn where to serve it. The caller's role comes from the
-//! store ([`Caller::acting`]) as well as from its certificate. Calls are authorized nowhere else.
+//! [`check`] and [`check_forwarded`] refuse a caller who may make no call with that number. The socket loop then has the
+//! decoded call authorized, and calls [`deadline`] for the timeout. The `Requests` state machine calls [`route`] to learn
+//! where to serve it. The caller's role comes from the store ([`Caller::acting`]) as well as from its certificate.
 
 use std::time::Duration;
 
+use crate::base::types::access::Permission;
 use crate::base::types::api::Call;
 use crate::base::types::error::{Code, Status};
 use crate::base::types::limits::{MAX_CHANGE_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
 use crate::base::types::{Caller, Role};
+use crate::transport::access::{Operation, authorize};
 
 /// Where the call is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,9 +25,8 @@ pub enum Served {
 
 /// One row of the route table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Route {
-    /// The kinds of caller that may make the call, as a mask of the constants below.
-    callers: u8,
     /// Where the call is served.
     pub served: Served,
     /// The maximum body size, in bytes.
@@ -42,18 +44,6 @@ pub struct Route {
     pub changes: bool,
 }
 
-const LOCAL: u8 = 1;
-const ANONYMOUS: u8 = 2;
-const WORKER: u8 = 4;
-const MANAGER: u8 = 8;
-const EXPIRED: u8 = 16;
-const ANYONE: u8 = LOCAL | ANONYMOUS | WORKER | MANAGER | EXPIRED;
-
-/// The hint for the operator of a node whose certificate has expired.
-pub(super) const EXPIRED_HINT: &str = "compare the clocks of both machines (`date -u`); if they are right, the \
-     running node renews its certificate by itself; if it was off for too long, run `skep node approve NODE` on a \
-     manager";
-
 /// The upper limit on the timeout that a caller may request.
 pub const MAX_DEADLINE: Duration = Duration::from_secs(600);
 
@@ -65,32 +55,30 @@ pub const fn route(call: Call) -> Route {
     const WRITE: usize = MAX_CHANGE_BYTES + 64 * KIB;
     const CSR: usize = MAX_UNAUTHENTICATED_FRAME_BYTES - 4 * KIB;
     #[rustfmt::skip]
-    let (callers, served, body_limit, seconds, forwardable, before_joining, repeatable) = match call {
-        Call::Query             => (LOCAL | MANAGER, Here,   64 * KIB, 10, false, true,  true),
-        Call::Write             => (LOCAL | MANAGER, Leader, WRITE,    10, true,  false, true),
-        Call::Watch             => (LOCAL | MANAGER, Here,   64 * KIB, 10, false, false, true),
-        Call::Admin             => (LOCAL,           Here,   KIB,      30, true,  false, false),
-        // Reveals directories, peers and load, so it is only for callers who can read the manager's files anyway.
-        Call::Diagnose          => (LOCAL,           Here,   KIB,      10, false, true,  true),
+    let (served, body_limit, seconds, forwardable, before_joining, repeatable) = match call {
+        Call::Query             => (Here,   64 * KIB,  10, false, true,  true),
+        Call::Write             => (Leader, WRITE,     10, true,  false, true),
+        Call::Watch             => (Here,   64 * KIB,  10, false, false, true),
+        Call::Admin             => (Here,   KIB,       30, true,  false, false),
+        Call::Diagnose          => (Here,   KIB,       10, false, true,  true),
         // Only a locked manager accepts this call; any other replies that it is not locked.
-        Call::Unlock            => (LOCAL,           Here,   KIB,      10, false, false, true),
-        // A backup includes the root key, so its caller could take over the swarm.
-        Call::Backup            => (LOCAL,           Here,   KIB,      30, false, false, true),
-        Call::Snapshot          => (MANAGER,         Here,   KIB,      60, false, false, true),
-        Call::ResolveAddress    => (MANAGER,         Here,   KIB,       5, false, false, true),
-        Call::Health            => (MANAGER,         Here,   KIB,       5, false, true,  true),
-        Call::Join              => (MANAGER,         Leader, 4 * KIB,  30, true,  false, true),
-        Call::Leave             => (LOCAL | MANAGER, Leader, KIB,      30, true,  false, false),
-        Call::SetAddress        => (MANAGER,         Leader, 4 * KIB,  10, true,  false, true),
-        Call::GetRoot           => (ANYONE,          Leader, KIB,      10, true,  false, true),
-        Call::Issue             => (ANYONE,          Leader, CSR,      30, true,  false, true),
-        Call::CertificateStatus => (ANYONE,          Leader, KIB,      10, true,  false, true),
-        // A manager's own task manager makes these two calls on the local socket. `Session` also uploads log pages.
-        Call::Report            => (LOCAL | WORKER | MANAGER, Leader, 32 * KIB, 10, true, false, true),
-        Call::Session           => (LOCAL | WORKER | MANAGER, Here, 512 * KIB, 10, false, false, true),
+        Call::Unlock            => (Here,   KIB,       10, false, false, true),
+        Call::Backup            => (Here,   KIB,       30, false, false, true),
+        Call::Snapshot          => (Here,   KIB,       60, false, false, true),
+        Call::ResolveAddress    => (Here,   KIB,        5, false, false, true),
+        Call::Health            => (Here,   KIB,        5, false, true,  true),
+        Call::Join              => (Leader, 4 * KIB,   30, true,  false, true),
+        Call::Leave             => (Leader, KIB,       30, true,  false, false),
+        Call::SetAddress        => (Leader, 4 * KIB,   10, true,  false, true),
+        Call::GetRoot           => (Leader, KIB,       10, true,  false, true),
+        Call::Issue             => (Leader, CSR,       30, true,  false, true),
+        Call::CertificateStatus => (Leader, KIB,       10, true,  false, true),
+        Call::Report            => (Leader, 32 * KIB,  10, true,  false, true),
+        // The body limit fits a page of logs.
+        Call::Session           => (Here,   512 * KIB, 10, false, false, true),
         // The body limit fits a 16-byte node id for each possible session.
-        Call::Vouch             => (MANAGER,         Leader, 512 * KIB,  5, true, false, true),
-        Call::GetUnlockKey      => (MANAGER,         Leader, KIB,      10, true,  false, true),
+        Call::Vouch             => (Leader, 512 * KIB,  5, true,  false, true),
+        Call::GetUnlockKey      => (Leader, KIB,       10, true,  false, true),
     };
     let deadline = Duration::from_secs(seconds);
     let changes = !matches!(
@@ -108,7 +96,7 @@ pub const fn route(call: Call) -> Route {
             | Call::Vouch
             | Call::GetUnlockKey
     );
-    Route { callers, served, body_limit, deadline, forwardable, before_joining, repeatable, changes }
+    Route { served, body_limit, deadline, forwardable, before_joining, repeatable, changes }
 }
 
 /// Returns a call's timeout: `asked_ms` up to [`MAX_DEADLINE`], or the call's default if it is zero. Callers without a
@@ -129,31 +117,33 @@ pub const fn is_stranger(caller: &Caller) -> bool {
 
 /// Whether `caller` may make `call`; the error says what the caller lacks.
 pub fn check(call: Call, caller: &Caller) -> Result<(), Status> {
-    if route(call).callers & bit(caller) != 0 {
-        return Ok(());
+    authorize(caller.into(), &operation(call))
+}
+
+/// What is known of a call before its body is decoded.
+pub(super) fn operation(call: Call) -> Operation {
+    Operation { name: name(call).into(), permission: least_permission(call), action: None }
+}
+
+/// What every call with this number needs. Its body may need more.
+pub(crate) const fn least_permission(call: Call) -> Permission {
+    match call {
+        Call::GetRoot | Call::Issue | Call::CertificateStatus => Permission::Enroll,
+        Call::Query | Call::Watch => Permission::View,
+        Call::Write => Permission::Deploy,
+        Call::Leave => Permission::Administer,
+        // A diagnosis reveals directories, peers and load. A backup includes the root key.
+        Call::Admin | Call::Diagnose | Call::Unlock | Call::Backup => Permission::Operate,
+        Call::Report => Permission::Attach,
+        Call::Session => Permission::Node,
+        Call::Snapshot
+        | Call::ResolveAddress
+        | Call::Health
+        | Call::Join
+        | Call::SetAddress
+        | Call::Vouch
+        | Call::GetUnlockKey => Permission::Manager,
     }
-    Err(match caller {
-        Caller::Local => Status::new(
-            Code::PermissionDenied,
-            format!("{} is a call between managers, not for the local socket", name(call)),
-        ),
-        Caller::Anonymous => {
-            Status::new(Code::Unauthenticated, format!("{} needs a certificate of this swarm", name(call)))
-                .with_hint("join the swarm first: `skep run --join HOST:PORT --token-file FILE`")
-        }
-        Caller::Node { expired: true, .. } => Status::new(
-            Code::Unauthenticated,
-            format!("{} needs a valid certificate, and the caller's has expired", name(call)),
-        )
-        .with_hint(EXPIRED_HINT),
-        Caller::Node { role, .. } => {
-            let allowed = if route(call).callers & MANAGER != 0 { "managers" } else { "the manager's own machine" };
-            Status::new(
-                Code::PermissionDenied,
-                format!("{} is for {allowed} only, and the caller is a {}", name(call), role.name()),
-            )
-        }
-    })
 }
 
 /// Checks that `by` may forward `call` for `origin`. `by` must be a manager, the call must be forwardable, and `origin`
@@ -198,16 +188,6 @@ pub const fn name(call: Call) -> &'static str {
         Call::Vouch => "vouching for nodes",
         Call::Unlock => "unlocking a manager",
         Call::GetUnlockKey => "fetching the unlock key",
-    }
-}
-
-const fn bit(caller: &Caller) -> u8 {
-    match caller {
-        Caller::Local => LOCAL,
-        Caller::Anonymous => ANONYMOUS,
-        Caller::Node { expired: true, .. } => EXPIRED,
-        Caller::Node { role: Role::Worker, .. } => WORKER,
-        Caller::Node { role: Role::Manager, .. } => MANAGER,
     }
 }
 
@@ -287,7 +267,7 @@ pub(super) mod tests {
             let route = route(call);
             assert!(route.served == Served::Here || route.forwardable, "{call:?}");
             assert!(route.body_limit < crate::base::types::limits::MAX_FRAME_BYTES, "{call:?}");
-            if route.callers & ANONYMOUS != 0 {
+            if check(call, &Caller::Anonymous).is_ok() {
                 assert!(route.body_limit < MAX_UNAUTHENTICATED_FRAME_BYTES, "{call:?}");
             }
             assert!(!route.deadline.is_zero(), "{call:?}");

@@ -25,8 +25,11 @@ use crate::base::sys::metrics::Metrics;
 use crate::base::sys::queue::{self, Full, Receiver, Sender};
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::api::Call;
+use crate::base::types::error::Status;
 use crate::base::types::limits::MAX_FRAME_BYTES;
 use crate::base::types::{ClusterId, NodeId};
+use crate::transport::access::{Operation, audit};
 
 /// The configuration of the socket loop.
 #[derive(Debug)]
@@ -274,6 +277,8 @@ impl<C> NetHandle<C> {
 pub struct NetInbox<C> {
     pub(super) poll: Poll,
     pub(crate) site: super::Site,
+    /// Decodes a call, and says what it needs. The default knows no service, and looks only at the call's number.
+    pub(crate) operations: fn(Call, &[u8]) -> Result<Operation, Status>,
     /// The queue of the thread that completes `/metrics` with what takes too long for this one.
     pub(crate) scrapes: Option<super::Pages>,
     /// The queue of the thread that serves streams, if the node has one.
@@ -298,6 +303,7 @@ pub fn channel<C>(capacity: usize, metrics: &Metrics) -> io::Result<(NetHandle<C
     let inbox = NetInbox {
         poll,
         site: super::Site::default(),
+        operations: |call, _| Ok(super::routes::operation(call)),
         scrapes: None,
         streams: None,
         completions: completions_in,
@@ -461,6 +467,7 @@ impl<H: Handler> Net<H> {
             self.turn();
         }
         self.end();
+        audit::flush();
     }
 
     /// Runs one iteration of the socket loop, after polling.

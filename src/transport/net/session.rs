@@ -23,7 +23,9 @@ use crate::base::types::api::{Hello, PROTOCOL};
 use crate::base::types::error::{Code, Status};
 use crate::base::types::limits::MAX_UNAUTHENTICATED_FRAME_BYTES;
 use crate::base::types::{Caller, NodeId, RaftId, Role, Standing};
+use crate::transport::access::EXPIRED_HINT;
 
+mod admission;
 mod end;
 mod handover;
 mod handshake;
@@ -150,7 +152,10 @@ impl<H: Handler> Net<H> {
             FrameKind::Error if header.stream == 0 => self.turned_away(id, &body),
             FrameKind::Hello if is_greeting => self.hello(id, header, &body),
             _ if is_greeting => self.malformed(id, Malformed::Order, "a manager's first frame must be its hello"),
-            FrameKind::Hello => self.late_hello(id, header, &body),
+            FrameKind::Hello => match envelope::split_principal(&body) {
+                Ok((Some(principal), [])) if connection.class == Class::Local => self.act_for(id, principal),
+                _ => self.late_hello(id, header, &body),
+            },
             FrameKind::Request => self.request(id, header, body),
             FrameKind::Answer | FrameKind::Error => self.reply(id, header, body),
             FrameKind::Credit => self.credit(id, header, &body),

@@ -85,6 +85,11 @@ impl ExecutorView {
         table.entries.values().filter(|it| it.record.container == container).find_map(|it| it.record.health.clone())
     }
 
+    /// The task of the container with this full id.
+    pub fn task_of(&self, container: &str) -> Option<ObjectId> {
+        self.0.table().entries.iter().find(|(_, it)| it.record.container == container).map(|(task, _)| *task)
+    }
+
     /// By container.
     pub fn health_statuses(&self) -> BTreeMap<String, HealthStatus> {
         let table = self.0.table();

@@ -211,6 +211,11 @@ fn name_of(task: ObjectId) -> String {
     format!("skep-task-{task}{}", if is_shim_unit(&OWN_CGROUPS) { ".service" } else { "" })
 }
 
+/// The task whose cgroup has this name.
+pub fn task_of(name: &str) -> Option<ObjectId> {
+    name.strip_prefix("skep-task-")?.trim_end_matches(".service").parse().ok()
+}
+
 fn is_shim_unit(own_cgroups: &str) -> bool {
     own_cgroups.lines().any(|line| line.split('/').any(|name| name == "skep-shim.service"))
 }

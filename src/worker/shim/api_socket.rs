@@ -3,6 +3,8 @@
 //! A bind mount holds a socket's inode, and a restarted daemon binds a new one. This socket lasts as long as the shim, and
 //! passes to the new binary in an upgrade.
 //!
+//! Each connection tells the daemon which container it is for: see [`Relayed`].
+//!
 //! The read-only socket is a second one. It begins each connection with [`READ_ONLY_MARK`], and the daemon does the rest.
 
 use std::fs::{self, Permissions};
@@ -19,11 +21,13 @@ use socket2::SockRef;
 
 use super::calls::ApiTarget;
 use super::layout::Layout;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::docker_socket::READ_ONLY_MARK;
-use crate::transport::client::connect_unix;
+use crate::base::types::workload::docker_socket::{READ_ONLY_MARK, Relayed};
+use crate::transport::client::connect_unix_from;
 use crate::worker::linux::budget::Shares;
+use crate::worker::linux::cgroup;
 
 #[derive(Debug)]
 pub struct ApiSocket {
@@ -75,14 +79,16 @@ fn bind(path: &Path, group: Option<u32>) -> io::Result<UnixListener> {
 
 /// Each container has a share of the connections. Its cgroups name it.
 fn accept(listener: &UnixListener, daemon: &Arc<ApiTarget>, shares: &Shares<String>) {
+    let own_cgroups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let mut log_at = Instant::default();
     loop {
         let served = listener.accept().and_then(|(mut client, _)| {
             // A container that the shim cannot see has the pid 0.
             let pid =
                 crate::base::sys::credentials::of_peer(&client).ok().and_then(|peer| peer.pid).map_or(0, i32::from);
-            let Some(permit) = shares.take(fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default())
-            else {
+            let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+            let container = container_of(&cgroups, &own_cgroups);
+            let Some(permit) = shares.take(cgroups) else {
                 if monotonic() >= log_at {
                     log_at = monotonic() + LOG_INTERVAL;
                     warn!("docker.sock refuses process {pid}: its container has its share of the connections");
@@ -93,7 +99,8 @@ fn accept(listener: &UnixListener, daemon: &Arc<ApiTarget>, shares: &Shares<Stri
             };
             let daemon = daemon.clone();
             let serve = move || {
-                forward(client, &daemon).unwrap_or_else(|error| debug!("docker.sock lost a client: {error}"));
+                forward(client, &daemon, &container)
+                    .unwrap_or_else(|error| debug!("docker.sock lost a client: {error}"));
                 drop(permit);
             };
             thread::spawn("docker-request", serve).map(drop)
@@ -107,8 +114,22 @@ fn accept(listener: &UnixListener, daemon: &Arc<ApiTarget>, shares: &Shares<Stri
     }
 }
 
-fn forward(client: UnixStream, daemon: &ApiTarget) -> io::Result<()> {
-    let streams = Arc::new((client, connect(&daemon.socket)?));
+/// The outermost container in `cgroups` that the shim is not in. A container may choose the names of the cgroups below its own.
+fn container_of(cgroups: &str, own_cgroups: &str) -> Relayed {
+    let is_id = |word: &&str| word.len() == 64 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let container = |name: &str| match cgroup::task_of(name) {
+        Some(task) => Some(Relayed::Task(task)),
+        None => name.split(['-', '.']).find(is_id).map(|id| Relayed::Container(id.to_owned())),
+    };
+    cgroups
+        .split(['/', '\n'])
+        .filter(|name| !own_cgroups.contains(name))
+        .find_map(container)
+        .unwrap_or(Relayed::Unknown)
+}
+
+fn forward(client: UnixStream, daemon: &ApiTarget, container: &Relayed) -> io::Result<()> {
+    let streams = Arc::new((client, connect(&daemon.socket, container)?));
     if daemon.is_read_only {
         (&streams.1).write_all(&[READ_ONLY_MARK])?;
     }
@@ -125,10 +146,10 @@ fn forward(client: UnixStream, daemon: &ApiTarget) -> io::Result<()> {
 }
 
 /// Waits for a daemon that is restarting.
-fn connect(daemon: &Path) -> io::Result<UnixStream> {
+fn connect(daemon: &Path, container: &Relayed) -> io::Result<UnixStream> {
     let deadline = monotonic() + CONNECT_PATIENCE;
     loop {
-        match connect_unix(daemon, CONNECT_PATIENCE) {
+        match connect_unix_from(&container.address(OsEntropy.next_u64()), daemon, CONNECT_PATIENCE) {
             Ok(stream) => return stream.set_write_timeout(None).map(|()| stream),
             Err(error) if monotonic() >= deadline => return Err(error),
             Err(_) => std::thread::sleep(RETRY_PAUSE),
@@ -148,6 +169,22 @@ mod tests {
     use std::io::Read as _;
 
     use super::*;
+
+    #[test]
+    fn the_daemon_is_told_the_outermost_container_below_the_shim() {
+        let (task, id, outer) = (crate::base::types::ObjectId(77), "a".repeat(64), "b".repeat(64));
+        for (cgroups, expected) in [
+            (format!("0::/skep.slice/skep-task-{task}.service/{id}\n"), Relayed::Task(task)),
+            (format!("2:cpu:/\n1:pids:/skep-task-{task}\n"), Relayed::Task(task)),
+            (format!("0::/system.slice/docker-{id}.scope/skep-task-{task}\n"), Relayed::Container(id.clone())),
+            (format!("1:pids:/docker/{outer}/docker/{id}\n"), Relayed::Container(id.clone())),
+            (String::new(), Relayed::Unknown),
+        ] {
+            let address = container_of(&cgroups, &format!("1:pids:/docker/{outer}\n")).address(u64::MAX);
+            assert!(socket2::SockAddr::unix(format!("\0{address}")).is_ok(), "{address} is too long");
+            assert_eq!(Relayed::from_address(address.as_bytes()), Some(expected), "{cgroups}");
+        }
+    }
 
     #[test]
     fn a_container_over_its_share_is_told_so_and_leaves_room_for_another() {

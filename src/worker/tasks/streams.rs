@@ -16,6 +16,7 @@ use crate::base::sys::wake::Wake;
 use crate::base::types::workload::stream::{Message, Request, TaskAction, TaskUsage, VolumeAction};
 use crate::base::types::workload::wire::NodeCall;
 use crate::base::types::{Code, ObjectId, Status};
+use crate::transport::access::audit::quoted;
 use crate::transport::client::Dialer;
 use crate::transport::stream::{Stream, join_socket, relay, unexpected};
 use crate::worker::executor::NodeInfo;
@@ -130,15 +131,17 @@ fn dial_back(dialer: &Dialer, ticket: u128) -> Result<Stream, Status> {
 }
 
 fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, data_dir: &Path) -> Result<(), Status> {
-    let request = stream.receive()?;
+    // The node has dialled a manager, which has authorized the request.
+    let (request, principal) = stream.receive()?.into_request().ok_or_else(unexpected)?;
+    let who = principal.map_or_else(|| "a manager".to_owned(), |principal| principal.to_string());
     let refused = |why: String| Status::new(Code::FailedPrecondition, why);
     let helpers = helpers
         .ok_or_else(|| refused("the node's executors have no way to reach into tasks and volumes".to_owned()))?;
     let (task, action) = match request {
-        Message::Open(Request::Task { task, action, .. }) => (task, action),
-        Message::Open(Request::Volumes { action, .. }) => {
+        Request::Task { task, action, .. } => (task, action),
+        Request::Volumes { action, .. } => {
             let volumes = NodeVolumes { data_dir, docker_socket: options.docker_socket.as_deref(), helpers };
-            return stream.send(&Message::Json(on_volumes(&volumes, action).map_err(refused)?.to_string()));
+            return stream.send(&Message::Json(on_volumes(&volumes, action, &who).map_err(refused)?.to_string()));
         }
         _ => return Err(unexpected()),
     };
@@ -147,7 +150,7 @@ fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, da
             return Err(Status::new(Code::PermissionDenied, "the task's node runs with --no-exec"));
         }
         TaskAction::Exec(spec) => {
-            info!("exec of {:.200?} in task {task}", spec.argv.first().map_or("", String::as_str));
+            info!("exec of {} in task {task} for {who}", quoted(spec.argv.first().map_or("", String::as_str)));
             relay(stream, &reach::exec(helpers, task, spec).map_err(refused)?, "the node's shim");
             return Ok(());
         }
@@ -175,15 +178,16 @@ fn inspect(docker_socket: Option<&Path>, task: ObjectId) -> Result<String, Strin
     Ok(found.transpose()?.flatten().unwrap_or_default().to_string())
 }
 
-fn on_volumes(volumes: &NodeVolumes<'_>, action: VolumeAction) -> Result<serde_json::Value, String> {
+fn on_volumes(volumes: &NodeVolumes<'_>, action: VolumeAction, who: &str) -> Result<serde_json::Value, String> {
     match action {
         VolumeAction::Measure(names) => {
             let sizes = names.into_iter().map(|name| volumes.size_bytes(&name).map(|size| (name, size.into())));
             sizes.collect::<Result<_, _>>().map(serde_json::Value::Object)
         }
-        VolumeAction::Remove(name) => {
-            volumes.remove(&name).inspect(|()| info!("deleted the volume {name}")).map(|()| serde_json::Value::Null)
-        }
+        VolumeAction::Remove(name) => volumes
+            .remove(&name)
+            .inspect(|()| info!("deleted the volume {name} for {who}"))
+            .map(|()| serde_json::Value::Null),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
+use crate::base::types::ObjectId;
 use crate::base::types::object::{Mount, MountKind, Runtime, Task};
 
 pub const LABEL: &str = "skep.docker-socket";
@@ -20,6 +21,44 @@ pub const LOCAL_ONLY_HEADER: &str = "X-Skep-Local";
 
 /// A node below [`LEVEL`] fails to expand this variable, and shows the failure as the task's error.
 const GUARD: &str = "skep.docker-socket={{needs_a_newer_skep_on_this_node}}";
+
+/// The container for which the shim connects to the Docker API.
+///
+/// The shim binds its end of the connection to an abstract address that names the container. Unlike bytes in the connection,
+/// the container cannot forge that address, and an older daemon ignores it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Relayed {
+    /// A built-in container.
+    Task(ObjectId),
+    /// An engine's container, by its full id.
+    Container(String),
+    /// The shim cannot see the process, or its cgroups name no container.
+    Unknown,
+}
+
+impl Relayed {
+    const PREFIX: &str = "skep-relay/";
+
+    /// No two open connections may have the same `nonce`.
+    pub fn address(&self, nonce: u64) -> String {
+        let name = match self {
+            Self::Task(task) => format!("task={task}"),
+            Self::Container(id) => format!("container={id}"),
+            Self::Unknown => String::new(),
+        };
+        format!("{}{nonce:x}/{name}", Self::PREFIX)
+    }
+
+    /// `None` if the address is not a shim's.
+    pub fn from_address(address: &[u8]) -> Option<Self> {
+        let (_nonce, name) = std::str::from_utf8(address).ok()?.strip_prefix(Self::PREFIX)?.split_once('/')?;
+        Some(match name.split_once('=') {
+            Some(("task", task)) => task.parse().map_or(Self::Unknown, Self::Task),
+            Some(("container", id)) => Self::Container(id.to_owned()),
+            _ => Self::Unknown,
+        })
+    }
+}
 
 /// `labels` are those of a service. Any value counts, so that one of a later version never opens the socket.
 pub fn is_read_only(labels: &BTreeMap<String, String>) -> bool {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::pushed::Blob;
+use crate::base::types::access::Principal;
 use crate::base::types::{NodeId, ObjectId, Status};
 
 /// The feature level from which a node knows streams and pushed images.
@@ -49,6 +50,19 @@ pub enum Message {
         needed: usize,
     },
     Done,
+    /// As [`Self::Open`], from a manager that passes on the request of this principal. Sent only at feature level 5.
+    OpenFor(Principal, Request),
+}
+
+impl Message {
+    /// The request of a stream's first message, and the principal that it names.
+    pub fn into_request(self) -> Option<(Request, Option<Principal>)> {
+        match self {
+            Self::Open(request) => Some((request, None)),
+            Self::OpenFor(principal, request) => Some((request, Some(principal))),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

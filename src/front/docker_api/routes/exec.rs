@@ -12,13 +12,15 @@ use serde_json::json;
 use super::super::error::{ApiError, Result, refuse_if};
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::json::model;
-use super::{Handler, builtin, remote};
+use super::{Route, builtin, remote};
 use crate::base::http::{self, Frame};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::mutex::lock;
 use crate::base::sys::thread;
 use crate::base::types::Status;
+use crate::base::types::access::Permission;
 use crate::base::types::workload::stream::{ExecSpec, Message, TaskAction, WindowSize, exit_code_of_failed_start};
+use crate::transport::access::audit::{self, Action};
 use crate::transport::client::of_manager;
 use crate::transport::stream::Stream;
 use crate::worker::tasks::reach;
@@ -54,8 +56,8 @@ struct Exec {
     state: Mutex<State>,
 }
 
-/// Starts the program.
-type Opener = Box<dyn Fn(ExecSpec) -> std::result::Result<Stream, String> + Send + Sync>;
+/// Starts the program. Returns its stream, and its process id.
+type Opener = Box<dyn Fn(ExecSpec) -> std::result::Result<(Stream, i32), String> + Send + Sync>;
 
 #[derive(Default)]
 struct State {
@@ -69,26 +71,29 @@ struct State {
 }
 
 impl Execs {
-    /// The handler of a request for one of these execs. Any other is the engine's.
-    pub fn route<'a>(&self, method: &str, path: &'a str) -> Option<(Handler, &'a str)> {
+    /// The route of a request for one of these execs. Any other is the engine's.
+    pub fn route<'a>(&self, method: &str, path: &'a str) -> Option<(Route, &'a str)> {
         let (id, action) = path.strip_prefix("/exec/")?.split_once('/')?;
-        let handler: Handler = match (method, action) {
-            ("POST", "start") => start,
-            ("POST", "resize") => resize,
-            ("GET", "json") => inspect,
+        let route: Route = match (method, action) {
+            ("POST", "start") => (Permission::Exec, start),
+            ("POST", "resize") => (Permission::Exec, resize),
+            ("GET", "json") => (Permission::Exec, inspect),
             _ => return None,
         };
-        lock(&self.0).iter().any(|exec| exec.id == id).then_some((handler, id))
+        lock(&self.0).iter().any(|exec| exec.id == id).then_some((route, id))
     }
 }
 
 pub fn create_builtin(call: &mut Call<'_>) -> Result<Reply> {
     let (view, container) = builtin::running_container(call)?;
-    let (plan, helpers) = (container.plan, view.helpers());
+    let (plan, helpers, principal) = (container.plan, view.helpers(), call.principal);
     let container_id = plan.container_id.clone();
     let open = move |spec: ExecSpec| {
-        info!("exec of {:.200?} in task {}", spec.argv[0], plan.name);
-        reach::exec(&helpers, plan.task, spec)
+        let action = Action::exec(&spec).with(format_args!("task {}", plan.name));
+        let mut entry = audit::Entry::begin(module_path!(), principal, Some(action));
+        let started = reach::exec(&helpers, plan.task, spec).and_then(await_start);
+        entry.end_with(if started.is_ok() { "ok" } else { "not started" });
+        started
     };
     create(call, container_id, Box::new(open))
 }
@@ -96,8 +101,17 @@ pub fn create_builtin(call: &mut Call<'_>) -> Result<Reply> {
 pub fn create_remote(call: &mut Call<'_>) -> Result<Reply> {
     let (task, dialer) = (remote::running_task(call)?, call.manager()?.dialer());
     let container_id = remote::container_id(&task);
-    let open = move |spec| dialer.reach(&task, TaskAction::Exec(spec), TIMEOUT).map_err(|status| status.message);
+    let open =
+        move |spec| await_start(dialer.reach(&task, TaskAction::Exec(spec), TIMEOUT).map_err(|status| status.message)?);
     create(call, container_id, Box::new(open))
+}
+
+fn await_start(stream: Stream) -> std::result::Result<(Stream, i32), String> {
+    match stream.receive().map_err(|status| of_manager(status).message)? {
+        Message::Started { pid } => Ok((stream, pid)),
+        Message::NotStarted(why) => Err(why),
+        _ => Err("the task's node has not started the program".to_owned()),
+    }
 }
 
 fn create(call: &Call<'_>, container_id: String, open: Opener) -> Result<Reply> {
@@ -133,7 +147,7 @@ fn start(call: &mut Call<'_>) -> Result<Reply> {
     let ExecConfig { command, env, user, dir, tty, .. } = &exec.config;
     let (argv, env, user, dir) = (command.clone(), env.clone(), user.clone(), dir.clone());
     let stream = (exec.open)(ExecSpec { argv, env, user, dir, terminal: tty.then_some(size) });
-    let started = stream.and_then(|stream| exec.await_start(stream, size));
+    let started = stream.map(|(stream, pid)| exec.record_start(stream, pid, size));
     match &started {
         Ok(_) if !tty && (request.is_detached || !exec.config.stdin) => exec.send(&Message::End),
         Ok(_) => {}
@@ -196,18 +210,13 @@ impl State {
 
 impl Exec {
     /// `size` is what the terminal was created with.
-    fn await_start(&self, stream: Stream, size: WindowSize) -> std::result::Result<Stream, String> {
-        let pid = match stream.receive().map_err(|status| of_manager(status).message)? {
-            Message::Started { pid } => pid,
-            Message::NotStarted(why) => return Err(why),
-            _ => return Err("the task's node has not started the program".to_owned()),
-        };
+    fn record_start(&self, stream: Stream, pid: i32, size: WindowSize) -> Stream {
         let mut state = lock(&self.state);
         (state.pid, state.stream) = (pid, Some(stream.clone()));
         let resized = (state.size != size).then_some(state.size);
         drop(state);
         resized.into_iter().for_each(|size| self.send(&Message::Resize(size)));
-        Ok(stream)
+        stream
     }
 
     /// Nothing is sent to a program that has ended.

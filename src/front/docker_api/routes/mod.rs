@@ -29,78 +29,80 @@ use super::exchange::{Call, Reply, TIMEOUT};
 use super::model::Labels;
 use crate::base::sys::lookup;
 use crate::base::types::Kind;
+use crate::base::types::access::Permission::{self, Administer, Deploy, Operate, Read, ReadKeys, View};
 use crate::transport::client::Written;
 use crate::worker::image::Platform;
 
-pub type Handler = fn(&mut Call<'_>) -> Result<Reply>;
+/// What a request needs, and its handler. The calls that the handler makes are authorized too.
+pub type Route = (Permission, fn(&mut Call<'_>) -> Result<Reply>);
 
-/// The handler of a request and the object that it names. `path` is decoded and has no version. `None`: it is the engine's.
-pub fn find<'a>(method: &str, path: &'a str) -> Option<(Handler, &'a str)> {
+/// The route of a request and the object that it names. `path` is decoded and has no version. `None`: it is the engine's.
+pub fn find<'a>(method: &str, path: &'a str) -> Option<(Route, &'a str)> {
     let parts: Vec<&str> = path.strip_prefix('/')?.trim_end_matches('/').split('/').collect();
-    let handler: Handler = match (method, parts.as_slice()) {
-        ("GET" | "HEAD", ["_ping"]) => system::ping,
-        ("GET", ["version"]) => system::version,
-        ("GET", ["info"]) => system::info,
-        ("GET", ["events"]) => events::stream,
-        ("GET", ["distribution", "host" | "host:latest", "json"]) => system::host_image,
+    let route: Route = match (method, parts.as_slice()) {
+        ("GET" | "HEAD", ["_ping"]) => (View, system::ping),
+        ("GET", ["version"]) => (View, system::version),
+        ("GET", ["info"]) => (View, system::info),
+        ("GET", ["events"]) => (View, events::stream),
+        ("GET", ["distribution", "host" | "host:latest", "json"]) => (Read, system::host_image),
 
-        ("GET", ["distribution", .., "json"]) => return Some((distribution, path.get(14..path.len() - 5)?)),
-        ("GET", ["swarm"]) => swarm::inspect,
-        ("GET", ["swarm", "unlockkey"]) => swarm::unlock_key,
-        ("POST", ["swarm", "update"]) => swarm::update,
-        ("POST", ["swarm", "unlock"]) => swarm::unlock,
-        ("POST", ["swarm", "init" | "join"]) => swarm::enter,
-        ("POST", ["swarm", "leave"]) => swarm::leave,
+        ("GET", ["distribution", .., "json"]) => return Some(((Read, distribution), path.get(14..path.len() - 5)?)),
+        ("GET", ["swarm"]) => (ReadKeys, swarm::inspect),
+        ("GET", ["swarm", "unlockkey"]) => (ReadKeys, swarm::unlock_key),
+        ("POST", ["swarm", "update"]) => (Administer, swarm::update),
+        ("POST", ["swarm", "unlock"]) => (Operate, swarm::unlock),
+        ("POST", ["swarm", "init" | "join"]) => (Operate, swarm::enter),
+        ("POST", ["swarm", "leave"]) => (Operate, swarm::leave),
 
-        ("GET", ["nodes"]) => nodes::list,
-        ("GET", ["nodes", _]) => nodes::inspect,
-        ("POST", ["nodes", _, "update"]) => nodes::update,
-        ("DELETE", ["nodes", _]) => nodes::remove,
+        ("GET", ["nodes"]) => (View, nodes::list),
+        ("GET", ["nodes", _]) => (View, nodes::inspect),
+        ("POST", ["nodes", _, "update"]) => (Administer, nodes::update),
+        ("DELETE", ["nodes", _]) => (Administer, nodes::remove),
 
-        ("GET", ["services"]) => services::list,
-        ("GET", ["services", _]) => services::inspect,
-        ("GET", ["services", _, "logs"]) => logs::of_service,
-        ("POST", ["services", "create"]) => services::create,
-        ("POST", ["services", _, "update"]) => services::update,
-        ("DELETE", ["services", _]) => services::remove,
+        ("GET", ["services"]) => (View, services::list),
+        ("GET", ["services", _]) => (View, services::inspect),
+        ("GET", ["services", _, "logs"]) => (Read, logs::of_service),
+        ("POST", ["services", "create"]) => (Deploy, services::create),
+        ("POST", ["services", _, "update"]) => (Deploy, services::update),
+        ("DELETE", ["services", _]) => (Deploy, services::remove),
 
-        ("GET", ["tasks"]) => tasks::list,
-        ("GET", ["tasks", _]) => tasks::inspect,
-        ("GET", ["tasks", _, "logs"]) => logs::of_task,
+        ("GET", ["tasks"]) => (View, tasks::list),
+        ("GET", ["tasks", _]) => (View, tasks::inspect),
+        ("GET", ["tasks", _, "logs"]) => (Read, logs::of_task),
 
-        ("GET", ["secrets"]) => |call| data::list(call, Kind::Secret),
-        ("GET", ["secrets", _]) => |call| data::inspect(call, Kind::Secret),
-        ("POST", ["secrets", "create"]) => data::create_secret,
-        ("POST", ["secrets", _, "update"]) => |call| data::update(call, Kind::Secret),
-        ("DELETE", ["secrets", _]) => |call| data::remove(call, Kind::Secret),
+        ("GET", ["secrets"]) => (Read, |call| data::list(call, Kind::Secret)),
+        ("GET", ["secrets", _]) => (Read, |call| data::inspect(call, Kind::Secret)),
+        ("POST", ["secrets", "create"]) => (Deploy, data::create_secret),
+        ("POST", ["secrets", _, "update"]) => (Deploy, |call| data::update(call, Kind::Secret)),
+        ("DELETE", ["secrets", _]) => (Deploy, |call| data::remove(call, Kind::Secret)),
 
-        ("GET", ["configs"]) => |call| data::list(call, Kind::Config),
-        ("GET", ["configs", _]) => |call| data::inspect(call, Kind::Config),
-        ("POST", ["configs", "create"]) => data::create_config,
-        ("POST", ["configs", _, "update"]) => |call| data::update(call, Kind::Config),
-        ("DELETE", ["configs", _]) => |call| data::remove(call, Kind::Config),
+        ("GET", ["configs"]) => (Read, |call| data::list(call, Kind::Config)),
+        ("GET", ["configs", _]) => (Read, |call| data::inspect(call, Kind::Config)),
+        ("POST", ["configs", "create"]) => (Deploy, data::create_config),
+        ("POST", ["configs", _, "update"]) => (Deploy, |call| data::update(call, Kind::Config)),
+        ("DELETE", ["configs", _]) => (Deploy, |call| data::remove(call, Kind::Config)),
 
-        ("GET", ["networks"]) => networks::list,
+        ("GET", ["networks"]) => (View, networks::list),
         ("GET", ["networks", _]) => {
-            |call| if bridge::is_asked_for(call) { bridge::inspect(call) } else { networks::inspect(call) }
+            (View, |call| if bridge::is_asked_for(call) { bridge::inspect(call) } else { networks::inspect(call) })
         }
-        ("POST", ["networks", "create"]) => networks::create,
-        ("POST", ["networks", "prune"]) => prune::networks,
-        ("POST", ["networks", _, "connect"]) => standalone::connect,
-        ("POST", ["networks", _, "disconnect"]) => standalone::disconnect,
-        ("DELETE", ["networks", _]) => networks::remove,
+        ("POST", ["networks", "create"]) => (Deploy, networks::create),
+        ("POST", ["networks", "prune"]) => (Operate, prune::networks),
+        ("POST", ["networks", _, "connect"]) => (Operate, standalone::connect),
+        ("POST", ["networks", _, "disconnect"]) => (Operate, standalone::disconnect),
+        ("DELETE", ["networks", _]) => (Deploy, networks::remove),
 
-        ("GET", ["containers", "json"]) => containers::list,
-        ("GET", ["containers", _, "json"]) => containers::inspect,
-        ("POST", ["containers", "create"]) => standalone::create,
-        ("POST", ["containers", _, "start"]) => |call| standalone::start(call, false),
-        ("POST", ["containers", _, "restart"]) => |call| standalone::start(call, true),
+        ("GET", ["containers", "json"]) => (Read, containers::list),
+        ("GET", ["containers", _, "json"]) => (Read, containers::inspect),
+        ("POST", ["containers", "create"]) => (Operate, standalone::create),
+        ("POST", ["containers", _, "start"]) => (Operate, |call| standalone::start(call, false)),
+        ("POST", ["containers", _, "restart"]) => (Operate, |call| standalone::start(call, true)),
 
         // The engine's own swarm mode must stay out of reach.
-        (_, ["swarm" | "nodes" | "services" | "tasks" | "secrets" | "configs", ..]) => system::not_found,
+        (_, ["swarm" | "nodes" | "services" | "tasks" | "secrets" | "configs", ..]) => (Read, system::not_found),
         _ => return None,
     };
-    Some((handler, parts.get(1).copied().unwrap_or_default()))
+    Some((route, parts.get(1).copied().unwrap_or_default()))
 }
 
 /// The look-up with which clients pin a tag. A pushed name is found before any registry is asked.

@@ -9,22 +9,30 @@ use serde_json::{Value, json};
 use super::super::Options;
 use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, TIMEOUT};
-use super::{Handler, exec, logs, stats};
+use super::{Route, exec, logs, stats};
+use crate::base::types::access::Permission::{Exec, Read};
+use crate::base::types::access::Principal;
 use crate::base::types::object::{Task, TaskState};
 use crate::base::types::workload::PROCESS_EXECUTOR;
 use crate::base::types::workload::stream::{LEVEL, TaskAction};
 use crate::transport::client::{Client, ClientError};
 
-/// The handler of a request for such a container, with the id of its task. If the store cannot be read, the request is
+/// The route of a request for such a container, with the id of its task. If the store cannot be read, the request is
 /// the node's own.
-pub fn find(options: &Options, client: &mut Option<Client>, method: &str, path: &str) -> Option<(Handler, String)> {
+pub fn find(
+    options: &Options,
+    principal: Principal,
+    client: &mut Option<Client>,
+    method: &str,
+    path: &str,
+) -> Option<(Route, String)> {
     let (container, action) = path.strip_prefix("/containers/")?.trim_start_matches('/').split_once('/')?;
-    let handler: Handler = match (method, action) {
-        ("GET", "json") => inspect,
-        ("GET", "logs") => logs::of_remote_container,
-        ("GET", "stats") => stats::of_remote_container,
-        ("GET", "top") => processes,
-        ("POST", "exec") => exec::create_remote,
+    let route: Route = match (method, action) {
+        ("GET", "json") => (Read, inspect),
+        ("GET", "logs") => (Read, logs::of_remote_container),
+        ("GET", "stats") => (Read, stats::of_remote_container),
+        ("GET", "top") => (Read, processes),
+        ("POST", "exec") => (Exec, exec::create_remote),
         _ => return None,
     };
     let is_id = container.len() >= SHORT_ID_CHARS && container.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -33,11 +41,12 @@ pub fn find(options: &Options, client: &mut Option<Client>, method: &str, path: 
     }
     // The node may have been promoted since the connection was made.
     let known = client.take().filter(|client| client.hello().raft_id.is_some());
-    let client = client.insert(known.or_else(|| Client::local(&options.control_socket, LOOKUP_TIMEOUT).ok())?);
+    let connect = || Client::acting_for(&options.control_socket, principal, LOOKUP_TIMEOUT).ok();
+    let client = client.insert(known.or_else(connect)?);
     let hello = Some(client.hello()).filter(|hello| hello.raft_id.is_some() && hello.feature_level >= LEVEL)?;
     let (here, task) = (hello.node_id, client.task_of_container(container, LOOKUP_TIMEOUT).ok()??.task);
     let is_remote = task.node_id.is_some_and(|node| node != here || task.spec.executor() == PROCESS_EXECUTOR);
-    is_remote.then(|| (handler, task.id.to_string()))
+    is_remote.then(|| (route, task.id.to_string()))
 }
 
 /// The task whose id [`find`] has put into the call.

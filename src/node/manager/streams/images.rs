@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crossbeam_channel::unbounded;
 
-use super::{Requester, Server, local_user};
+use super::{Admitted, Requester, Server};
 use crate::base::image::digest::Hasher;
 use crate::base::sys::error::describe;
 use crate::base::sys::time::monotonic;
@@ -13,29 +13,36 @@ use crate::base::types::workload::pushed::Blob;
 use crate::base::types::workload::stream::{Message, Request};
 use crate::base::types::{Code, MemberRole, NodeId, Status};
 use crate::manager::images::names;
+use crate::transport::access::audit;
 use crate::transport::stream::{Stream, naming, relay, unexpected};
 
 impl Server {
-    pub(super) fn receive_push(&self, stream: &Stream, blobs: &[Blob]) -> Result<(), Status> {
+    pub(super) fn receive_push(&self, stream: &Stream, blobs: &[Blob], by: Admitted) -> Result<(), Status> {
+        let mut entry = audit::Entry::begin(module_path!(), by.principal, by.action);
+        let result = self.receive_blobs(stream, blobs, &mut entry);
+        entry.end(result.as_ref());
+        result
+    }
+
+    fn receive_blobs(&self, stream: &Stream, blobs: &[Blob], entry: &mut audit::Entry) -> Result<(), Status> {
         let _session = self.claim_session()?;
         self.store.view(names::check_level).and_then(|()| names::check_blobs(blobs))?;
         let _hold = self.blobs.hold(blobs);
         let missing = self.missing(blobs)?;
-        info!("{} pushes an image, of whose {} blobs {} are new here", local_user(stream), blobs.len(), missing.len());
         stream.send(&Message::Missing(missing.iter().map(|blob| blob.digest.clone()).collect()))?;
         missing.into_iter().try_for_each(|blob| self.save(stream, blob))?;
-        self.replicate(stream, blobs)
+        self.replicate(stream, blobs, entry)
     }
 
     /// Tells the client when a majority has the blobs. The others go on until the client closes its stream.
-    fn replicate(&self, stream: &Stream, blobs: &[Blob]) -> Result<(), Status> {
+    fn replicate(&self, stream: &Stream, blobs: &[Blob], entry: &mut audit::Entry) -> Result<(), Status> {
         let voters = self.store.view(|state| {
             Vec::from_iter(state.members().values().filter(|it| it.role == MemberRole::Voter).map(|it| it.node_id))
         });
         let (needed, peers) = (voters.len() / 2 + 1, self.ask(Vec::new())?.peers);
         let (sender, results) = unbounded();
         let copy_to = |peer: &(NodeId, String)| {
-            let copy = self.request(peer, Request::Replicate { blobs: blobs.to_vec() })?;
+            let copy = self.request(peer, &Message::Open(Request::Replicate { blobs: blobs.to_vec() }))?;
             // The peer holds the blobs until the name is written.
             let closing = copy.clone();
             stream.on_close(move || closing.close());
@@ -57,8 +64,9 @@ impl Server {
                     Err(_) => break,
                 }
             }
-            let done = || stream.send(&Message::Done);
-            stream.finish(if count >= needed { done() } else { Err(no_majority(count, needed, &failures)) });
+            let result = if count >= needed { Ok(()) } else { Err(no_majority(count, needed, &failures)) };
+            entry.end(result.as_ref());
+            stream.finish(result.and_then(|()| stream.send(&Message::Done)));
         });
         self.wake_upkeep(false);
         Ok(())
@@ -91,17 +99,17 @@ impl Server {
         }
     }
 
-    pub(super) fn send_blob(&self, stream: &Stream, digest: &str, offset: u64, by: Requester) -> Result<(), Status> {
-        if let Requester::Worker(node) = by
+    pub(super) fn send_blob(&self, stream: &Stream, digest: &str, offset: u64, by: &Admitted) -> Result<(), Status> {
+        if let Requester::Worker(node) = by.requester
             && !names::node_needs(&self.store.snapshot(), node, digest)
         {
-            return Err(Status::new(Code::PermissionDenied, format!("no task of this node names {digest:.80}")));
+            return Err(by.deny(format!("no task of this node names {:.80}", digest.escape_debug().to_string())));
         }
         let busy = || Status::new(Code::ResourceExhausted, "this manager sends as many blobs as it may");
         let _transfer = self.transfers.claim(1).ok_or_else(busy)?;
         let mut file = match self.blobs.read(digest) {
             Ok(file) => file,
-            Err(_) if matches!(by, Requester::Manager(_)) => return stream.send(&Message::NotHere),
+            Err(_) if matches!(by.requester, Requester::Manager(_)) => return stream.send(&Message::NotHere),
             Err(_) => {
                 let (source, name) = self.open_elsewhere(&self.ask(Vec::new())?.peers, digest, offset)?;
                 relay(stream, &source, &name);
@@ -125,11 +133,14 @@ impl Server {
         stream.send(&Message::End)
     }
 
-    pub(super) fn collect(&self, stream: &Stream, relays: bool) -> Result<(), Status> {
+    pub(super) fn collect(&self, stream: &Stream, by: Admitted) -> Result<(), Status> {
+        let relays = by.relays();
         self.wake_upkeep(true);
+        audit::Entry::begin(module_path!(), by.principal, by.action).end(Ok(()));
         for peer in self.ask(Vec::new())?.peers.iter().filter(|_| relays) {
+            let opening = self.opening(peer.0, by.principal, Request::Collect);
             // A manager that misses this deletes the blobs within the hour.
-            let _ = self.request(peer, Request::Collect).and_then(|stream| stream.receive());
+            let _ = self.request(peer, &opening).and_then(|stream| stream.receive());
         }
         stream.send(&Message::Done)
     }
@@ -145,7 +156,7 @@ impl Server {
             .with_hint("start the other managers, or push the image again; a backup holds no images");
         for peer in peers {
             let name = format!("manager {}", self.name(peer.0));
-            let opened = self.request(peer, Request::Blob { digest: digest.to_owned(), offset });
+            let opened = self.request(peer, &Message::Open(Request::Blob { digest: digest.to_owned(), offset }));
             match opened.and_then(|stream| Ok((stream.receive()?, stream))) {
                 Ok((Message::Accepted, stream)) => return Ok((stream, name)),
                 Ok(_) => {}

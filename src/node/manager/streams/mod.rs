@@ -1,10 +1,7 @@
 //! A manager's end of streams. The thread `streams` takes each connection that `net` hands over, and starts a thread for it.
 //!
-//! | caller | may |
-//! |---|---|
-//! | the control socket | everything but `Replicate` |
-//! | another manager | everything but `Push`; its requests are not passed on |
-//! | a worker | dial back with its own ticket, and fetch the blobs that its tasks name |
+//! `node::common::operations` has the rule for each request. A worker may use only its own ticket, and fetch only the blobs
+//! that its tasks name. Another manager's request is passed to no further manager.
 //!
 //! A stream ends when this manager stops, and when the node at its other end is removed, is demoted, or has a certificate
 //! that has expired or lost its root.
@@ -32,22 +29,25 @@ use std::time::Duration;
 
 pub use self::rendezvous::{Ask, Asked, Rendezvous};
 use super::event_sink::Completion;
-use crate::base::sys::credentials;
 use crate::base::sys::limits::{allow_open_files, is_kept_back};
 use crate::base::sys::metrics::{Gauge, Metrics};
 use crate::base::sys::mutex::lock;
 use crate::base::sys::queue::{Received, Receiver, Sender, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::{monotonic, wall_ms};
+use crate::base::types::access::{LocalCaller, PRINCIPAL_LEVEL, Principal};
 use crate::base::types::workload::stream::{Message, Request};
 use crate::base::types::workload::wire::Assignment;
-use crate::base::types::{Caller, Code, NodeId, Standing, Status};
+use crate::base::types::{Code, NodeId, Role, Standing, Status};
 use crate::consensus::store::Store;
 use crate::manager::images::blobs::Blobs;
 use crate::node::common::description::non_member_hello;
+use crate::node::common::operations;
+use crate::transport::access::audit::{self, Action};
+use crate::transport::access::{authorize, delegate};
 use crate::transport::client::Dialer;
 use crate::transport::net::{Credentials, Handover, NetHandle, PageRequest};
-use crate::transport::stream::{Stream, unexpected};
+use crate::transport::stream::Stream;
 use crate::worker::agent::SharedIdentity;
 use crate::worker::linux::budget::{Claim, Pool};
 
@@ -86,12 +86,23 @@ pub struct Inputs {
     pub scrapes: Option<Receiver<PageRequest>>,
 }
 
+/// The other end of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Requester {
     Local,
     Manager(NodeId),
     Worker(NodeId),
 }
+
+/// What an authorized request is served with.
+struct Admitted {
+    requester: Requester,
+    principal: Principal,
+    action: Option<Action>,
+}
+
+/// The principal of this manager's own requests.
+const DAEMON: Principal = Principal::local(LocalCaller::Daemon);
 
 /// The threads end after `net` has.
 pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()> {
@@ -128,60 +139,55 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
 }
 
 impl Server {
-    fn accept(self: &Arc<Self>, Handover { socket, tls, early, caller }: Handover) -> io::Result<()> {
-        let requester = match caller.node_id() {
-            None => Requester::Local,
-            Some(node) if caller.is_manager() => Requester::Manager(node),
-            Some(node) => Requester::Worker(node),
+    fn accept(self: &Arc<Self>, Handover { socket, tls, early, principal }: Handover) -> io::Result<()> {
+        let (requester, node) = match principal {
+            Principal::Local { .. } => (Requester::Local, self.here),
+            Principal::Node { node, role: Role::Manager, .. } => (Requester::Manager(node), node),
+            Principal::Node { node, role: Role::Worker, .. } => (Requester::Worker(node), node),
+            Principal::Anonymous => return Err(io::Error::other("it has no certificate")),
         };
-        let node = caller.node_id().unwrap_or(self.here);
-        let counted = Counted::new(self.clone(), node, &caller).filter(|_| !is_kept_back(&socket));
+        let counted = Counted::new(self.clone(), node, requester).filter(|_| !is_kept_back(&socket));
         let counted = counted.ok_or_else(|| io::Error::other(format!("node {node} has too many")))?;
         socket.set_nonblocking(false)?;
         let stream = Stream::new(socket, tls, early);
-        thread::spawn("stream", move || counted.serve(&stream, requester)).map(drop)
+        thread::spawn("stream", move || counted.serve(&stream, requester, principal)).map(drop)
     }
 
-    fn serve(&self, stream: &Stream, requester: Requester) {
+    fn serve(&self, stream: &Stream, requester: Requester, sender: Principal) {
         stream.set_silence(Some(REQUEST_TIMEOUT));
-        let Ok(Message::Open(request)) = stream.receive() else { return };
+        let Some((request, stated)) = stream.receive().ok().and_then(Message::into_request) else { return };
         let (node, standing) = match requester {
             Requester::Local => (self.here, None),
             Requester::Manager(node) => (node, Some(Standing::Manager)),
             Requester::Worker(node) => (node, Some(Standing::Worker)),
         };
         self.guard(stream, node, standing);
-        let result = match (request, requester) {
-            (Request::DialBack { ticket }, _) if self.rendezvous.deliver(ticket, node, stream) => return,
-            (request, _) => {
-                stream.begin_serving();
-                self.answer(stream, request, requester)
-            }
-        };
-        stream.finish(result);
+        let admitted = admit(&request, requester, sender, stated);
+        if let (Request::DialBack { ticket }, Ok(_)) = (&request, &admitted)
+            && self.rendezvous.deliver(*ticket, node, stream)
+        {
+            return;
+        }
+        stream.begin_serving();
+        stream.finish(admitted.and_then(|admitted| self.answer(stream, request, node, admitted)));
     }
 
-    fn answer(&self, stream: &Stream, request: Request, requester: Requester) -> Result<(), Status> {
-        use Requester::{Local, Manager, Worker};
-        let denied = |why: &str| Err(Status::new(Code::PermissionDenied, why));
-        match (request, requester) {
-            (Request::DialBack { .. }, _) => denied("the ticket is not this node's, was used, or has expired"),
-            (Request::Blob { digest, offset }, _) => self.send_blob(stream, &digest, offset, requester),
-            (_, Worker(_)) => denied("a worker may only fetch the images of its own tasks"),
-            (request @ (Request::Task { node, .. } | Request::Volumes { node, .. }), _) => {
-                self.reach_node(stream, node, &request, requester)
-            }
-            (Request::Usage { nodes, timeout_ms }, _) => {
+    /// `from` is the node at the other end.
+    fn answer(&self, stream: &Stream, request: Request, from: NodeId, by: Admitted) -> Result<(), Status> {
+        match request {
+            Request::DialBack { .. } => Err(by.deny("the ticket is not this node's, was used, or has expired")),
+            Request::Blob { digest, offset } => self.send_blob(stream, &digest, offset, &by),
+            Request::Task { node, .. } | Request::Volumes { node, .. } => self.reach_node(stream, node, &request, by),
+            Request::Usage { nodes, timeout_ms } => {
                 let (_session, timeout) = (self.claim_session()?, Duration::from_millis(timeout_ms.into()));
-                self.gather_usage(&nodes, timeout, requester == Local, |node, usage| {
+                self.gather_usage(&nodes, timeout, by.relays(), by.principal, |node, usage| {
                     stream.send(&Message::NodeUsage(node, usage))
                 })?;
                 stream.send(&Message::Done)
             }
-            (Request::Push { blobs }, Local) => self.receive_push(stream, &blobs),
-            (Request::Replicate { blobs }, Manager(peer)) => self.replicate_from(stream, peer, &blobs),
-            (Request::Collect, _) => self.collect(stream, requester == Local),
-            (Request::Push { .. } | Request::Replicate { .. }, _) => Err(unexpected()),
+            Request::Push { blobs } => self.receive_push(stream, &blobs, by),
+            Request::Replicate { blobs } => self.replicate_from(stream, from, &blobs),
+            Request::Collect => self.collect(stream, by),
         }
     }
 
@@ -218,13 +224,21 @@ impl Server {
         }
     }
 
-    fn request(&self, (peer, addr): &(NodeId, String), request: Request) -> Result<Stream, Status> {
+    fn request(&self, (peer, addr): &(NodeId, String), opening: &Message) -> Result<Stream, Status> {
         let hello = || non_member_hello(&self.own.identity(), 0, 0, "");
         let mut target = self.own.target(addr, wall_ms(), hello)?;
         target.expected = Some(*peer);
-        let stream = Dialer::tls(target).request(request, CONNECT_TIMEOUT)?;
+        let stream = Dialer::tls(target).open(opening, CONNECT_TIMEOUT)?;
         self.guard(&stream, *peer, Some(Standing::Manager));
         Ok(stream)
+    }
+
+    /// The message that passes a request on to the node `to`. An older node could not read the principal.
+    fn opening(&self, to: NodeId, principal: Principal, request: Request) -> Message {
+        match self.store.view(|state| state.node(to)?.description.feature_level()) {
+            Some(PRINCIPAL_LEVEL..) => Message::OpenFor(principal.passed_on_by(self.here), request),
+            _ => Message::Open(request),
+        }
     }
 
     fn name(&self, node: NodeId) -> String {
@@ -242,6 +256,35 @@ impl Server {
     }
 }
 
+impl Admitted {
+    /// Whether the request may be passed to other managers.
+    fn relays(&self) -> bool {
+        self.requester == Requester::Local
+    }
+
+    /// Refuses a request for an object that is not the caller's own.
+    fn deny(&self, why: impl Into<String>) -> Status {
+        let status = Status::new(Code::PermissionDenied, why);
+        audit::denied(self.principal, "", &status);
+        status
+    }
+}
+
+/// `stated` is the principal for which `sender` says that it acts. Naming one never adds a permission.
+fn admit(
+    request: &Request,
+    requester: Requester,
+    sender: Principal,
+    stated: Option<Principal>,
+) -> Result<Admitted, Status> {
+    let operation = operations::of_stream(request);
+    let principal = authorize(sender, &operation)
+        .and_then(|()| stated.map_or(Ok(sender), |stated| delegate(sender, stated)))
+        .inspect_err(|status| audit::denied(sender, "", status))?;
+    authorize(principal, &operation).inspect_err(|status| audit::denied(principal, "", status))?;
+    Ok(Admitted { requester, principal, action: operation.action })
+}
+
 /// A thread's place in the limits.
 struct Counted {
     server: Arc<Server>,
@@ -250,10 +293,10 @@ struct Counted {
 
 impl Counted {
     /// The workers together cannot take the places of operators and managers.
-    fn new(server: Arc<Server>, node: NodeId, caller: &Caller) -> Option<Self> {
+    fn new(server: Arc<Server>, node: NodeId, requester: Requester) -> Option<Self> {
         let mut threads = lock(&server.threads);
         let (own, all) = (threads.get(&node).copied().unwrap_or(0), server.open.get() as usize);
-        let is_worker = caller.node_id().is_some() && !caller.is_manager();
+        let is_worker = matches!(requester, Requester::Worker(_));
         let is_full = if is_worker { own >= MAX_WORKER_THREADS || all >= MAX_THREADS } else { own >= 2 * MAX_SESSIONS };
         if is_full {
             return None;
@@ -264,8 +307,8 @@ impl Counted {
         Some(Self { server, node })
     }
 
-    fn serve(self, stream: &Stream, requester: Requester) {
-        self.server.serve(stream, requester);
+    fn serve(self, stream: &Stream, requester: Requester, sender: Principal) {
+        self.server.serve(stream, requester, sender);
     }
 }
 
@@ -277,15 +320,6 @@ impl Drop for Counted {
             _ => drop(threads.remove(&self.node)),
         }
         self.server.open.sub(1);
-    }
-}
-
-/// Who is at the other end of the control socket, for the log.
-fn local_user(stream: &Stream) -> String {
-    let Ok(uid) = credentials::of_peer(stream).map(|peer| peer.uid.as_raw()) else { return "a user".to_owned() };
-    match crate::worker::linux::user::Accounts::load().name(uid) {
-        Some(name) => format!("user {name} (uid {uid})"),
-        None => format!("uid {uid}"),
     }
 }
 

@@ -57,7 +57,7 @@ impl Server {
         let nodes = Vec::from_iter(BTreeSet::from_iter(tasks.iter().map(|task| task.node_id)));
         let (mut usage, mut answered) = (BTreeMap::new(), BTreeSet::new());
         // A node without an answer is shown as such.
-        let _ = self.gather_usage(&nodes, TIMEOUT, true, |node, tasks| {
+        let _ = self.gather_usage(&nodes, TIMEOUT, true, super::DAEMON, |node, tasks| {
             answered.extend(tasks.is_ok().then_some(node));
             usage.extend(tasks.into_iter().flatten().map(|it| ((node, it.task), it)));
             Ok(())

@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{Requester, Server, local_user};
+use super::{Admitted, Server};
 use crate::base::sys::queue::Received;
 use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
+use crate::base::types::access::Principal;
 use crate::base::types::object::NodeState;
-use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskAction, TaskUsage, VolumeAction};
+use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskUsage};
 use crate::base::types::workload::wire::Assignment;
 use crate::base::types::{Code, NodeId, Status};
+use crate::transport::access::audit::{self, Action};
 use crate::transport::stream::{Stream, naming, relay};
 
 impl Server {
@@ -19,47 +21,65 @@ impl Server {
         stream: &Stream,
         node: NodeId,
         request: &Request,
-        requester: Requester,
+        mut by: Admitted,
     ) -> Result<(), Status> {
-        let _session = self.claim_session()?;
         let node_name = format!("node {}", self.name(node));
-        if let Some(why) = self.obstacle(node) {
-            return Err(Status::new(Code::FailedPrecondition, format!("{node_name}: {why}")));
-        }
-        if requester == Requester::Local {
-            self.audit(stream, request, &node_name);
-        }
-        match self.open(node, request, requester == Requester::Local).map_err(|it| naming(&node_name, it))? {
-            Some((server, first)) => {
-                first.iter().try_for_each(|message| stream.send(message))?;
-                relay(stream, &server, &node_name);
-                Ok(())
+        let action = by.action.take().map(|action| self.with_place(action, request, &node_name));
+        let mut entry = audit::Entry::begin(module_path!(), by.principal, action);
+        let mut reach = || {
+            let _session = self.claim_session()?;
+            if let Some(why) = self.obstacle(node) {
+                return Err(Status::new(Code::FailedPrecondition, format!("{node_name}: {why}")));
             }
-            None if requester == Requester::Local => {
-                Err(Status::new(Code::Unavailable, format!("{node_name} is not connected to a manager"))
-                    .with_hint("`skep node ls` shows its state, and `skep status` whether the swarm has a leader"))
+            match self.open(stream, node, request, &by).map_err(|it| naming(&node_name, it))? {
+                Some((server, first)) => {
+                    entry.end_with(if matches!(first, Message::NotStarted(_)) { "not started" } else { "ok" });
+                    stream.send(&first)?;
+                    relay(stream, &server, &node_name);
+                    Ok(())
+                }
+                None if by.relays() => {
+                    Err(Status::new(Code::Unavailable, format!("{node_name} is not connected to a manager"))
+                        .with_hint("`skep node ls` shows its state, and `skep status` whether the swarm has a leader"))
+                }
+                None => {
+                    entry.end_with("left to another manager");
+                    stream.send(&Message::NotHere)
+                }
             }
-            None => stream.send(&Message::NotHere),
-        }
+        };
+        let result = reach();
+        entry.end(result.as_ref());
+        result
     }
 
     /// Sends the request to the node, directly or through the manager that it has its assignments from. Returns the stream,
-    /// with the first answer if that was read. Only one of them is asked at a time, so an exec never runs twice.
-    fn open(&self, node: NodeId, request: &Request, relays: bool) -> Result<Option<(Stream, Option<Message>)>, Status> {
+    /// with its first answer. Only one of them is asked at a time, so an exec never runs twice.
+    fn open(
+        &self,
+        client: &Stream,
+        node: NodeId,
+        request: &Request,
+        by: &Admitted,
+    ) -> Result<Option<(Stream, Message)>, Status> {
+        let (relays, opening) = (by.relays(), |to| self.opening(to, by.principal, request.clone()));
         let ticket = self.rendezvous.expect_stream(node);
         let asked = self.ask(vec![(node, Assignment::OpenStream { ticket: ticket.number })])?;
         let is_here = asked.here.contains(&node);
         if is_here && let Received::Item(stream) = ticket.answers.recv_until(monotonic() + DIAL_BACK_TIMEOUT) {
             stream.begin_requesting();
-            return stream.send(&Message::Open(request.clone())).map(|()| Some((stream, None)));
+            let closing = stream.clone();
+            client.on_close(move || closing.close());
+            stream.send(&opening(node))?;
+            return stream.receive().map(|first| Some((stream, first)));
         }
         drop(ticket);
         // The node may have left this manager without closing its connection.
         for peer in asked.peers.iter().filter(|_| relays) {
-            let Ok(stream) = self.request(peer, request.clone()) else { continue };
+            let Ok(stream) = self.request(peer, &opening(peer.0)) else { continue };
             match stream.receive().map_err(|it| naming(&format!("manager {}", self.name(peer.0)), it))? {
                 Message::NotHere => {}
-                first => return Ok(Some((stream, Some(first)))),
+                first => return Ok(Some((stream, first))),
             }
         }
         match is_here && relays {
@@ -78,22 +98,12 @@ impl Server {
         })
     }
 
-    /// The arguments stay out of the log, because they may hold passwords.
-    fn audit(&self, stream: &Stream, request: &Request, node_name: &str) {
-        if let Request::Volumes { action: VolumeAction::Remove(name), .. } = request {
-            info!("{} deletes the volume {name:.255?} on {node_name}", local_user(stream));
+    fn with_place(&self, mut action: Action, request: &Request, node_name: &str) -> Action {
+        if let Request::Task { task, .. } = request {
+            let name = self.store.view(|state| state.task(*task).map(|task| task.full_name()));
+            action = action.with(format_args!("task {}", name.unwrap_or_else(|| task.to_string())));
         }
-        let Request::Task { task, action, .. } = request else { return };
-        let what = match action {
-            TaskAction::Exec(spec) => {
-                let user = if spec.user.is_empty() { String::new() } else { format!(" as {:.80?}", spec.user) };
-                format!("runs {:.200?}{user} in", spec.argv.first().map_or("", String::as_str))
-            }
-            TaskAction::Connect(port) => format!("connects to port {port} of"),
-            TaskAction::Inspect | TaskAction::Processes | TaskAction::Usage => return,
-        };
-        let name = self.store.view(|state| state.task(*task).map(|task| task.full_name()));
-        info!("{} {what} task {} on {node_name}", local_user(stream), name.unwrap_or_else(|| task.to_string()));
+        action.with(format_args!("on {}", node_name.escape_debug()))
     }
 
     /// Calls `each` for the nodes that answer, and for those that were asked here and do not.
@@ -102,6 +112,7 @@ impl Server {
         nodes: &[NodeId],
         timeout: Duration,
         relays: bool,
+        principal: Principal,
         mut each: impl FnMut(NodeId, Result<Vec<TaskUsage>, String>) -> Result<(), Status>,
     ) -> Result<(), Status> {
         let (deadline, mut waiting) = (monotonic() + timeout.min(LONGEST_USAGE_WAIT), BTreeSet::new());
@@ -122,8 +133,9 @@ impl Server {
         let timeout_ms = (deadline.since(monotonic()).as_millis() * 9 / 10) as u32;
         for peer in asked.peers.into_iter().filter(|_| relays && !elsewhere.is_empty()) {
             let (server, nodes) = (self.this(), elsewhere.clone());
+            let opening = self.opening(peer.0, principal, Request::Usage { nodes, timeout_ms });
             let relay = move || {
-                let Ok(stream) = server.request(&peer, Request::Usage { nodes, timeout_ms }) else { return };
+                let Ok(stream) = server.request(&peer, &opening) else { return };
                 while let Ok(Message::NodeUsage(node, usage)) = stream.receive() {
                     server.rendezvous.deliver_usage(request, node, usage);
                 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::base::sys::queue::Sender;
+use crate::base::types::access::Principal;
 use crate::transport::net::link::Socket;
 
 /// The queue of the thread that serves streams.
@@ -15,8 +16,7 @@ pub(crate) struct Handover {
     pub tls: Option<rustls::Connection>,
     /// Plaintext that was already read.
     pub early: Vec<u8>,
-    /// With the role that the store allows it.
-    pub caller: Caller,
+    pub principal: Principal,
 }
 
 impl<H: Handler> Net<H> {
@@ -61,12 +61,13 @@ impl<H: Handler> Net<H> {
         let Some(Entry::Frames(mut connection)) = self.connections.remove(id) else { return };
         connection.link.deregister(self.inbox.poll.registry());
         self.meters.open(connection.class).sub(1);
+        let principal = connection.principal(&caller);
         let (socket, tls) = connection.link.into_parts();
         let socket = match socket {
             Socket::Tcp(socket) => std::net::TcpStream::from(socket).into(),
             Socket::Unix(socket) => std::os::unix::net::UnixStream::from(socket).into(),
         };
-        let handover = Handover { socket, tls, early: early.to_vec(), caller };
+        let handover = Handover { socket, tls, early: early.to_vec(), principal };
         if self.inbox.streams.as_ref().is_none_or(|streams| streams.try_send(handover).is_err()) {
             self.meters.evicted.add(1);
         }

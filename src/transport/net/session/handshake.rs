@@ -218,7 +218,7 @@ impl<H: Handler> Net<H> {
             self.limit_worker_connections(node, id);
         }
         let Some(connection) = self.connections.get_mut(id) else { return };
-        (connection.stage, connection.shown) = (Stage::Open, shown);
+        (connection.stage, connection.shown, connection.feature_level) = (Stage::Open, shown, hello.feature_level);
         match connection.dial.as_ref().map(|dial| dial.purpose) {
             Some(Purpose::Call(token)) => return self.send_waiting_call(id, token),
             Some(Purpose::Peer(attempt)) => {
@@ -267,7 +267,7 @@ impl<H: Handler> Net<H> {
             }
             Some(Caller::Node { node_id, expired: true, .. }) => {
                 let message = format!("the certificate of node {node_id} has expired");
-                self.refuse(id, &Status::new(Code::Unauthenticated, message).with_hint(routes::EXPIRED_HINT));
+                self.refuse(id, &Status::new(Code::Unauthenticated, message).with_hint(EXPIRED_HINT));
             }
             _ => self.malformed(id, Malformed::Order, "a hello must be a manager's first frame, and is sent only once"),
         }

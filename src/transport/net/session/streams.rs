@@ -2,7 +2,9 @@
 
 use bytes::Buf;
 
+use super::admission::Admitted;
 use super::*;
+use crate::transport::access::audit;
 
 /// The most open requests on an unauthenticated connection.
 const UNAUTHENTICATED_STREAMS: usize = 16;
@@ -48,34 +50,17 @@ impl<H: Handler> Net<H> {
                 Status::new(Code::Unavailable, "this manager is shutting down").with_hint("ask another manager");
             return self.refuse_request(stream, &status);
         }
-        let allowed = match &request.forwarded {
-            None => routes::check(request.call, &by),
-            Some(forwarded) => {
-                // Recheck the original caller, because the forwarding manager's store may lag.
-                match forwarded.caller.node_id().filter(|node| self.handler.standing(*node) == Standing::Removed) {
-                    Some(node) => Err(removed(node)),
-                    None => routes::check_forwarded(request.call, &by, &self.acting(forwarded.caller.clone())),
-                }
-            }
-        };
-        let limit = routes::route(request.call).body_limit;
-        let allowed = allowed.and_then(|()| {
-            if request.body.len() <= limit {
-                return Ok(());
-            }
-            let message = format!("the request has {} bytes, and at most {limit} are allowed", request.body.len());
-            Err(Status::new(Code::InvalidArgument, message))
-        });
-        if let Err(status) = allowed {
-            return self.refuse_request(stream, &status);
-        }
         let Some(connection) = self.connections.get(id) else { return };
+        let Admitted { principal, action, body: inner } = match self.admit_call(connection, &by, &request) {
+            Ok(admitted) => admitted,
+            Err(status) => return self.refuse_request(stream, &status),
+        };
         let (caller, addr, forwarded) = match request.forwarded {
             Some(forwarded) => (self.acting(forwarded.caller), forwarded.addr, true),
             None => (by, connection.addr.clone(), false),
         };
         let deadline = self.now + routes::deadline(request.call, &caller, request.deadline_ms);
-        let (call, prefix) = (request.call, body.len() - request.body.len());
+        let (call, prefix) = (request.call, body.len() - inner.len());
         // Advance in place: slicing a `Bytes` would allocate a reference count.
         body.advance(prefix);
         let incoming = Incoming { stream, caller, addr, forwarded, call, deadline, body };
@@ -83,11 +68,14 @@ impl<H: Handler> Net<H> {
             // Suspend the idle timeout while a request is open.
             self.set_deadline(id, None);
         }
+        if let Some(open) = self.connections.get_mut(id).and_then(|it| it.incoming.get_mut(&header.stream)) {
+            open.entry = Some(audit::Entry::begin(module_path!(), principal, action));
+        }
         self.handler.request(self.now, incoming, &mut self.out);
     }
 
     /// Adjusts the role from the caller's certificate to the role that the store now allows, such as after a demotion.
-    fn acting(&self, caller: Caller) -> Caller {
+    pub(super) fn acting(&self, caller: Caller) -> Caller {
         match caller.node_id() {
             Some(node) => caller.acting(self.handler.standing(node)),
             None => caller,
@@ -120,7 +108,7 @@ impl<H: Handler> Net<H> {
         let Some(connection) = self.connections.get_mut(id) else { return };
         // A stream that has ended meanwhile needs no credit.
         let open = connection.incoming.get_mut(&header.stream);
-        if let Some(Open { credit: Some(credit) }) = open {
+        if let Some(Open { credit: Some(credit), .. }) = open {
             *credit = credit.saturating_add(u32::from_le_bytes(bytes));
             let (stream, available) = (StreamId { connection: id, stream: header.stream }, *credit);
             self.handler.credit(stream, available, &mut self.out);

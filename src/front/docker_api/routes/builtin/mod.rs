@@ -10,31 +10,32 @@ pub use images::resolve as resolve_image;
 
 use super::super::error::{ApiError, Result};
 use super::super::exchange::Call;
-use super::{Handler, exec, logs, stats};
+use super::{Route, exec, logs, stats};
+use crate::base::types::access::Permission::{Administer, Exec, Operate, Read};
 use crate::worker::container::{Container, ContainerView};
 
 /// As [`super::find`]. An image's name has slashes.
-pub fn find<'a>(method: &str, path: &'a str) -> Option<(Handler, &'a str)> {
+pub fn find<'a>(method: &str, path: &'a str) -> Option<(Route, &'a str)> {
     let (resource, rest) = path.strip_prefix('/')?.trim_end_matches('/').split_once('/').unwrap_or((&path[1..], ""));
     let (id, action) = rest.rsplit_once('/').unwrap_or(("", rest));
-    let handler: Handler = match (method, resource.trim_end_matches('/'), id, action) {
-        ("GET", "containers", "", "json") => containers::list,
-        ("GET", "containers", _, "json") => containers::inspect,
-        ("GET", "containers", _, "logs") => logs::of_container,
-        ("GET", "containers", _, "stats") => stats::of_builtin_container,
-        ("GET", "containers", _, "top") => containers::processes,
-        ("POST", "containers", _, "kill") => containers::kill,
-        ("POST", "containers", _, "exec") => exec::create_builtin,
-        (_, "exec", _, _) => |call| Err(ApiError::new(404, format!("No such exec instance: {:.200}", call.id))),
-        ("GET", "images", "", "json") => images::list,
-        ("GET", "images", _, "json") => images::inspect,
-        ("GET", "volumes", "", "") => volumes::list,
-        ("GET", "volumes", "", name) => return Some((volumes::inspect, name)),
-        ("DELETE", "volumes", "", name) => return Some((volumes::remove, name)),
-        ("POST", "containers", "", "create") => |_| Err(needs_engine("POST", "/containers/create")),
+    let route: Route = match (method, resource.trim_end_matches('/'), id, action) {
+        ("GET", "containers", "", "json") => (Read, containers::list),
+        ("GET", "containers", _, "json") => (Read, containers::inspect),
+        ("GET", "containers", _, "logs") => (Read, logs::of_container),
+        ("GET", "containers", _, "stats") => (Read, stats::of_builtin_container),
+        ("GET", "containers", _, "top") => (Read, containers::processes),
+        ("POST", "containers", _, "kill") => (Operate, containers::kill),
+        ("POST", "containers", _, "exec") => (Exec, exec::create_builtin),
+        (_, "exec", _, _) => (Exec, |call| Err(ApiError::new(404, format!("No such exec instance: {:.200}", call.id)))),
+        ("GET", "images", "", "json") => (Read, images::list),
+        ("GET", "images", _, "json") => (Read, images::inspect),
+        ("GET", "volumes", "", "") => (Read, volumes::list),
+        ("GET", "volumes", "", name) => return Some(((Read, volumes::inspect), name)),
+        ("DELETE", "volumes", "", name) => return Some(((Administer, volumes::remove), name)),
+        ("POST", "containers", "", "create") => (Operate, |_| Err(needs_engine("POST", "/containers/create"))),
         _ => return None,
     };
-    Some((handler, id))
+    Some((route, id))
 }
 
 /// The answer to a request that only an engine serves.

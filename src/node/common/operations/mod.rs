@@ -1,0 +1,281 @@
+//! The rule for each call and stream: the permission that it needs, and its words in the audit log.
+//!
+//! No match here has a wildcard, so a new request does not compile until it has a rule. An [`Action`] gets names, and never
+//! a value: no data, label, variable, argument, token or key.
+
+#![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+use serde::de::DeserializeOwned;
+
+use crate::base::codec::{DecodeError, envelope};
+use crate::base::types::access::Permission::{
+    self, Administer, Attach, Deploy, Exec, Manager, Node, Operate, Push, Read, ReadKeys, View,
+};
+use crate::base::types::api::{Admin, Call, LeaveRequest, Query, QueryKind, WatchRequest, Write, WriteRequest};
+use crate::base::types::record::{Edit, RecordRead, RecordWrite};
+use crate::base::types::workload::stream::{Request, TaskAction, VolumeAction};
+use crate::base::types::workload::wire::{
+    AttachmentAction, NodeCall, NodeReport, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
+};
+use crate::base::types::{Code, Kind, Role, Status};
+use crate::manager::records::requests::{read_permission, write_permission};
+use crate::transport::access::Operation;
+use crate::transport::access::audit::{Action, Logged, quoted};
+use crate::transport::net::routes;
+
+type Rule = (Permission, Option<Action>);
+
+/// Decodes a call as far as its rule depends on the body. A body that cannot be read has no rule, and is refused.
+pub fn of_call(call: Call, body: &[u8]) -> Result<Operation, Status> {
+    let (permission, action) = rule_of_call(call, body).map_err(|error| {
+        Status::new(Code::InvalidArgument, format!("the request cannot be read: {error}"))
+            .with_hint("use the same version of skep as the manager")
+    })?;
+    Ok(Operation { name: routes::name(call).into(), permission, action })
+}
+
+/// The action does not name the task and the node, whose names are in the store.
+pub fn of_stream(request: &Request) -> Operation {
+    let (name, (permission, action)) = match request {
+        Request::Task { action, .. } => ("reaching a task", task_action(action)),
+        Request::Usage { .. } => ("reading usage", (Read, None)),
+        Request::DialBack { .. } => ("dialling back", (Node, None)),
+        Request::Blob { .. } => ("fetching a blob", (Node, None)),
+        Request::Push { .. } => ("a push", does(Push, "pushes", "an image")),
+        Request::Replicate { .. } => ("replicating blobs", (Manager, None)),
+        Request::Collect => ("deleting blobs", does(Administer, "deletes", "unused blobs")),
+        Request::Volumes { action: VolumeAction::Measure(_), .. } => ("measuring volumes", (Read, None)),
+        Request::Volumes { action: VolumeAction::Remove(name), .. } => {
+            ("deleting a volume", named(Administer, "deletes", "the volume", name.clone()))
+        }
+    };
+    Operation { name: name.into(), permission, action }
+}
+
+fn rule_of_call(call: Call, body: &[u8]) -> Result<Rule, DecodeError> {
+    let (is_v2, least) = (envelope::is_v2(body), routes::least_permission(call));
+    Ok(match call {
+        Call::Query if is_v2 => workload_query(&envelope::decode_v2(body)?),
+        Call::Query => query(&decode::<Query>(body)?.what),
+        Call::Write if is_v2 => workload_write(envelope::decode_v2::<WorkloadWriteRequest>(body)?.write),
+        Call::Write => write(decode::<WriteRequest>(body)?.write),
+        Call::Report if is_v2 => report(envelope::decode_v2(body)?),
+        Call::Session if is_v2 => node_call(&envelope::decode_v2(body)?),
+        Call::Report | Call::Session => (Node, None),
+        Call::Watch => watch(&decode(body)?),
+        Call::Admin => admin(&decode(body)?),
+        Call::Leave => (least, Some(Action::new("removes", "manager").with(decode::<LeaveRequest>(body)?.node_id))),
+        Call::Backup => does(least, "takes", "a backup"),
+        Call::Unlock => does(least, "unlocks", "this manager"),
+        Call::SetAddress => polled(least, Action::new("changes", "its address")),
+        Call::Join => polled(least, Action::new("joins", "the managers")),
+        Call::Issue => polled(least, Action::new("asks for", "a certificate")),
+        Call::GetUnlockKey => polled(least, Action::new("reads", "the unlock key")),
+        Call::Diagnose
+        | Call::Snapshot
+        | Call::ResolveAddress
+        | Call::Health
+        | Call::GetRoot
+        | Call::CertificateStatus
+        | Call::Vouch => (least, None),
+    })
+}
+
+fn query(query: &QueryKind) -> Rule {
+    match query {
+        QueryKind::Status | QueryKind::Members => (View, None),
+        QueryKind::List(kind, ..) | QueryKind::Inspect(kind, _) => (to_read(*kind), None),
+        QueryKind::Raft | QueryKind::Change(..) | QueryKind::RootCa => (Read, None),
+        QueryKind::Token(role) => (ReadKeys, Some(Action::new("reads", "the join token").with(for_role(*role)))),
+        QueryKind::UnlockKey => does(ReadKeys, "reads", "the unlock key"),
+    }
+}
+
+fn workload_query(query: &WorkloadQuery) -> Rule {
+    let what = match query {
+        WorkloadQuery::Read { what, .. } => what,
+        WorkloadQuery::Logs { .. } | WorkloadQuery::Raft { .. } => return (Read, None),
+    };
+    match what {
+        WorkloadRead::Services { .. }
+        | WorkloadRead::Service(_)
+        | WorkloadRead::Tasks { .. }
+        | WorkloadRead::Task(_)
+        | WorkloadRead::Networks { .. }
+        | WorkloadRead::Network(_) => (View, None),
+        WorkloadRead::ExplainService(_)
+        | WorkloadRead::ExplainTask(_)
+        | WorkloadRead::Reasons(_)
+        | WorkloadRead::PlanRebalance(_)
+        | WorkloadRead::Overview
+        | WorkloadRead::Images { .. }
+        | WorkloadRead::FindImages(_)
+        | WorkloadRead::TaskOfContainer(_)
+        | WorkloadRead::RunningTasks { .. }
+        | WorkloadRead::Volumes { .. } => (Read, None),
+        WorkloadRead::Records(RecordRead { kind, .. }) => {
+            let permission = read_permission(kind);
+            (permission, (permission == ReadKeys).then(|| Action::new("reads", "records").with(of_kind(kind))))
+        }
+        // The answer confirms a guess of the secret's data.
+        WorkloadRead::SecretEquals { secret, .. } => (Deploy, Some(Action::new("compares", "secret").with(secret))),
+    }
+}
+
+/// Docker's events also name secrets and configs. A watch without kinds has all of them.
+fn watch(WatchRequest { kinds, .. }: &WatchRequest) -> Rule {
+    let is_shown = |kind: &Kind| to_read(*kind) == View || [Kind::Secret, Kind::Config].contains(kind);
+    (if !kinds.is_empty() && kinds.iter().all(is_shown) { View } else { Read }, None)
+}
+
+fn write(write: Write) -> Rule {
+    match write {
+        Write::CreateConfig { name, .. } => object("creates", Kind::Config, name),
+        Write::CreateSecret { name, .. } => object("creates", Kind::Secret, name),
+        Write::CreateExtension { name, .. } => object("creates", Kind::Extension, name),
+        Write::CreateResource { name, .. } => object("creates", Kind::Resource, name),
+        Write::UpdateLabels { kind, object: name, .. } => object("labels", kind, name),
+        Write::UpdateResource { object: name, .. } => object("updates", Kind::Resource, name),
+        Write::Remove { kind, object: name, .. } => object("removes", kind, name),
+        Write::ApproveNode { node } => object("approves", Kind::Node, node),
+        Write::UpdateNode { node, .. } => object("updates", Kind::Node, node),
+        Write::RemoveNode { node, .. } => object("removes", Kind::Node, node),
+        Write::CreateToken { role, .. } => (Administer, Some(Action::new("creates", "a token").with(for_role(role)))),
+        Write::RemoveToken { token } => object("removes", Kind::Token, token),
+        Write::RotateToken { role, .. } => {
+            (Administer, Some(Action::new("rotates", "the join token").with(for_role(role))))
+        }
+        Write::RotateRoot { .. } => does(Administer, "rotates", "the root"),
+        Write::RotateUnlockKey { .. } => does(Administer, "rotates", "the unlock key"),
+        Write::UpdateCluster { .. } => does(Administer, "updates", "the swarm's settings"),
+    }
+}
+
+fn workload_write(write: WorkloadWrite) -> Rule {
+    match write {
+        WorkloadWrite::CreateService(spec) => object("creates", Kind::Service, spec.annotations.name),
+        WorkloadWrite::UpdateService { service, spec, .. } => {
+            // Clients name the service by its id here. The leader refuses a spec with another service's name.
+            let action = Action::new("updates", "service").named(spec.annotations.name);
+            (Deploy, Some(action.with(format_args!("({})", quoted(&service)))))
+        }
+        WorkloadWrite::ScaleService { service, .. } => object("scales", Kind::Service, service),
+        WorkloadWrite::RollbackService { service } | WorkloadWrite::RollbackVersion { service, .. } => {
+            object("rolls back", Kind::Service, service)
+        }
+        WorkloadWrite::RebalanceService { service, .. } => object("rebalances", Kind::Service, service),
+        WorkloadWrite::RemoveService { service, .. } => object("removes", Kind::Service, service),
+        WorkloadWrite::CreateSecret(spec) => object("creates", Kind::Secret, spec.annotations.name),
+        WorkloadWrite::CreateConfig(spec) => object("creates", Kind::Config, spec.annotations.name),
+        WorkloadWrite::CreateNetwork(spec) => object("creates", Kind::Network, spec.annotations.name),
+        WorkloadWrite::RemoveNetwork { network } => object("removes", Kind::Network, network),
+        WorkloadWrite::PutImage { name, .. } => named(Deploy, "stores", "image", name),
+        WorkloadWrite::RemoveImages { images } => named(Deploy, "removes", "images", images.join(" ")),
+        WorkloadWrite::ReleaseVolume { name, .. } => object("releases", Kind::Volume, name),
+        WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) => {
+            let verb = match edit {
+                Edit::Put(_) => "stores",
+                Edit::Update { .. } => "updates",
+                Edit::Remove => "removes",
+            };
+            (write_permission(&kind), Some(Action::new(verb, "record").named(key).with(of_kind(&kind))))
+        }
+        WorkloadWrite::UpdateCluster { .. } => does(Administer, "updates", "the swarm's settings"),
+        WorkloadWrite::SetAddressPool { .. } => does(Administer, "updates", "the address pool"),
+        WorkloadWrite::ChangeEncryption { .. } => does(Administer, "updates", "the encryption of traffic"),
+    }
+}
+
+fn admin(order: &Admin) -> Rule {
+    match order {
+        Admin::Transfer { .. } => does(Operate, "transfers", "the leadership"),
+        Admin::Snapshot => does(Operate, "writes", "a snapshot"),
+        Admin::Leave { .. } => does(Operate, "removes", "this node"),
+        Admin::RotateDataKey => does(Operate, "rotates", "the data key"),
+    }
+}
+
+fn report(report: NodeReport) -> Rule {
+    match report {
+        NodeReport::Statuses(_) | NodeReport::Duplicate | NodeReport::Record { .. } => as_node("reports"),
+        NodeReport::Leave { .. } => does(Node, "leaves", "the swarm"),
+        NodeReport::Attachment(request) => {
+            let (verb, preposition) = match request.action {
+                AttachmentAction::Attach { .. } => ("connects", "to"),
+                AttachmentAction::Detach { .. } => ("disconnects", "from"),
+            };
+            let action = Action::new(verb, "container").named(request.container);
+            polled(Attach, action.with(format_args!("{preposition} network {}", quoted(&request.network))))
+        }
+    }
+}
+
+fn node_call(call: &NodeCall) -> Rule {
+    match call {
+        NodeCall::Assignments | NodeCall::AssignmentsOf(_) => as_node("reads assignments"),
+        NodeCall::Shutdown { begins: true } => polled(Node, Action::new("stops", "this node's tasks")),
+        NodeCall::Shutdown { begins: false }
+        | NodeCall::Heartbeat
+        | NodeCall::Logs { .. }
+        | NodeCall::Confirm { .. }
+        | NodeCall::Usage { .. } => (Node, None),
+    }
+}
+
+fn task_action(action: &TaskAction) -> Rule {
+    match action {
+        TaskAction::Exec(spec) => (Exec, Some(Action::exec(spec))),
+        TaskAction::Connect(port) => (Exec, Some(Action::new("connects to", "port").with(format_args!("{port} of")))),
+        TaskAction::Inspect | TaskAction::Processes | TaskAction::Usage => (Read, None),
+    }
+}
+
+const fn to_read(kind: Kind) -> Permission {
+    match kind {
+        Kind::Node | Kind::Service | Kind::Task | Kind::Network | Kind::Cluster => View,
+        Kind::Secret | Kind::Config | Kind::Extension | Kind::Resource | Kind::Volume | Kind::Token => Read,
+    }
+}
+
+/// A write of one object.
+fn object(verb: &'static str, kind: Kind, name: String) -> Rule {
+    let permission = match kind {
+        // The caller has given the token itself in place of its id.
+        Kind::Token if name.contains('-') => return does(Administer, verb, "a token"),
+        Kind::Service | Kind::Task | Kind::Network | Kind::Secret | Kind::Config => Deploy,
+        Kind::Node | Kind::Cluster | Kind::Extension | Kind::Resource | Kind::Volume | Kind::Token => Administer,
+    };
+    named(permission, verb, kind.name(), name)
+}
+
+fn does(permission: Permission, verb: &'static str, noun: &'static str) -> Rule {
+    (permission, Some(Action::new(verb, noun)))
+}
+
+fn named(permission: Permission, verb: &'static str, noun: &'static str, name: String) -> Rule {
+    (permission, Some(Action::new(verb, noun).named(name)))
+}
+
+fn polled(permission: Permission, action: Action) -> Rule {
+    (permission, Some(action.logged(Logged::OnChange)))
+}
+
+fn as_node(verb: &'static str) -> Rule {
+    (Node, Some(Action::new(verb, "as the node").logged(Logged::ForAccounts)))
+}
+
+fn of_kind(kind: &str) -> String {
+    format!("of kind {}", quoted(kind.trim_start()))
+}
+
+fn for_role(role: Role) -> String {
+    format!("for {}s", role.name())
+}
+
+fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
+    envelope::decode(body, body.len())
+}

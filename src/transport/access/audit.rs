@@ -1,0 +1,265 @@
+//! The lines of the log that say who did what, with the outcome. Each begins with `audit:`.
+//!
+//! A line has names and codes, but no values and no text of a service's error, which may quote a value.
+//!
+//! Lines are limited for each principal and kind of action, and the rest are counted. So a flood of writes costs little,
+//! and hides neither another caller nor another kind of action. Like the logger, the limits belong to the process.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use crate::base::sys::mutex::lock;
+use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::Status;
+use crate::base::types::access::{LocalCaller, Principal};
+use crate::base::types::workload::stream::ExecSpec;
+
+/// What a request does, in the words of the log.
+#[derive(Debug, Default)]
+pub struct Action {
+    verb: &'static str,
+    noun: &'static str,
+    name: Option<String>,
+    detail: String,
+    logged: Logged,
+}
+
+/// Which requests for an action get a line.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Logged {
+    #[default]
+    Always,
+    /// The caller repeats the request while it waits, so a line that equals the one before is left out.
+    OnChange,
+    /// The request is routine for a node and its daemon, and remarkable for a person.
+    ForAccounts,
+}
+
+impl Action {
+    /// Such as "creates" and "service". Together they are the kind of action.
+    pub fn new(verb: &'static str, noun: &'static str) -> Self {
+        Self { verb, noun, ..Self::default() }
+    }
+
+    /// The arguments stay out of the log, because they may hold passwords. The caller appends the task.
+    pub fn exec(spec: &ExecSpec) -> Self {
+        let user = if spec.user.is_empty() { String::new() } else { format!("as {} ", quoted(&spec.user)) };
+        Self::new("runs", "").named(spec.argv.first().map_or("", String::as_str)).with(format_args!("{user}in"))
+    }
+
+    /// Adds the caller's own word for the object. It is cut, quoted and escaped.
+    pub fn named(self, name: impl Into<String>) -> Self {
+        Self { name: Some(name.into()), ..self }
+    }
+
+    /// Appends words. Text from a caller must be [`quoted`].
+    pub fn with(mut self, detail: impl fmt::Display) -> Self {
+        self.detail += &format!(" {detail}");
+        self
+    }
+
+    pub fn logged(self, logged: Logged) -> Self {
+        Self { logged, ..self }
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}{}", self.verb, if self.noun.is_empty() { "" } else { " " }, self.noun)?;
+        self.name.iter().try_for_each(|name| write!(f, " {}", quoted(name)))?;
+        f.write_str(&self.detail)
+    }
+}
+
+/// An authorized request that has no outcome yet. Dropping it logs that the outcome is unknown.
+#[derive(Debug)]
+pub struct Entry {
+    module: &'static str,
+    principal: Principal,
+    action: Option<Action>,
+}
+
+impl Entry {
+    /// `module` is the caller's `module_path!()`, which gives the line its target. Without an action nothing is logged.
+    pub fn begin(module: &'static str, principal: Principal, action: Option<Action>) -> Self {
+        let is_account = matches!(principal, Principal::Local { caller: LocalCaller::Account { .. }, .. });
+        Self { module, principal, action: action.filter(|it| is_account || it.logged != Logged::ForAccounts) }
+    }
+
+    pub const fn principal(&self) -> Principal {
+        self.principal
+    }
+
+    /// Logs `ok`, or the code of the error.
+    pub fn end<T>(&mut self, result: Result<T, &Status>) {
+        self.end_with(result.map_or_else(|status| status.code.name(), |_| "ok"));
+    }
+
+    /// Only the first outcome is logged.
+    pub fn end_with(&mut self, outcome: impl fmt::Display) {
+        if let Some(action) = self.action.take() {
+            write(self.module, self.principal, &action, &outcome);
+        }
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        self.end_with("outcome unknown");
+    }
+}
+
+/// Logs a denial. `addr` is where the caller connected from, or empty.
+pub fn denied(principal: Principal, addr: &str, denial: &Status) {
+    let action = Action::new(DENIED, "");
+    let action = if addr.is_empty() { action } else { action.with(format_args!("from {}", addr.escape_debug())) };
+    write(module_path!(), principal, &action, denial);
+}
+
+/// Logs how many lines were left out, and renews the limits.
+pub fn flush() {
+    let window = lock(&WINDOW).take();
+    window.iter().flat_map(Window::counts).for_each(|line| info!("audit: {line}"));
+}
+
+/// A caller's text, so that it can neither end its line nor pass for the words around it.
+pub fn quoted(text: &str) -> String {
+    format!("{:?}", format!("{text:.MAX_NAME_CHARS$}"))
+}
+
+fn write(module: &str, principal: Principal, action: &Action, outcome: &dyn fmt::Display) {
+    if log::max_level() < log::Level::Info {
+        return;
+    }
+    flush_if_due();
+    let mut guard = lock(&WINDOW);
+    let window = guard.get_or_insert_with(|| Window { end: monotonic() + PERIOD, ..Window::default() });
+    let (was_over, end) = (window.is_over_limit, window.end);
+    let line = window.admit(principal, action, outcome);
+    let needs_timer = window.is_over_limit && !was_over;
+    drop(guard);
+    if let Some(line) = line {
+        log::info!(target: &crate::logging::target(module), "audit: {line}");
+    }
+    if needs_timer {
+        // Without the thread, the counts come before the next line.
+        let _ = thread::spawn("audit", move || {
+            std::thread::sleep(end.since(monotonic()));
+            flush_if_due();
+        });
+    }
+}
+
+fn flush_if_due() {
+    if lock(&WINDOW).as_ref().is_some_and(|window| window.end <= monotonic()) {
+        flush();
+    }
+}
+
+/// The requests of one [`PERIOD`].
+#[derive(Default)]
+struct Window {
+    end: Instant,
+    tallies: BTreeMap<(Principal, &'static str, &'static str), Tally>,
+    is_over_limit: bool,
+}
+
+#[derive(Default)]
+struct Tally {
+    who: String,
+    written: u64,
+    left_out: u64,
+    last_line: String,
+}
+
+impl Window {
+    /// Returns the line to write, if the limit has room for it.
+    fn admit(&mut self, principal: Principal, action: &Action, outcome: &dyn fmt::Display) -> Option<String> {
+        let tally = self.tallies.entry((principal, action.verb, action.noun));
+        let tally = tally.or_insert_with(|| Tally { who: who(principal), ..Tally::default() });
+        let limit = if principal.is_stranger() || action.verb == DENIED { MAX_UNTRUSTED_LINES } else { MAX_LINES };
+        if tally.written == limit {
+            tally.left_out += 1;
+            self.is_over_limit = true;
+            return None;
+        }
+        let line = format!("{} {action}: {outcome}", tally.who);
+        if action.logged == Logged::OnChange && std::mem::replace(&mut tally.last_line, line.clone()) == line {
+            return None;
+        }
+        tally.written += 1;
+        Some(line)
+    }
+
+    fn counts(&self) -> impl Iterator<Item = String> {
+        self.tallies.iter().filter(|(_, tally)| tally.left_out > 0).map(|((_, verb, noun), tally)| {
+            format!("{} {}: {} more within a minute", tally.who, Action::new(verb, noun), tally.left_out)
+        })
+    }
+}
+
+/// A uid has a name only on its own node. No name service is asked, because one may block.
+fn who(principal: Principal) -> String {
+    let Principal::Local { node: None, caller: LocalCaller::Account { uid: Some(uid) } } = principal else {
+        return principal.to_string();
+    };
+    let (accounts, uid) = (std::fs::read_to_string("/etc/passwd").unwrap_or_default(), uid.to_string());
+    match accounts.lines().find(|line| line.split(':').nth(2) == Some(&uid)).and_then(|line| line.split_once(':')) {
+        Some((name, _)) => format!("user {name} ({principal})"),
+        None => principal.to_string(),
+    }
+}
+
+static WINDOW: Mutex<Option<Window>> = Mutex::new(None);
+
+const DENIED: &str = "is denied";
+const PERIOD: Duration = Duration::from_secs(60);
+/// More than the largest deploy writes, and far less than what makes journald drop a unit's lines.
+const MAX_LINES: u64 = 1000;
+/// For denials, and for callers without a valid certificate.
+const MAX_UNTRUSTED_LINES: u64 = 10;
+const MAX_NAME_CHARS: usize = 255;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAEMON: Principal = Principal::local(LocalCaller::Daemon);
+
+    fn lines(window: &mut Window, times: usize, principal: Principal, action: &Action) -> usize {
+        (0..times).filter_map(|_| window.admit(principal, action, &"ok")).count()
+    }
+
+    #[test]
+    fn a_flood_is_counted_and_hides_no_other_caller_or_action() {
+        let (window, write) = (&mut Window::default(), Action::new("creates", "config").named("c"));
+        assert_eq!(lines(window, 1500, DAEMON, &write), 1000);
+        assert_eq!(lines(window, 30, DAEMON, &Action::new(DENIED, "")), 10);
+        assert_eq!(lines(window, 40, Principal::Anonymous, &Action::new("asks for", "a certificate")), 10);
+        assert_eq!(lines(window, 1, DAEMON, &Action::new("creates", "secret")), 1);
+        assert_eq!(lines(window, 1, Principal::local(LocalCaller::Account { uid: None }), &write), 1);
+        let counts = [
+            "a caller without a certificate asks for a certificate: 30 more within a minute",
+            "the daemon creates config: 500 more within a minute",
+            "the daemon is denied: 20 more within a minute",
+        ];
+        assert_eq!(Vec::from_iter(window.counts()), counts);
+    }
+
+    #[test]
+    fn a_repeated_request_has_a_line_for_each_change_of_its_outcome() {
+        let (window, action) = (&mut Window::default(), Action::new("stops", "it").logged(Logged::OnChange));
+        assert_eq!(lines(window, 5, DAEMON, &action), 1);
+        assert_eq!(window.admit(DAEMON, &action, &"Aborted").as_deref(), Some("the daemon stops it: Aborted"));
+    }
+
+    #[test]
+    fn a_name_is_escaped_and_cut() {
+        let shown = |name: &str| Action::new("runs", "").named(name).to_string();
+        assert_eq!(shown("a\": ok\n\x1b[2J"), r#"runs "a\": ok\n\u{1b}[2J""#);
+        assert_eq!(shown(&"é".repeat(9000)), shown(&"é".repeat(MAX_NAME_CHARS)));
+    }
+}
