@@ -1,0 +1,106 @@
+//! This build reads and writes the same bytes as the releases.
+//!
+//! `tests/golden/VERSION` holds what [`record_this_version`] wrote when it was compiled with the source of that release. Those
+//! files never change. Each line is a [`Sample`].
+
+mod invent;
+mod reports;
+mod stored;
+mod wire;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+const RELEASES: [&str; 1] = ["0.3.0"];
+
+/// A line has the three fields in this order, with the bytes in hexadecimal.
+struct Sample {
+    name: String,
+    bytes: Vec<u8>,
+    /// What the release read from the bytes.
+    meaning: Value,
+}
+
+#[test]
+#[ignore = "run it once for each release, and add the version to RELEASES"]
+fn record_this_version() {
+    let dir = directory(env!("CARGO_PKG_VERSION"));
+    fs::create_dir(&dir).expect("a version is recorded only once");
+    let files = [
+        ("wire", wire::samples()),
+        ("resources", stored::resources()),
+        ("listings", stored::listings()),
+        ("descriptions", reports::descriptions()),
+        ("statuses", reports::statuses()),
+    ];
+    for (file, samples) in files {
+        let lines = samples.iter().map(|it| format!("{} {} {}\n", it.name, hex(&it.bytes), it.meaning));
+        fs::write(dir.join(file), String::from_iter(lines)).unwrap();
+    }
+    stored::write_blobs(&dir);
+}
+
+impl Sample {
+    fn new(name: &str, bytes: Vec<u8>, meaning: Value) -> Self {
+        Self { name: name.to_owned(), bytes, meaning }
+    }
+
+    #[track_caller]
+    fn check_meaning(&self, now: &Value) {
+        assert!(includes(now, &self.meaning), "{} meant\n{}\nand now means\n{now}", self.name, self.meaning);
+    }
+
+    #[track_caller]
+    fn check_bytes(&self, now: &[u8]) {
+        assert_eq!(hex(now), hex(&self.bytes), "the bytes have changed of {} {}", self.name, self.meaning);
+    }
+}
+
+fn directory(release: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release)
+}
+
+fn recorded(release: &str, file: &str) -> Vec<Sample> {
+    let parse = |line: &str| {
+        let [name, hex, meaning] = Vec::from_iter(line.splitn(3, ' '))[..] else { panic!("no sample: {line}") };
+        let bytes = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap());
+        Sample::new(name, bytes.collect(), serde_json::from_str(meaning).unwrap())
+    };
+    let samples = Vec::from_iter(fs::read_to_string(directory(release).join(file)).unwrap().lines().map(parse));
+    assert!(!samples.is_empty(), "{release}/{file} is empty");
+    samples
+}
+
+fn of_all_releases(file: &str) -> impl Iterator<Item = Sample> {
+    RELEASES.into_iter().flat_map(move |release| recorded(release, file))
+}
+
+/// Checks that `now` has each sample of a file, with the same bytes.
+#[track_caller]
+fn check_written(file: &str, now: &[Sample]) {
+    for old in of_all_releases(file) {
+        let new = now.iter().find(|new| new.name == old.name);
+        let new = new.unwrap_or_else(|| panic!("{} is no longer written: {}", old.name, old.meaning));
+        old.check_meaning(&new.meaning);
+        old.check_bytes(&new.bytes);
+    }
+}
+
+/// Whether the values are equal, apart from fields that only `new` has.
+fn includes(new: &Value, old: &Value) -> bool {
+    match (new, old) {
+        (Value::Object(new), Value::Object(old)) => {
+            old.iter().all(|(key, old)| new.get(key).is_some_and(|new| includes(new, old)))
+        }
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| includes(new, old))
+        }
+        _ => new == old,
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    Vec::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))).concat()
+}
