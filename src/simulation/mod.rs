@@ -6,13 +6,15 @@
 //! one direction or both, frozen and rebooted (`world::sessions`), and every wall clock can be stepped.
 //!
 //! `check` holds the promises that the manual states, `scenarios` has table tests, and `explore` random runs. `SKEP_SIM_SEEDS`
-//! sets how many of those there are; a failure names its seed, and `SKEP_SIM_SEED` runs that one alone.
+//! sets how many of those there are; a failure names its seed, and `SKEP_SIM_SEED` runs that one alone. `released` compares
+//! what this build stores and sends with the bytes of the releases.
 
 #![allow(clippy::unwrap_used)]
 
 mod check;
 mod explore;
 mod node;
+mod released;
 mod scenarios;
 mod spec;
 mod world;
