@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
@@ -42,7 +43,8 @@ use crate::worker::oci::job::{self, Job};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ShimHandle {
     attached: Arc<OnceLock<Attached>>,
-    containers: Arc<OnceLock<Weak<dyn ContainerObserver>>>,
+    /// The public executors hold this handle, and were released as `UnwindSafe`. The observer's state is behind locks.
+    containers: Arc<AssertUnwindSafe<OnceLock<Weak<dyn ContainerObserver>>>>,
 }
 
 /// Gets the shim's news of built-in containers, on the link's thread.
