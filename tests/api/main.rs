@@ -1,0 +1,27 @@
+//! Code that was written against a release still compiles. Nothing here runs.
+//!
+//! Each line uses one public item, hidden ones included, as the release declared it: its path, its signature, its fields and
+//! variants, or the traits that it implements. Each public trait is implemented. `scripts/record-api` writes a release's file, with
+//! only the lines that no earlier release has.
+//!
+//! The files never change. If a line does not compile, neither does an embedder's program: add a new item beside the old one.
+//!
+//! Not checked: the values of constants, the automatic traits of an `impl Trait` result, and types without a public path.
+
+#![allow(unused, deprecated, irrefutable_let_patterns, clippy::all)]
+
+use std::fmt::Debug;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use skep::*;
+
+#[rustfmt::skip]
+mod release_1acec49;
+
+#[rustfmt::skip]
+mod release_008aa98;
+
+#[rustfmt::skip]
+mod release_117a0db;
