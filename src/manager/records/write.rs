@@ -123,11 +123,7 @@ fn store<R: Record>(id: ObjectId, stored: Option<StoredRecord<'_>>, json: &Sensi
     let resource = |meta: Meta| Object::Resource(PackedResource::new(id, meta, text, BTreeMap::new(), BTreeMap::new()));
     match stored {
         Some(stored) => vec![Operation::Update(resource(stored.meta()))],
-        // With the requirement, a write that loses a race is decided again instead of refused.
-        None => vec![
-            Operation::Require { kind: Kind::Resource, id, expect: Expect::Absent },
-            Operation::Create(resource(Meta::default())),
-        ],
+        None => vec![Operation::Create(resource(Meta::default()))],
     }
 }
 

@@ -5,11 +5,13 @@ use serde_json::{Value, json};
 use super::*;
 use crate::base::types::record::{self, Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, StoredRecord};
 use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use crate::base::types::{Expect, Kind, NodeId, Object, Operation, Outcome, Revision, Status};
+use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead, WorkloadWriteRequest};
+use crate::base::types::{ChangeId, Expect, Kind, NodeId, Object, Operation, Revision, Status};
+use crate::manager::control::workload::ended;
 use crate::manager::records::testing::{Note, note};
 use crate::manager::records::{self, Writer, requests};
 use crate::manager::volumes::new_claim;
+use crate::transport::net::requests::Step;
 
 fn write(world: &mut World, kind: &str, key: &str, expect: Option<Expect>, edit: Edit) -> Result<(), Status> {
     world.try_write(WorkloadWrite::Record(RecordWrite { kind: kind.to_owned(), key: key.to_owned(), expect, edit }))
@@ -149,15 +151,18 @@ fn a_write_that_breaks_a_rule_is_refused() {
 }
 
 #[test]
-fn a_change_fails_if_its_record_was_written_meanwhile() {
+fn a_write_is_decided_again_if_its_record_was_written_meanwhile() {
     let world = &mut World::new(1, 0);
     let creation = records::put(&world.state(), &note("a", "late")).unwrap();
     put(world, &note("a", "first")).unwrap();
     let update = records::put(&world.state(), &note("a", "late")).unwrap();
     let removal = Vec::from_iter(records::remove::<Note>(&world.state(), "a"));
     put(world, &note("a", "second")).unwrap();
+    let write = RecordWrite { kind: Note::KIND.to_owned(), key: "a".to_owned(), expect: None, edit: Edit::Remove };
+    let request = WorkloadWriteRequest { change: ChangeId(1), after: Revision(0), write: WorkloadWrite::Record(write) };
     for late in [creation, update, removal] {
-        assert!(matches!(world.try_commit(late), Outcome::Refused(crate::base::types::Refusal::OutOfSequence { .. })));
+        let outcome = world.try_commit(late);
+        assert!(matches!(ended::<()>(&world.state(), &request, None, &outcome), Step::Rebuild), "{outcome:?}");
     }
 }
 
