@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::{Command, Stdio};
 
 use skep::types::object::{ContainerSpec, Runtime, ServiceSpec};
 use skep::{Config, ContainerKind, Server, ServerOptions};
@@ -38,8 +39,9 @@ fn embed(dir: &Path) {
     let server = start();
     let socket = server.docker_socket().to_owned();
     let docker = |line: &str| {
-        let mut command = std::process::Command::new("docker");
+        let mut command = Command::new("docker");
         command.arg("--config").arg(dir).arg(format!("--host=unix://{}", socket.display())).args(line.split(' '));
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         run_to_end(command, b"").ok()
     };
     let mut push = binary();
