@@ -2,7 +2,7 @@
 
 mod features;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::frame::{Host, IMAGE, Lan, Runtime, binary, eventually, quote};
 
@@ -15,7 +15,7 @@ fn an_upgrade_changes_no_pid_and_fails_no_request() {
     let hosts = [("m", Runtime::Crun), ("w1", Runtime::Runc), ("w2", Runtime::Crun)];
     let hosts = hosts.map(|(name, runtime)| lan.host_with(name, runtime));
     let [m, w1, w2] = &hosts;
-    hosts.iter().for_each(|host| install(host, &old_binary()));
+    hosts.iter().for_each(|host| host.install(&old_binary()));
     m.start_node(FLAGS);
     [w1, w2].iter().for_each(|worker| worker.join(m, "worker", FLAGS));
     deploy(m);
@@ -49,16 +49,11 @@ fn old_binary() -> PathBuf {
 }
 
 fn upgrade(host: &Host) {
-    install(host, &binary());
+    host.install(&binary());
     host.kill("node", "TERM");
     host.start_node(FLAGS);
     // A node that has had no task may have no shim.
     host.until("! shim=$(pgrep -of '[s]kep shim') || [ /proc/$shim/exe -ef bin/skep ]");
-}
-
-/// Replaces the file, as a package does. The shim executes its own path again when its daemon restarts.
-fn install(host: &Host, binary: &Path) {
-    host.sh(&format!("install {} bin/next; mv bin/next bin/skep", quote(binary.to_str().unwrap()))).ok();
 }
 
 /// On each node, `web` has an ingress port and a host port, and `client` waits for the order to call it over the overlay.

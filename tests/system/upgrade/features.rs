@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::{FLAGS, install, old_binary, running_tasks, upgrade};
+use super::{FLAGS, old_binary, running_tasks, upgrade};
 use crate::command::Ended;
 use crate::frame::{Host, Image, Lan, Runtime, binary, eventually, quote};
 use crate::needs;
@@ -101,7 +101,7 @@ struct Swarm<'a> {
 impl<'a> Swarm<'a> {
     fn start(outside: &'a Host, hosts: &'a [Host; 5]) -> Self {
         let [m1, m2, m3, w1, w2] = hosts;
-        hosts.iter().for_each(|host| install(host, &old_binary()));
+        hosts.iter().for_each(|host| host.install(&old_binary()));
         let flags = if m1.skep("run --help").ok().contains("--containers") { FLAGS } else { "" };
         m1.start_node(flags);
         for (host, role) in [(m2, "manager"), (m3, "manager"), (w1, "worker"), (w2, "worker")] {
