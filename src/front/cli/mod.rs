@@ -218,15 +218,14 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
     }
     let text = text.strip_prefix("error: ").unwrap_or(&text);
     let text = text.replace("For more information, try '--help'.", "hint: add --help to see the usage");
+    let is_help = error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
     // What the environment gives is taken for a part of what has to be typed.
-    let text = text.replace(" --socket <PATH>", "").replace(" --data-dir <DIR>", "");
+    let text = if is_help { text } else { text.replace(" --socket <PATH>", "").replace(" --data-dir <DIR>", "") };
     if arguments.iter().any(|argument| argument == "--json") {
         // What is missing, or does not go together, stands below the first line.
         let first: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
         complain(&Failure::usage(first.join(" ")).with_hint("add --help to see the usage").into(), true);
-    } else if text.starts_with("skep")
-        || error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
-    {
+    } else if text.starts_with("skep") || is_help {
         output::tell(text.trim_end());
     } else {
         output::tell(&format!("skep: {}", text.trim_end()));
