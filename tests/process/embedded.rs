@@ -59,9 +59,16 @@ fn embed(dir: &Path) {
     let container = docker("ps -q");
     assert_eq!(docker(&format!("exec {container} readlink /proc/1/exe")), "/bin/busybox");
 
+    assert!(has_thread("docker-api"));
     server.stop(PATIENCE);
     assert!(!socket.exists());
+    eventually("the API's thread ends", || (!has_thread("docker-api")).then_some(()));
     let server = start();
     eventually("the next server has the same container", || (docker("ps -q") == container).then_some(()));
     server.stop(PATIENCE);
+}
+
+fn has_thread(name: &str) -> bool {
+    let mut threads = fs::read_dir("/proc/self/task").unwrap().flatten();
+    threads.any(|thread| fs::read_to_string(thread.path().join("comm")).is_ok_and(|it| it.trim() == name))
 }

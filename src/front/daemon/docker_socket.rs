@@ -3,23 +3,23 @@
 use std::path::{Path, PathBuf};
 
 use super::socket_links::{self, SocketLinks};
-use crate::front::docker_api::{self, Containers, SOCKET_FILE};
+use crate::front::docker_api::{self, Accepting, Containers, SOCKET_FILE};
 use crate::node::{self, Config, Node, SocketName, StartError, StartFailure};
 
-/// The socket of a node's Docker API. Dropping it removes the file, if it was made.
+/// The socket of a node's Docker API. Dropping it stops listening and removes the file, if it was made.
 #[derive(Debug)]
 pub struct DockerSocket {
     path: PathBuf,
     /// `--docker-socket` was given, so a failure to listen is fatal.
     is_named: bool,
-    is_listening: bool,
+    accepting: Option<Accepting>,
     links: SocketLinks,
 }
 
 impl DockerSocket {
     pub fn new(flag: Option<&Path>, data_dir: &Path) -> Self {
         let path = flag.map_or_else(|| data_dir.join(SOCKET_FILE), Path::to_owned);
-        Self { path: absolute(&path), is_named: flag.is_some(), is_listening: false, links: SocketLinks::default() }
+        Self { path: absolute(&path), is_named: flag.is_some(), accepting: None, links: SocketLinks::default() }
     }
 
     pub fn path(&self) -> &Path {
@@ -72,9 +72,11 @@ impl DockerSocket {
         let name = SocketName { noun: "the Docker API's socket", flag: "--docker-socket" };
         match node::bind_private_socket(&self.path, group, name) {
             Ok(listener) => {
-                self.is_listening = true;
-                docker_api::serve(listener, api)
-                    .map_err(|error| StartError::new(StartFailure::Internal, "cannot serve the Docker API", error, ""))
+                let accepting = docker_api::serve(listener, api).map_err(|error| {
+                    StartError::new(StartFailure::Internal, "cannot serve the Docker API", error, "")
+                })?;
+                self.accepting = Some(accepting);
+                Ok(())
             }
             Err(error) if self.is_named => Err(error),
             // The node worked without this socket before there was one.
@@ -88,7 +90,7 @@ impl DockerSocket {
 
 impl Drop for DockerSocket {
     fn drop(&mut self) {
-        if self.is_listening {
+        if self.accepting.is_some() {
             // The next start replaces a file that is left.
             let _ = std::fs::remove_file(&self.path);
         }

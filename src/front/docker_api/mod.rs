@@ -30,7 +30,7 @@ mod server;
 mod version;
 
 pub(crate) use model::node::documents as node_documents;
-pub(crate) use server::{Containers, Options, serve};
+pub(crate) use server::{Accepting, Containers, Options, serve};
 
 /// The socket's name in the data directory.
 pub(crate) const SOCKET_FILE: &str = "docker.sock";

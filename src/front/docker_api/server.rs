@@ -101,19 +101,34 @@ impl Options {
     }
 }
 
-/// Serves `listener` until the process ends.
-pub(crate) fn serve(listener: UnixListener, options: Options) -> io::Result<()> {
-    let options = Arc::new(options);
+/// Dropping it ends the thread that accepts connections. Those that are open go on.
+#[derive(Debug)]
+pub(crate) struct Accepting(Arc<UnixListener>);
+
+impl Drop for Accepting {
+    fn drop(&mut self) {
+        // This makes `accept` fail with `EINVAL`. It cannot fail on a Unix socket.
+        let _ = rustix::net::shutdown(&self.0, rustix::net::Shutdown::Both);
+    }
+}
+
+pub(crate) fn serve(listener: UnixListener, options: Options) -> io::Result<Accepting> {
+    let (listener, options) = (Arc::new(listener), Arc::new(options));
+    let accepting = Accepting(listener.clone());
     let accept = move || {
         loop {
-            if let Err(error) = listener.accept().and_then(|(socket, _)| admit(socket, &options)) {
+            let accepted = listener.accept();
+            if accepted.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
+                return;
+            }
+            if let Err(error) = accepted.and_then(|(socket, _)| admit(socket, &options)) {
                 warn!("cannot accept a connection to the Docker API: {error}");
                 // The process is out of descriptors or threads, and would fail again at once.
                 std::thread::sleep(Duration::from_secs(1));
             }
         }
     };
-    thread::spawn("docker-api", accept).map(drop)
+    thread::spawn("docker-api", accept).map(|_| accepting)
 }
 
 fn admit(socket: UnixStream, options: &Arc<Options>) -> io::Result<()> {
