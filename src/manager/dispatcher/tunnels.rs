@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::base::types::NodeId;
-use crate::base::types::workload::tunnel::{self, Encryption, Peer, Settings};
+use crate::base::types::workload::tunnel::{self, Encryption, Peer, TunnelSettings};
 use crate::base::types::workload::wire::Assignment;
 use crate::consensus::store::State;
 use crate::manager::constraint::host;
@@ -15,7 +15,7 @@ use crate::manager::encryption;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Tunnels {
     /// `None` while nothing is encrypted.
-    settings: Option<Settings>,
+    settings: Option<TunnelSettings>,
     peers: BTreeMap<NodeId, Peer>,
 }
 

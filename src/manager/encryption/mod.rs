@@ -11,7 +11,7 @@ use crate::base::types::object::{MembershipState, Node, NodeState, PublishMode, 
 use crate::base::types::workload::addresses::AddressCheck;
 use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::network::HOST_NETWORK_ID;
-use crate::base::types::workload::tunnel::{self, Encryption, PATH_MTUS, Peer, Report, Settings};
+use crate::base::types::workload::tunnel::{self, Encryption, PATH_MTUS, Peer, Report, TunnelSettings};
 use crate::base::types::workload::wire::EncryptionChange;
 use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
 use crate::base::types::{Code, NodeId, Selector, Status};
@@ -20,8 +20,8 @@ use crate::manager::allocator::networks;
 use crate::manager::constraint::host;
 use crate::manager::settings;
 
-pub fn settings(state: &State) -> Settings {
-    state.cluster().map(Settings::of).unwrap_or_default()
+pub fn settings(state: &State) -> TunnelSettings {
+    state.cluster().map(TunnelSettings::of).unwrap_or_default()
 }
 
 /// Whether nodes must make keys.
@@ -67,7 +67,7 @@ pub fn lasting_obstacle(node: &Node) -> Option<&str> {
     (node.status.state == NodeState::Down).then_some("it is down").or(obstacle)
 }
 
-pub fn changed_settings(state: &State, change: &EncryptionChange) -> Result<Settings, Status> {
+pub fn changed_settings(state: &State, change: &EncryptionChange) -> Result<TunnelSettings, Status> {
     check_level(state, "encrypting traffic")?;
     let mut settings = settings(state);
     let wanted = change.encryption.unwrap_or(settings.encryption);

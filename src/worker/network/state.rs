@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::tunnel::{Fault, Peer, Report, Settings};
+use crate::base::types::workload::tunnel::{Fault, Peer, Report, TunnelSettings};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::container::Binding;
 
@@ -85,7 +85,7 @@ pub enum Resolver {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TunnelState {
     pub node: NodeId,
-    pub settings: Settings,
+    pub settings: TunnelSettings,
     /// As the others know this node, but with the port that it must use.
     pub own: Peer,
     pub mtu: u32,

@@ -21,7 +21,7 @@ use super::layout::Layout;
 use super::liveness::{Liveness, Verdict};
 use super::lock::Lock;
 use super::logs;
-use super::protocol::{Connection, Event, Request, Settings, VERSION};
+use super::protocol::{Connection, Event, Request, ShimSettings, VERSION};
 use super::spec::{ContainerSpec, ProcessSpec};
 use crate::base::sys::error::describe;
 use crate::base::sys::metrics::Gauge;
@@ -110,7 +110,7 @@ impl ShimHandle {
             node: node.clone(),
             layout: layout.clone(),
             program,
-            settings: Settings {
+            settings: ShimSettings {
                 listen_ip: node.listen_ip,
                 task_ports,
                 node: node.id,
@@ -274,7 +274,7 @@ struct Link {
     node: NodeInfo,
     layout: Layout,
     program: Option<PathBuf>,
-    settings: Settings,
+    settings: ShimSettings,
     mailbox: Arc<Mailbox>,
     reporter: Reporter,
     containers: Option<Arc<dyn ContainerObserver>>,
@@ -460,7 +460,10 @@ impl Link {
                 return Some(Request::Clear);
             }
             if !std::mem::replace(&mut pending.are_peers_sent, true) && pending.peers != Peers::Unchanged {
-                return Some(Request::Configure(Settings { peers: pending.peers.clone(), ..self.settings.clone() }));
+                return Some(Request::Configure(ShimSettings {
+                    peers: pending.peers.clone(),
+                    ..self.settings.clone()
+                }));
             }
             if !std::mem::replace(&mut pending.are_routes_sent, true)
                 && let Some(routes) = &pending.routes

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::api_socket::ApiSocket;
 use super::calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
 use super::layout::Layout;
-use super::protocol::Settings;
+use super::protocol::ShimSettings;
 use super::record::{Origin, Record};
 use crate::base::sys::error::describe;
 use crate::base::sys::time::{Instant, monotonic};
@@ -80,7 +80,7 @@ impl Containers {
         }
     }
 
-    pub fn answer(&mut self, call: Call, settings: &Settings, ports: &mut TaskPorts) -> Result<Answer, String> {
+    pub fn answer(&mut self, call: Call, settings: &ShimSettings, ports: &mut TaskPorts) -> Result<Answer, String> {
         match call {
             Call::Reserve(id, needs) => {
                 // A repeated call may follow one that was cut short.
@@ -131,7 +131,7 @@ impl Containers {
         &mut self,
         id: ObjectId,
         needs: &Needs,
-        settings: &Settings,
+        settings: &ShimSettings,
         ports: &mut TaskPorts,
     ) -> Result<Reservation, String> {
         let files = (!needs.files.is_empty()).then(directories::choose_on_tmpfs).transpose()?;

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::layout::cannot_write;
 use super::output::Output;
 use super::pending::Ready;
-use super::protocol::Settings;
+use super::protocol::ShimSettings;
 use super::record::Record;
 use super::volumes;
 use crate::base::sys::time::monotonic;
@@ -26,7 +26,7 @@ pub fn start(
     ready: &Ready,
     dir: &Path,
     record: &mut Record,
-    settings: &Settings,
+    settings: &ShimSettings,
     ports: &mut TaskPorts,
 ) -> Result<(Spawning, Option<Output>), String> {
     let spec = &ready.spec;

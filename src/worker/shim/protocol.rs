@@ -29,7 +29,7 @@ pub const VERSION: u32 = 1;
 #[serde(rename_all = "snake_case")]
 pub enum Request {
     /// The first request of a connection. It is repeated when the settings change.
-    Configure(Settings),
+    Configure(ShimSettings),
     Start(Box<ProcessSpec>),
     /// Only sent to a shim that has answered a job, and so is new enough.
     StartContainer(Box<ContainerSpec>),
@@ -49,7 +49,7 @@ pub enum Request {
 
 /// What the shim must know of its node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Settings {
+pub struct ShimSettings {
     pub listen_ip: IpAddr,
     pub task_ports: RangeInclusive<u16>,
     #[serde(default)]

@@ -22,7 +22,7 @@ use super::containers::Containers;
 use super::jobs::Jobs;
 use super::layout::Layout;
 use super::lock::Lock;
-use super::protocol::{Connection, Event, Request, Settings, VERSION};
+use super::protocol::{Connection, Event, Request, ShimSettings, VERSION};
 use super::record::StopCause;
 use super::supervisor::Supervisor;
 use crate::base::sys::limits::{allow_open_files, forbid_core_dumps};
@@ -147,7 +147,7 @@ struct Server {
 
 struct Daemon {
     connection: Connection,
-    settings: Option<Settings>,
+    settings: Option<ShimSettings>,
     is_readable: bool,
     /// The shim has hung, and has not yet read all requests that came meanwhile.
     is_backlog_stale: bool,

@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, WaitOptions};
 
 use super::layout::Layout;
 use super::pending::Pending;
-use super::protocol::Settings;
+use super::protocol::ShimSettings;
 use super::record::{Exit, Origin, StopCause};
 use super::spec::{ContainerSpec, ProcessSpec};
 use super::task::{Context, Task};
@@ -98,7 +98,7 @@ impl Supervisor {
         Ok(supervisor)
     }
 
-    pub fn start(&mut self, spec: ProcessSpec, settings: &Settings) {
+    pub fn start(&mut self, spec: ProcessSpec, settings: &ShimSettings) {
         if self.tasks.contains_key(&spec.id) {
             // The daemon may repeat a request, and waits for an answer.
             self.changed.insert(spec.id);
@@ -109,7 +109,7 @@ impl Supervisor {
     }
 
     /// Starts one of the processes that no longer wait.
-    pub fn start_ready(&mut self, settings: &Settings) {
+    pub fn start_ready(&mut self, settings: &ShimSettings) {
         if let Some((id, outcome)) = self.pending.take_outcome() {
             self.insert(id, |token, context| Task::start(id, outcome, token, settings, context));
         }

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::types::NodeId;
 use crate::base::types::workload::Route;
 use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::tunnel::{Encryption, OVERHEAD_BYTES, PATH_MTUS, Peer, Settings};
+use crate::base::types::workload::tunnel::{Encryption, OVERHEAD_BYTES, PATH_MTUS, Peer, TunnelSettings};
 use crate::worker::network::state::TunnelState;
 
 #[derive(Debug, Default)]
 pub struct TunnelView {
     /// `None` while the swarm encrypts nothing.
-    pub settings: Option<Settings>,
+    pub settings: Option<TunnelSettings>,
     /// The address at which the others look for this node.
     pub host: String,
     /// All nodes that have a key.

@@ -1,6 +1,6 @@
 //! Encrypted traffic between nodes: what managers and nodes both know of it.
 //!
-//! The swarm's [`Settings`] are labels of the cluster. A node states its [`Report`] in its description, and the managers pass each
+//! The swarm's [`TunnelSettings`] are labels of the cluster. A node states its [`Report`] in its description, and the managers pass each
 //! node's [`End`] on to the others as a [`Peer`].
 
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub enum Encryption {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settings {
+pub struct TunnelSettings {
     /// Of all overlays and published ports.
     pub encryption: Encryption,
     /// A node replaces a key of another generation.
@@ -99,7 +99,7 @@ impl Encryption {
     }
 }
 
-impl Settings {
+impl TunnelSettings {
     pub fn of(cluster: &Cluster) -> Self {
         let label = |name| cluster.spec.annotations.labels.get(name);
         Self {

@@ -376,7 +376,7 @@ pub(crate) enum Assignment {
     Devices(BTreeSet<String>),
     /// The swarm's settings, or `None` if it encrypts nothing any more, and the node's own address. Sent only at feature level 4.
     Tunnel {
-        settings: Option<tunnel::Settings>,
+        settings: Option<tunnel::TunnelSettings>,
         host: String,
     },
     /// A node has a key, or has none any more. Sent only at feature level 4.

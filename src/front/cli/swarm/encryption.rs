@@ -11,7 +11,7 @@ use clap::{ArgGroup, Args};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{Node, NodeState};
-use crate::base::types::workload::tunnel::{Encryption, Settings};
+use crate::base::types::workload::tunnel::{Encryption, TunnelSettings};
 use crate::base::types::workload::wire::{EncryptionChange, WorkloadWrite};
 use crate::base::types::{Code, Kind, NodeId, Object, Revision};
 use crate::front::command::args::boolean;
@@ -147,7 +147,7 @@ impl Rollout<'_> {
 
     /// Waits until the nodes follow the settings. A node that cannot is an error if `needs_all`, and is else passed over.
     fn await_nodes(&mut self, needs_all: bool) -> Result<Vec<Node>, Failure> {
-        let Settings { encryption, key_generation, .. } = self.settings()?;
+        let TunnelSettings { encryption, key_generation, .. } = self.settings()?;
         loop {
             let nodes = self.nodes()?;
             let obstacle = |node: &Node| Some((node.description.hostname.clone(), lasting_obstacle(node)?.to_owned()));
@@ -189,8 +189,8 @@ impl Rollout<'_> {
         Ok(self.context.client.write_workload(write, None, self.context.timeout)?)
     }
 
-    fn settings(&mut self) -> Result<Settings, Failure> {
-        let of = |object| if let Object::Cluster(cluster) = object { Some(Settings::of(&cluster)) } else { None };
+    fn settings(&mut self) -> Result<TunnelSettings, Failure> {
+        let of = |object| if let Object::Cluster(cluster) = object { Some(TunnelSettings::of(&cluster)) } else { None };
         Ok(self.list(Kind::Cluster)?.into_iter().find_map(of).unwrap_or_default())
     }
 

@@ -22,7 +22,7 @@ use crate::worker::network::overlay::node_tag;
 use crate::worker::network::resolv_conf::ResolvConf;
 
 #[derive(Debug)]
-pub struct Settings {
+pub struct EngineNameSettings {
     /// For the containers that a new daemon adopts.
     path: PathBuf,
     /// The name of the container that they are read from.
@@ -32,7 +32,7 @@ pub struct Settings {
     read_at: Mutex<Option<Instant>>,
 }
 
-impl Settings {
+impl EngineNameSettings {
     pub fn of(node: &NodeInfo) -> Self {
         let path = files::dir(&node.data_dir).join("engine.json");
         let saved = fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());

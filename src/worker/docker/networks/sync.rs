@@ -11,7 +11,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use super::bridges::{self, Bridge, Bridges};
-use super::settings::Settings;
+use super::settings::EngineNameSettings;
 use super::{Member, mtu};
 use crate::base::sys::mutex::lock;
 use crate::base::sys::thread::{self, Thread};
@@ -30,7 +30,7 @@ use crate::worker::shim::layout::Layout;
 #[derive(Debug)]
 pub struct Shared {
     pub bridges: Bridges,
-    pub settings: Settings,
+    pub settings: EngineNameSettings,
     node: NodeId,
     listen_ip: IpAddr,
     shim: ShimHandle,
@@ -77,7 +77,7 @@ impl Shared {
     pub fn new(node: &NodeInfo, shim: ShimHandle) -> Self {
         Self {
             bridges: Bridges::of(node),
-            settings: Settings::of(node),
+            settings: EngineNameSettings::of(node),
             node: node.id,
             listen_ip: node.listen_ip,
             shim,

@@ -18,7 +18,7 @@ use crate::worker::linux::pid_file::{self, Role};
 use crate::worker::shim::layout::cannot_write;
 use crate::worker::shim::pending::{Outcome, QUIET_WAIT};
 use crate::worker::shim::prepare;
-use crate::worker::shim::protocol::Settings;
+use crate::worker::shim::protocol::ShimSettings;
 use crate::worker::shim::spec::ProcessSpec;
 
 impl Task {
@@ -27,7 +27,7 @@ impl Task {
         context.descriptors.claim(descriptors(spec.rotation.is_some(), spec.has_files(), spec.health_check.is_some()))
     }
 
-    pub fn start(id: ObjectId, outcome: Outcome, token: Token, settings: &Settings, context: &mut Context) -> Self {
+    pub fn start(id: ObjectId, outcome: Outcome, token: Token, settings: &ShimSettings, context: &mut Context) -> Self {
         let mut task = Self::new(id, token, context);
         if let Err(error) = task.fork(outcome, settings, context) {
             task.reject(error, context);
@@ -36,7 +36,7 @@ impl Task {
         task
     }
 
-    fn fork(&mut self, outcome: Outcome, settings: &Settings, context: &mut Context) -> Result<(), String> {
+    fn fork(&mut self, outcome: Outcome, settings: &ShimSettings, context: &mut Context) -> Result<(), String> {
         fs::create_dir(&self.dir).map_err(|error| cannot_write("create the task's directory", &error))?;
         let (ready, claim) = outcome?;
         let (child, output) = prepare::start(&ready, &self.dir, &mut self.record, settings, &mut context.ports)?;

@@ -10,7 +10,7 @@ use crate::base::sys::error::describe;
 use crate::base::types::api::{Filter, StatusReport};
 use crate::base::types::object::{Node, NodeState};
 use crate::base::types::workload::addresses::AddressCheck;
-use crate::base::types::workload::tunnel::{Encryption, Settings};
+use crate::base::types::workload::tunnel::{Encryption, TunnelSettings};
 use crate::base::types::{Kind, Object};
 use crate::manager::allocator::links;
 use crate::manager::constraint::{host, host_of};
@@ -65,7 +65,8 @@ impl AddressFacts {
         facts.subnet_conflicts = networks.iter().filter_map(|network| links::conflict(network, nodes.iter())).collect();
         let own = client.hello().node_id;
         facts.tunnel_faults = encryption::faults(nodes.iter(), |one, other| one != own && other != own);
-        let is_on = |it: &Object| matches!(it, Object::Cluster(it) if Settings::of(it).encryption == Encryption::On);
+        let is_on =
+            |it: &Object| matches!(it, Object::Cluster(it) if TunnelSettings::of(it).encryption == Encryption::On);
         if client.list(Kind::Cluster, &Filter::default(), true, timeout).unwrap_or_default().iter().any(is_on) {
             facts.tunnel_faults.extend(encryption::laggards(nodes.iter()));
             let others = nodes.iter().filter(|node| node.id != own && encryption::carries_traffic(node));

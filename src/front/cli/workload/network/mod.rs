@@ -12,7 +12,7 @@ use super::service::cannot;
 use crate::base::types::api::Filter;
 use crate::base::types::object::{Annotations, Driver, Ipam, IpamConfig, Network, NetworkSpec};
 use crate::base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
-use crate::base::types::workload::tunnel::{Encryption, Settings};
+use crate::base::types::workload::tunnel::{Encryption, TunnelSettings};
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, Kind, Object};
 use crate::front::command::args::WriteArgs;
@@ -101,7 +101,7 @@ fn list(context: &mut CommandContext, args: &ListArgs) -> Ended {
 /// Whether `--encrypt-traffic` is in effect.
 fn encrypts_all(context: &mut CommandContext) -> Result<bool, Failure> {
     let listed = context.client.list(Kind::Cluster, &Filter::default(), context.stale, context.timeout);
-    let is_on = |it: &Object| matches!(it, Object::Cluster(it) if Settings::of(it).encryption == Encryption::On);
+    let is_on = |it: &Object| matches!(it, Object::Cluster(it) if TunnelSettings::of(it).encryption == Encryption::On);
     Ok(listed.map_err(cannot("list", "networks"))?.iter().any(is_on))
 }
 
