@@ -17,7 +17,6 @@ pub(crate) mod change;
 pub(crate) mod details;
 pub(crate) mod devices;
 pub(crate) mod docker_socket;
-pub(crate) mod drain;
 mod extensible;
 pub(crate) mod facts;
 pub(crate) mod image;

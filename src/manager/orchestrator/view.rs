@@ -5,12 +5,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use super::record::Record;
+use crate::base::types::labels::DRAIN;
 use crate::base::types::object::{
     Availability, MembershipState, Node, NodeState, Service, ServiceMode, Task, TaskSpec, TaskState, UpdateConfig,
     UpdateOrder, UpdateState,
 };
 use crate::base::types::workload::devices::{Device, HostAccess};
-use crate::base::types::workload::drain;
 use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
@@ -139,7 +139,7 @@ impl<'a> View<'a> {
         let (began_ms, deadline_ms) = (self.clock.restarted_ms(began_ms), self.settings.update_deadline_ms);
         self.has_passed(began_ms, deadline_ms) && {
             let awaited = slot_tasks(self.state, task).filter(|it| !self.drains_beside_successor(it));
-            let drain_ms = awaited.filter_map(|it| drain::limit_ms(&it.service_annotations.labels)).max();
+            let drain_ms = awaited.filter_map(|it| DRAIN.of(&it.service_annotations.labels)).max();
             self.has_passed(began_ms, deadline_ms.saturating_add(drain_ms.unwrap_or(0)))
         }
     }
@@ -186,7 +186,7 @@ impl<'a> View<'a> {
         let spec = &self.service.spec;
         let config = if spec.rollback.is_some() { self.update_config() } else { settings::update_config(spec.update) };
         let starts_first = config.order == UpdateOrder::StartFirst && !self.is_bound && !spec.mode.is_job();
-        starts_first && task.service_annotations.labels.contains_key(drain::LABEL)
+        starts_first && task.service_annotations.labels.contains_key(DRAIN.key)
     }
 
     pub fn node_of(&self, task: &Task) -> Option<&'a Node> {

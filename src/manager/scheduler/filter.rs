@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use super::load::{NodeLoad, host_ports, reservations};
 use crate::base::types::duration::short_duration;
+use crate::base::types::labels::{self, DEVICES};
 use crate::base::types::object::{
     Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, PublishMode, Service, Task,
 };
-use crate::base::types::workload::devices::{self, HostAccess};
+use crate::base::types::workload::devices::Device;
 use crate::base::types::workload::facts::ExecutorState;
+use crate::base::types::workload::stream;
 use crate::base::types::workload::volumes::{self as volume_types, Claim};
-use crate::base::types::workload::{docker_socket, drain, stream};
 use crate::consensus::store::State;
 use crate::manager::allocator::port_name;
 use crate::manager::constraint::{Constraint, has_platform};
@@ -23,9 +24,10 @@ use crate::manager::volumes::{self, Ties};
 pub struct Needs<'a> {
     task: &'a Task,
     constraints: Vec<Constraint>,
-    is_image_pushed: bool,
+    /// The feature levels that the node needs, each with the feature's name.
+    levels: Vec<(u32, &'static str)>,
     needs_tunnel: bool,
-    host_access: HostAccess,
+    devices: Vec<Device>,
     pub ties: Ties<'a>,
     /// The constraints of the services that share its volumes, each with the service's name.
     others_constraints: Vec<(&'a str, Constraint)>,
@@ -76,7 +78,6 @@ pub enum Obstacle<'a> {
 
 impl<'a> Needs<'a> {
     pub fn of(state: &'a State, task: &'a Task) -> Self {
-        let is_image_pushed = names::digest_of(state, &task.spec).is_some();
         let ties = Ties::of(state, task);
         let of_other = |other: &&'a Service| {
             let name = other.spec.annotations.name.as_str();
@@ -88,8 +89,8 @@ impl<'a> Needs<'a> {
             task,
             needs_tunnel: encryption::needs_tunnel(state, &task.spec, has_ingress_port),
             constraints: Constraint::of(&task.spec),
-            is_image_pushed,
-            host_access: HostAccess::of(&task.service_annotations.labels),
+            levels: levels(state, task),
+            devices: DEVICES.of(&task.service_annotations.labels),
             others_constraints: ties.others.iter().flat_map(of_other).collect(),
             busy_volume: volumes::other_writer(state, task, &ties.claims).map(|(_, name)| name),
             ties,
@@ -128,7 +129,7 @@ impl<'a> Needs<'a> {
     }
 
     fn missing_device(&self, node: &Node) -> Option<Obstacle<'_>> {
-        let mut sources = self.host_access.devices.iter().map(|device| device.source.as_str());
+        let mut sources = self.devices.iter().map(|device| device.source.as_str());
         sources.find(|source| node.description.has_device(source) != Some(true)).map(Obstacle::Device)
     }
 
@@ -149,22 +150,8 @@ impl<'a> Needs<'a> {
     }
 
     fn outdated(&self, node: &Node) -> Option<Obstacle<'_>> {
-        let labels = &self.task.service_annotations.labels;
-        let has_process_volume = self.task.spec.container().is_some_and(|it| it.is_host() && !it.mounts.is_empty());
-        // An older node would ask a registry for a pushed name, and ignore the others.
-        let features = [
-            (self.is_image_pushed, stream::LEVEL, "pushed images"),
-            (docker_socket::is_read_only(labels), docker_socket::LEVEL, docker_socket::LABEL),
-            (
-                self.host_access != HostAccess::default(),
-                devices::LEVEL,
-                "devices, privileges, --shm-size and the addresses of ports",
-            ),
-            (labels.contains_key(drain::LABEL), drain::LEVEL, drain::LABEL),
-            (has_process_volume, volume_types::LEVEL, "the volumes of a process"),
-        ];
-        let mut needed = features.into_iter().filter(|(is_needed, ..)| *is_needed);
-        needed.find(|(_, level, _)| node.description.feature_level() < Some(*level)).map(|it| Obstacle::Outdated(it.2))
+        let unmet = self.levels.iter().find(|(level, _)| node.description.feature_level() < Some(*level));
+        unmet.map(|&(_, feature)| Obstacle::Outdated(feature))
     }
 
     fn shortage(&self, node: &Node, load: &NodeLoad) -> Option<Obstacle<'_>> {
@@ -277,6 +264,14 @@ impl Obstacle<'_> {
         };
         format!("{count} {what}")
     }
+}
+
+/// An older node would ask a registry for a pushed name, and ignore the other features.
+fn levels(state: &State, task: &Task) -> Vec<(u32, &'static str)> {
+    let image = names::digest_of(state, &task.spec).map(|_| (stream::LEVEL, "pushed images"));
+    let has_process_volume = task.spec.container().is_some_and(|it| it.is_host() && !it.mounts.is_empty());
+    let volume = has_process_volume.then_some((volume_types::LEVEL, "the volumes of a process"));
+    image.into_iter().chain(labels::node_levels(&task.service_annotations.labels)).chain(volume).collect()
 }
 
 const MIB: i64 = 1 << 20;

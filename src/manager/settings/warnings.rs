@@ -5,7 +5,7 @@
 
 use super::{durations, ports};
 use crate::base::types::labels::{
-    DNS_UNREADY, PROXY_PROTOCOL, RUN_AT_CREATION, SCHEDULE, TIME_ZONE, UPDATE_DEADLINE, duration,
+    DNS_UNREADY, DRAIN, PROXY_PROTOCOL, RUN_AT_CREATION, SCHEDULE, TIME_ZONE, UPDATE_DEADLINE, duration,
 };
 use crate::base::types::object::{
     ContainerSpec, FailureAction, GenericResource, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol,
@@ -13,7 +13,7 @@ use crate::base::types::object::{
 };
 use crate::base::types::workload::network::{HOST_NETWORK_ID, MTU_OPTION};
 use crate::base::types::workload::tunnel;
-use crate::base::types::workload::{docker_socket, drain, volumes};
+use crate::base::types::workload::{docker_socket, volumes};
 use crate::manager::constraint::Key;
 
 pub fn of_service(spec: &ServiceSpec) -> Vec<String> {
@@ -93,10 +93,10 @@ impl Warnings {
         self.ignored_if(DNS_UNREADY.of(labels) && !has_overlay, "label skep.dns.unready", why);
         let is_balanced = is_proxied || has_overlay && spec.task.container().is_some_and(|it| !it.is_host());
         let why = "the service has neither a TCP port in ingress mode nor containers on an overlay network";
-        self.ignored_if(labels.contains_key(drain::LABEL) && !is_balanced, "label skep.drain", why);
+        self.ignored_if(labels.contains_key(DRAIN.key) && !is_balanced, "label skep.drain", why);
         for (what, config) in [("update", Some(super::update_config(spec.update))), ("rollback", spec.rollback)] {
             let stops_first = config.is_some_and(|config| config.order == UpdateOrder::StopFirst);
-            if stops_first && is_balanced && labels.contains_key(drain::LABEL) {
+            if stops_first && is_balanced && labels.contains_key(DRAIN.key) {
                 self.0.push(format!(
                     "label skep.drain: with {what}-order stop-first, a slot has no task during the drain"
                 ));

@@ -2,8 +2,7 @@
 
 use super::*;
 use crate::base::types::Operation;
-use crate::base::types::labels::PROXY_PROTOCOL;
-use crate::base::types::workload::drain;
+use crate::base::types::labels::{DRAIN, PROXY_PROTOCOL};
 
 fn published() -> Spec {
     Spec::replicated("a", 3).publish(PublishMode::Ingress, 80).updates(UpdateOrder::StartFirst, 1, FailureAction::Pause)
@@ -92,7 +91,7 @@ fn an_upgrade_in_a_paused_update_changes_no_header_and_a_rollback_changes_it_wit
 
 #[test]
 fn a_drain_limit_needs_managers_and_a_node_that_know_it_and_a_new_one_replaces_the_tasks() {
-    let with = |limit| published().label(drain::LABEL, limit);
+    let with = |limit| published().label(DRAIN.key, limit);
     let mut world = settled(1, &with("30s"));
     assert!(world.why("a").concat().contains("too old for skep.drain"), "{:?}", world.why("a"));
     world.change_node(1, |node| node.description.state_feature_level());
@@ -109,7 +108,7 @@ fn a_drain_limit_needs_managers_and_a_node_that_know_it_and_a_new_one_replaces_t
 fn draining(order: UpdateOrder) -> (World, Spec) {
     let spec = Spec::replicated("a", 1).publish(PublishMode::Ingress, 80).updates(order, 1, FailureAction::Pause);
     let spec = spec.runs(Program::Serve { stop_ms: 60_000 }).with(|it| it.rollback = None);
-    let spec = spec.label(drain::LABEL, "1m").label("skep.update.deadline", "8s");
+    let spec = spec.label(DRAIN.key, "1m").label("skep.update.deadline", "8s");
     let mut world = settled(1, &spec);
     world.change_node(1, |node| node.description.state_feature_level());
     world.settle();

@@ -10,10 +10,10 @@ use super::table::{Shared, Stage};
 use super::{defaults, networks};
 use crate::base::sys::mutex::lock;
 use crate::base::sys::time::wall_ms;
+use crate::base::types::labels::DRAIN;
 use crate::base::types::object::{ContainerSpec, Driver, MountKind, PublishMode, Task};
 use crate::base::types::workload::details::Notes;
 use crate::base::types::workload::docker_socket;
-use crate::base::types::workload::drain;
 use crate::base::types::workload::image::noted_digests;
 use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::network::overlays_of;
@@ -128,7 +128,7 @@ fn prepare(
     let notes = Notes { digests, warnings: ignored.0.join("; "), ..Notes::default() };
     let warnings = sentences::write_notes(&notes).into_iter().flatten().collect();
     let drain_ms = drain.as_millis() as u64;
-    let drain_limit_ms = drain::limit_ms(&task.service_annotations.labels);
+    let drain_limit_ms = DRAIN.of(&task.service_annotations.labels);
     Ok(shim::ContainerSpec { plan, ports, rotation, drain_ms, drain_limit_ms, notes: Some(notes), warnings })
 }
 

@@ -17,11 +17,11 @@ use super::task::{Next, Order, Step, Task};
 use super::{create, load, volumes, warnings};
 use crate::base::http::encode_path;
 use crate::base::sys::error::describe;
+use crate::base::types::labels::DRAIN;
 use crate::base::types::object::{
     self, ContainerSpec, Driver, FileTarget, MountKind, PublishMode, Runtime, Seccomp, TaskState,
 };
 use crate::base::types::workload::details::{Notes, TaskCause, Why};
-use crate::base::types::workload::drain;
 use crate::base::types::workload::network::HOST_NETWORK;
 use crate::base::types::workload::{docker_socket, image, pushed};
 use crate::worker::executor::choice::ContainerKind;
@@ -143,7 +143,7 @@ impl Task {
         let reservation = self.reserve(step, launch, spec, &plan)?;
         self.record.status.ports = container::mapped_ports(&launch.task, plan.mode == HOST_NETWORK, &reservation.ports);
         let is_proxied = self.record.status.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress);
-        self.record.drain_limit_ms = drain::limit_ms(&launch.task.service_annotations.labels);
+        self.record.drain_limit_ms = DRAIN.of(&launch.task.service_annotations.labels);
         self.record.drain_ms =
             plan.drain.max(if is_proxied { SHORTEST_DRAIN } else { Duration::ZERO }).as_millis() as u64;
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::ObjectId;
+use crate::base::types::labels::DRAIN;
 use crate::base::types::object::{Mount, PortConfig, PublishMode, Task, Ulimit};
 use crate::base::types::workload::details::Notes;
-use crate::base::types::workload::drain;
 use crate::base::types::workload::process::{Rotation, signal_number};
 use crate::base::types::workload::volumes::check_not_vanished;
 use crate::worker::executor::health::HealthCheck;
@@ -93,7 +93,7 @@ impl ProcessSpec {
             limits: Limits::new(task.spec.resources.as_ref(), container.pids_limit),
             stop_signal: signal_number(&container.stop_signal)?,
             stop_grace_ms: container.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS),
-            drain_limit_ms: drain::limit_ms(&task.service_annotations.labels),
+            drain_limit_ms: DRAIN.of(&task.service_annotations.labels),
             rotation: Rotation::of(task.log_driver.as_ref().or(task.spec.log_driver.as_ref()))?,
             health_check: container.healthcheck.as_ref().map(HealthCheck::new).transpose()?.flatten(),
             ports: task.endpoint.as_ref().map(|endpoint| endpoint.spec.ports.clone()).unwrap_or_default(),
