@@ -145,7 +145,7 @@ fn an_item_waits_for_credit_and_is_not_lost() {
 }
 
 #[test]
-fn who_is_not_known_was_removed_only_after_a_look_that_nobody_contradicts() {
+fn an_unknown_node_is_reported_removed_only_after_a_read_barrier() {
     let mut swarm = Swarm::new();
     let stranger = NodeId(99);
     assert!(
@@ -178,7 +178,7 @@ fn a_manager_that_has_left_is_no_worker_while_its_node_is_still_there() {
 }
 
 #[test]
-fn a_manager_without_state_calls_nobody_removed() {
+fn a_manager_without_state_reports_no_node_as_removed() {
     let store = Arc::new(Store::new(State::bootstrap(Lineage(1), NodeId(1), "10.0.0.1:4242"), 1 << 20));
     let swarm = Swarm::with(store, NOW_MS);
     for confirmed in [false, true] {

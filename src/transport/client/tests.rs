@@ -185,7 +185,7 @@ fn a_new_write_is_made_after_a_revision_that_is_not_old() {
 }
 
 #[test]
-fn a_client_that_cannot_ask_anew_writes_after_what_it_knows() {
+fn a_client_that_cannot_refresh_its_revision_uses_the_last_known_one() {
     let (_dir, path, server) = serve(vec![Box::new(|served| {
         let mut served = served.greet();
         let (stream, request) = served.write_request();
@@ -324,7 +324,7 @@ fn a_silent_manager_costs_the_timeout_and_no_more() {
 }
 
 #[test]
-fn nobody_at_the_socket_is_said_at_once_with_what_to_do() {
+fn a_missing_socket_fails_at_once_with_a_hint() {
     let dir = tempfile::tempdir().unwrap();
     let error = Client::local(&dir.path().join("skep.sock"), TIMEOUT).unwrap_err();
     let ClientError::Unreachable(status) = error else { panic!("{error:?}") };
@@ -649,7 +649,7 @@ fn listen(treat: impl Fn(std::net::TcpStream) + Clone + Send + 'static) -> TlsTa
 }
 
 #[test]
-fn who_refuses_every_connection_for_its_dates_is_asked_for_the_time_once() {
+fn an_expiry_alert_causes_only_one_query_of_the_servers_clock() {
     let (sender, dialled) = std::sync::mpsc::channel();
     let target = listen(move |mut socket| {
         sender.send(()).unwrap();
@@ -663,7 +663,7 @@ fn who_refuses_every_connection_for_its_dates_is_asked_for_the_time_once() {
 }
 
 #[test]
-fn who_sends_a_byte_now_and_then_holds_nobody_up() {
+fn a_trickling_server_cannot_extend_the_deadline() {
     let target = listen(|mut socket| {
         // Announce a TLS record of the maximum length, then send it one byte at a time.
         let _ = socket.write_all(&[22, 3, 3, 64, 0]);
