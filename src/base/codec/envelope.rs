@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_sent_is_encoded_alike_whatever_its_length() {
+    fn encode_to_send_matches_encode_at_every_length() {
         for value in (0..2 * USUAL_BYTES).map(|length| ("x".repeat(length), 7_u32)) {
             assert_eq!(encode_to_send(&value), encode(&value));
         }

@@ -364,7 +364,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_travels_is_shown_by_its_length() {
+    fn debug_shows_only_the_length_of_a_body() {
         const MARKER: &str = "PLANTED-SECRET";
         let stream = StreamId { connection: ConnectionId(1), stream: 1 };
         let body = Bytes::from_static(MARKER.as_bytes());
