@@ -12,6 +12,7 @@ mod frame;
 #[path = "../process/needs.rs"]
 mod needs;
 
+mod audit;
 mod databases;
 mod disclosure;
 mod draining;
