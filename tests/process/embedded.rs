@@ -9,7 +9,7 @@ use skep::{Config, ContainerKind, Server, ServerOptions};
 
 use super::builtin::HIDE_CGROUP2;
 use super::engine::{self, Host};
-use super::swarm::{PATIENCE, binary, eventually, run_to_end};
+use super::swarm::{PATIENCE, eventually, run_to_end, skep_with_input};
 use super::{images, needs};
 
 /// Set in the embedding program: the host's directory.
@@ -44,9 +44,10 @@ fn embed(dir: &Path) {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         run_to_end(command, b"").ok()
     };
-    let mut push = binary();
-    push.args(["image", "push", "-", "--socket"]).arg(server.node().socket());
-    run_to_end(push, &fs::read(dir.join("box.tar")).unwrap()).ok();
+    let pushed = skep_with_input(&fs::read(dir.join("box.tar")).unwrap(), |push| {
+        push.args(["image", "push", "-", "--socket"]).arg(server.node().socket());
+    });
+    pushed.ok();
 
     let command = ["sh", "-c", "trap exit TERM; sleep 1000 & wait"].map(str::to_owned).to_vec();
     let mut spec = ServiceSpec::default();
