@@ -28,6 +28,8 @@ mod orchestration;
 mod reach;
 mod registries;
 mod runtimes;
+mod shop;
 mod traffic_keys;
+mod tutorial;
 mod upgrade;
 mod versions;
