@@ -117,17 +117,17 @@ hide_system_docker() {
     unset "${!DOCKER_@}" {HTTP,HTTPS,ALL}_PROXY {http,https,all}_proxy
 }
 
-# start_dockerd DIRECTORY CGROUP [WRAPPER...]: starts dockerd on DIRECTORY/engine.sock, and leaves its pid in $!.
-# DIRECTORY must be short enough for socket paths. WRAPPER is a command prefix, such as nsenter.
+# start_dockerd DIRECTORY CGROUP: starts dockerd on DIRECTORY/engine.sock, and leaves its pid in $!.
+# DIRECTORY must be short enough for socket paths.
 start_dockerd() {
-    "${@:3}" dockerd --data-root "$1/data" --exec-root "$1/exec" --pidfile "$1/engine.pid" --host "unix://$1/engine.sock" \
+    dockerd --data-root "$1/data" --exec-root "$1/exec" --pidfile "$1/engine.pid" --host "unix://$1/engine.sock" \
         --cgroup-parent "/$2" --exec-opt native.cgroupdriver=cgroupfs >>"$1/dockerd.log" 2>&1 </dev/null &
 }
 
-# start_registry DIRECTORY ADDRESS [CERTIFICATE KEY]: starts Debian's docker-registry, and leaves its pid in $!.
+# start_registry DIRECTORY ADDRESS: starts Debian's docker-registry, and leaves its pid in $!.
 start_registry() {
-    printf 'version: 0.1\nstorage: {filesystem: {rootdirectory: "%s"}}\nhttp: {addr: "%s"%s}\n' \
-        "$1/registry" "$2" "${3:+, tls: {certificate: $3, key: $4\}}" >"$1/registry.yml"
+    printf 'version: 0.1\nstorage: {filesystem: {rootdirectory: "%s"}}\nhttp: {addr: "%s"}\n' \
+        "$1/registry" "$2" >"$1/registry.yml"
     docker-registry serve "$1/registry.yml" >>"$1/registry.log" 2>&1 </dev/null &
 }
 
