@@ -57,7 +57,7 @@ lock() {
 # skep_path DEFAULT-PROFILE: prints SKEP_BIN if it is set, and otherwise where cargo puts the binary of SKEP_PROFILE.
 skep_path() { echo "${SKEP_BIN:-$target_dir/${SKEP_PROFILE:-$1}/skep}"; }
 
-# build_skep DEFAULT-PROFILE: builds SKEP_PROFILE (debug, fast or release) unless SKEP_BIN is set. Then exports the binary's
+# build_skep DEFAULT-PROFILE: builds SKEP_PROFILE (debug, or a profile of Cargo.toml) unless SKEP_BIN is set. Then exports the binary's
 # absolute path as SKEP_BIN, so that child scripts use the same binary.
 build_skep() {
     local profile=${SKEP_PROFILE:-$1} path

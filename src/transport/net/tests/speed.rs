@@ -1,4 +1,4 @@
-//! How fast the loop is: `cargo test --profile fast --lib net::tests::speed -- --ignored --nocapture`.
+//! How fast the loop is: `cargo test --profile profiling --lib net::tests::speed -- --ignored --nocapture`.
 
 use std::io::{Read, Write};
 use std::time::{Duration, Instant as Clock};
