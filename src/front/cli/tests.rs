@@ -211,6 +211,12 @@ fn named_commands() -> Vec<(String, String)> {
 
 /// Walks the grammar along the words as far as they are given; placeholders stand for arguments.
 fn check_command(grammar: &clap::Command, line: &str) -> Result<(), String> {
+    // A topic of the help is not in the grammar.
+    if line.starts_with("help ") {
+        let arguments = Vec::from_iter(["skep"].into_iter().chain(line.split(' ')).map(std::ffi::OsString::from));
+        let is_shown = Cli::read(&arguments).is_err_and(|it| it.kind() == clap::error::ErrorKind::DisplayHelp);
+        return if is_shown { Ok(()) } else { Err("no such help".to_owned()) };
+    }
     let (mut current, mut arguments) = (grammar, 0);
     let mut words = line.split_whitespace();
     while let Some(word) = words.next() {
@@ -245,7 +251,7 @@ fn every_command_that_a_message_names_exists() {
     {
         assert_eq!(check_command(&grammar, line), Ok(()), "{line}");
     }
-    for line in ["frob", "node frob", "cluster inspect default", "status --frob", "raft status now"] {
+    for line in ["frob", "help frob", "node frob", "cluster inspect default", "status --frob", "raft status now"] {
         assert!(check_command(&grammar, line).is_err(), "{line}");
     }
     let named = named_commands();
