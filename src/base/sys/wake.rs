@@ -26,7 +26,7 @@ impl Wake {
     pub fn wait(&self, socket: Option<(BorrowedFd<'_>, PollFlags)>, timeout: Duration) -> bool {
         let mut polled = vec![PollFd::new(&*self.0, PollFlags::IN)];
         polled.extend(socket.map(|(socket, interest)| PollFd::from_borrowed_fd(socket, interest)));
-        // An interrupted wait is an early return, which callers allow for.
+        // A signal may interrupt the poll. The error is ignored, because callers tolerate an early return.
         let _ = poll(&mut polled, Timespec::try_from(timeout).ok().as_ref());
         if !polled[0].revents().is_empty() {
             let _ = rustix::io::read(&*self.0, &mut [0; 8]);
