@@ -117,7 +117,7 @@ fn dial(shared: &Shared, dials: &Receiver<Dialer>, to_serve: &Sender<Dialed>) {
         // Pause only briefly after a connection error, because the next attempt uses another manager.
         let pause = matches!(link, Err(ClientError::Refused(_))).then_some(REFUSAL_PAUSE);
         let pause = pause.or(link.is_err().then_some(REFUSAL_PAUSE / 100));
-        // The server has ended if this fails.
+        // The queue has room for every node, so this fails only if the `Server` thread has ended.
         let _ = to_serve.try_send((dialer, link));
         shared.wake.wake();
         pause.into_iter().for_each(std::thread::sleep);
