@@ -128,8 +128,9 @@ const LEAKED: &str = "if a token leaked, `skep token rotate` on a manager replac
 /// The capacity of the join bucket: enough for a rack of machines that boot together.
 const BURST: u64 = 500;
 
-/// The sustained join rate: about as many nodes as one core can sign for and connect. Only a valid token consumes a
-/// permit, and [`MAX_UNFINISHED_WORKERS`] limits the unfinished joins that a leaked token can create.
+/// The sustained join rate. One core can sign the certificates and accept the connections of about this many nodes
+/// per second. Only a join with a valid token consumes a permit.
+/// [`MAX_UNFINISHED_WORKERS`] limits the unfinished joins that a leaked token can create.
 const PER_SECOND: u64 = 1000;
 
 /// The maximum number of unfinished worker joins. Each takes about 2 KiB.

@@ -23,7 +23,8 @@ const PART_BYTES: usize = 64 << 10;
 /// Nothing is redacted: a backup without its secrets could not be restored.
 pub struct Backup {
     info: Option<Bytes>,
-    /// The `Arc` counts this backup as running until its snapshot is freed.
+    /// Running backups are counted by the clones of the `Arc`. It is stored with the encoder, so that this backup
+    /// counts until its snapshot is freed.
     encoder: Heavy<(SnapshotEncoder, Arc<()>)>,
     pending: Bytes,
 }

@@ -26,8 +26,8 @@ const PARTS_PER_PAGE: usize = 10;
 const CHANGES_PER_POLL: usize = 64;
 /// The maximum number of times that one pull polls the ring.
 const POLLS_PER_PULL: usize = 4;
-/// The maximum number of filter values that [`Watch::has_news`] evaluates, since it runs for all watchers at once.
-/// Larger filters are evaluated in pulls, which are limited per turn of the event loop.
+/// [`Watch::has_news`] evaluates only filters with at most this many values, because it runs for all watchers at once.
+/// It leaves a larger filter to [`Watch::pull`]. Each turn of the event loop makes a limited number of pulls.
 const MAX_INLINE_VALUES: usize = 4;
 /// A watcher that has queued this many bytes of changes queues no more until it is pulled.
 const MAX_QUEUED_BYTES: u64 = 32 << 10;
