@@ -12,6 +12,7 @@ use super::legacy::sentences;
 use super::pull::PullState;
 use super::wire::StatusBatch;
 use super::{extensible, image, printable};
+use crate::base::types::limits::MAX_LABEL_BYTES;
 use crate::base::types::object::{Task, TaskState, TaskStatus};
 use crate::base::types::{ObjectId, Timestamp};
 
@@ -50,7 +51,7 @@ impl DetailedStatus {
     pub fn into_edit(self, task: &Task, level: u32) -> TaskEdit {
         let finishes_job = task.job_iteration.is_some()
             && (self.status.state, self.details.cause) == (TaskState::Complete, Some(TaskCause::Finished));
-        let (details, status) = (self.json(), Box::new(self.status));
+        let (details, status) = (self.json().filter(|json| task.has_room_for(json)), Box::new(self.status));
         match level >= LEVEL && (finishes_job || details.is_some()) {
             true => TaskEdit::SetDetailedStatus { status, details, finishes_job },
             false => TaskEdit::SetStatus(status),
@@ -144,6 +145,13 @@ impl Task {
         task
     }
 
+    /// Labels that are too large make the store refuse the whole change, with the statuses of other tasks.
+    fn has_room_for(&self, details: &str) -> bool {
+        let others = self.annotations.labels.iter().filter(|(key, _)| key.as_str() != LABEL);
+        let bytes: usize = others.map(|(key, value)| key.len() + value.len()).sum();
+        bytes + LABEL.len() + details.len() + SPARE_LABEL_BYTES <= MAX_LABEL_BYTES
+    }
+
     /// Compares the state first, so that most tasks are not decoded.
     fn is(&self, state: TaskState, cause: TaskCause) -> bool {
         self.status.state == state && self.cause() == Some(cause)
@@ -168,6 +176,8 @@ impl Task {
 /// The feature level of [`TaskEdit::SetDetailedStatus`].
 const LEVEL: u32 = 5;
 const LABEL: &str = "skep.details";
+/// Kept free for the records that the orchestrator adds later.
+const SPARE_LABEL_BYTES: usize = 512;
 const NO_TASK: ObjectId = ObjectId(0);
 const MAX_PULL_CHARS: usize = 450;
 const MAX_TEXT_CHARS: usize = 1000;
@@ -230,6 +240,17 @@ mod tests {
         assert_eq!(task.cause(), Some(TaskCause::Unhealthy));
         let task = stored(&task, status(TaskState::Failed, "failed", "non-zero exit (1)").into());
         assert_eq!((task.cause(), task.annotations.labels), (None, records));
+    }
+
+    #[test]
+    fn details_are_left_out_if_the_labels_have_no_room() {
+        let records = BTreeMap::from([("skep.restart-times".to_owned(), "1".repeat(14_000))]);
+        let task = Task::default().with_labels(records);
+        for (warnings, is_stored) in [("x".repeat(1000), true), ("€".repeat(1000), false)] {
+            let details = TaskDetails { notes: Notes { warnings, ..notes() }, ..TaskDetails::default() };
+            let task = stored(&task, DetailedStatus { status: status(TaskState::Running, "up", ""), details });
+            assert_eq!(task.annotations.labels.contains_key(LABEL), is_stored);
+        }
     }
 
     #[test]
