@@ -14,7 +14,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: rust:1-bookworm
+      # Warnings fail the gate, so the lints of a new Rust would block unrelated changes and releases.
+      image: rust:1.95-bookworm
       # The tests make namespaces, cgroups and mounts, and leave orphans to process 1.
       options: --privileged --cgroupns host --init
       # Containers are mounted below /tmp, which therefore cannot itself be an overlay.

@@ -28,7 +28,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     # The binary has the C library of this image, as in the tests.
-    container: rust:1-bookworm
+    container: rust:1.95-bookworm
     env:
       PROCESSOR: ${{ matrix.processor }}
     steps:
