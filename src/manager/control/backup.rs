@@ -23,8 +23,8 @@ const PART_BYTES: usize = 64 << 10;
 /// Nothing is redacted: a backup without its secrets could not be restored.
 pub struct Backup {
     info: Option<Bytes>,
-    /// Running backups are counted by the clones of the `Arc`. It is stored with the encoder, so that this backup
-    /// counts until its snapshot is freed.
+    /// The control service counts running backups by the clones of this `Arc`. The clone is dropped together with the
+    /// encoder, so this backup counts as running until its snapshot is freed.
     encoder: Heavy<(SnapshotEncoder, Arc<()>)>,
     pending: Bytes,
 }

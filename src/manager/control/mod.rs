@@ -110,8 +110,9 @@ const MAX_BACKUPS: usize = 2;
 const MAX_OFFERED_BYTES: u64 = 2 * MAX_DEFERRED_BYTES;
 /// Changes may accumulate in the event ring up to this size before they are offered to idle streams.
 const MAX_DEFERRED_BYTES: u64 = 256 << 10;
-/// The smallest event ring in which changes may accumulate. One more write must not evict them, and an update takes up
-/// to three times the object's size: twice for the new version, and once for the old.
+/// The smallest event ring in which changes may accumulate. The ring must hold those changes and one more write, or
+/// that write would evict them. An update takes up to three times the object's size: twice for the new version, and
+/// once for the old.
 const MIN_RING_BYTES: u64 = MAX_DEFERRED_BYTES + 3 * MAX_CHANGE_BYTES as u64;
 /// The encoded size of an [`Answer::Written`]: version, variant, id and revision.
 const WRITTEN_BYTES: usize = 1 + 4 + 16 + 8;
@@ -258,8 +259,8 @@ impl Control {
             // Any answer proves that this process is reachable and owns its certificate.
             Call::Health => Step::Answer(encode(&Answer::Done)),
             Call::Snapshot => Step::Elsewhere,
-            // A deposed leader could return an outdated key. A joining manager would then seal its keys with an unlock
-            // key that nobody has.
+            // Confirm leadership first, because a deposed leader could return an outdated key. A joining manager would
+            // then seal its keys with an unlock key that nobody has.
             Call::GetUnlockKey if !confirmed => Step::Barrier,
             Call::GetUnlockKey => match self.store.view(query::unlock_key) {
                 Ok(answer) => Step::Answer(encode(&answer)),

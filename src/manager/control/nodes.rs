@@ -85,10 +85,11 @@ pub(super) fn remove(
         return Err(Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
     }
     if !is_member {
-        // Require this version, so that the revocation covers the node's latest certificate.
+        // Remove only this version of the node. A concurrent renewal could otherwise issue a certificate that outlasts
+        // the revocation.
         let version = Some(node.meta.version);
         // A node removed by force may be compromised, so revoke its certificate. An ordinary worker that is down needs
-        // no revocation, which would stay in the store for months.
+        // no revocation. Omitting it saves an entry that would stay in the store for months.
         let forced = Some(node.certificate.expires_at).filter(|until| force && until.0 > 0);
         let revoke = node.revoked_until().max(forced).map(|until| Operation::Revoke { node: node.id, until });
         let remove = Operation::Remove { kind: Kind::Node, id: node.id.into(), version };

@@ -44,8 +44,8 @@ pub(super) fn not_joined() -> Status {
         .with_hint("`skep status` shows how far it is")
 }
 
-/// Looks up a single object under the store's lock. That is cheaper than a snapshot, which also forces the writer to
-/// copy on write. Lists use a snapshot, so that they do not block the writer.
+/// Answers a query from the store. A single object is looked up under the store's lock, because a snapshot costs more
+/// and forces the writer to copy on write. A list uses a snapshot, so that its scan does not block the writer.
 fn answer(store: &Store, what: &QueryKind, context: &Context) -> Result<Bytes, Status> {
     match what {
         QueryKind::Inspect(kind, reference) => {

@@ -50,7 +50,8 @@ pub(super) fn written(store: &Store, request: &WriteRequest, revision: Revision)
     let by_reference = || match kind {
         Kind::Cluster => store.view(|state| state.cluster().map(|cluster| cluster.id.into())),
         Kind::Token if reference.is_empty() => {
-            // A rerun command generates a new token, so this finds the original only if the same request was resent.
+            // A token's id derives from its secret. A resent request has the same secret, so the lookup finds the
+            // original token. A rerun command generates a new secret, so the lookup finds nothing.
             let Write::CreateToken { token, .. } = &request.write else { return None };
             let token: JoinToken = std::str::from_utf8(&token.0).ok()?.parse().ok()?;
             let id = token.object_id();

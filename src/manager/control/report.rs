@@ -215,7 +215,7 @@ fn warnings(state: &State, context: &Context) -> Vec<String> {
         warnings.extend(clock_warning(&name, link));
         warnings.extend(sync_warning(&name, link.sync_us));
         if link.disk_low {
-            // A ping reports a lost log and a full disk in the same way.
+            // A peer that lost its log reports a full disk in its pings, so the warning names both causes.
             let is_full = context.full_disks.contains(&link.node_id);
             let or_lost = if is_full { " (or its log was removed: see `skep status` there)" } else { "" };
             warnings.push(format!("the disk of {name} is almost full: it takes no changes while it leads{or_lost}"));
@@ -299,8 +299,8 @@ pub fn clock_skew_ms(context: &Context) -> i64 {
     offsets.sort_unstable();
     // An even count has two medians. Choose the value between them that is closest to our own clock.
     let offset = 0.clamp(offsets[(offsets.len() - 1) / 2], offsets[offsets.len() / 2]);
-    // Keep a forward correction below the backdating period, or this machine would reject the certificate as not yet
-    // valid.
+    // A certificate's validity starts `BACKDATED_MS` before its signing time. Keep a forward correction below that
+    // period, or this machine would reject the certificate as not yet valid.
     if offset.unsigned_abs() > HOUR_MS as u64 { offset.min(MOST_MS) } else { 0 }
 }
 

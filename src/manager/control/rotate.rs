@@ -43,8 +43,8 @@ pub(super) fn rotate(
     let mut cluster = state.cluster().ok_or_else(|| Reject::Precondition(no_root_yet()))?.clone();
     let skip = nodes(state, skip)?;
     if resume {
-        // Never start a rotation here. The last one may have just finished because the node to skip came back, and a
-        // new rotation would lock that node out.
+        // `resume` only adds nodes to skip, and must never start a rotation. The node to skip may have just come back
+        // and let the previous rotation finish. A new rotation that skips the node would lock it out.
         let message = "no root rotation is in progress, so there is no node to skip";
         let hint = "see `skep ca show`; start a rotation with `skep ca rotate`, then use `--skip` to leave a node out";
         let none = || Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint));

@@ -11,9 +11,9 @@ use crate::base::types::object::Kind;
 const MAX_DATA_NAME: usize = 64;
 /// The maximum length of an extension's or resource's name, in bytes.
 const MAX_FREE_NAME: usize = 255;
-/// A smaller log would trigger a snapshot every few changes.
+/// The lowest setting for the log's size. A smaller log would trigger a snapshot every few changes.
 pub(super) const MIN_LOG_BYTES: u64 = 64 << 10;
-/// A larger log would not fit on a manager's disk.
+/// The highest setting for the log's size. A larger log would not fit on a manager's disk.
 pub(super) const MAX_LOG_BYTES: u64 = 1 << 40;
 const HOUR_MS: u64 = 3_600_000;
 /// 100 years, which keeps a certificate's expiry date within four-digit years.

@@ -20,7 +20,7 @@ use super::{filter, query, redact};
 /// The size at which a snapshot part ends. It is well below the flow-control window, so that a slow reader still sees
 /// progress.
 const SNAPSHOT_PART_BYTES: usize = 64 << 10;
-/// This many snapshot parts together scan as many objects as one page of a list.
+/// Divides the scan limit of a list page to give the scan limit of one snapshot part.
 const PARTS_PER_PAGE: usize = 10;
 /// Changes taken from the ring at once.
 const CHANGES_PER_POLL: usize = 64;
@@ -93,7 +93,8 @@ impl Snapshot {
             let selectors = filter::selectors(wanted);
             *search = Some(state.search(kind, &selectors, *from));
             if !matches!(selectors[..], [Selector::All | Selector::IdPrefix(_)]) && state.count(kind) > looks {
-                // Planning costs more per candidate than scanning does, so it uses up this part's budget.
+                // Planning the search costs more per candidate than scanning does. Count this part's whole budget as
+                // spent, and start the scan at the next pull.
                 return Found { scanned: looks, next: Some(*from), ..found };
             }
         }
@@ -163,8 +164,9 @@ impl Watch {
         self.snapshot.is_some()
     }
 
-    /// Whether a pull may find something after the store's changes `news`. Changes that the watcher does not want are
-    /// skipped here, and the next progress mark covers them. The caller must pass all changes, also those during a pause.
+    /// Returns whether a pull may find something after the store's changes `news`. Changes that the watcher does not
+    /// want are skipped here, and the next progress mark covers them. The caller must pass every change, including
+    /// those that arrive while the stream is paused.
     pub fn has_news(&mut self, news: &RecentChanges) -> bool {
         let has_room = std::mem::take(&mut self.awaits_batch) || self.queued.is_empty();
         let filter = &self.request.filter;
@@ -188,8 +190,8 @@ impl Watch {
         !self.queued.is_empty()
     }
 
-    /// Whether the next pull can be delayed: the watch has queued all matching changes, and has room for more. The ring
-    /// may then evict those changes.
+    /// Whether the next pull can be delayed: the watch has queued all matching changes, and has room for more. The
+    /// queue keeps those changes alive, so nothing is lost if the ring evicts them meanwhile.
     pub const fn can_wait(&self) -> bool {
         self.awaits_batch
     }
@@ -223,7 +225,7 @@ impl Watch {
         Pull::Searching
     }
 
-    /// `None` once there is nothing left of the snapshot.
+    /// Pulls the next part of the snapshot. Returns `None` once the whole snapshot has been sent.
     fn snapshot_part(&mut self, room: usize) -> Option<Pull> {
         let snapshot = self.snapshot.as_mut()?;
         let wanted = &self.request.filter;

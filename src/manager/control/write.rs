@@ -70,7 +70,8 @@ pub fn decide_write(
         return Decision::Remembered(outcome);
     }
     if !state.covers(request.after) {
-        // This change may have been applied and its outcome evicted, so the current state cannot decide the request.
+        // The store has evicted some outcomes since `request.after`, and this change's outcome may be among them.
+        // Deciding the request again could apply it twice.
         return Decision::Remembered(Outcome::Forgotten);
     }
     Decision::Step(match operations(state, request, now_ms, reachable) {
@@ -327,7 +328,8 @@ fn update(
     let stored = resolve(state, kind, reference)?;
     expect_version(&stored, reference, if_version(&request.write))?;
     let mut object = stored.object.clone();
-    // A failure depends on the stored object: for example, its existing labels count towards the size limit.
+    // The error is a `Precondition` because it depends on the stored object. For example, the object's existing labels
+    // count towards the size limit.
     change(&mut object).map_err(Reject::Precondition)?;
     Ok(vec![Operation::Update(object)])
 }
@@ -379,7 +381,8 @@ fn user_names(state: &State, by: Kind, any_of: &[Selector]) -> Vec<String> {
 pub(super) fn resolve(state: &State, kind: Kind, reference: &str) -> Result<std::sync::Arc<Stored>, Reject> {
     let unresolved = |error| Reject::Precondition(refusal::unresolved(state, kind, reference, &error));
     let stored = state.resolve(kind, reference).map_err(unresolved)?;
-    // The short name of a removed object could accidentally match the start of another object's id.
+    // Refuse a short id prefix. The user may mean the name of a removed object, and that name could happen to match the
+    // start of another object's id.
     if reference.len() < SHORTEST_ID && !stored.object.has_name(reference) {
         let status = refusal::not_found(kind, reference);
         let hint = format!("to change {kind} {}, give at least {SHORTEST_ID} characters of its id", stored.object.id());

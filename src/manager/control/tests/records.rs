@@ -1,4 +1,4 @@
-//! No call for resources reaches a record, also of a kind that this version does not know.
+//! Tests that the calls for resources cannot read or change a record, even one of a kind unknown to this version.
 
 use super::*;
 use crate::base::types::api::{Filter, WatchRequest};

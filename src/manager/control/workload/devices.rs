@@ -31,7 +31,8 @@ pub(super) fn check(spec: &ServiceSpec) -> Checked {
     container.filter(|it| it.is_host()).map_or(Ok(()), process_mounts)
 }
 
-/// Checks the mounts of a process. Each volume appears under its target's base name, so those must be distinct.
+/// Checks the mounts of a process task. Each volume appears under its target's base name, so the base names must be
+/// distinct.
 fn process_mounts(spec: &ContainerSpec) -> Checked {
     let mut bases = BTreeSet::new();
     for mount in &spec.mounts {

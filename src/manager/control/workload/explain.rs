@@ -71,7 +71,7 @@ pub(super) fn task(state: &State, now_ms: u64, task: &Task) -> Findings {
     let mut explainer = Explainer::new(state, now_ms);
     let service = task.service_id.and_then(|id| state.service(id));
     let holdups = service.map(|service| progress::holdups(now_ms, state, service)).unwrap_or_default();
-    // A task that is being replaced is held up by its successor.
+    // Include the holdups of other tasks in the slot, because a task that is being replaced waits for its successor.
     let is_related = |other: &Task| other.id == task.id || task.is_wanted() && other.slot_name() == task.slot_name();
     for (other, holdup) in holdups.into_iter().filter(|(other, _)| is_related(other)) {
         explainer.add_holdup(other, holdup);

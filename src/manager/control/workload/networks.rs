@@ -54,7 +54,8 @@ pub(super) fn create(state: &State, id: ObjectId, spec: &NetworkSpec) -> Result<
 pub(super) fn remove(state: &State, reference: &str) -> Result<Vec<Operation>, Reject> {
     let mut network = find(state, reference).map_err(Reject::Precondition)?.into_owned();
     let id = network.id;
-    // The store requires a name. A leading dot cannot collide with a user's network.
+    // Free the name by renaming the network, because the store requires every network to have a name. The new name
+    // cannot collide with a user's network, whose name never starts with a dot.
     let name = std::mem::replace(&mut network.spec.annotations.name, format!(".{id}"));
     if id == HOST_NETWORK_ID {
         let status = Status::new(Code::PermissionDenied, "host is a pre-defined network and cannot be removed");
@@ -235,7 +236,7 @@ fn check_subnet(config: &IpamConfig) -> Checked {
     Ok(())
 }
 
-/// Limited because creating a network scans all existing networks.
+/// The number of networks is limited, because creating one scans all the others.
 const MAX_NETWORKS: usize = 4096;
 const MAX_SPEC_BYTES: usize = 64 << 10;
 const MAX_NAME_LENGTH: usize = 63;

@@ -1,4 +1,4 @@
-//! A node reports a record.
+//! Handles a node's request to store a record.
 
 use super::super::write::nodes_attempt_id;
 use crate::base::codec::envelope;
@@ -8,7 +8,7 @@ use crate::consensus::store::State;
 use crate::manager::records::requests;
 use crate::transport::net::requests::Step;
 
-/// Decides on one attempt of the report of `node`, from a state that is confirmed to be current.
+/// Decides one attempt of `node`'s report. `state` must have been read after a read barrier.
 pub(crate) fn decide<W>(
     state: &State,
     node: NodeId,
@@ -30,7 +30,7 @@ pub(crate) fn decide<W>(
     }
 }
 
-/// The answer to a report whose change ended so. After `Unavailable` the node reports again.
+/// Turns the outcome of the proposed change into the node's answer. After `Unavailable`, the node reports again.
 pub(crate) fn ended<W>(outcome: &Outcome) -> Step<W> {
     match outcome {
         Outcome::Committed(_) => stored(),

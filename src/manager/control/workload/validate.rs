@@ -185,7 +185,8 @@ fn container(spec: &ContainerSpec) -> Checked {
     Ok(())
 }
 
-/// Checks the targets of secrets or configs. A process gets each file under its base name, so those must be distinct.
+/// Checks the targets of secrets or configs. A process task gets each file under its target's base name, so the base
+/// names must be distinct.
 fn files<'a>(kind: &str, files: impl Iterator<Item = (&'a String, Option<&'a FileTarget>)>, is_host: bool) -> Checked {
     let mut names = Vec::new();
     for (source, target) in files {

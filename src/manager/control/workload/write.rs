@@ -63,7 +63,8 @@ pub(crate) fn ended<W>(
             let id = object.unwrap_or_else(|| subject(state, request, *revision));
             Step::Answer(encode(&Answer::Written { id, revision: *revision }))
         }
-        // The id of a record derives from its key, so a concurrent write may have created it.
+        // A record's id derives from its key, so a concurrent write of the same key may have created the record. The
+        // next attempt sees that record.
         Outcome::Refused(Refusal::Exists { kind: Kind::Resource, .. }) => Step::Rebuild,
         Outcome::Refused(refused @ (Refusal::Invalid(_) | Refusal::Exists { .. })) => {
             Step::Refuse(refusal::other(refused))
