@@ -48,8 +48,8 @@ pub struct GarbageCollector {
     /// The time of the first pass, which counts as the start of the term.
     pub(super) begun_ms: u64,
     due_ms: Option<u64>,
-    /// The running removal timeouts. Each holds the stored timestamp that started it, and its start by the current
-    /// clock.
+    /// The running removal timeouts. Each value holds the stored timestamp that triggered the timeout, and the
+    /// timeout's start by this leader's clock.
     waits: BTreeMap<(Kind, ObjectId), (Timestamp, u64)>,
 }
 
@@ -195,7 +195,8 @@ impl GarbageCollector {
         let at_ms = match (token.expires_at, token.uses_left) {
             _ if token.root_digest != cluster.root_ca.digest => 0,
             (_, Some(0)) => self.wait_began_ms(key, token.meta.updated_at, now).saturating_add(ENDED_TOKEN_MS),
-            // Keep the token for a full day: if our clock is fast and gets corrected, the token is valid again.
+            // Count the day from when this leader saw the token expire. If the leader's clock has jumped ahead and is
+            // corrected within that day, the token still exists and is valid again.
             (Some(end), _) if end.0 <= now_ms => self.wait_began_ms(key, end, now).saturating_add(ENDED_TOKEN_MS),
             (Some(end), _) => {
                 self.waits.remove(&key);
@@ -209,7 +210,9 @@ impl GarbageCollector {
 
     /// Returns the start, by the current clock, of a timeout that counts from the timestamp `stored`.
     ///
-    /// `stored` may come from a wrong clock. The previous pass did not see it, so it is clamped to the time since then.
+    /// `stored` may come from a wrong clock. A timeout that the previous pass did not see is taken to have started
+    /// after that pass. Its start is therefore clamped between that pass and now. Later passes reuse the start until
+    /// `stored` changes.
     fn wait_began_ms(&mut self, key: (Kind, ObjectId), stored: Timestamp, now: Pass) -> u64 {
         let found = (stored, stored.0.max(now.before_ms).min(now.ms));
         let wait = self.waits.entry(key).or_insert(found);

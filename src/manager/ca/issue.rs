@@ -111,7 +111,8 @@ fn renew(
     let is_repeated = before.csr == request.csr;
     let waits = matches!(before.state, IssuanceState::Renew | IssuanceState::Pending);
     if expired && !(is_repeated && waits) {
-        // This is a retry after a lost answer. Skip the grace check, because the first attempt consumed any approval.
+        // If this signing request already has a valid certificate, the node is retrying after a lost answer. Skip the
+        // grace check in that case, because the first attempt consumed any approval.
         if is_repeated && before.state == IssuanceState::Issued && before.expires_at.0 > now_ms {
             return Ok(Decision::Have(node.id));
         }
@@ -148,8 +149,9 @@ fn renew(
 
 /// Checks whether a node may renew with an expired certificate.
 ///
-/// The store has the expiry of the newest certificate, not of the one presented. If the newest is still valid, then
-/// either the node never received it, or the caller is someone else with an old key. `in_use` tells these cases apart.
+/// The store has the expiry of the node's newest certificate, not of the one presented. If the newest is valid and
+/// `in_use`, the caller may be someone else with an old key, and needs an approval. If the newest is valid but not in
+/// use, the node may never have received it, and may renew.
 fn check_grace(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), Status> {
     let Certificate { expires_at, approved_until, in_use, .. } = node.certificate;
     let grace_ms = cluster.spec.ca.expired_grace_ms;

@@ -313,8 +313,8 @@ fn certificate_validity(cluster: &Cluster) -> Duration {
 
 /// Returns `node` with its new certificate.
 ///
-/// If the validity period was shortened, an earlier manager certificate may outlast the new one. Its expiry is kept in
-/// `manager_until`, so that removing the node revokes it for long enough.
+/// If the validity period was shortened, an earlier manager certificate may outlast the new one. `manager_until` keeps
+/// the earlier certificate's expiry. If the node is removed, its revocation then lasts until that expiry.
 fn renewed(node: &Node, certificate: Certificate) -> Node {
     let until = node.revoked_until();
     let mut next = Node { certificate, ..node.clone() };

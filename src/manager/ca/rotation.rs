@@ -177,8 +177,9 @@ const fn is_stuck(standing: Standing) -> bool {
     matches!(standing, Standing::Issued | Standing::Failed)
 }
 
-/// Derives a change id from `parts` and the term. Without the term, the id could match a previous leader's change that
-/// was refused when its term ended, and every retry would get that refusal.
+/// Derives a change id from `parts` and the term. The store remembers outcomes by change id, and a previous leader's
+/// change may have been refused when its term ended. Without the term, this leader would reuse that id and get the same
+/// refusal at every retry.
 fn change_id(state: &State, parts: &[&[u8]]) -> ChangeId {
     let term = state.applied().term.0.to_le_bytes();
     let all: Vec<&[u8]> = [b"rotation".as_slice(), &term].into_iter().chain(parts.iter().copied()).collect();
