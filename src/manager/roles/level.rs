@@ -1,8 +1,8 @@
 //! Raises the swarm's feature level once every manager supports the new level.
 //!
-//! A manager announces its level in the hello frame of each connection. Learners count too, because they apply the same
-//! entries. After the raise, an older manager is refused at its hello, before it can receive an entry that would make
-//! it stop.
+//! A manager announces its level in the hello frame of each connection. Learners must support the level too, because
+//! they apply the same entries. After the raise, an older manager is refused at its hello. It would otherwise receive
+//! an entry that it does not support, and stop.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -170,8 +170,8 @@ impl Roles {
                 let manager_until = node.revoked_until().unwrap_or_default();
                 let mut node = Node { role, manager_until, ..node.clone() };
                 if role == Role::Manager && manager_until.0 > 0 {
-                    // Force a former manager to renew. A lagging manager would treat the old certificate as a leftover
-                    // from before the demotion.
+                    // The node was a manager before, and may still hold its old manager certificate. Force it to renew,
+                    // because a lagging manager would treat that certificate as a leftover from before the demotion.
                     node.certificate.state = IssuanceState::Rotate;
                 }
                 vec![Operation::Update(Object::Node(Box::new(node)))]
@@ -198,8 +198,8 @@ impl Roles {
 
     fn ended(&mut self, now_ms: u64, token: u64, result: Ended) {
         let Some((node, step)) = self.in_flight.remove(&token) else { return };
-        // Reconcile again: the store's update may have arrived before this outcome, while the node was skipped as busy.
-        // After a refusal, pause first.
+        // Schedule another pass. The store's update may have arrived before this outcome. The pass for that update then
+        // skipped the node, because its step was still in flight. After a refusal, pause first.
         let pause_ms = if matches!(result, Ended::Refused(_)) { REFUSED_MS } else { 0 };
         self.next_pass_ms = Some(now_ms.saturating_add(pause_ms));
         match result {
