@@ -155,8 +155,8 @@ const DESCRIPTOR_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Calls `open`, and retries while the process or the system is out of file descriptors.
 ///
-/// A retry is safe because nothing was written yet, and closing connections free descriptors. Failing instead would be
-/// fatal to the log, so a manager could stop merely because it has many clients.
+/// A retry is safe because nothing was written yet. It can succeed because descriptors are freed as connections close.
+/// An error would be fatal to the log, so without the retry a manager could stop merely because it has many clients.
 fn open_with_retry(mut open: impl FnMut() -> io::Result<std::fs::File>) -> io::Result<std::fs::File> {
     let mut until = None;
     loop {

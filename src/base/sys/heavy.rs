@@ -1,8 +1,8 @@
 //! Drops large values on a background thread.
 //!
 //! Dropping the last clone of a state with a million objects visits each object, which takes 100 ms or more. Threads
-//! that serve others must not stall for that long. The last clone is not known in advance, so every clone of a large
-//! state that a stream holds is dropped this way, at the cost of one thread each.
+//! that serve others must not stall for that long. A stream cannot know whether its clone will be the last. Every
+//! stream therefore drops its clone of a large state in the background, at the cost of one thread per drop.
 
 use std::ops::{Deref, DerefMut};
 

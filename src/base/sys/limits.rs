@@ -27,8 +27,8 @@ const RESERVED_DESCRIPTORS: u64 = 128;
 
 /// Disables core dumps, which would write this process's keys to disk.
 pub fn forbid_core_dumps() {
-    // The kernel ignores a limit of 0 when it pipes dumps to a program. A limit of 1 disables piped dumps, and is too
-    // small for a dump file.
+    // Set the limit to 1, because the kernel ignores a limit of 0 when it pipes dumps to a program. A limit of 1
+    // disables piped dumps, and is too small for a dump file.
     let limit = Rlimit { current: Some(1), ..getrlimit(Resource::Core) };
     // `setrlimit` fails if the hard limit is 0. Clearing the dumpable flag is only the fallback, because it also hides
     // /proc/PID/fd from the process's own user.

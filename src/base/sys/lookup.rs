@@ -17,7 +17,7 @@ use std::{fs, io};
 use super::child;
 use super::time::{Instant, monotonic};
 
-/// Keeps a static glibc from loading modules, whichever code calls it. Does nothing in other builds.
+/// Keeps a static glibc from loading modules for any name lookup in this process. Does nothing in other builds.
 pub fn load_no_modules() {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     {

@@ -10,7 +10,8 @@ const STEP_BYTES: usize = 64 << 10;
 const PREALLOCATION_BYTES: usize = 112 << 10;
 
 thread_local! {
-    /// This thread's growth since its last preallocation. Thread-local, because glibc's arenas are.
+    /// This thread's growth since its last preallocation. It is counted per thread, because glibc gives threads
+    /// separate arenas.
     static GROWN: Cell<usize> = const { Cell::new(0) };
 }
 

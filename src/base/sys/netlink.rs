@@ -68,7 +68,7 @@ impl Netlink {
 
     /// Discards pending notifications without blocking, and returns whether there were any.
     pub fn take_notices(&self) -> bool {
-        // `NOBUFS` means that notifications were lost, so it counts as one.
+        // `NOBUFS` means that the kernel dropped notifications, so treat this error as a notification.
         let take =
             || matches!(rustix::net::recv(&self.0, &mut [0; 1], RecvFlags::DONTWAIT), Ok(_) | Err(Errno::NOBUFS));
         (0..MAX_NOTICES).take_while(|_| take()).count() > 0

@@ -42,8 +42,8 @@ impl<T> Stage<T> {
 
     /// Runs `turn` on this thread, and repeats it while other threads signal more work.
     ///
-    /// Returns false if the stage is stopped or already running, possibly further up this thread's stack. A running
-    /// call then does the work.
+    /// Returns false if the stage is stopped or already running. In the second case, the call that is running the stage
+    /// does the work. That call may be further up this thread's own stack.
     pub fn try_run(&self, mut turn: impl FnMut(&mut T)) -> bool {
         self.due.store(true, SeqCst);
         // If `try_lock` fails, no work is lost: the lock's holder checks `due` again after it unlocks.

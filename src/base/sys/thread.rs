@@ -71,7 +71,8 @@ pub fn pipe<T: Send + Default, R: Send>(
         let maker = std::thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, make).ok()?;
         let taken = waiting.iter().all(|mut item| {
             let taken = each(&mut item);
-            // This fails for the last few items, because the producer has finished.
+            // Return the item to the producer for reuse. The send fails for the last few items, because the producer
+            // has finished.
             let _ = used.try_send(item);
             taken
         });

@@ -83,8 +83,8 @@ pub fn set_floor(floor_ms: u64) {
     }
 }
 
-/// Treats the system clock as unset while it is earlier than `possible_ms`. A later system time overrides the floor,
-/// because the floor may have come from a clock that was fast.
+/// Treats the system clock as unset while it is earlier than `possible_ms`. From `possible_ms` on, `wall_ms` returns
+/// the system time and ignores the floor, because the floor may have come from a clock that was fast.
 pub fn distrust_before(possible_ms: u64) {
     UNSET_BEFORE_MS.store(possible_ms, Relaxed);
 }
