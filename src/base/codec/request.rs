@@ -65,8 +65,8 @@ pub struct Ping {
 }
 
 impl Ping {
-    /// Flag bit in the index of `mark`: the hash is XXH3. Older managers use another hash function, so their marks must
-    /// be ignored during a rolling upgrade.
+    /// Flag bit in the index of `mark`: the hash is XXH3. Older managers use another hash function and do not set the
+    /// bit. The decoder ignores their marks, so a rolling upgrade never compares the two kinds of hash.
     const XXH3: u64 = 1 << 63;
     /// Flag bit in `sync_us`: the disk is full, not merely low on space. Older managers read the value as a very slow
     /// disk, which works as well for them.
