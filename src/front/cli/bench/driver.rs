@@ -295,8 +295,8 @@ impl<'a> Driver<'a> {
 
     /// Starts the client's next operation, if the client is ready and an operation is due.
     ///
-    /// If the client `was_busy`, the swarm caused the delay, so latency counts from the due time. Otherwise any delay
-    /// comes from our own timer, and latency counts from now.
+    /// With a fixed rate, an operation may start after its due time. If the client `was_busy`, the swarm caused the
+    /// delay, so latency counts from the due time. Otherwise the driver's timer caused it, and latency counts from now.
     fn begin(&mut self, number: usize, was_busy: bool) {
         let client = &mut self.clients[number];
         if client.state != State::Ready || client.watches || self.begun >= self.request_count() {

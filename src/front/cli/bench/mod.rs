@@ -230,7 +230,7 @@ fn clean_up(plan: &BenchPlan) -> Result<(), Failure> {
     if let Some(object) = plan.object {
         remove(Kind::Resource, object.to_string())?;
     }
-    // This fails while the extension has resources, so success proves that none was missed.
+    // An extension that still has resources cannot be removed, so success proves that the cleanup missed none.
     remove(Kind::Extension, plan.extension.clone())?;
     Ok(())
 }

@@ -229,5 +229,6 @@ impl Server {
 
 const DIALERS: usize = 8;
 const EVENTS: usize = 256;
-/// The pause after a refusal. It is shorter than the refill time of the leader's join bucket, so no permits are wasted.
+/// The pause after a refusal. It ends before the leader's token bucket for joins is full again. A full bucket gains no
+/// permits, so a longer pause would waste some.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(200);

@@ -125,8 +125,8 @@ fn check(args: &SwarmBenchArgs) -> Result<(), Failure> {
     }
 }
 
-/// Checks that the manager's limit on open files suffices for all nodes, since it gets them all if the other managers
-/// fail. A manager that runs out of descriptors would refuse real nodes too.
+/// Checks that the manager's limit on open files suffices for all nodes. Every node connects to this manager if the
+/// other managers fail. A manager that runs out of descriptors would refuse real nodes too.
 fn check_manager(context: &mut CommandContext, args: &SwarmBenchArgs) -> Result<(), Failure> {
     let present = context.client.list_as(Kind::Node, &Filter::default(), false, context.timeout, drop)?.len();
     let needed = 2 * (u64::from(args.nodes) + present as u64) + MANAGER_SPARE_FILES;
