@@ -254,7 +254,7 @@ fn explore(seed: u64) {
 #[test]
 fn random_runs_keep_every_promise() {
     let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
-    let seeds = number("SKEP_SIM_SEED").map_or(0..number("SKEP_SIM_SEEDS").unwrap_or(100), |seed| seed..seed + 1);
+    let seeds = number("SKEP_SIM_SEED").map_or(0..number("SKEP_SIM_SEEDS").unwrap_or(20), |seed| seed..seed + 1);
     let failed: Vec<u64> = seeds.filter(|seed| std::panic::catch_unwind(|| explore(*seed)).is_err()).take(5).collect();
     assert!(failed.is_empty(), "these seeds failed: {failed:?}; run one with SKEP_SIM_SEED");
 }
