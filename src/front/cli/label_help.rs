@@ -27,9 +27,9 @@ fn text() -> String {
 
 fn facts(label: &Label) -> impl Iterator<Item = String> {
     let change = match label.on_change {
-        OnChange::KeepsTasks => "keeps the tasks",
-        OnChange::ReplacesTasks => "replaces the tasks",
-        OnChange::ReplacesProxiedTasks => "replaces the tasks if the service has an ingress port, from feature level 5",
+        OnChange::Keeps => "keeps the tasks",
+        OnChange::Replaces => "replaces the tasks",
+        OnChange::ReplacesIfProxied => "replaces the tasks if the service has an ingress port, from feature level 5",
     };
     let node = label.node.map(|(level, _)| format!(", {level} on the task's node")).unwrap_or_default();
     let facts = [
@@ -61,6 +61,7 @@ Do not set them.
 ";
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::front::cli::grammar::Cli;

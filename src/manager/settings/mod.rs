@@ -288,7 +288,7 @@ mod tests {
                 });
                 old != new
             });
-            let expected = [label.on_change == OnChange::ReplacesTasks, label.on_change != OnChange::KeepsTasks];
+            let expected = [label.on_change == OnChange::Replaces, label.on_change != OnChange::Keeps];
             assert_eq!(replaces, expected, "{}", label.key);
             assert!(label.node.is_none() || replaces[0], "{}: a node would keep its old copy", label.key);
         }

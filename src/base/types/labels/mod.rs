@@ -39,11 +39,11 @@ pub struct Label<R: ?Sized = dyn AnyReader> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnChange {
     /// Read such a label from the service, because a task's copy may be stale.
-    KeepsTasks,
+    Keeps,
     /// A task keeps the value that it was created with, among its service labels.
-    ReplacesTasks,
+    Replaces,
     /// Only for [`PROXY_PROTOCOL`]. Older tasks have stale copies of it, so `manager::settings::proxy_protocol` tracks it.
-    ReplacesProxiedTasks,
+    ReplacesIfProxied,
 }
 
 /// Turns the text of a label into its value.
@@ -120,7 +120,7 @@ pub fn check(labels: &BTreeMap<String, String>) -> Result<(), Status> {
 
 /// The labels that are part of a task.
 pub fn of_tasks() -> impl Iterator<Item = &'static Label> {
-    ALL.iter().copied().filter(|label| label.on_change == OnChange::ReplacesTasks)
+    ALL.iter().copied().filter(|label| label.on_change == OnChange::Replaces)
 }
 
 /// The [`Label::node`] of each label that is in effect.

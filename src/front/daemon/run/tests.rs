@@ -200,8 +200,7 @@ fn a_token_comes_from_a_flag_a_file_or_the_environment_in_this_order() {
     std::fs::write(&file, "\u{feff}\r\nfrom-file\r\n").unwrap();
     let args = |flags: &[&str]| {
         let cli = Line::try_parse_from(["run"].iter().chain(flags)).unwrap();
-        let args = cli.args;
-        args
+        cli.args
     };
     let check = |flags: &[&str], environment: Option<&str>, expected: Option<&str>| {
         let found = token(&args(flags), environment.map(str::to_owned)).unwrap();
