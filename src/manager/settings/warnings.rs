@@ -5,7 +5,7 @@
 
 use super::{durations, ports};
 use crate::base::types::labels::{
-    DNS_UNREADY, DRAIN, PROXY_PROTOCOL, RUN_AT_CREATION, SCHEDULE, TIME_ZONE, UPDATE_DEADLINE, duration,
+    ALL, DNS_UNREADY, DRAIN, PROXY_PROTOCOL, RUN_AT_CREATION, SCHEDULE, TIME_ZONE, UPDATE_DEADLINE, duration,
 };
 use crate::base::types::object::{
     ContainerSpec, FailureAction, GenericResource, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol,
@@ -71,6 +71,9 @@ impl Warnings {
         for key in labels.keys() {
             let is_misspelt = !key.starts_with("skep.") && key.trim().to_ascii_lowercase().starts_with("skep.");
             self.ignored_if(is_misspelt, &format!("label {key:?}"), "a setting begins with skep. in lower case");
+            if let Some(setting) = resembled_setting(key).filter(|_| !is_misspelt) {
+                self.ignored_if(true, &format!("label {key:?}"), &format!("did you mean {setting}?"));
+            }
         }
         for (key, value) in durations(labels) {
             self.0.extend(duration::surprise(value).map(|meaning| format!("label {key}: {meaning}")));
@@ -249,3 +252,27 @@ const PROCESS_VARIABLES: [&str; 9] = [
     "SKEP_TASK_NAME",
     "SKEP_TASK_SLOT",
 ];
+
+/// The setting that `key` would be without a slip in its prefix. The leader refuses only the slips after the prefix.
+fn resembled_setting(key: &str) -> Option<&'static str> {
+    let typed = key.to_ascii_lowercase().replace(['_', '-'], ".");
+    let is_near =
+        |own: &&str| own.len().abs_diff(typed.len()) <= 1 && strsim::osa_distance(&own.replace('-', "."), &typed) <= 1;
+    ALL.iter().map(|label| label.key).find(is_near).filter(|_| !key.starts_with("skep."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slip_in_the_prefix_of_a_setting_gets_a_warning() {
+        let is_suggested = |key: &str| {
+            let mut spec = ServiceSpec::default();
+            spec.annotations.labels.insert(key.to_owned(), "read-only".to_owned());
+            of_service(&spec).iter().any(|warning| warning.ends_with("did you mean skep.docker-socket?"))
+        };
+        assert_eq!(["skep-docker-socket", "skpe.docker-socket", "SKEP_DOCKER_SOCKET"].map(is_suggested), [true; 3]);
+        assert_eq!(["skep.docker-socket", "acme.docker-socket"].map(is_suggested), [false; 2]);
+    }
+}
