@@ -13,9 +13,9 @@ use std::time::Duration;
 use crate::base::sys::mutex::lock;
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::Status;
 use crate::base::types::access::{LocalCaller, Principal};
 use crate::base::types::workload::stream::ExecSpec;
+use crate::base::types::{Code, Status};
 
 /// What a request does, in the words of the log.
 #[derive(Debug, Default)]
@@ -47,7 +47,10 @@ impl Action {
     /// The arguments stay out of the log, because they may hold passwords. The caller appends the task.
     pub fn exec(spec: &ExecSpec) -> Self {
         let user = if spec.user.is_empty() { String::new() } else { format!("as {} ", quoted(&spec.user)) };
-        Self::new("runs", "").named(spec.argv.first().map_or("", String::as_str)).with(format_args!("{user}in"))
+        // A command line that was quoted by mistake has its arguments, or a variable, in the first word.
+        let ends_name = |c: char| c.is_whitespace() || c == '=';
+        let program = spec.argv.first().and_then(|word| word.split_inclusive(ends_name).next());
+        Self::new("runs", "").named(program.unwrap_or_default()).with(format_args!("{user}in"))
     }
 
     /// Adds the caller's own word for the object. It is cut, quoted and escaped.
@@ -93,8 +96,13 @@ impl Entry {
         self.principal
     }
 
-    /// Logs `ok`, or the code of the error.
+    /// Logs `ok`, or the code of the error. The attempts of a client that retries share one line.
     pub fn end<T>(&mut self, result: Result<T, &Status>) {
+        let is_retried =
+            matches!(&result, Err(status) if matches!(status.code, Code::Unavailable | Code::ResourceExhausted));
+        if let Some(action) = self.action.as_mut().filter(|_| is_retried) {
+            action.logged = Logged::OnChange;
+        }
         self.end_with(result.map_or_else(|status| status.code.name(), |_| "ok"));
     }
 
@@ -187,7 +195,7 @@ impl Window {
             return None;
         }
         let line = format!("{} {action}: {outcome}", tally.who);
-        if action.logged == Logged::OnChange && std::mem::replace(&mut tally.last_line, line.clone()) == line {
+        if std::mem::replace(&mut tally.last_line, line.clone()) == line && action.logged == Logged::OnChange {
             return None;
         }
         tally.written += 1;
@@ -254,6 +262,13 @@ mod tests {
         let (window, action) = (&mut Window::default(), Action::new("stops", "it").logged(Logged::OnChange));
         assert_eq!(lines(window, 5, DAEMON, &action), 1);
         assert_eq!(window.admit(DAEMON, &action, &"Aborted").as_deref(), Some("the daemon stops it: Aborted"));
+    }
+
+    #[test]
+    fn a_command_line_in_one_word_shows_no_argument() {
+        let shown =
+            |word: &str| Action::exec(&ExecSpec { argv: vec![word.to_owned()], ..ExecSpec::default() }).to_string();
+        assert_eq!(["psql -W hunter2", "KEY=hunter2 psql"].map(shown), [r#"runs "psql " in"#, r#"runs "KEY=" in"#]);
     }
 
     #[test]
