@@ -331,7 +331,8 @@ fn cannot_reach(path: &Path, error: &io::Error) -> ClientError {
         io::ErrorKind::PermissionDenied => {
             Status::new(Code::PermissionDenied, format!("only root and its owner may use the control socket {shown}"))
                 .with_hint(
-                    "run the command as that user or with sudo, or name the socket of your own manager with --socket",
+                    "run the command as that user or with sudo, join the socket's group if the node was given one, or \
+                     name the socket of your own manager with --socket",
                 )
         }
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => silent(&format!("the manager at {shown}")),
