@@ -30,6 +30,7 @@ pub(crate) mod pull;
 pub(crate) mod pushed;
 pub(crate) mod status;
 pub(crate) mod stream;
+pub(crate) mod survey;
 pub(crate) mod tunnel;
 pub(crate) mod volumes;
 pub(crate) mod wire;

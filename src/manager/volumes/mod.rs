@@ -148,7 +148,7 @@ fn holders<'a>(state: &'a State, claim: &Claim) -> impl Iterator<Item = &'a Task
 /// A claim for a volume that no task has used on this node yet, as far as the swarm knows.
 pub fn new_claim(state: &State, name: &str, node: NodeId) -> Claim {
     let hostname = state.node(node).map(|node| node.description.hostname.clone()).unwrap_or_default();
-    Claim { name: name.to_owned(), node, hostname, exists: false }
+    Claim { name: name.to_owned(), node, hostname, ..Claim::default() }
 }
 
 /// The first claims after the name `after`, in order of name.

@@ -685,7 +685,7 @@ fn an_older_manager_is_sent_no_call_for_records() {
         served.answer(stream, &WRITTEN);
     })]);
     let mut client = Client::local(&path, TIMEOUT).unwrap();
-    let claim = Claim { name: "db".to_owned(), node: NODE, hostname: String::new(), exists: true };
+    let claim = Claim { name: "db".to_owned(), node: NODE, exists: true, ..Claim::default() };
     let errors = [
         client.records::<Claim>("", false, TIMEOUT).unwrap_err(),
         client.put_record(&claim, None, TIMEOUT).unwrap_err(),

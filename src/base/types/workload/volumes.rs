@@ -1,4 +1,4 @@
-//! Claims, which bind a local named volume to one node.
+//! Claims, which bind a local named volume, or a path that a stack mounts, to one node.
 
 use std::collections::BTreeMap;
 
@@ -18,14 +18,18 @@ pub const PLACE_PREFIX: char = '~';
 /// The label with which a manager tells a node the volumes that it must not create. It is not stored.
 pub const EXISTING_LABEL: &str = "skep.existing-volumes";
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
+    /// The name of a volume, or what [`path_name`] returns.
     pub name: String,
     pub node: NodeId,
     /// For people, also after the node has left the swarm.
     pub hostname: String,
     /// A task has run with the volume on that node.
     pub exists: bool,
+    /// Counts the times that the data was replaced or moved. A copy with a lower number is out of date.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub generation: u64,
 }
 
 /// One claim in a list.
@@ -46,6 +50,8 @@ struct ListedClaim {
     node: NodeId,
     hostname: String,
     exists: bool,
+    #[serde(skip)]
+    generation: u64,
 }
 
 impl Claim {
@@ -74,6 +80,18 @@ pub fn is_name(name: &str) -> bool {
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c))
 }
 
+/// The name of the claim of an absolute path. Two stacks may have the same path on different nodes, so it names its owner: the
+/// stack, or a service without one.
+pub fn path_name(owner: &str, path: &str) -> String {
+    format!("{owner}:{path}")
+}
+
+/// The path in the name of a claim, or the text itself if it is an absolute path. `None` for the name of a volume.
+pub fn path_of(name: &str) -> Option<&str> {
+    let path = if name.starts_with('/') { name } else { name.split_once(':')?.1 };
+    path.starts_with('/').then_some(path)
+}
+
 /// On a node: refuses to give a task a new, empty volume in place of one that it has had. `exists` looks for it.
 pub fn check_not_vanished<E: From<String>>(
     task: &Task,
@@ -88,4 +106,8 @@ pub fn check_not_vanished<E: From<String>>(
         }
     }
     Ok(())
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }

@@ -1,0 +1,103 @@
+//! What a node has of the data that tasks are about to mount. The leader asks before a first claim, and `stack deploy`
+//! before its first write.
+//!
+//! Both directions are JSON, so a new field needs a default.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// The feature level from which a node answers a [`Query`], and from which paths have claims.
+pub const LEVEL: u32 = 5;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Query {
+    /// The names of volumes, absolute paths, and the names of the claims of paths.
+    pub sources: BTreeSet<String>,
+    /// Asks for the containers of the Compose project with this name.
+    pub project: Option<String>,
+    /// Asks for the volumes without a name of this stack's running tasks.
+    pub stack: Option<String>,
+    /// Asks for the paths that these images declare with `VOLUME`.
+    pub images: BTreeSet<String>,
+}
+
+/// The answer of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Survey {
+    /// The sources that the node has.
+    pub found: BTreeMap<String, Found>,
+    /// The running containers of the Compose project.
+    pub project_containers: Vec<Writer>,
+    pub anonymous: Vec<AnonymousVolume>,
+    /// The `VOLUME` paths of each image that the node has.
+    pub image_volumes: BTreeMap<String, Vec<String>>,
+}
+
+/// One node's copy of a volume or path.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Found {
+    pub kind: SourceKind,
+    /// A directory without entries.
+    pub is_empty: bool,
+    /// The volume is not where the node's tasks would mount it: Docker has it and the node runs built-in containers, or
+    /// the reverse.
+    pub is_in_other_store: bool,
+    /// A copy whose generation is below that of its claim was replaced.
+    pub generation: u64,
+    /// The running containers that are no tasks, and that mount it for writing.
+    pub writers: Vec<Writer>,
+    /// The Compose project that has created the volume.
+    pub project: Option<String>,
+    /// The device and inode of a path, by which a client tells whether it sees the same file.
+    pub inode: Option<(u64, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SourceKind {
+    #[default]
+    Directory,
+    File,
+    /// A path on a network file system, or a volume whose contents are on another machine.
+    Remote,
+    /// A socket, a pipe or a device.
+    #[serde(other)]
+    Special,
+}
+
+/// A container that is no task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Writer {
+    pub container: String,
+    /// Its Compose project.
+    pub project: Option<String>,
+}
+
+/// A volume without a name, known by the container that mounts it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AnonymousVolume {
+    /// The container's id.
+    pub container: String,
+    /// False for a container of Compose, which may be stopped.
+    pub is_task: bool,
+    /// The name of a task's service, or the key of a service in Compose.
+    pub service: String,
+    /// A task's slot, or Compose's number of the container.
+    pub slot: u64,
+    pub target: String,
+}
+
+/// Gives the data of an anonymous volume to the new volume `name` on the same node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Adoption {
+    pub volume: AnonymousVolume,
+    pub name: String,
+    pub labels: BTreeMap<String, String>,
+}
