@@ -5,6 +5,7 @@ mod files;
 mod plans;
 
 use super::*;
+use crate::base::types::Code;
 
 /// The files beside the stack file, which is in `/srv/app`.
 struct Directory;
