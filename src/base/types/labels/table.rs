@@ -1,6 +1,7 @@
 //! Every label that a user sets on a service, in the order of the help. Durations are in milliseconds, and sizes in bytes.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
@@ -216,6 +217,76 @@ table! {
         set_by: None,
         page: Some("networking.md#names"),
     };
+
+    DNS_SELF: bool = Label {
+        key: "skep.dns.self",
+        reader: Reader::new(boolean, || false),
+        level: 5,
+        node: Some((5, "skep.dns.self")),
+        on_change: OnChange::Replaces,
+        syntax: "true|false",
+        example: "true",
+        default: "false",
+        help: "Whether a container resolves the names of its own service to its own address.",
+        set_by: Some("`stack deploy --compose`"),
+        page: Some("networking.md#names"),
+    };
+
+    VIRTUAL_IPS: BTreeSet<Ipv4Addr> = Label {
+        key: "skep.virtual-ips",
+        reader: Reader::new(addresses, BTreeSet::new),
+        level: 5,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "IP,...",
+        example: "172.20.0.53",
+        default: "any free address",
+        help: "The service's virtual address on each network whose subnet has one of these.",
+        set_by: Some("`ipv4_address` with `--compose`"),
+        page: Some("compose.md#fixed-addresses"),
+    };
+
+    KEEPS_UNHEALTHY: bool = Label {
+        key: "skep.unhealthy",
+        reader: Reader::new(keeps_unhealthy, || false),
+        level: 5,
+        node: Some((5, "skep.unhealthy")),
+        on_change: OnChange::Replaces,
+        syntax: "replace|keep",
+        example: "keep",
+        default: "replace",
+        help: "With `keep`, an unhealthy task goes on running, and gets no traffic until it is healthy.",
+        set_by: Some("`stack deploy --compose`"),
+        page: Some("compose.md#health"),
+    };
+
+    STOPPED: bool = Label {
+        key: "skep.stopped",
+        reader: Reader::new(boolean, || false),
+        level: 5,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "true|false",
+        example: "true",
+        default: "false",
+        help: "A stopped service keeps its spec, but runs no task and follows no schedule.",
+        set_by: Some("`stack stop`"),
+        page: Some("stacks.md#stopping-and-starting"),
+    };
+
+    PINNED_BY_SWARM: bool = Label {
+        key: "skep.volumes.by-swarm",
+        reader: Reader::new(boolean, || false),
+        level: 5,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "true|false",
+        example: "true",
+        default: "false",
+        help: "The swarm has added `skep.volumes=pin`. An update that has neither label keeps both.",
+        set_by: Some("the swarm's setting `--pin-volumes`"),
+        page: Some("volumes.md#pinned-volumes"),
+    };
 }
 
 const HOST_ACCESS: Option<(u32, &str)> =
@@ -227,6 +298,18 @@ fn boolean(text: &str) -> Result<bool, String> {
 
 fn keyword(text: &str, word: &str) -> Result<bool, String> {
     if text == word { Ok(true) } else { Err(format!("it must be {word}")) }
+}
+
+fn keeps_unhealthy(text: &str) -> Result<bool, String> {
+    match text {
+        "keep" => Ok(true),
+        "replace" => Ok(false),
+        _ => Err("it must be replace or keep".into()),
+    }
+}
+
+fn addresses(text: &str) -> Result<BTreeSet<Ipv4Addr>, String> {
+    text.split(',').map(|it| it.trim().parse().map_err(|_| format!("{it:.80?} is not an IPv4 address"))).collect()
 }
 
 fn deadline_ms(text: &str) -> Result<u64, String> {
