@@ -45,7 +45,8 @@ pub fn is_unhealthy(status: &Status) -> bool {
 /// Statuses may be skipped, so one change can stand for several events.
 fn actions(old: &Status, new: &Status, has_health_check: bool) -> Vec<&'static str> {
     let (is_started, has_ended) = (old.process.is_none() && new.process.is_some(), new.state.is_terminal());
-    let is_ready = old.state < TaskState::Running && new.state == TaskState::Running;
+    let is_healthy = |status: &Status| status.state == TaskState::Running && !is_unhealthy(status);
+    let is_ready = !is_healthy(old) && is_healthy(new);
     let actions = [
         ("create", is_started),
         ("start", is_started),

@@ -9,6 +9,7 @@ use ipnet::Ipv4Net;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::mutex::lock;
 use crate::base::types::ObjectId;
+use crate::base::types::labels::DNS_SELF;
 use crate::base::types::object::Task;
 use crate::base::types::workload::network::{Overlay, overlays_of, parse_address};
 use crate::worker::executor::NodeInfo;
@@ -129,6 +130,9 @@ fn add(
     plan.hosts = name_files::hosts(&description.hostname, own, &description.hosts, &settings);
     state.sandboxes.insert(task.id, sandbox);
     plan.resolv_conf = plan_resolver(state, task.id, description, server, of_host);
+    if let Some(container) = state.containers.get_mut(&task.id) {
+        container.resolves_self = DNS_SELF.of(&task.service_annotations.labels);
+    }
     Ok(plan)
 }
 
@@ -152,6 +156,7 @@ fn plan_resolver(
         first_network: sandbox.overlays.first().map(|(network, _)| *network),
         nameservers: description.dns.nameservers.clone(),
         publishes_ports: !sandbox.ports.is_empty(),
+        resolves_self: false,
     };
     state.containers.insert(task, container);
     name_files::resolver(server, &description.dns, &NameSettings::default(), of_host)

@@ -10,7 +10,7 @@ use super::table::{Shared, Stage};
 use super::{defaults, networks};
 use crate::base::sys::mutex::lock;
 use crate::base::sys::time::wall_ms;
-use crate::base::types::labels::DRAIN;
+use crate::base::types::labels::{DRAIN, KEEPS_UNHEALTHY};
 use crate::base::types::object::{ContainerSpec, Driver, MountKind, PublishMode, Task};
 use crate::base::types::workload::details::Notes;
 use crate::base::types::workload::docker_socket;
@@ -129,7 +129,17 @@ fn prepare(
     let warnings = sentences::write_notes(&notes).into_iter().flatten().collect();
     let drain_ms = drain.as_millis() as u64;
     let drain_limit_ms = DRAIN.of(&task.service_annotations.labels);
-    Ok(shim::ContainerSpec { plan, ports, rotation, drain_ms, drain_limit_ms, notes: Some(notes), warnings })
+    let keeps_unhealthy = KEEPS_UNHEALTHY.of(&task.service_annotations.labels);
+    Ok(shim::ContainerSpec {
+        plan,
+        ports,
+        rotation,
+        drain_ms,
+        drain_limit_ms,
+        keeps_unhealthy,
+        notes: Some(notes),
+        warnings,
+    })
 }
 
 /// Chosen again after its package was removed.

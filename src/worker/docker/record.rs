@@ -52,6 +52,9 @@ pub struct Record {
     pub health_check: Option<HealthCheck>,
     /// The results of that check. They are saved only with a change of the status.
     pub health: Option<ContainerHealth>,
+    /// An unhealthy task is not stopped.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_unhealthy: bool,
     pub stop_grace_ms: u64,
     /// The shortest time between the order to stop and the stop signal. Zero if the task is behind no balancer.
     pub drain_ms: u64,

@@ -17,7 +17,7 @@ use super::task::{Next, Order, Step, Task};
 use super::{create, load, volumes, warnings};
 use crate::base::http::encode_path;
 use crate::base::sys::error::describe;
-use crate::base::types::labels::DRAIN;
+use crate::base::types::labels::{DNS_SELF, DRAIN, KEEPS_UNHEALTHY};
 use crate::base::types::object::{
     self, ContainerSpec, Driver, FileTarget, MountKind, PublishMode, Runtime, Seccomp, TaskState,
 };
@@ -95,6 +95,7 @@ impl Task {
             networks: task.networks.clone(),
             nameservers: nameservers.unwrap_or_default(),
             publishes_ports: !container::ports(task).is_empty(),
+            resolves_self: DNS_SELF.of(&task.service_annotations.labels),
             standalone: None,
         };
         match &task.spec.runtime {
@@ -144,6 +145,7 @@ impl Task {
         self.record.status.ports = container::mapped_ports(&launch.task, plan.mode == HOST_NETWORK, &reservation.ports);
         let is_proxied = self.record.status.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress);
         self.record.drain_limit_ms = DRAIN.of(&launch.task.service_annotations.labels);
+        self.record.keeps_unhealthy = KEEPS_UNHEALTHY.of(&launch.task.service_annotations.labels);
         self.record.drain_ms =
             plan.drain.max(if is_proxied { SHORTEST_DRAIN } else { Duration::ZERO }).as_millis() as u64;
 

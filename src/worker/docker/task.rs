@@ -19,7 +19,7 @@ use crate::base::types::workload::details::{TaskCause, Why};
 use crate::base::types::workload::legacy::sentences::{self, FINISHED, STARTED};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::Launch;
-use crate::worker::executor::health::{Health, WAITING_FOR_HEALTH};
+use crate::worker::executor::health::{Health, LEFT_RUNNING, WAITING_FOR_HEALTH};
 use crate::worker::executor::stop::{DEFAULT_DRAIN_LIMIT, DEFAULT_STOP_GRACE_MS, drain_limit, drain_pause};
 use crate::worker::shim::{Answer, Call, ContainerProcess, Reservation};
 
@@ -386,7 +386,7 @@ impl Task {
                     // A check also fails in a container that has just exited.
                     self.observe(step)?;
                     if !self.has_ended() && self.exit_report_at.is_none() {
-                        self.begin_stop(step, sentences::unhealthy(&output));
+                        self.on_unhealthy(step, &output);
                     }
                 } else if let Some(message) = health.starting_message(now, self.record.message(), &output) {
                     self.report(step, TaskState::Starting, &message, TaskCause::Waiting);
@@ -395,6 +395,15 @@ impl Task {
             Outcome::Unknown => health.next_probe = now + PROBE_RETRY_PAUSE,
         }
         Ok(Next::At(now))
+    }
+
+    /// A task that is left running is reported once, because each report is a write to the swarm's log.
+    fn on_unhealthy(&mut self, step: &Step<'_>, output: &str) {
+        if !self.record.keeps_unhealthy {
+            self.begin_stop(step, sentences::unhealthy(output));
+        } else if self.record.status.cause() != Some(TaskCause::Unhealthy) {
+            self.report(step, self.record.status.state, LEFT_RUNNING, sentences::unhealthy(output));
+        }
     }
 
     /// The error is empty if the stop was requested.

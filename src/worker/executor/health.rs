@@ -102,6 +102,8 @@ impl Health {
 
 /// Begins the status message of a task that has not passed its health check yet.
 pub const WAITING_FOR_HEALTH: &str = "waiting for the health check";
+/// The status message of an unhealthy task whose service has `skep.unhealthy=keep`.
+pub const LEFT_RUNNING: &str = "left running";
 
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
 const FIRST_REPORT: Duration = Duration::from_secs(1);

@@ -69,6 +69,8 @@ pub struct Container {
     /// The DNS servers of its spec, as in resolv.conf(5).
     pub nameservers: Vec<String>,
     pub publishes_ports: bool,
+    /// The names of its service lead to its own address.
+    pub resolves_self: bool,
 }
 
 /// Who resolves the names that are not on a task's networks.

@@ -36,7 +36,7 @@ pub fn start(
     let (cgroup, notes) = Cgroup::create(spec.id, &spec.limits);
     record.cgroup = cgroup;
     record.set_notes(notes);
-    record.drain_limit_ms = spec.drain_limit_ms;
+    (record.drain_limit_ms, record.keeps_unhealthy) = (spec.drain_limit_ms, spec.keeps_unhealthy);
     (record.stop_signal, record.stop_grace_ms, record.rotation) = (spec.stop_signal, spec.stop_grace_ms, spec.rotation);
     let environment = environment(ready, record);
     record.health_check = spec.health_check.clone().map(|check| (check, environment.clone()));

@@ -41,6 +41,9 @@ pub struct Record {
     pub drain_limit_ms: Option<u64>,
     pub rotation: Option<Rotation>,
     pub health_check: Option<(HealthCheck, Environment)>,
+    /// An unhealthy task is not stopped.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_unhealthy: bool,
     pub directories: Directories,
     pub cgroup: Cgroup,
     /// The notes of the status, as the end of its message.
@@ -123,14 +126,22 @@ impl Record {
         File::options().create(true).append(true).open(dir.join(FILE))?.write_all(&line)
     }
 
+    /// Whether the status says that the task is unhealthy, and no stop follows from that.
+    pub fn is_left_unhealthy(&self) -> bool {
+        self.keeps_unhealthy && self.status.cause() == Some(TaskCause::Unhealthy)
+    }
+
     /// A health check may print a secret.
     fn without_probe_output(&self) -> Self {
         let mut record = self.clone();
         if self.status.state == TaskState::Starting && self.health_check.is_some() && self.process.is_some() {
             record.set_state(TaskState::Starting, WAITING_FOR_HEALTH, TaskCause::Waiting);
         }
+        if record.is_left_unhealthy() {
+            record.status.error = sentences::unhealthy(LOST_OUTPUT).error;
+        }
         if let Some(cause @ StopCause::Unhealthy(_)) = &mut record.stop_cause {
-            *cause = StopCause::Unhealthy("the check's output was lost when the node's shim restarted".to_owned());
+            *cause = StopCause::Unhealthy(LOST_OUTPUT.to_owned());
             record.status.error = cause.error().filter(|_| !self.status.error.is_empty()).unwrap_or_default().error;
         }
         record.status.time_ms = self.status.time_ms;
@@ -277,6 +288,7 @@ const VERSION: u32 = 1;
 const SAVES: usize = 8;
 /// A later save has a status with its details, and may have an error twice.
 const GROWTH_BYTES: usize = 2048;
+const LOST_OUTPUT: &str = "the check's output was lost when the node's shim restarted";
 const FILE: &str = "record";
 const ENVIRONMENT_FILE: &str = "environment";
 
@@ -299,6 +311,16 @@ mod tests {
         }
         Record { version: VERSION + 1, ..record }.save(dir.path()).unwrap();
         assert!(Record::load(dir.path()).is_none());
+    }
+
+    #[test]
+    fn the_output_of_a_task_that_is_left_unhealthy_is_not_saved() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut record = Record { keeps_unhealthy: true, ..Record::new(Origin::default()) };
+        record.set_state(TaskState::Running, "left running", sentences::unhealthy("hunter2"));
+        record.save(dir.path()).unwrap();
+        assert!(!std::fs::read_to_string(dir.path().join(FILE)).unwrap().contains("hunter2"));
+        assert!(Record::load(dir.path()).unwrap().is_left_unhealthy());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::ObjectId;
-use crate::base::types::labels::DRAIN;
+use crate::base::types::labels::{DRAIN, KEEPS_UNHEALTHY};
 use crate::base::types::object::{Mount, PortConfig, PublishMode, Task, Ulimit};
 use crate::base::types::workload::details::Notes;
 use crate::base::types::workload::process::{Rotation, signal_number};
@@ -41,6 +41,9 @@ pub struct ProcessSpec {
     /// `None` keeps no log.
     pub rotation: Option<Rotation>,
     pub health_check: Option<HealthCheck>,
+    /// An unhealthy task is not stopped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_unhealthy: bool,
     pub ports: Vec<PortConfig>,
     pub secrets: Vec<FileSpec>,
     pub configs: Vec<FileSpec>,
@@ -60,6 +63,9 @@ pub struct ContainerSpec {
     /// The longest wait for its connections, if the service sets one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_limit_ms: Option<u64>,
+    /// An unhealthy task is not stopped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_unhealthy: bool,
     /// For its status. `None` from a daemon of 0.3.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notes: Option<Notes>,
@@ -96,6 +102,7 @@ impl ProcessSpec {
             drain_limit_ms: DRAIN.of(&task.service_annotations.labels),
             rotation: Rotation::of(task.log_driver.as_ref().or(task.spec.log_driver.as_ref()))?,
             health_check: container.healthcheck.as_ref().map(HealthCheck::new).transpose()?.flatten(),
+            keeps_unhealthy: KEEPS_UNHEALTHY.of(&task.service_annotations.labels),
             ports: task.endpoint.as_ref().map(|endpoint| endpoint.spec.ports.clone()).unwrap_or_default(),
             secrets: files(&launch.secrets),
             configs: files(&launch.configs),

@@ -56,6 +56,8 @@ pub struct Member {
     /// The DNS servers of its spec.
     pub nameservers: Vec<String>,
     pub publishes_ports: bool,
+    /// The names of its service lead to its own address.
+    pub resolves_self: bool,
     /// The id of the container that it attaches, if it has none of its own.
     pub standalone: Option<String>,
 }

@@ -433,6 +433,7 @@ impl State {
             first_network: member.addresses().next().map(|(network, _)| network),
             nameservers: member.nameservers.clone(),
             publishes_ports: member.publishes_ports,
+            resolves_self: member.resolves_self,
         };
         Some(NetworkState {
             listen_ip: None,

@@ -141,6 +141,17 @@ fn the_servers_of_the_service_precede_those_of_the_engine_and_those_of_the_host(
 }
 
 #[test]
+fn only_a_task_that_asks_for_it_resolves_its_service_to_itself() {
+    let mut state = state();
+    state.containers.insert(ObjectId(21), Container { resolves_self: true, ..Container::default() });
+    for name in ["app_web", "WEB", "web.front"] {
+        check(&state, (1, 21), name, TYPE::A, "127.0.1.21");
+        check(&state, (1, 20), name, TYPE::A, "127.0.1.2");
+    }
+    check(&state, (1, 21), "tasks.web", TYPE::A, "127.0.1.20");
+}
+
+#[test]
 fn a_task_on_internal_networks_resolves_outside_names_if_a_port_gives_it_a_route_out() {
     let mut state = state();
     state.containers.insert(ObjectId(30), Container { publishes_ports: true, ..Container::default() });

@@ -11,7 +11,7 @@ use ipnet::Ipv4Net;
 use super::upstream::Upstream;
 use super::{OWN_LOOPBACK, PORT, Place, RESOLVER};
 use crate::base::types::ObjectId;
-use crate::base::types::workload::network::{EndpointState, Overlay};
+use crate::base::types::workload::network::{EndpointState, Overlay, OverlayEndpoint};
 use crate::worker::network::overlay::{Hosts, Names};
 use crate::worker::network::state::{NetworkState, Resolver};
 
@@ -68,6 +68,8 @@ struct Network {
     suffix: String,
     subnet: Ipv4Net,
     addresses: Addresses,
+    /// By task: the names of its own service, for a container of this node with `skep.dns.self`.
+    own: BTreeMap<ObjectId, Addresses>,
     pointers: BTreeMap<Ipv4Addr, String>,
 }
 
@@ -82,10 +84,14 @@ impl Zone {
             let Some(address) = overlay.address_of(state.node) else { continue };
             let namespace = Names::new(state.node, overlay.id).path();
             zone.places.insert(Place::Overlay { network: overlay.id, namespace, address });
-            zone.networks.insert(overlay.id, Network::new(overlay, hosts));
+            let mut network = Network::new(overlay, hosts);
             for endpoint in overlay.endpoints.iter().filter(|endpoint| endpoint.node == state.node) {
                 memberships.entry(endpoint.task).or_default().push((overlay, endpoint.address));
+                if state.containers.get(&endpoint.task).is_some_and(|it| it.resolves_self) {
+                    network.add_own_names(overlay, endpoint);
+                }
             }
+            zone.networks.insert(overlay.id, network);
         }
         // A built-in container without overlays is listed only if it cannot reach the host's servers itself.
         for (task, container) in
@@ -156,13 +162,13 @@ impl Zone {
             let network = networks.find(|network| network.subnet.contains(&address))?;
             return Some(network.pointers.get(&address).map_or(Record::Missing, |name| Record::Pointer(name)));
         }
-        let mut found = networks.clone().filter_map(|network| network.get(name)).peekable();
+        let mut found = networks.clone().filter_map(|network| network.get(view.client, name)).peekable();
         found.peek()?;
         if let Some(addresses) = found.find(|addresses| !addresses.is_empty()) {
             return Some(Record::Addresses(addresses));
         }
         // An alias such as `shop.example.org` hides the public name only while something is behind it.
-        let has_suffix = networks.any(|it| !it.addresses.contains_key(name) && it.get(name).is_some());
+        let has_suffix = networks.any(|it| !it.addresses.contains_key(name) && it.get(view.client, name).is_some());
         let is_private = !name.contains('.') || name.starts_with("tasks.") || has_suffix;
         is_private.then_some(Record::Missing)
     }
@@ -254,12 +260,27 @@ impl Network {
                 addresses.insert(name, found);
             }
         }
-        Self { suffix, subnet: overlay.net(), addresses, pointers }
+        Self { suffix, subnet: overlay.net(), addresses, own: BTreeMap::new(), pointers }
+    }
+
+    /// A virtual address leads only to ready tasks, so the task's own address takes its place. A list of tasks gains it.
+    fn add_own_names(&mut self, overlay: &Overlay, endpoint: &OverlayEndpoint) {
+        let Some(service) = overlay.services.iter().find(|it| Some(it.id) == endpoint.service) else { return };
+        let entry = |name: &String| {
+            let name = name.to_ascii_lowercase();
+            let others = self.addresses.get(&name).filter(|_| service.virtual_ip.is_none());
+            let addresses = others.into_iter().flatten().copied().chain([endpoint.address]).collect();
+            (name, addresses)
+        };
+        let names = service.names.iter().map(entry).collect();
+        self.own.insert(endpoint.task, names);
     }
 
     /// A name may be followed by the network's name.
-    fn get(&self, name: &str) -> Option<&BTreeSet<Ipv4Addr>> {
-        self.addresses.get(name).or_else(|| self.addresses.get(name.strip_suffix(&self.suffix)?))
+    fn get(&self, client: Client, name: &str) -> Option<&BTreeSet<Ipv4Addr>> {
+        let own = if let Client::Task(task) = client { self.own.get(&task) } else { None };
+        let exact = |name: &str| own.and_then(|own| own.get(name)).or_else(|| self.addresses.get(name));
+        exact(name).or_else(|| exact(name.strip_suffix(&self.suffix)?))
     }
 }
 

@@ -72,7 +72,7 @@ impl Task {
             plan.health_check.clone().map(|check| (HealthCheck { argv, ..check }, environment.clone()));
         (record.stop_signal, record.stop_grace_ms) =
             (signal_number(&plan.description.stop_signal)?, plan.description.stop_grace_ms);
-        record.drain_limit_ms = spec.drain_limit_ms;
+        (record.drain_limit_ms, record.keeps_unhealthy) = (spec.drain_limit_ms, spec.keeps_unhealthy);
         (record.rotation, record.status.ports) = (spec.rotation, spec.ports.clone());
         let cgroup_path;
         (record.cgroup, cgroup_path) = Cgroup::of_container(self.id);

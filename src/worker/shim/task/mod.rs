@@ -19,8 +19,8 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{ContainerStatus, Protocol, PublishMode, TaskState};
 use crate::base::types::workload::details::TaskCause;
-use crate::base::types::workload::legacy::sentences::STARTED;
-use crate::worker::executor::health::{Health, HealthCheck, WAITING_FOR_HEALTH};
+use crate::base::types::workload::legacy::sentences::{self, STARTED};
+use crate::worker::executor::health::{Health, HealthCheck, LEFT_RUNNING, WAITING_FOR_HEALTH};
 use crate::worker::executor::stop::{SHORTEST_DRAIN, drain_limit, drain_pause};
 use crate::worker::linux::budget::{Claim, Pool};
 use crate::worker::linux::guard::Guard;
@@ -322,7 +322,7 @@ impl Task {
 
     /// Whether the local proxy may send connections to the task.
     pub fn takes_traffic(&self) -> bool {
-        self.phase == Phase::Active && !self.is_unhealthy()
+        self.phase == Phase::Active && !self.is_unhealthy() && !self.record.is_left_unhealthy()
     }
 
     fn is_unhealthy(&self) -> bool {
@@ -503,7 +503,7 @@ impl Task {
     /// Writes what is only in memory, before the shim executes a new binary.
     pub fn checkpoint(&mut self) {
         self.output.iter_mut().for_each(Output::drain);
-        if self.has_exited() || self.is_unsaved {
+        if self.has_exited() || self.is_unsaved || self.record.is_left_unhealthy() {
             self.save();
         }
     }
@@ -531,7 +531,7 @@ impl Task {
         {
             self.on_probe_result(Err(error), now);
         }
-        if context.has_daemon && self.is_unhealthy() {
+        if context.has_daemon && self.is_unhealthy() && !self.record.keeps_unhealthy {
             self.stop(StopCause::Unhealthy(self.probe_error.clone()), now, context);
         }
     }
@@ -564,7 +564,11 @@ impl Task {
             health.on_failure(check, now);
             health.next_probe = health.next_probe.max(earliest);
             // Not saved: the next shim probes again.
-            if let Some(message) = health.starting_message(now, self.record.message(), &error) {
+            if self.record.keeps_unhealthy && health.is_unhealthy(check) {
+                if !self.record.is_left_unhealthy() {
+                    self.record.set_state(self.record.status.state, LEFT_RUNNING, sentences::unhealthy(&error));
+                }
+            } else if let Some(message) = health.starting_message(now, self.record.message(), &error) {
                 self.record.set_state(TaskState::Starting, &message, TaskCause::Waiting);
             }
             self.probe_error = error;
@@ -575,6 +579,9 @@ impl Task {
         if self.record.status.state == TaskState::Starting {
             self.record.set_state(TaskState::Running, STARTED, String::new());
             self.save();
+        } else if self.record.is_left_unhealthy() {
+            // Not saved, because the record has room for a few saves, and health may change any number of times.
+            self.record.set_state(TaskState::Running, STARTED, String::new());
         }
     }
 }
