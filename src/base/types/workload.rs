@@ -14,6 +14,7 @@ use super::{NodeId, ObjectId};
 
 pub(crate) mod addresses;
 pub(crate) mod change;
+pub(crate) mod defaults;
 pub(crate) mod details;
 pub(crate) mod devices;
 pub(crate) mod docker_socket;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use super::fixed_address;
 use super::networks::{self, INGRESS_ID, NODE_ADDRESS_OPTION, balanced_networks, lacks_addresses, virtual_ips_of};
 use super::pool::Pool;
 use crate::base::types::object::{Network, NetworkAttachment, Service, Task, TaskState, TaskStatus, VirtualIp};
@@ -57,7 +58,8 @@ impl Controller for Allocator {
                     old.into_iter().flat_map(held_by_service),
                     new.into_iter().flat_map(held_by_service),
                 );
-                self.services.extend(new.filter(|service| !has_right_virtual_ips(service)).map(|service| service.id));
+                self.services
+                    .extend(new.filter(|service| !has_right_virtual_ips(state, service)).map(|service| service.id));
             }
             Changed::Task { old, new } => {
                 self.replace(state, old.into_iter().flat_map(held_by_task), new.into_iter().flat_map(held_by_task));
@@ -168,7 +170,13 @@ impl Ledger {
         let (mut virtual_ips, mut full) = (Vec::new(), Vec::new());
         for network in balanced_networks(service).filter_map(|id| state.network(id)) {
             let kept = virtual_ips_of(service).iter().find(|it| it.network_id == network.id).map(|it| it.addr.clone());
-            match kept.or_else(|| self.claim(network, None, None)) {
+            let given = match fixed_address(&service.spec, network) {
+                Some(fixed) if kept.as_deref().and_then(parse_address) == Some(fixed) => kept,
+                Some(fixed) if self.pools.get(&network.id).is_some_and(|pool| pool.is_held(fixed)) => None,
+                Some(fixed) => self.claim(network, Some(fixed), None),
+                None => kept.or_else(|| self.claim(network, None, None)),
+            };
+            match given {
                 Some(addr) => virtual_ips.push(VirtualIp { network_id: network.id, addr }),
                 None => full.push(network.id),
             }
@@ -247,8 +255,13 @@ fn is_due(task: &Task) -> bool {
     task.status.state == TaskState::Assigned && task.is_wanted() && lacks_addresses(task)
 }
 
-fn has_right_virtual_ips(service: &Service) -> bool {
-    balanced_networks(service).eq(virtual_ips_of(service).iter().map(|it| it.network_id))
+fn has_right_virtual_ips(state: &State, service: &Service) -> bool {
+    let is_wanted = |given: &VirtualIp| {
+        let fixed = state.network(given.network_id).and_then(|network| fixed_address(&service.spec, network));
+        fixed.is_none() || fixed == parse_address(&given.addr)
+    };
+    let given = virtual_ips_of(service);
+    balanced_networks(service).eq(given.iter().map(|it| it.network_id)) && given.iter().all(is_wanted)
 }
 
 fn held_by_service(service: &Service) -> impl Iterator<Item = Holding> {

@@ -5,6 +5,7 @@
 //! | `ports` | a service its published ports | in the change that writes the service |
 //! | `subnets` | a network its subnet and VXLAN id | in the change that creates the network |
 //! | `addresses` | services their virtual addresses, and containers their addresses | as a controller |
+//! | `fixed` | nothing; it checks the virtual addresses that a service names | in the change that writes the service |
 //!
 //! `links` says which addresses the nodes have themselves, and `task_ports` which ports a node may report for a task.
 //!
@@ -17,6 +18,7 @@
 //! of its tasks has ended.
 
 mod addresses;
+mod fixed;
 pub mod links;
 pub mod networks;
 mod pool;
@@ -25,6 +27,7 @@ mod subnets;
 mod task_ports;
 
 pub use addresses::Allocator;
+pub use fixed::{check_fixed_addresses, fixed_address};
 pub use ports::{allocate_ports, choose_ports, port_name, rival_modes};
 pub use subnets::{allocate_subnet, set_default_pool};
 pub use task_ports::TaskPorts;

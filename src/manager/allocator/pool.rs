@@ -44,6 +44,10 @@ impl Pool {
         self.held.is_empty()
     }
 
+    pub fn is_held(&self, address: Ipv4Addr) -> bool {
+        self.held.contains_key(&address)
+    }
+
     pub fn of_node(&self, node: NodeId) -> Option<Ipv4Addr> {
         self.of_node.get(&node).copied()
     }

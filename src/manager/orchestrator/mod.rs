@@ -15,6 +15,7 @@
 //! | `pull` | whether an update waits for a node to pull the new image |
 //! | `unplaced` | which tasks without a node an update does not wait for |
 //! | `schedule` | when a scheduled job runs next |
+//! | `stopped` | what happens to the tasks of a stopped service |
 //! | `enforcer` | what happens to tasks whose node has shrunk or is gone for good |
 //! | `reaper` | which ended tasks are deleted |
 //! | `progress` | how far a service is, for readers |
@@ -51,6 +52,7 @@ mod replicated;
 mod restart;
 mod schedule;
 mod slot;
+mod stopped;
 mod unplaced;
 pub mod update;
 mod view;
@@ -264,6 +266,10 @@ impl Orchestrator {
 fn pass(view: &View<'_>, batch: &mut Batch, index: Option<SlotIndex>) -> (Memo, Option<u64>) {
     let mut plan = Plan::new(view, batch);
     let memo = match view.service.spec.mode {
+        _ if view.settings.is_stopped => {
+            stopped::reconcile(&mut plan);
+            Memo::Index(index.unwrap_or_else(|| SlotIndex::new(view)))
+        }
         ServiceMode::Replicated { replicas } => replicated::reconcile(&mut plan, replicas, index),
         mode => {
             let mut index = index.unwrap_or_else(|| SlotIndex::new(view));

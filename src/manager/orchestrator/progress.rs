@@ -3,8 +3,8 @@
 use super::jobs::{self, Phase};
 use super::pull::{self, Pull};
 use super::restart::{self, Exhausted};
-use super::update;
 use super::view::{Entry, Slot, SlotKey, View};
+use super::{stopped, update};
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::{Service, ServiceMode, Task, TaskState, UpdateState};
 use crate::base::types::workload::details::TaskCause;
@@ -73,6 +73,14 @@ pub fn summary(now_ms: u64, state: &State, service: &Service) -> ServiceSummary 
         }
         ServiceMode::Global | ServiceMode::GlobalJob => occupied,
     };
+    if view.settings.is_stopped {
+        let is_over = stopped::is_complete(&view);
+        let tasks = if is_over { Convergence::Converged } else { Convergence::Converging { obstacle } };
+        let is_done = |slot: &&Slot<'_>| matches!(jobs::phase(&view, slot), Phase::Completed);
+        let completed = slots.values().filter(|_| service.spec.mode.is_job()).filter(is_done).count() as u64;
+        let (service, update) = (service.clone(), Convergence::Converged);
+        return ServiceSummary { service, running, desired: completed, completed, up_to_date, tasks, update };
+    }
     let is_settled = is_settled && occupied == desired || service.awaits_first_run();
     let tasks = match failed {
         // A job has failed only when its other slots have ended too.
@@ -119,6 +127,7 @@ pub fn crash_loops<'a>(now_ms: u64, state: &'a State, service: &'a Service) -> V
 /// Whether the slot is one of those that the service should fill.
 fn is_counted(view: &View<'_>, slot: &Slot<'_>) -> bool {
     match (view.service.spec.mode, slot.key) {
+        _ if view.settings.is_stopped => false,
         (ServiceMode::ReplicatedJob { total_completions, .. }, SlotKey::Number(number)) => number < total_completions,
         (ServiceMode::GlobalJob, _) => !matches!(jobs::phase(view, slot), Phase::Skipped),
         (ServiceMode::Global, _) => {
@@ -189,6 +198,7 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
             Some(last) => format!("waits for its restart delay; the task before it {}", ending(view, last.task)),
             None => "waits for its restart delay".to_owned(),
         },
+        _ if task.is_left_unhealthy() => format!("runs, and gets no traffic while it is {}", status.error),
         _ if status.state == TaskState::Running => format!("is stopping: {}", status.error),
         _ if status.state == TaskState::Pending && scheduler::may_be_needless(view.state, task) => {
             "waits for the outcome of the task before it".to_owned()
@@ -253,7 +263,7 @@ fn trouble(slot: &Slot<'_>, task: &Task, holdup: Holdup) -> String {
     let last_failure = slot.entries.iter().rev().take(2).map(|entry| entry.task).find(|task| has_failed(task));
     let name = format!("{}.{}", task.service_annotations.name, task.slot_name());
     match (holdup, last_failure) {
-        _ if task.status.state <= TaskState::Assigned && !task.status.error.is_empty() => {
+        _ if task.status.state <= TaskState::Assigned && !task.status.error.is_empty() || task.is_left_unhealthy() => {
             format!("{name}: {}", task.status.error)
         }
         (Holdup::Waiting(..) | Holdup::Unplaced, Some(failed)) if failed.spec_version == task.spec_version => {

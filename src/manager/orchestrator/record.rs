@@ -35,6 +35,8 @@ pub struct Record {
     pub is_lost: bool,
     /// A rebalance wants the task replaced.
     pub must_move: bool,
+    /// It was its slot's newest task when the service was stopped.
+    pub was_stopped: bool,
     pub is_global_job: bool,
     /// The task's node was asked to pull the image of the spec with this version.
     pub pull_for: Option<Revision>,
@@ -83,6 +85,7 @@ impl Record {
             ended_ms: number(ENDED),
             is_lost: labels.contains_key(LOST),
             must_move: labels.contains_key(MUST_MOVE),
+            was_stopped: labels.contains_key(WAS_STOPPED),
             is_global_job: labels.contains_key(GLOBAL_JOB_LABEL),
             pull_for: number(pull::LABEL).map(Revision),
             preferred_node: preferred_node(task),
@@ -106,6 +109,7 @@ impl Record {
             (ENDED, self.ended_ms),
             (LOST, positive(self.is_lost.into())),
             (MUST_MOVE, positive(self.must_move.into())),
+            (WAS_STOPPED, positive(self.was_stopped.into())),
             (GLOBAL_JOB_LABEL, positive(self.is_global_job.into())),
             (pull::LABEL, self.pull_for.map(|version| version.0)),
         ];
@@ -136,4 +140,5 @@ const FAILED_UPDATE: &str = "skep.failed-update";
 const HAD_NO_NODE: &str = "skep.had-no-node";
 const ENDED: &str = "skep.ended";
 const LOST: &str = "skep.lost";
+const WAS_STOPPED: &str = "skep.was-stopped";
 const MUST_MOVE: &str = "skep.must-move";

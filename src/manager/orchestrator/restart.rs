@@ -14,6 +14,9 @@ pub(super) enum Exhausted {
 
 /// The record of the successor of a task that has ended or was given up.
 pub(super) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exhausted> {
+    if last.record.was_stopped {
+        return Ok(view.first_record());
+    }
     let (policy, state) = (settings::restart_policy(&view.service.spec), last.task.status.state);
     let is_allowed = match policy.condition {
         // These tasks did not get their one run, or lost it to a node that has come back.

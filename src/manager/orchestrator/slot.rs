@@ -73,7 +73,8 @@ fn refill(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> bool {
         return true;
     };
     let Ok(mut record) = restart::successor(view, last) else { return false };
-    let model = model(view, last.task);
+    // Nothing of a stopped service serves, so the update that starts it need not bring the old spec back first.
+    let model = model(view, last.task).filter(|_| !(last.record.was_stopped && view.is_updating()));
     if model.is_none() && !view.has_template(last.task) {
         record.restarts = Default::default();
     }
@@ -99,7 +100,7 @@ fn hand_over(plan: &mut Plan<'_, '_>, older: &Entry<'_>, newer: &Entry<'_>) -> b
     let view = plan.view;
     let is_superseded = newer.task.spec_version != older.task.spec_version && !view.is_current(newer.task);
     let is_move = matches!(newer.record.replacement, Some((Cause::Move, _)));
-    let is_hung = newer.task.status.state < TaskState::Running
+    let is_hung = (newer.task.status.state < TaskState::Running || newer.task.is_left_unhealthy())
         && if is_move { is_overdue_move(view, newer) } else { view.has_failed_update(newer) };
     let loser = if is_superseded || is_hung && view.is_paused() && !is_move {
         newer
@@ -161,7 +162,7 @@ pub(super) fn monitor(plan: &mut Plan<'_, '_>, entry: &Entry<'_>, deadline: Dead
         }
         Deadline::FromPlacement | Deadline::FromBeginning => view.began_ms(entry),
     };
-    if state < TaskState::Running && view.is_overdue(task, began_ms) {
+    if (state < TaskState::Running || task.is_left_unhealthy()) && view.is_overdue(task, began_ms) {
         return fail(plan, task, entry.record.clone());
     }
     Step::Nothing

@@ -10,6 +10,7 @@ use super::pull::{self, Pull};
 use super::record::{Cause, Record};
 use super::restart;
 use super::slot::{self, Deadline, Step};
+use super::stopped;
 use super::unplaced::{Excused, unplaced};
 use super::view::{Entry, Slot, SlotKey, View};
 use crate::base::types::duration::short_duration;
@@ -228,14 +229,21 @@ fn is_in_flight(view: &View<'_>, slot: &Slot<'_>) -> bool {
         Some((Cause::Move, _)) => true,
         None => false,
     };
-    is_paced && !(view.has_settled(task) && view.has_run_for(task, view.update_config().delay_ms))
+    // It may stay unhealthy for good, and must not hold up the other slots for as long.
+    let is_given_up = || task.is_left_unhealthy() && view.is_overdue(task, view.began_ms(entry));
+    is_paced && !is_given_up() && !(view.has_settled(task) && view.has_run_for(task, view.update_config().delay_ms))
 }
 
 fn replace(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, cause: Cause) {
     let view = plan.view;
     let old = slot.wanted().next().map(|entry| entry.task);
     let stops_first = slot.running().is_none_or(|old| must_stop_first(view, old));
-    let monitored = view.service.spec_version.filter(|_| cause == Cause::Update && view.is_updating());
+    // A program that is meant to end would fail its monitor period by doing so again.
+    let is_one_off = slot.newest().is_some_and(|last| {
+        let is_final = matches!(restart::successor(view, last), Err(restart::Exhausted::Condition));
+        old.is_none() && last.task.status.state == TaskState::Complete && is_final
+    });
+    let monitored = view.service.spec_version.filter(|_| cause == Cause::Update && view.is_updating() && !is_one_off);
     let mut record = Record { replacement: Some((cause, view.now_ms)), monitored, ..Record::default() };
     // An earlier attempt at this replacement has ended beside the old task.
     let is_attempt = |entry: &&Entry<'_>| {
@@ -319,6 +327,7 @@ fn failure(view: &View<'_>, entry: &Entry<'_>) -> String {
     let what = match status.state {
         TaskState::Complete => "exited during its monitor period".to_owned(),
         state if state.is_terminal() && !task.was_lost_with_node() => "failed".to_owned(),
+        TaskState::Running if task.is_left_unhealthy() => "did not stay healthy".to_owned(),
         _ => format!("did not start within {}", short_duration(view.settings.update_deadline_ms)),
     };
     let place = view.node_of(task).map(|node| format!(" on {}", node.description.hostname)).unwrap_or_default();
@@ -360,6 +369,9 @@ pub fn begin(
     resumes: bool,
     now_ms: u64,
 ) -> Result<(Service, Vec<Operation>), Status> {
+    if let Some(service) = stopped::switched(old, &spec) {
+        return Ok((service, Vec::new()));
+    }
     let pinned = with_running_digest(state, old, &spec);
     let old = pinned.as_ref().unwrap_or(old);
     let mut service = Service { spec, ..old.clone() };
@@ -451,7 +463,10 @@ pub fn roll_back(state: &State, old: &Service, now_ms: u64) -> Result<(Service, 
         Status::new(Code::FailedPrecondition, format!("service {name} does not have a previous spec"))
             .with_hint("change it with `skep service update`")
     })?;
-    let (mut service, demands) = begin(state, old, previous.clone(), true, now_ms)?;
+    let mut previous = previous.clone();
+    // A rollback neither stops a service nor starts it.
+    stopped::copy_label(&old.spec, &mut previous);
+    let (mut service, demands) = begin(state, old, previous, true, now_ms)?;
     (service.previous_spec, service.previous_spec_version) = (Some(old.spec.clone().into()), old.spec_version);
     let started_at = Some(Timestamp(now_ms));
     let started = UpdateStatus { state: UpdateState::RollbackStarted, started_at, ..UpdateStatus::default() };

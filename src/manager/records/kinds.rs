@@ -1,14 +1,18 @@
 //! The registry: every kind of record, with its rules.
 
 use super::rules::{Entry, Limit, Rules, Series};
+use crate::base::types::Status;
 use crate::base::types::access::Permission;
+use crate::base::types::workload::defaults::ServiceDefaults;
 use crate::base::types::workload::pushed::PushedImage;
 use crate::base::types::workload::stream;
 use crate::base::types::workload::volumes::{self, Claim};
+use crate::consensus::store::State;
 
 pub(super) static KINDS: &[Entry] = &[
     Entry::of::<Claim>(),
     Entry::of::<PushedImage>(),
+    Entry::of::<ServiceDefaults>(),
     #[cfg(test)]
     Entry::of::<super::testing::Note>(),
 ];
@@ -43,6 +47,23 @@ impl Rules for PushedImage {
     fn redacted(self) -> Self {
         let Self { name: _, versions: _ } = &self;
         self
+    }
+}
+
+impl Rules for ServiceDefaults {
+    const NOUN: &'static str = "service default";
+    const LEVEL: u32 = 5;
+    const LIMIT: Limit = Limit { count: 1, bytes: 4 << 10, hint: "`skep cluster update` changes them" };
+    const READ: Permission = Permission::View;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { pin_volumes: _ } = &self;
+        self
+    }
+
+    fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
+        Ok(())
     }
 }
 

@@ -13,7 +13,7 @@ use jiff::tz::TimeZone;
 
 use crate::base::types::labels::schedule::Schedule;
 use crate::base::types::labels::{
-    self, DISCONNECT_WAIT, Label, RUN_AT_CREATION, SCHEDULE, TIME_ZONE, UPDATE_DEADLINE, duration,
+    self, DISCONNECT_WAIT, Label, RUN_AT_CREATION, SCHEDULE, STOPPED, TIME_ZONE, UPDATE_DEADLINE, duration,
 };
 use crate::base::types::object::{
     ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, Service, ServiceSpec, Task,
@@ -30,6 +30,8 @@ pub struct Settings {
     /// How long a new task of an update may take to run.
     pub update_deadline_ms: u64,
     pub schedule: Option<Schedule>,
+    /// It runs no task, whatever its mode says.
+    pub is_stopped: bool,
     time_zone: TimeZone,
     runs_at_creation: bool,
 }
@@ -41,6 +43,7 @@ impl Settings {
             disconnect_wait_ms: DISCONNECT_WAIT.of(labels),
             update_deadline_ms: UPDATE_DEADLINE.of(labels),
             schedule: SCHEDULE.of(labels),
+            is_stopped: STOPPED.of(labels),
             time_zone: TIME_ZONE.of(labels),
             runs_at_creation: RUN_AT_CREATION.of(labels),
         }

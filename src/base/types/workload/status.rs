@@ -12,6 +12,7 @@ use super::legacy::sentences;
 use super::pull::PullState;
 use super::wire::StatusBatch;
 use super::{extensible, image, printable};
+use crate::base::types::labels::KEEPS_UNHEALTHY;
 use crate::base::types::limits::MAX_LABEL_BYTES;
 use crate::base::types::object::{Task, TaskState, TaskStatus};
 use crate::base::types::{ObjectId, Timestamp};
@@ -119,6 +120,14 @@ impl Task {
 
     pub(crate) fn was_stopped_for_shutdown(&self) -> bool {
         self.is(TaskState::Shutdown, TaskCause::NodeShutdown)
+    }
+
+    /// Whether it fails its health check, and its node lets it run.
+    pub(crate) fn is_left_unhealthy(&self) -> bool {
+        !self.status.error.is_empty()
+            && !self.status.state.is_terminal()
+            && KEEPS_UNHEALTHY.of(&self.service_annotations.labels)
+            && self.cause() == Some(TaskCause::Unhealthy)
     }
 
     pub(crate) fn was_out_of_memory(&self) -> bool {

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use super::read::{node_name, short_name};
 use crate::base::types::duration::short_duration;
+use crate::base::types::labels::STOPPED;
 use crate::base::types::object::{NodeState, PublishMode, Service, Task, TaskState};
 use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::volumes::Claim;
 use crate::base::types::workload::{Convergence, DOCKER_EXECUTOR, Explanation, Reason, ReasonKind};
 use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
-use crate::manager::allocator::{TaskPorts, links, networks, port_name};
+use crate::manager::allocator::{TaskPorts, fixed_address, links, networks, port_name};
 use crate::manager::orchestrator::progress::{self, CrashLoop, Holdup};
 use crate::manager::scheduler::{self, Loads, Needs, Obstacle};
 use crate::manager::{encryption, volumes};
@@ -30,6 +31,11 @@ impl From<Findings> for Explanation {
 
 pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Findings {
     let (counts, name) = (progress::summary(now_ms, state, service), &service.spec.annotations.name);
+    if STOPPED.of(&service.spec.annotations.labels) {
+        let mut explainer = Explainer::new(state, now_ms);
+        progress::holdups(now_ms, state, service).into_iter().for_each(|(task, it)| explainer.add_holdup(task, it));
+        return explainer.finish(format!("{name}: is stopped; `skep stack start` or a deploy starts it"));
+    }
     if service.awaits_first_run() {
         return Explainer::new(state, now_ms).finish(format!("{name}: waits for the first time of its schedule"));
     }
@@ -187,7 +193,9 @@ impl<'a> Explainer<'a> {
     fn add_missing_virtual_ips(&mut self, service: &Service) {
         for network in networks::without_virtual_ip(service).filter_map(|id| self.state.network(id)) {
             let subnet = networks::subnet(network).unwrap_or_default();
-            self.add(None, format!("the service waits for a free address in {subnet} of network {}", network.name()));
+            let address = fixed_address(&service.spec, network)
+                .map_or_else(|| format!("a free address in {subnet}"), |address| format!("the address {address}"));
+            self.add(None, format!("the service waits for {address} of network {}", network.name()));
         }
     }
 

@@ -9,13 +9,14 @@ use crate::base::types::api::Answer;
 use crate::base::types::object::{
     Annotations, Cluster, Config, Driver, JobStatus, Meta, Runtime, Secret, Service, ServiceMode, ServiceSpec,
 };
+use crate::base::types::workload::defaults::ServiceDefaults;
 use crate::base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
 use crate::base::types::workload::{MAX_DESIRED_TASKS, WORKLOAD_LEVEL, pushed};
 use crate::base::types::{
     Change, Code, Kind, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Status, Timestamp, record,
 };
 use crate::consensus::store::State;
-use crate::manager::allocator::{allocate_ports, set_default_pool};
+use crate::manager::allocator::{allocate_ports, check_fixed_addresses, set_default_pool};
 use crate::manager::encryption;
 use crate::manager::images::names;
 use crate::manager::orchestrator::record::Record;
@@ -192,13 +193,14 @@ fn update_cluster(
 }
 
 fn create(state: &State, id: ObjectId, spec: &ServiceSpec, now_ms: u64) -> Result<Vec<Operation>, Reject> {
-    let spec = checked_spec(state, spec)?;
+    let spec = checked_spec(state, None, spec)?;
     let last_execution = (!settings::Settings::of(&spec).defers_first_run()).then_some(Timestamp(now_ms));
     let job_status = spec.mode.is_job().then_some(JobStatus { iteration: 0, last_execution });
     let mut service = Service { id, spec, spec_version: Some(Revision(0)), job_status, ..Service::default() };
     check_name_is_free(state, Kind::Service, &service.spec.annotations.name)?;
     check_task_limit(state, None, &service)?;
     let mut operations = update::require_references(state, &service).map_err(Reject::Precondition)?;
+    check_fixed_addresses(state, &service).map_err(Reject::Precondition)?;
     operations.extend(allocate_ports(state, &mut service).map_err(Reject::Precondition)?);
     operations.extend(volumes::writes::pin(state, &service).map_err(Reject::Precondition)?);
     operations.push(Operation::Create(service.into()));
@@ -212,6 +214,7 @@ fn rewrite(
 ) -> Result<Vec<Operation>, Reject> {
     let (service, mut operations) = new.map_err(Reject::Precondition)?;
     check_task_limit(state, Some(old), &service)?;
+    check_fixed_addresses(state, &service).map_err(Reject::Precondition)?;
     operations.push(Operation::Update(service.into()));
     Ok(operations)
 }
@@ -222,8 +225,8 @@ fn find<'a>(state: &'a State, reference: &str, if_version: Option<Revision>) -> 
     state.service(stored.object.id()).ok_or_else(|| Reject::Precondition(refusal::not_found(Kind::Service, reference)))
 }
 
-/// Validates `spec`, and resolves the names of its secrets and configs to ids.
-fn checked_spec(state: &State, spec: &ServiceSpec) -> Result<ServiceSpec, Reject> {
+/// Adds the swarm's defaults to `spec`, validates it, and resolves the names of its secrets and configs to ids.
+fn checked_spec(state: &State, old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Result<ServiceSpec, Reject> {
     let mut spec = spec.clone();
     // The allocator owns the indices. A client that reads and edits a spec sends them back, so discard them.
     spec.annotations.indices.clear();
@@ -232,6 +235,7 @@ fn checked_spec(state: &State, spec: &ServiceSpec) -> Result<ServiceSpec, Reject
     if spec.task.networks.is_empty() {
         spec.task.networks = deprecated;
     }
+    records::get::<ServiceDefaults>(state, ServiceDefaults::KEY).unwrap_or_default().apply(old, &mut spec);
     validate::service(&spec)?;
     settings::check_level(&spec.annotations.labels, state.feature_level()).map_err(Reject::Precondition)?;
     encryption::check_networks(state, &spec).map_err(Reject::Precondition)?;
@@ -247,7 +251,7 @@ fn checked_spec(state: &State, spec: &ServiceSpec) -> Result<ServiceSpec, Reject
 }
 
 fn updated_spec(state: &State, old: &Service, spec: &ServiceSpec) -> Result<ServiceSpec, Reject> {
-    let mut spec = checked_spec(state, spec)?;
+    let mut spec = checked_spec(state, Some(&old.spec), spec)?;
     let unchangeable = |what: &str| {
         let status = Status::new(Code::InvalidArgument, format!("the {what} of a service cannot be changed"));
         Err(Reject::Precondition(status.with_hint("create another service, and remove this one")))
