@@ -106,6 +106,34 @@ table! {
         page: Some("volumes.md#pinned-volumes"),
     };
 
+    SHARED_PATHS: BTreeSet<String> = Label {
+        key: "skep.volumes.shared",
+        reader: Reader::new(|text| mount_list(text, false), BTreeSet::new),
+        level: 5,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "PATH,...",
+        example: "/mnt/media",
+        default: "bind mounts tie a Compose service to one node",
+        help: "Bind mounts that every node has, by their sources or targets. They tie the service to no node.",
+        set_by: None,
+        page: Some("compose.md#where-a-service-runs"),
+    };
+
+    DISPOSABLE_VOLUMES: BTreeSet<String> = Label {
+        key: "skep.volumes.disposable",
+        reader: Reader::new(|text| mount_list(text, true), BTreeSet::new),
+        level: 5,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "NAME|TARGET,...",
+        example: "/var/cache/nginx",
+        default: "no volume is disposable",
+        help: "Volumes that may be empty in each new task. They are not pinned.",
+        set_by: None,
+        page: Some("compose.md#where-a-service-runs"),
+    };
+
     DOCKER_SOCKET: bool = Label {
         key: docker_socket::LABEL,
         reader: Reader::protection(|text| keyword(text, docker_socket::READ_ONLY)),
@@ -310,6 +338,14 @@ fn keeps_unhealthy(text: &str) -> Result<bool, String> {
 
 fn addresses(text: &str) -> Result<BTreeSet<Ipv4Addr>, String> {
     text.split(',').map(|it| it.trim().parse().map_err(|_| format!("{it:.80?} is not an IPv4 address"))).collect()
+}
+
+fn mount_list(text: &str, takes_names: bool) -> Result<BTreeSet<String>, String> {
+    let item = |item: &str| match item.starts_with('/') || takes_names && volumes::is_name(item) {
+        true => Ok(item.to_owned()),
+        false => Err(format!("{item:.80?} is not an absolute path; name the mount by its path in the container")),
+    };
+    text.split(',').map(str::trim).map(item).collect()
 }
 
 fn deadline_ms(text: &str) -> Result<u64, String> {

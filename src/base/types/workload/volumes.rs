@@ -1,11 +1,13 @@
 //! Claims, which bind a local named volume, or a path that a stack mounts, to one node.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::NodeId;
-use crate::base::types::object::Task;
+use crate::base::types::labels::{DISPOSABLE_VOLUMES, SHARED_PATHS};
+use crate::base::types::object::{Mount, Task};
 use crate::base::types::record::Record;
 
 /// The service label that asks for claims, and its only value.
@@ -17,6 +19,8 @@ pub const LEVEL: u32 = 4;
 pub const PLACE_PREFIX: char = '~';
 /// The label with which a manager tells a node the volumes that it must not create. It is not stored.
 pub const EXISTING_LABEL: &str = "skep.existing-volumes";
+/// The label that names the stack of a service, and of each volume that the stack has created.
+pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
@@ -73,6 +77,18 @@ pub fn is_pinned(labels: &BTreeMap<String, String>) -> bool {
     labels.contains_key(LABEL)
 }
 
+/// Whether the labels of a service say that every node has the source of this bind mount.
+pub fn is_shared(labels: &BTreeMap<String, String>, mount: &Mount) -> bool {
+    let names =
+        |path: &String| Path::new(&mount.source).starts_with(path) || Path::new(&mount.target) == Path::new(path);
+    SHARED_PATHS.of(labels).iter().any(names)
+}
+
+/// Whether the labels of a service say that this volume may be empty in each new task.
+pub fn is_disposable(labels: &BTreeMap<String, String>, mount: &Mount) -> bool {
+    DISPOSABLE_VOLUMES.of(labels).iter().any(|it| *it == mount.source || Path::new(&mount.target) == Path::new(it))
+}
+
 /// The names that Docker takes. None is a path.
 pub fn is_name(name: &str) -> bool {
     name.len() <= 255
@@ -80,10 +96,10 @@ pub fn is_name(name: &str) -> bool {
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c))
 }
 
-/// The name of the claim of an absolute path. Two stacks may have the same path on different nodes, so it names its owner: the
-/// stack, or a service without one.
-pub fn path_name(owner: &str, path: &str) -> String {
-    format!("{owner}:{path}")
+/// The name of the claim of an absolute path. Two stacks may have the same path on different nodes, so it names the stack.
+pub fn path_name(stack: &str, path: &str) -> String {
+    let path = PathBuf::from_iter(Path::new(path).components());
+    format!("{stack}:{}", path.display())
 }
 
 /// The path in the name of a claim, or the text itself if it is an absolute path. `None` for the name of a volume.
