@@ -1,6 +1,6 @@
 //! A simulated node: the real task manager over an executor that pretends.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::spec::Program;
 use crate::base::codec::envelope;
@@ -12,6 +12,7 @@ use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::pull::PullState;
 use crate::base::types::workload::status::DetailedStatus;
+use crate::base::types::workload::survey::{Found, Survey};
 use crate::base::types::workload::wire::{Assignment, StatusBatch};
 use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR, Route};
 use crate::base::types::{NodeId, ObjectId, Timestamp};
@@ -46,6 +47,8 @@ pub struct SimNode {
     /// How far its wall clock is ahead of the true time.
     pub clock_error_ms: i64,
     pub dialect: Dialect,
+    /// The volumes that it had before any task ran.
+    pub volumes: BTreeMap<String, Found>,
 }
 
 /// How a node reports statuses.
@@ -91,6 +94,7 @@ impl SimNode {
             is_frozen: false,
             clock_error_ms: 0,
             dialect: Dialect::Present,
+            volumes: BTreeMap::new(),
         };
         node.restart_daemon();
         node
@@ -98,6 +102,11 @@ impl SimNode {
 
     pub const fn is_connected(&self) -> bool {
         self.cut_since_ms.is_none() && !self.is_deaf
+    }
+
+    pub fn survey(&self, sources: &BTreeSet<String>) -> Survey {
+        let found = self.volumes.clone().into_iter().filter(|(name, _)| sources.contains(name));
+        Survey { found: found.collect(), ..Survey::default() }
     }
 
     /// Whether assignments reach it without delay.

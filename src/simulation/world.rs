@@ -23,6 +23,7 @@ use crate::manager::dispatcher::assignments::Assignments;
 use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
 use crate::manager::orchestrator::{EventLog, controllers, progress};
 use crate::manager::term::Ended;
+use crate::manager::volumes::Surveys;
 use crate::transport::net::requests::Step;
 
 mod sessions;
@@ -52,6 +53,7 @@ pub struct World {
     /// No leader serves before this time.
     leaderless_until_ms: u64,
     statuses: StatusInbox,
+    surveys: Surveys,
     proposals: VecDeque<(u64, u64, Bytes)>,
     outcomes: Vec<(u64, u64, Ended)>,
     follower: Applier,
@@ -81,6 +83,7 @@ impl World {
             controllers: Machine::new(Term(1), 0, 0, Vec::new()),
             leaderless_until_ms: 0,
             statuses: StatusInbox::default(),
+            surveys: Surveys::default(),
             proposals: VecDeque::new(),
             outcomes: Vec::new(),
             follower: applier(),
@@ -169,7 +172,7 @@ impl World {
             self.apply(command.clone());
         }
         self.statuses = StatusInbox::default();
-        let mut all = controllers();
+        let mut all = controllers(self.surveys.clone());
         all.push(Box::new(StatusWriter::new(self.statuses.clone())));
         let log = self.log.clone();
         all.push(Box::new(EventLog::new(Box::new(move |_, line| log.lock().unwrap().push(line)))));
@@ -376,6 +379,11 @@ impl World {
                 Outcome::Forgotten => Ended::Uncertain,
             };
             self.outcomes.push((self.now_ms + self.random.below(4), token, ended));
+        }
+        while let Some((id, request)) = self.surveys.take_request() {
+            let node = self.nodes.iter().find(|node| node.id == id && node.is_connected() && !node.is_frozen);
+            let survey = node.map(|node| node.survey(&request.sources));
+            self.surveys.reply(id, request, survey);
         }
         let now = self.clocks();
         for (_, token, ended) in self.outcomes.extract_if(.., |(at_ms, ..)| *at_ms <= self.now_ms) {

@@ -64,10 +64,10 @@ use replicated::Agenda;
 use view::{SlotKey, View};
 
 /// All controllers of a term.
-pub fn controllers() -> Vec<Box<dyn Controller>> {
+pub fn controllers(surveys: volumes::Surveys) -> Vec<Box<dyn Controller>> {
     vec![
         Box::new(Orchestrator::default()),
-        Box::new(Scheduler::default()),
+        Box::new(Scheduler::new(surveys)),
         Box::new(Allocator::default()),
         Box::new(enforcer::Enforcer::default()),
         Box::new(reaper::Reaper::default()),

@@ -239,7 +239,7 @@ impl Obstacle<'_> {
             Self::Constraint(constraint) => format!("{lacks} {constraint}"),
             Self::Platform => format!("{has} another platform"),
             Self::Volume(claim) => format!("{lacks} volume {}, which is pinned to {}", claim.name, claim.hostname),
-            Self::VolumeInUse(name) => format!("still {has} an earlier task of the slot with volume {name}"),
+            Self::VolumeInUse(name) => format!("still {has} an earlier task with volume {name}"),
             Self::OtherService(name) => format!("{is} ruled out by the constraints of {name}, which shares a volume"),
             Self::Device(path) => format!("{lacks} the device {path}"),
             Self::NoTunnel(reason) => format!("cannot encrypt traffic ({reason})"),

@@ -19,7 +19,8 @@ use crate::base::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::manager::records;
-use crate::manager::volumes::{self, Ties};
+use crate::manager::volumes::search::Search;
+use crate::manager::volumes::{self, Inquiries, Surveys, Ties};
 
 mod filter;
 mod held;
@@ -51,6 +52,7 @@ pub struct Scheduler {
     failed: BTreeSet<ObjectId>,
     /// Something was freed, or a node changed.
     retry_all: bool,
+    inquiries: Inquiries,
 }
 
 /// Tasks with one spec: their service and its version.
@@ -58,7 +60,7 @@ type Group = (Option<ObjectId>, Option<Revision>);
 
 impl Controller for Scheduler {
     fn rebuild(&mut self, state: &State) {
-        *self = Self::default();
+        *self = Self { inquiries: self.inquiries.emptied(), ..Self::default() };
         state.nodes().for_each(|node| self.loads.list(node.id, true));
         state.all_tasks().for_each(|task| self.task_changed(None, Some(task)));
         self.held = HeldRoom::of_state(state, &mut self.loads);
@@ -90,6 +92,11 @@ impl Controller for Scheduler {
             self.dirty.extend(self.tried.iter().map(|(group, _)| *group));
             self.untried.extend(std::mem::take(&mut self.tried));
         }
+        for task in self.inquiries.take_due(now_ms).into_iter().filter_map(|id| state.task(id)) {
+            let key = ((task.service_id, task.spec_version), task.id);
+            self.dirty.mark(key.0);
+            self.untried.extend(self.tried.take(&key));
+        }
         for task in std::mem::take(&mut self.failed).into_iter().filter_map(|id| state.task(id)) {
             self.loads.add_failure(task, clock.entered_ms(task));
         }
@@ -98,6 +105,7 @@ impl Controller for Scheduler {
             wall_ms: clock.wall_ms(),
             state,
             loads: &mut self.loads,
+            inquiries: &mut self.inquiries,
             claims: Vec::new(),
             volumes: BTreeSet::new(),
         };
@@ -128,11 +136,16 @@ impl Controller for Scheduler {
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        if self.retry_all && !self.tried.is_empty() { Some(0) } else { self.dirty.next_deadline() }
+        let own = if self.retry_all && !self.tried.is_empty() { Some(0) } else { self.dirty.next_deadline() };
+        own.into_iter().chain(self.inquiries.next_deadline()).min()
     }
 }
 
 impl Scheduler {
+    pub fn new(surveys: Surveys) -> Self {
+        Self { inquiries: Inquiries::new(surveys), ..Self::default() }
+    }
+
     fn task_changed(&mut self, old: Option<&Task>, new: Option<&Task>) {
         let group = |task: &Task| (task.service_id, task.spec_version);
         match (old, new) {
@@ -148,6 +161,7 @@ impl Scheduler {
             if is_due(old) && !new.is_some_and(is_due) {
                 self.untried.remove(&(group(old), old.id));
                 self.tried.remove(&(group(old), old.id));
+                self.inquiries.forget(old.id);
             }
         }
         let Some(new) = new else { return };
@@ -207,6 +221,7 @@ struct Round<'a, 'l> {
     wall_ms: u64,
     state: &'a State,
     loads: &'l mut Loads,
+    inquiries: &'l mut Inquiries,
     /// What was added to `loads` for assignments that are not committed yet.
     claims: Vec<(&'a Task, NodeId, Vec<GenericResource>)>,
     /// The volumes whose claims the batch writes.
@@ -232,7 +247,8 @@ impl<'a> Round<'a, '_> {
             }
             let outgoing = outgoing(self.state, task);
             // The names of volumes may differ from slot to slot.
-            let has_volume = task.spec.container().is_some_and(ContainerSpec::has_local_volume);
+            let has_volume = task.spec.container().is_some_and(ContainerSpec::has_local_volume)
+                || !volumes::claims(self.state, task).is_empty();
             if task.node_id.is_some() || outgoing.is_some() || preferred_node(task).is_some() || has_volume {
                 self.schedule_alone(task, outgoing, batch);
                 (shared, error) = (None, None);
@@ -255,12 +271,16 @@ impl<'a> Round<'a, '_> {
 
     /// Places a task that has its node already, prefers one, has local volumes, or replaces one which still runs.
     fn schedule_alone(&mut self, task: &'a Task, outgoing: Option<&Task>, batch: &mut Batch) {
-        let Ties { claims, unclaimed, others } = Ties::of(self.state, task);
+        let ties = Ties::of(self.state, task);
         let own = volumes::names(task);
-        let claims = Vec::from_iter(claims.into_iter().filter(|claim| own.contains(&claim.name)));
+        let claims = Vec::from_iter(ties.claims.iter().filter(|claim| own.contains(&claim.name)).cloned());
+        let Ties { unclaimed, others, .. } = &ties;
         let names = Vec::from_iter(claims.iter().map(|claim| claim.name.clone()).chain(unclaimed.iter().cloned()));
         // The change of those claims gives the task its turn.
         if names.iter().any(|name| self.volumes.contains(name)) || !others.is_empty() && !self.volumes.is_empty() {
+            return;
+        }
+        if !self.has_found_data(task, &ties, batch) {
             return;
         }
         outgoing.inspect(|old| self.loads.count_replica(old, -1));
@@ -295,6 +315,28 @@ impl<'a> Round<'a, '_> {
         let (cause, message) =
             if fits_afterwards { (Some(TaskCause::NeedsStopFirst), NEEDS_STOP_FIRST) } else { (None, WAITING) };
         self.explain(task, cause, message, &error, batch);
+    }
+
+    /// False while the nodes are being asked, and if their answers make the task wait or lead to claims.
+    fn has_found_data(&mut self, task: &Task, ties: &Ties<'_>, batch: &mut Batch) -> bool {
+        let search = Search { state: self.state, task, ties };
+        let found = match search.question() {
+            Ok(None) => return true,
+            Ok(Some(question)) => {
+                let Some(answers) = self.inquiries.answers(self.now_ms, task.id, question) else { return false };
+                search.judge(answers).inspect_err(|_| self.inquiries.repeat_later(task.id))
+            }
+            Err(why) => Err(why),
+        };
+        match found {
+            Ok(claims) if claims.is_empty() => return true,
+            Ok(claims) => {
+                claims.iter().flat_map(|it| records::put_admitted(self.state, it)).for_each(|it| batch.push(it));
+                self.volumes.extend(claims.into_iter().map(|claim| claim.name));
+            }
+            Err(why) => self.explain(task, Some(TaskCause::DataInDoubt), "waiting for its data", &why, batch),
+        }
+        false
     }
 
     fn assign(&mut self, task: &'a Task, node: NodeId, generic_resources: Vec<GenericResource>, batch: &mut Batch) {

@@ -48,7 +48,8 @@ impl Controller for Keeper {
                 places::note(state, &mut writer, &name, node, true).into_iter().for_each(|it| batch.push(it));
             }
             for name in names(task) {
-                let claim = find(state, &name).or_else(|| is_pinned.then(|| new_claim(state, &name, node)));
+                let claim = find(state, &name)
+                    .or_else(|| (is_pinned && volumes::is_name(&name)).then(|| new_claim(state, &name, node)));
                 if let Some(claim) = claim.filter(|claim| claim.node == node && !claim.exists && written.insert(name)) {
                     let claim = Claim { exists: true, ..claim };
                     records::put_admitted(state, &claim).into_iter().for_each(|it| batch.push(it));
@@ -68,5 +69,5 @@ impl Controller for Keeper {
 }
 
 fn has_volumes(task: &Task) -> bool {
-    task.spec.container().is_some_and(|it| it.has_local_volume())
+    !names(task).is_empty()
 }

@@ -4,6 +4,10 @@
 //! slots have a node (`writes`), and else with the first assignment (`scheduler`). From then on the claim binds every task
 //! that mounts the volume, whatever its labels are, until an operator releases it.
 //!
+//! No first claim is made before the nodes have said who has the volume (`search`, through `surveys`).
+//!
+//! A path that a stack mounts can have a claim too. Only a client makes it, and it only places tasks.
+//!
 //! The volumes of global services, and those on another machine such as an NFS server, have no claims.
 //!
 //! Invariants: each assignment rewrites the claims that it relies on, so that it conflicts with a concurrent release; a slot
@@ -11,19 +15,23 @@
 
 mod keeper;
 mod places;
+pub mod search;
 mod servers;
+mod surveys;
 pub mod writes;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 pub use keeper::Keeper;
 pub use places::place_for;
 pub use servers::suspected_servers;
+pub use surveys::{Inquiries, Surveys};
 
 use crate::base::template::{Context, NodeFields};
-use crate::base::types::object::{ContainerSpec, Mount, Service, ServiceMode, Task, TaskState};
-use crate::base::types::workload::volumes::{self, Claim, VolumeSummary};
+use crate::base::types::object::{ContainerSpec, Mount, MountKind, Service, ServiceMode, Task, TaskState};
+use crate::base::types::workload::volumes::{self, Claim, STACK_LABEL, VolumeSummary};
 use crate::base::types::{NodeId, Selector};
 use crate::consensus::store::State;
 use crate::manager::records::{self, Rules as _};
@@ -39,9 +47,33 @@ pub fn find(state: &State, name: &str) -> Option<Claim> {
     records::get(state, name)
 }
 
-/// The volumes of a task that can have a claim, with their templates expanded.
+/// The volumes and paths of a task that can have a claim.
 pub fn names(task: &Task) -> Vec<String> {
+    let mut names = volume_names(task);
+    names.extend(BTreeSet::from_iter(paths(task).map(|(name, _)| name)));
+    names
+}
+
+/// Those of [`names`] that are volumes, with their templates expanded.
+pub fn volume_names(task: &Task) -> Vec<String> {
     if task.is_global() { Vec::new() } else { expanded_names(task, &NodeFields::default()) }
+}
+
+/// The bind mounts of a stack's task, each with the name that its claim would have.
+fn paths(task: &Task) -> impl Iterator<Item = (String, &Mount)> {
+    let labels = &task.service_annotations.labels;
+    let mounts = task.spec.container().filter(|_| !task.is_global()).into_iter().flat_map(|it| &it.mounts);
+    let binds = mounts.filter(|it| matches!(it.kind, MountKind::Bind(_)) && !volumes::is_shared(labels, it));
+    binds.filter_map(|mount| Some((volumes::path_name(labels.get(STACK_LABEL)?, &mount.source), mount)))
+}
+
+/// Whether a task mounts this volume, or can write to this path or to one above or below it.
+fn writes_to(task: &Task, name: &str) -> bool {
+    let Some(path) = volumes::path_of(name).map(Path::new) else {
+        return volume_names(task).iter().any(|it| it == name);
+    };
+    let overlaps = |mount: &Mount| path.starts_with(&mount.source) || Path::new(&mount.source).starts_with(path);
+    paths(task).any(|(_, mount)| !mount.read_only && overlaps(mount))
 }
 
 /// The claims that bind a task.
@@ -50,16 +82,19 @@ pub fn claims(state: &State, task: &Task) -> Vec<Claim> {
     names.iter().filter_map(|name| find(state, name)).collect()
 }
 
-/// Whether the service asks for claims, or its first slot has one.
+/// Whether the service asks for claims, or its first slot has one that it writes to.
 pub fn is_bound(state: &State, service: &Service) -> bool {
     let is_pinned = volumes::is_pinned(&service.spec.annotations.labels);
-    has_volumes(service) && (is_pinned || !claims(state, &sample(service, *slots(service).start())).is_empty())
+    has_sources(service) && {
+        let task = sample(service, *slots(service).start());
+        is_pinned && !volume_names(&task).is_empty() || claims(state, &task).iter().any(|it| writes_to(&task, &it.name))
+    }
 }
 
 /// Names the task's volumes, if it has left their data on another node.
 pub fn left_behind(state: &State, task: &Task) -> Option<String> {
     let former = data_node(task).filter(|former| task.node_id.is_some_and(|node| node != *former))?;
-    let names = Vec::from_iter(names(task).into_iter().filter(|name| find(state, name).is_none()));
+    let names = Vec::from_iter(volume_names(task).into_iter().filter(|name| find(state, name).is_none()));
     let hostname = state.node(former).map_or("a removed node", |node| &node.description.hostname);
     (!names.is_empty()).then(|| format!("the data of volume {} has stayed behind on {hostname}", names.join(", ")))
 }
@@ -85,6 +120,8 @@ pub struct Ties<'a> {
     pub unclaimed: Vec<String>,
     /// The other services that its unclaimed volumes lead to, directly or through their other volumes.
     pub others: Vec<&'a Service>,
+    /// The unclaimed volumes of the task and of those services. Data in any of them decides the node.
+    pub sought: BTreeSet<String>,
 }
 
 impl<'a> Ties<'a> {
@@ -93,7 +130,7 @@ impl<'a> Ties<'a> {
         for name in names(task) {
             match find(state, &name) {
                 Some(claim) => ties.claims.push(claim),
-                None => ties.unclaimed.push(name),
+                None => ties.unclaimed.extend(volumes::path_of(&name).is_none().then_some(name)),
             }
         }
         if !ties.unclaimed.is_empty() {
@@ -120,29 +157,37 @@ impl<'a> Ties<'a> {
             for name in names {
                 match find(state, &name) {
                     Some(claim) => self.claims.push(claim),
-                    None => reached.extend(is_pinned(other).then_some(name)),
+                    None => reached.extend((is_pinned(other) && volumes::path_of(&name).is_none()).then_some(name)),
                 }
             }
         }
+        self.sought = reached;
     }
 }
 
-/// An earlier task of the slot that may still write to one of these volumes on their node. It may be of a service that was
-/// removed and created again.
+/// An earlier task that may still write to the data of one of these claims: of the same slot, or of a service that was
+/// removed or no longer mounts it. A renamed database is such a service.
 pub fn other_writer<'a>(state: &'a State, task: &Task, claims: &[Claim]) -> Option<(&'a Task, String)> {
-    claims.iter().find_map(|claim| {
-        let is_of_slot = |other: &&Task| {
-            let is_same = other.slot == task.slot && other.service_annotations.name == task.service_annotations.name;
-            is_same && other.id != task.id
+    claims.iter().filter(|claim| writes_to(task, &claim.name)).find_map(|claim| {
+        let is_earlier = |other: &&Task| {
+            let is_of_slot = other.slot == task.slot && other.service_annotations.name == task.service_annotations.name;
+            let service = other.service_id.and_then(|id| state.service(id));
+            let has_left =
+                || service.is_none_or(|it| !other.is_wanted() && !writes_to(&sample(it, other.slot), &claim.name));
+            other.id != task.id && writes_to(other, &claim.name) && (is_of_slot || has_left())
         };
-        Some((holders(state, claim).find(is_of_slot)?, claim.name.clone()))
+        Some((live_tasks(state, claim.node).find(is_earlier)?, claim.name.clone()))
     })
 }
 
 /// The tasks on a claim's node that mount its volume and have not ended.
 fn holders<'a>(state: &'a State, claim: &Claim) -> impl Iterator<Item = &'a Task> {
+    live_tasks(state, claim.node).filter(|task| names(task).contains(&claim.name))
+}
+
+fn live_tasks(state: &State, node: NodeId) -> impl Iterator<Item = &Task> {
     let is_live = |task: &&Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
-    state.tasks(Selector::Node(claim.node.into())).filter(is_live).filter(|task| names(task).contains(&claim.name))
+    state.tasks(Selector::Node(node.into())).filter(is_live)
 }
 
 /// A claim for a volume that no task has used on this node yet, as far as the swarm knows.
@@ -175,10 +220,16 @@ fn has_volumes(service: &Service) -> bool {
     !service.spec.mode.is_global() && service.spec.task.container().is_some_and(ContainerSpec::has_local_volume)
 }
 
-/// The volumes of all slots that a service should have. Without replicas it still has those that name no slot.
+/// Whether it has volumes or paths that can have claims.
+fn has_sources(service: &Service) -> bool {
+    let has_bind = |it: &ContainerSpec| it.mounts.iter().any(|mount| matches!(mount.kind, MountKind::Bind(_)));
+    has_volumes(service) || !service.spec.mode.is_global() && service.spec.task.container().is_some_and(has_bind)
+}
+
+/// The volumes and paths of all slots that a service should have. Without replicas it still has those that name no slot.
 fn all_names(service: &Service) -> BTreeSet<String> {
     let of_slot = |slot| BTreeSet::from_iter(names(&sample(service, slot)));
-    if !has_volumes(service) {
+    if !has_sources(service) {
         return BTreeSet::new();
     }
     let (first, second) = (of_slot(1), of_slot(2));
@@ -187,7 +238,7 @@ fn all_names(service: &Service) -> BTreeSet<String> {
     common.chain(numbered.flat_map(of_slot)).collect()
 }
 
-fn slots(service: &Service) -> std::ops::RangeInclusive<u64> {
+pub fn slots(service: &Service) -> std::ops::RangeInclusive<u64> {
     match service.spec.mode {
         ServiceMode::Replicated { replicas } => 1..=replicas,
         ServiceMode::ReplicatedJob { total_completions, .. } => 0..=total_completions.saturating_sub(1),
@@ -209,6 +260,7 @@ fn expanded_names(task: &Task, node: &NodeFields) -> Vec<String> {
         Context::new(task, node).expand_spec(&mut spec).ok().map(|()| spec.mounts.remove(0).source)
     };
     let mounts = task.spec.container().into_iter().flat_map(ContainerSpec::local_volumes);
+    let mounts = mounts.filter(|it| !volumes::is_disposable(&task.service_annotations.labels, it));
     let names = mounts.filter_map(|it| {
         if it.source.contains("{{") { expand(it).map(Cow::Owned) } else { Some((&*it.source).into()) }
     });

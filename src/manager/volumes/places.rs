@@ -2,7 +2,7 @@
 //!
 //! A place is stored as a [`Claim`] under a name that no volume can have. It binds nothing.
 
-use super::{find, names, new_claim};
+use super::{find, new_claim, volume_names};
 use crate::base::types::object::Task;
 use crate::base::types::workload::volumes::{self, Claim, PLACE_PREFIX};
 use crate::base::types::{NodeId, Operation};
@@ -21,9 +21,9 @@ pub fn place_for(state: &State, task: &Task) -> Option<Claim> {
 
 /// Replicas that mount one name each have a volume on their own node. The first slot's counts.
 pub(super) fn own_names(task: &Task) -> Vec<String> {
-    let mut own = names(task);
+    let mut own = volume_names(task);
     if task.slot > 1 {
-        let of_first = names(&Task { slot: 1, ..task.clone() });
+        let of_first = volume_names(&Task { slot: 1, ..task.clone() });
         own.retain(|name| !of_first.contains(name));
     }
     own

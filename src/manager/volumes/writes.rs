@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::{all_names, data_node, expanded_names, find, has_volumes, holders, names, new_claim, places, sample};
 use crate::base::template::NodeFields;
 use crate::base::types::object::{NodeState, Service, Task, TaskState};
-use crate::base::types::workload::volumes::{self, Claim, LABEL};
+use crate::base::types::record;
+use crate::base::types::workload::volumes::{self, Claim, LABEL, PLACE_PREFIX};
 use crate::base::types::{Code, Expect, Kind, NodeId, ObjectId, Operation, Status};
 use crate::consensus::store::State;
 use crate::manager::constraint::Constraint;
@@ -18,7 +19,7 @@ pub fn pin(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
     }
     check_names(service)?;
     let mut unclaimed = all_names(service);
-    unclaimed.retain(|name| find(state, name).is_none());
+    unclaimed.retain(|name| volumes::path_of(name).is_none() && find(state, name).is_none());
     if unclaimed.is_empty() {
         return Ok(Vec::new());
     }
@@ -57,6 +58,35 @@ pub fn pin(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
     }
     operations.extend(claims.values().flat_map(|claim| records::put_admitted(state, claim)));
     Ok(operations)
+}
+
+/// Makes the first claim of a volume or a path. `found` is the generation of the data that `node` has shown.
+pub fn claim(state: &State, name: &str, node: NodeId, found: Option<u64>) -> Result<Vec<Operation>, Status> {
+    record::check_protocol(state.feature_level())?;
+    let is_path = |(stack, path): (&str, &str)| {
+        volumes::is_name(stack) && path.starts_with('/') && volumes::path_name(stack, path) == name
+    };
+    if !volumes::is_name(name) && !name.split_once(':').is_some_and(is_path) {
+        return Err(Status::new(Code::InvalidArgument, format!("{name:.80?} is no name for a volume"))
+            .with_hint("name a volume, or a path that a stack mounts as STACK:/PATH"));
+    }
+    if let Some(claim) = find(state, name) {
+        let error = Status::new(Code::AlreadyExists, format!("it is pinned to {}", claim.hostname))
+            .with_hint(format!("`skep volume move {name} NODE` moves it"));
+        return if claim.node == node { Ok(records::put_admitted(state, &claim)) } else { Err(error) };
+    }
+    let runs_elsewhere = |task: &&Task| {
+        let is_live = (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
+        is_live && task.is_wanted() && task.node_id != Some(node) && names(task).iter().any(|it| it == name)
+    };
+    if let Some(task) = state.all_tasks().find(runs_elsewhere) {
+        let why = format!("task {} uses it on another node", task.full_name());
+        let hint = format!("stop it first: `skep service scale {}=0`", task.service_annotations.name);
+        return Err(Status::new(Code::FailedPrecondition, why).with_hint(hint));
+    }
+    let place = find(state, &format!("{PLACE_PREFIX}{name}")).map_or(0, |place| place.generation);
+    let generation = found.unwrap_or(0).max(place);
+    records::put(state, &Claim { exists: found == Some(generation), generation, ..new_claim(state, name, node) })
 }
 
 /// Frees a claim, or binds it to `node`, where the volume may then be new.

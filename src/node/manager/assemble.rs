@@ -39,6 +39,7 @@ use crate::manager::dispatcher::status::StatusInbox;
 use crate::manager::roles::Roles;
 use crate::manager::roles::level::{self, LevelRaiser, PeerLevels};
 use crate::manager::term::LeaderLoop;
+use crate::manager::volumes::Surveys;
 use crate::node::common::description::{describe, non_member_hello};
 use crate::node::common::error::internal;
 use crate::node::common::operations;
@@ -247,9 +248,16 @@ impl<'a> Starter<'a> {
             leader::spawn(here, store.clone(), self.raft.clone(), services, &self.metrics).map_err(internal)?;
         let leader_notices = leader.notices();
         let statuses = StatusInbox::new(self.metrics.queue("statuses"));
-        let (controllers, controllers_thread) =
-            controllers::spawn(here, store.clone(), self.raft.clone(), statuses.clone(), &self.metrics)
-                .map_err(internal)?;
+        let surveys = Surveys::default();
+        let (controllers, controllers_thread) = controllers::spawn(
+            here,
+            store.clone(),
+            self.raft.clone(),
+            statuses.clone(),
+            surveys.clone(),
+            &self.metrics,
+        )
+        .map_err(internal)?;
         let (queries, queries_thread) =
             queries::spawn(store.clone(), self.net.clone(), &self.metrics).map_err(internal)?;
         let mut workloads = Workloads::new(levels, statuses, controllers.clone(), self.context.tasks.clone());
@@ -261,6 +269,8 @@ impl<'a> Starter<'a> {
             net: self.net.clone(),
             own: self.context.own.clone(),
             rendezvous: workloads.rendezvous.clone(),
+            surveys,
+            controllers: controllers.clone(),
             inputs: self.stream_inputs.take().ok_or_else(|| internal("streams are served already"))?,
         };
         streams::spawn(parts, dir.path(), &self.metrics).map_err(internal)?;

@@ -22,6 +22,7 @@ use crate::consensus::store::Store;
 use crate::manager::controller::{Machine, Now, Proposal};
 use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
 use crate::manager::orchestrator::{self, EventLog};
+use crate::manager::volumes::Surveys;
 
 /// If the controllers find no work twice within this time, store changes do not wake the thread for this long.
 /// Otherwise every write that is unrelated to tasks would run the controllers.
@@ -35,6 +36,7 @@ pub fn spawn(
     store: Arc<Store>,
     raft: Handle,
     statuses: StatusInbox,
+    surveys: Surveys,
     metrics: &Metrics,
 ) -> io::Result<(LeaderHandle, Thread)> {
     let (handle, mailbox) = leader::mailbox(CONTROLLER_TOKENS, metrics.queue("controllers"));
@@ -43,6 +45,7 @@ pub fn spawn(
         store,
         raft,
         statuses,
+        surveys,
         mailbox,
         current: None,
         next_token: CONTROLLER_TOKENS.start,
@@ -58,6 +61,7 @@ struct Runner {
     store: Arc<Store>,
     raft: Handle,
     statuses: StatusInbox,
+    surveys: Surveys,
     mailbox: Mailbox,
     current: Option<(Term, Machine)>,
     next_token: u64,
@@ -96,7 +100,7 @@ impl Runner {
             self.backlogs.values().for_each(|gauge| gauge.set(0));
         }
         if leads {
-            let mut controllers = orchestrator::controllers();
+            let mut controllers = orchestrator::controllers(self.surveys.clone());
             controllers.push(Box::new(StatusWriter::new(self.statuses.clone())));
             controllers.push(Box::new(SchedulingObserver::new(&self.metrics)));
             controllers.push(Box::new(EventLog::to_log()));

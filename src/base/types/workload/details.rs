@@ -24,6 +24,8 @@ pub struct TaskDetails {
 pub enum TaskCause {
     /// A start-first task fits only once the task that it replaces has ended.
     NeedsStopFirst,
+    /// The scheduler cannot tell where its data is, or another container writes to it. The error says what to do.
+    DataInDoubt,
     /// It was given up before the scheduler had assigned it.
     NeverAssigned,
     /// Its start waits for its image.

@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::stream::VolumeAction;
+use super::volumes;
+
 /// The feature level from which a node answers a [`Query`], and from which paths have claims.
 pub const LEVEL: u32 = 5;
 
@@ -23,6 +26,13 @@ pub struct Query {
     pub images: BTreeSet<String>,
 }
 
+impl Query {
+    /// The request for a node that is reached at this feature level. Below [`LEVEL`] it can only measure volumes.
+    pub fn action(&self, _level: u32) -> VolumeAction {
+        VolumeAction::Measure(self.sources.iter().filter(|it| volumes::is_name(it)).cloned().collect())
+    }
+}
+
 /// The answer of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -34,6 +44,15 @@ pub struct Survey {
     pub anonymous: Vec<AnonymousVolume>,
     /// The `VOLUME` paths of each image that the node has.
     pub image_volumes: BTreeMap<String, Vec<String>>,
+}
+
+impl Survey {
+    /// Reads the answer to [`Query::action`].
+    pub fn decode(_level: u32, json: &str) -> Option<Self> {
+        let sizes: BTreeMap<String, Option<u64>> = serde_json::from_str(json).ok()?;
+        let found = sizes.into_iter().filter_map(|(name, size)| size.map(|_| (name, Found::default())));
+        Some(Self { found: found.collect(), ..Self::default() })
+    }
 }
 
 /// One node's copy of a volume or path.

@@ -110,6 +110,13 @@ pub(crate) enum WorkloadWrite {
     },
     /// Needs feature level 5.
     Record(RecordWrite),
+    /// Makes the first claim of a volume or a path. Refused if it has one on another node. Needs feature level 5.
+    ClaimVolume {
+        name: String,
+        node: String,
+        /// The node has shown this generation of the data.
+        found: Option<u64>,
+    },
 }
 
 /// What is `None` stays as it is.

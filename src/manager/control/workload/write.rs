@@ -9,7 +9,9 @@ use crate::base::types::api::Answer;
 use crate::base::types::object::{
     Annotations, Cluster, Config, Driver, JobStatus, Meta, Runtime, Secret, Service, ServiceMode, ServiceSpec,
 };
+use crate::base::types::record::Record as _;
 use crate::base::types::workload::defaults::ServiceDefaults;
+use crate::base::types::workload::volumes::Claim;
 use crate::base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
 use crate::base::types::workload::{MAX_DESIRED_TASKS, WORKLOAD_LEVEL, pushed};
 use crate::base::types::{
@@ -86,6 +88,7 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
         UpdateCluster { .. } | SetAddressPool { .. } | ChangeEncryption { .. } => cluster_id(state).unwrap_or_default(),
         CreateNetwork(_) => object_id(request.change, Kind::Network),
         WorkloadWrite::Record(write) => record::id(&write.kind, &write.key),
+        ClaimVolume { name, .. } => record::id(Claim::KIND, name),
         PutImage { name, .. } => pushed::id(name),
         RemoveService { .. } | RemoveNetwork { .. } | RemoveImages { .. } | ReleaseVolume { .. } => ObjectId(0),
         UpdateService { service, .. }
@@ -156,6 +159,10 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
             let node = node.as_deref().map(|node| resolve(state, Kind::Node, node)).transpose()?;
             volumes::writes::release(state, name, node.map(|node| node.object.id().into()))
                 .map_err(Reject::Precondition)
+        }
+        WorkloadWrite::ClaimVolume { name, node, found } => {
+            let node = resolve(state, Kind::Node, node)?.object.id().into();
+            volumes::writes::claim(state, name, node, *found).map_err(Reject::Precondition)
         }
         WorkloadWrite::SetAddressPool { pools, mask_length, if_version } => {
             update_cluster(state, *if_version, |cluster| set_default_pool(cluster, pools, *mask_length))

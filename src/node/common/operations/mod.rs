@@ -175,6 +175,7 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::RemoveNetwork { network } => object("removes", Kind::Network, network),
         WorkloadWrite::PutImage { name, .. } => named(Deploy, "stores", "image", name),
         WorkloadWrite::RemoveImages { images } => named(Deploy, "removes", "images", images.join(" ")),
+        WorkloadWrite::ClaimVolume { name, .. } => named(Deploy, "claims", "volume", name),
         WorkloadWrite::ReleaseVolume { name, .. } => object("releases", Kind::Volume, name),
         WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) => {
             let verb = match edit {

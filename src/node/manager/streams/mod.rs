@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `rendezvous` | the threads that wait for a node's answer |
 //! | `tasks` | finds the way to a node, and gathers usage |
+//! | `surveys` | asks nodes for the scheduler which volumes they have |
 //! | `images` | receives, replicates and serves blobs |
 //! | `upkeep` | the thread `blobs`: catches up, and deletes |
 //! | `scrapes` | adds the tasks' usage to `/metrics` |
@@ -17,6 +18,7 @@
 mod images;
 mod rendezvous;
 mod scrapes;
+mod surveys;
 mod tasks;
 mod upkeep;
 
@@ -29,6 +31,7 @@ use std::time::Duration;
 
 pub use self::rendezvous::{Ask, Asked, Rendezvous};
 use super::event_sink::Completion;
+use super::leader::LeaderHandle;
 use crate::base::sys::limits::{allow_open_files, is_kept_back};
 use crate::base::sys::metrics::{Gauge, Metrics};
 use crate::base::sys::mutex::lock;
@@ -41,6 +44,7 @@ use crate::base::types::workload::wire::Assignment;
 use crate::base::types::{Code, NodeId, Role, Standing, Status};
 use crate::consensus::store::Store;
 use crate::manager::images::blobs::Blobs;
+use crate::manager::volumes::Surveys;
 use crate::node::common::description::non_member_hello;
 use crate::node::common::operations;
 use crate::transport::access::audit::{self, Action};
@@ -76,6 +80,8 @@ pub struct Parts {
     pub net: NetHandle<Completion>,
     pub own: SharedIdentity,
     pub rendezvous: Rendezvous,
+    pub surveys: Surveys,
+    pub controllers: LeaderHandle,
     pub inputs: Inputs,
 }
 
@@ -106,7 +112,8 @@ const DAEMON: Principal = Principal::local(LocalCaller::Daemon);
 
 /// The threads end after `net` has.
 pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()> {
-    let Parts { store, net, own, rendezvous, inputs: Inputs { credentials, handovers, scrapes } } = parts;
+    let Parts { store, net, own, rendezvous, surveys, controllers, inputs: Inputs { credentials, handovers, scrapes } } =
+        parts;
     let (upkeep, orders) = bounded(4, Gauge::default());
     let server = Arc::new_cyclic(|this| Server {
         this: this.clone(),
@@ -125,6 +132,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         open: metrics.gauge("skep_manager_streams"),
         is_stopped: Arc::default(),
     });
+    surveys::serve(&server, &surveys, move || controllers.wake());
     let (for_upkeep, missing) = (server.clone(), metrics.gauge("skep_image_blobs_missing"));
     thread::spawn_background("blobs", move || for_upkeep.keep_blobs(&orders, &missing))?;
     scrapes.map(|scrapes| scrapes::spawn(server.clone(), scrapes)).transpose()?;

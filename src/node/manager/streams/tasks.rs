@@ -31,7 +31,7 @@ impl Server {
             if let Some(why) = self.obstacle(node) {
                 return Err(Status::new(Code::FailedPrecondition, format!("{node_name}: {why}")));
             }
-            match self.open(stream, node, request, &by).map_err(|it| naming(&node_name, it))? {
+            match self.open(Some(stream), node, request, &by).map_err(|it| naming(&node_name, it))? {
                 Some((server, first)) => {
                     entry.end_with(if matches!(first, Message::NotStarted(_)) { "not started" } else { "ok" });
                     stream.send(&first)?;
@@ -55,9 +55,9 @@ impl Server {
 
     /// Sends the request to the node, directly or through the manager that it has its assignments from. Returns the stream,
     /// with its first answer. Only one of them is asked at a time, so an exec never runs twice.
-    fn open(
+    pub(super) fn open(
         &self,
-        client: &Stream,
+        client: Option<&Stream>,
         node: NodeId,
         request: &Request,
         by: &Admitted,
@@ -69,7 +69,9 @@ impl Server {
         if is_here && let Received::Item(stream) = ticket.answers.recv_until(monotonic() + DIAL_BACK_TIMEOUT) {
             stream.begin_requesting();
             let closing = stream.clone();
-            client.on_close(move || closing.close());
+            if let Some(client) = client {
+                client.on_close(move || closing.close());
+            }
             stream.send(&opening(node))?;
             return stream.receive().map(|first| Some((stream, first)));
         }

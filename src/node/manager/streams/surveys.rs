@@ -1,0 +1,48 @@
+//! The threads `survey`, which ask nodes for the scheduler which volumes they have. They run only while it has questions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Admitted, DAEMON, Requester, Server};
+use crate::base::sys::thread;
+use crate::base::types::workload::stream::{Message, Request};
+use crate::base::types::workload::survey::{Query, Survey};
+use crate::base::types::{Code, NodeId, Status};
+use crate::manager::volumes::Surveys;
+use crate::transport::stream::unexpected;
+
+/// `wake` tells the scheduler of a reply.
+pub(super) fn serve(server: &Arc<Server>, surveys: &Surveys, wake: impl Fn() + Clone + Send + Sync + 'static) {
+    let server = Arc::downgrade(server);
+    surveys.serve_with(move |surveys| {
+        let (Some(server), wake) = (server.upgrade(), wake.clone()) else { return false };
+        let run = move || {
+            while let Some((node, request)) = surveys.take_request() {
+                let survey = server.survey(node, &request.sources);
+                let survey = survey.inspect_err(|status| debug!("node {node} does not tell its volumes: {status}"));
+                surveys.reply(node, request, survey.ok());
+                wake();
+            }
+        };
+        thread::spawn("survey", run).is_ok()
+    });
+}
+
+impl Server {
+    fn survey(&self, node: NodeId, sources: &BTreeSet<String>) -> Result<Survey, Status> {
+        let (query, level) = (Query { sources: sources.clone(), ..Query::default() }, self.level_towards(node));
+        let request = Request::Volumes { node, action: query.action(level) };
+        let by = Admitted { requester: Requester::Local, principal: DAEMON, action: None };
+        match self.open(None, node, &request, &by)? {
+            Some((_, Message::Json(text))) => Survey::decode(level, &text).ok_or_else(unexpected),
+            Some(_) => Err(unexpected()),
+            None => Err(Status::new(Code::Unavailable, "it is not connected to a manager")),
+        }
+    }
+
+    /// Another manager may have to pass the request on.
+    fn level_towards(&self, node: NodeId) -> u32 {
+        let of_node = self.store.view(|state| state.node(node)?.description.feature_level());
+        of_node.unwrap_or(0).min(self.store.view(|state| state.feature_level()))
+    }
+}
