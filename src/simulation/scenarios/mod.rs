@@ -13,6 +13,7 @@ mod control;
 mod docker_socket;
 mod encryption;
 mod events;
+mod existing_data;
 mod failed_updates;
 mod jobs;
 mod networks;
