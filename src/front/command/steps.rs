@@ -79,7 +79,7 @@ pub fn inspect(context: &mut CommandContext, kind: Kind, names: &[String]) -> En
     several::show(context, names, |context, name| document(context, kind, name))
 }
 
-fn document(context: &mut CommandContext, kind: Kind, object: &str) -> Result<Value, Failure> {
+pub fn document(context: &mut CommandContext, kind: Kind, object: &str) -> Result<Value, Failure> {
     let answer = context
         .query(QueryKind::Inspect(kind, object.to_owned()))
         .map_err(|failure| failure.while_attempting(|| format!("cannot show {kind} {}", clean(object))))?;

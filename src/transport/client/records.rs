@@ -11,8 +11,9 @@ use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::types::api::Call;
 use crate::base::types::object::Sensitive;
 use crate::base::types::record::{self, Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, Versioned};
+use crate::base::types::workload::defaults::ServiceDefaults;
 use crate::base::types::workload::wire::{NodeReport, Page, WorkloadAnswer, WorkloadRead, WorkloadWrite};
-use crate::base::types::{ChangeId, Expect, Revision};
+use crate::base::types::{ChangeId, Code, Expect, Revision};
 
 impl Client {
     pub(crate) fn record<R: Record>(
@@ -22,6 +23,14 @@ impl Client {
         timeout: Duration,
     ) -> Result<Option<Versioned<R>>, ClientError> {
         Ok(self.read_records(Keys::One(key.to_owned()), stale, timeout)?.items.pop())
+    }
+
+    /// What the swarm adds to new services. A manager that is too old for records adds nothing.
+    pub(crate) fn service_defaults(&mut self, stale: bool, timeout: Duration) -> Result<ServiceDefaults, ClientError> {
+        match self.record::<ServiceDefaults>(ServiceDefaults::KEY, stale, timeout) {
+            Err(error) if error.status().code == Code::Unimplemented => Ok(ServiceDefaults::default()),
+            found => Ok(found?.map(|record| record.value).unwrap_or_default()),
+        }
     }
 
     /// The records whose keys begin with `prefix`, in order of key.

@@ -1,6 +1,6 @@
 //! Every label that a user sets on a service, in the order of the help. Durations are in milliseconds, and sizes in bytes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -302,6 +302,20 @@ table! {
         page: Some("stacks.md#stopping-and-starting"),
     };
 
+    DEPENDS_ON: BTreeMap<String, bool> = Label {
+        key: "skep.depends-on",
+        reader: Reader::new(dependencies, BTreeMap::new),
+        level: 5,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "SERVICE[:ready],...",
+        example: "shop_db:ready",
+        default: "no order",
+        help: "`stack start` waits for these services first, and `stack stop` stops them later.",
+        set_by: Some("`depends_on` with `--compose`"),
+        page: Some("stacks.md#stopping-and-starting"),
+    };
+
     PINNED_BY_SWARM: bool = Label {
         key: "skep.volumes.by-swarm",
         reader: Reader::new(boolean, || false),
@@ -346,6 +360,16 @@ fn mount_list(text: &str, takes_names: bool) -> Result<BTreeSet<String>, String>
         false => Err(format!("{item:.80?} is not an absolute path; name the mount by its path in the container")),
     };
     text.split(',').map(str::trim).map(item).collect()
+}
+
+/// For each service, whether it must be healthy or have completed, and not only have started.
+fn dependencies(text: &str) -> Result<BTreeMap<String, bool>, String> {
+    let dependency = |item: &str| {
+        let (name, is_ready) = item.strip_suffix(":ready").map_or((item, false), |name| (name, true));
+        let is_name = !name.is_empty() && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+        is_name.then(|| (name.to_owned(), is_ready)).ok_or_else(|| format!("{name:.80?} is not the name of a service"))
+    };
+    text.split(',').map(str::trim).map(dependency).collect()
 }
 
 fn deadline_ms(text: &str) -> Result<u64, String> {

@@ -6,16 +6,19 @@ use clap::Subcommand;
 
 use super::encryption::{self, EncryptionArgs};
 use super::unlock;
+use crate::base::types::ObjectId;
 use crate::base::types::api::{Autolock, Write};
 use crate::base::types::object::Kind;
+use crate::base::types::workload::defaults::ServiceDefaults;
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::front::command::args::{VersionArg, WriteArgs, boolean};
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::output::{tell, tell_first};
-use crate::front::command::parse;
-use crate::front::command::steps::{inspect, milliseconds, show_written, write_and_show};
+use crate::front::command::steps::{document, milliseconds, show_written, write_and_show};
+use crate::front::command::{parse, several};
 use crate::front::syntax::values;
+use crate::transport::client::Written;
 
 #[derive(Clone, Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process parses one command")]
@@ -65,6 +68,9 @@ pub enum ClusterCommand {
         /// The prefix length of the subnets of new networks, such as 24
         #[arg(long, value_name = "N", group = "settings")]
         default_addr_pool_mask_length: Option<u32>,
+        /// Pin the volumes of all new services, as the label skep.volumes=pin does; `--pin-volumes=false` turns this off
+        #[arg(long, value_name = "BOOL", value_parser = boolean(), ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", group = "settings", conflicts_with_all = ["if_version", "change_id"])]
+        pin_volumes: Option<bool>,
         #[command(flatten)]
         encryption: EncryptionArgs,
         #[command(flatten)]
@@ -79,7 +85,12 @@ pub fn cluster(context: &mut CommandContext, command: &ClusterCommand) -> Ended 
     match command {
         ClusterCommand::Inspect => {
             let id = context.client.hello().cluster_id.to_string();
-            inspect(context, Kind::Cluster, &[id])
+            several::show(context, &[id], |context, id| {
+                let mut document = document(context, Kind::Cluster, id)?;
+                let defaults = context.client.service_defaults(context.stale, context.timeout)?;
+                document["spec"]["pin_volumes"] = defaults.pin_volumes.into();
+                Ok(document)
+            })
         }
         ClusterCommand::Update {
             snapshot_bytes,
@@ -92,6 +103,7 @@ pub fn cluster(context: &mut CommandContext, command: &ClusterCommand) -> Ended 
             task_history_limit,
             default_addr_pool,
             default_addr_pool_mask_length,
+            pin_volumes,
             encryption,
             version,
             write,
@@ -119,6 +131,11 @@ pub fn cluster(context: &mut CommandContext, command: &ClusterCommand) -> Ended 
                     failure.while_attempting(|| "cannot change the encryption of traffic".to_owned())
                 })?;
                 if_version = if_version.and(Some(written.revision));
+                last = Some(written);
+            }
+            if let Some(pin_volumes) = *pin_volumes {
+                let mut written = set_pin_volumes(context, pin_volumes).map_err(|it| it.while_attempting(attempted))?;
+                written.id = ObjectId(context.client.hello().cluster_id.0);
                 last = Some(written);
             }
             if has_pool {
@@ -178,6 +195,10 @@ pub fn cluster(context: &mut CommandContext, command: &ClusterCommand) -> Ended 
             DONE
         }
     }
+}
+
+fn set_pin_volumes(context: &mut CommandContext, pin_volumes: bool) -> Result<Written, Failure> {
+    Ok(context.client.put_record(&ServiceDefaults { pin_volumes }, None, context.timeout)?)
 }
 
 /// Managers that lock already keep their key.

@@ -32,7 +32,7 @@ pub fn create(
     warnings.iter().chain(&unresolved).for_each(|warning| warn(context.out.json, warning));
     let applied = networks::apply(&mut spec, &[], &args.flags.additions.network, |name| network_id(context, name));
     applied.map_err(cannot("create service", &name))?.iter().for_each(|warning| warn(context.out.json, warning));
-    if pinned::is_loose(&spec) {
+    if pinned::is_loose(&spec) && !pinned::is_pinned_by_swarm(context, &spec) {
         warn(context.out.json, &pinned::advice(&[&name], "add `--label skep.volumes=pin`"));
     }
     warn_of_closed_ports(context, &spec.endpoint);

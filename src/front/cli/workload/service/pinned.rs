@@ -14,6 +14,13 @@ pub fn is_loose(spec: &ServiceSpec) -> bool {
     has_volume && !volumes::is_pinned(&spec.annotations.labels) && !constraints.any(names_a_node)
 }
 
+/// Whether the leader pins a new service with this spec. It only decides about advice, so a failed read counts as no.
+pub fn is_pinned_by_swarm(context: &mut CommandContext, spec: &ServiceSpec) -> bool {
+    let mut spec = spec.clone();
+    context.client.service_defaults(true, context.timeout).unwrap_or_default().apply(None, &mut spec);
+    volumes::is_pinned(&spec.annotations.labels)
+}
+
 /// `how` is the way to add the label.
 pub fn advice(services: &[&str], how: &str) -> String {
     format!(

@@ -10,6 +10,7 @@ use super::failures::{self, FailureWatch};
 use super::progress::Progress;
 use super::{WaitArgs, cannot, logs, rows};
 use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::labels::STOPPED;
 use crate::base::types::object::{Service, TaskState, UpdateState};
 use crate::base::types::workload::{Convergence, ServiceSummary, TaskFilter, TaskSummary};
 use crate::base::types::{Code, ObjectId, Revision};
@@ -374,6 +375,9 @@ fn was_updated(service: &Service, version: Revision) -> bool {
 fn counts(summary: &ServiceSummary, goal: &Goal) -> String {
     let ServiceSummary { running, desired, completed, up_to_date, .. } = summary;
     match goal {
+        _ if STOPPED.of(&summary.service.spec.annotations.labels) => {
+            if summary.tasks == Convergence::Converged { "stopped" } else { "stopping" }.to_owned()
+        }
         _ if summary.service.awaits_first_run() => "waits for the first time of its schedule".to_owned(),
         _ if summary.service.spec.mode.is_job() => {
             format!("{completed} of {desired} tasks completed, {running} running")

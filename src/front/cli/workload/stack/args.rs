@@ -26,25 +26,31 @@ pub enum StackCommand {
     Ls(FormatArg),
     /// List the services of a stack
     Services {
-        /// The name of the stack
-        stack: String,
+        #[command(flatten)]
+        stack: NameArg,
         #[command(flatten)]
         list: LsArgs,
     },
     /// List the tasks of a stack
     Ps {
-        /// The name of the stack
-        stack: String,
+        #[command(flatten)]
+        stack: NameArg,
         #[command(flatten)]
         list: TaskListArgs,
     },
     /// Print the output of a stack's tasks, in time order
     Logs {
-        /// The name of the stack
-        stack: String,
+        #[command(flatten)]
+        stack: NameArg,
         #[command(flatten)]
         options: LogArgs,
     },
+    /// Stop the tasks and schedules of a stack, and wait until the tasks have ended; the stack stays defined
+    Stop(SwitchArgs),
+    /// Start a stopped stack, and wait until its services have converged
+    Start(SwitchArgs),
+    /// Stop a stack, and start it again
+    Restart(SwitchArgs),
     /// Remove the services, secrets, configs and networks of stacks; their tasks stop afterwards
     #[command(aliases = ["remove", "down"])]
     Rm {
@@ -55,6 +61,23 @@ pub enum StackCommand {
         #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         detach: Option<bool>,
     },
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct NameArg {
+    /// The name of the stack [default: that of the Compose project in this directory]
+    pub stack: Option<String>,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct SwitchArgs {
+    #[command(flatten)]
+    pub name: NameArg,
+    /// Return at once, except that a restart waits for its stop; else the command waits, for 15m unless --timeout is given
+    #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub detach: Option<bool>,
+    #[command(flatten)]
+    pub wait: WaitArgs,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -82,7 +105,7 @@ pub struct DeployArgs {
     pub resolve_image: Option<String>,
 }
 
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub struct FileArgs {
     /// A Compose file, or - for standard input; a later one overrides an earlier one
     #[arg(short, long, value_name = "FILE", required_unless_present = "compose", value_delimiter = ',')]

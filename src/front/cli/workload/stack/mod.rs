@@ -3,6 +3,7 @@
 mod args;
 mod change;
 mod files;
+mod switch;
 
 use std::collections::BTreeMap;
 
@@ -21,6 +22,7 @@ use crate::front::command::parse::FilterTerm;
 use crate::front::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
 
 pub use args::StackCommand;
+use switch::Switch;
 
 pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result<Exit, CommandError> {
     match command {
@@ -31,6 +33,7 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
         StackCommand::Config { files, quiet } => config(&mut out, files, *quiet)?,
         StackCommand::Ls(format) => list(&mut CommandContext::open(common, out)?, format)?,
         StackCommand::Services { stack, list } => {
+            let stack = &name(stack)?;
             let context = &mut CommandContext::open(common, out)?;
             require(context, stack)?;
             let mut list = list.clone();
@@ -38,6 +41,7 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
             read::services(context, &list)?;
         }
         StackCommand::Ps { stack, list } => {
+            let stack = &name(stack)?;
             let context = &mut CommandContext::open(common, out)?;
             // The tasks of a removed stack are listed until they have stopped.
             let tasks = context.client.tasks_as(&tasks_of(stack), context.stale, context.timeout, drop);
@@ -47,15 +51,37 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
             read::tasks(context, tasks_of(stack), list)?;
         }
         StackCommand::Logs { stack, options } => {
+            let stack = &name(stack)?;
             let context = &mut CommandContext::open(common, out)?;
             require(context, stack)?;
             logs::print(context, tasks_of(stack), options).map_err(cannot("read the logs of stack", stack))?;
         }
+        StackCommand::Stop(args) => switch(common, out, Switch::Stop, args)?,
+        StackCommand::Start(args) => switch(common, out, Switch::Start, args)?,
+        StackCommand::Restart(args) => switch(common, out, Switch::Restart, args)?,
         StackCommand::Rm { stacks, detach } => {
             change::remove(&mut CommandContext::open(common, out)?, stacks, *detach == Some(false))?;
         }
     }
     Ok(Exit::Done)
+}
+
+fn switch(common: &Common, out: Output, switch: Switch, args: &args::SwitchArgs) -> Result<(), CommandError> {
+    let stack = name(&args.name)?;
+    switch::run(&mut CommandContext::open(common, out)?, &stack, switch, args)
+}
+
+/// The argument, or else the name that `stack deploy --compose` gives the project in this directory.
+fn name(arg: &args::NameArg) -> Result<String, Failure> {
+    let of_project = || {
+        let args = args::FileArgs { compose: true, ..Default::default() };
+        let project = files::load(&args, None, &mut Warnings::default())?;
+        Ok::<_, Failure>(project.name()?.ok_or_else(|| Failure::usage("the project has no name"))?.to_owned())
+    };
+    arg.stack.clone().map_or_else(of_project, Ok).map_err(|failure| {
+        Failure::usage(format!("the command names no stack: {}", failure.message))
+            .with_hint("give the stack's name; `skep stack ls` lists the stacks")
+    })
 }
 
 fn config(out: &mut Output, args: &args::FileArgs, quiet: bool) -> Result<(), Failure> {
@@ -96,12 +122,14 @@ fn list(context: &mut CommandContext, format: &FormatArg) -> Result<(), Failure>
     context.out.flush().map(drop)
 }
 
-fn require(context: &mut CommandContext, stack: &str) -> Result<(), Failure> {
-    if services_of(context, Some(stack))?.is_empty() {
+/// The services of a stack that must exist.
+fn require(context: &mut CommandContext, stack: &str) -> Result<Vec<ServiceSummary>, Failure> {
+    let services = services_of(context, Some(stack))?;
+    if services.is_empty() {
         let failure = Failure::refused(Code::NotFound, format!("no stack is named {stack}"));
         return Err(failure.with_hint("`skep stack ls` lists the stacks"));
     }
-    Ok(())
+    Ok(services)
 }
 
 fn services_of(context: &mut CommandContext, stack: Option<&str>) -> Result<Vec<ServiceSummary>, Failure> {

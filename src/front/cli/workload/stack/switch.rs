@@ -1,0 +1,179 @@
+//! `skep stack stop`, `start` and `restart`. They set and remove the label `skep.stopped`, in the order of `skep.depends-on`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::args::SwitchArgs;
+use super::{require, tasks_of};
+use crate::base::types::labels::{DEPENDS_ON, SCHEDULE, STOPPED};
+use crate::base::types::object::{Service, UpdateState};
+use crate::base::types::{Code, Revision};
+use crate::front::cli::workload::service::wait::{Goal, Target, Waiter};
+use crate::front::cli::workload::service::{CommandError, cannot};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::warn;
+use crate::transport::client::ClientError;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Switch {
+    Stop,
+    Start,
+    Restart,
+}
+
+pub fn run(context: &mut CommandContext, stack: &str, switch: Switch, args: &SwitchArgs) -> Result<(), CommandError> {
+    args.wait.check(args.detach)?;
+    let summaries = require(context, stack)?;
+    let paused = summaries.iter().filter(|it| is_paused(&it.service));
+    let paused = paused.map(|it| it.service.spec.annotations.name.clone()).collect();
+    let groups = in_order(summaries.into_iter().map(|summary| summary.service).collect());
+    let mut run = Run { waiter: Waiter::new(context, args.wait), context, paused, rows: Vec::new() };
+    let waits = args.detach != Some(true);
+    let result = match switch {
+        Switch::Stop => run.stop(stack, &groups, waits),
+        Switch::Start => run.start(&groups, waits),
+        // A start that followed at once could keep the swarm from ever seeing the stop.
+        Switch::Restart => run.stop(stack, &groups, true).and_then(|()| run.start(&groups, waits)),
+    };
+    if run.context.out.json {
+        run.context.out.document(&Value::Array(run.rows))?;
+    }
+    run.context.out.flush()?;
+    result
+}
+
+struct Run<'a> {
+    context: &'a mut CommandContext,
+    waiter: Waiter,
+    /// The services whose update is paused. A wait for their start alone would report that as a failure.
+    paused: BTreeSet<String>,
+    rows: Vec<Value>,
+}
+
+impl Run<'_> {
+    fn stop(&mut self, stack: &str, groups: &[Vec<Service>], waits: bool) -> Result<(), CommandError> {
+        for group in groups.iter().rev() {
+            group.iter().try_for_each(|service| self.write(service, true).map(drop))?;
+            if waits {
+                let targets = Vec::from_iter(group.iter().map(|service| target(service, Goal::Tasks, None)));
+                self.waiter.wait(self.context, &targets)?;
+            }
+        }
+        if waits {
+            let tasks =
+                self.context.client.tasks(&tasks_of(stack), false, self.context.timeout).map_err(Failure::from)?;
+            for left in tasks.iter().filter(|it| !it.task.status.state.is_terminal() && !it.node_name.is_empty()) {
+                let (task, node) = (&left.name, &left.node_name);
+                warn(self.context.out.json, &format!("task {task} may still run; it stops when {node} is reached"));
+            }
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, groups: &[Vec<Service>], waits: bool) -> Result<(), CommandError> {
+        let mut started = BTreeMap::<&str, (&Service, Option<Revision>)>::new();
+        // The services that were waited for, and whether until they were ready.
+        let mut reached = BTreeMap::<String, bool>::new();
+        for service in groups.iter().flatten() {
+            let name = &service.spec.annotations.name;
+            for (other, is_ready) in DEPENDS_ON.of(&service.spec.annotations.labels) {
+                let is_due = waits && reached.get(&other) < Some(&is_ready);
+                let Some((dependency, written)) = started.get(other.as_str()).filter(|_| is_due) else { continue };
+                let goal = if is_ready || self.paused.contains(&other) { Goal::Tasks } else { Goal::Started };
+                let waited = self.waiter.wait(self.context, &[target(dependency, goal, *written)]);
+                waited.inspect_err(|_| {
+                    warn(self.context.out.json, &format!("{name} is not started, because it depends on {other}"));
+                })?;
+                reached.insert(other, is_ready);
+            }
+            started.insert(name, (service, self.write(service, false)?));
+        }
+        started.retain(|name, (service, _)| {
+            reached.get(*name) != Some(&true) && SCHEDULE.of(&service.spec.annotations.labels).is_none()
+        });
+        let targets = Vec::from_iter(started.values().map(|(service, written)| target(service, Goal::Tasks, *written)));
+        if waits { self.waiter.wait(self.context, &targets).map(drop) } else { Ok(()) }
+    }
+
+    /// Returns the revision of the write, if one was needed.
+    fn write(&mut self, service: &Service, is_stopped: bool) -> Result<Option<Revision>, Failure> {
+        let (name, verb) = (&service.spec.annotations.name, if is_stopped { "stop" } else { "start" });
+        let attempted = if is_stopped { "stop service" } else { "start service" };
+        let written = set_label(self.context, &service.id.to_string(), is_stopped).map_err(cannot(attempted, name))?;
+        let action = if written.is_some() { verb } else { "keep" };
+        if self.context.out.json {
+            self.rows.push(json!({ "action": action, "kind": "service", "name": name, "id": service.id }));
+        } else {
+            self.context.out.line(&clean(&format!("{action:6} service {name}")))?;
+            self.context.out.flush()?;
+        }
+        Ok(written)
+    }
+}
+
+/// Changes nothing else, also if somebody writes the service meanwhile.
+fn set_label(context: &mut CommandContext, id: &str, is_stopped: bool) -> Result<Option<Revision>, ClientError> {
+    let mut attempts = 1..ATTEMPTS;
+    loop {
+        let Service { mut spec, meta, .. } = context.client.service(id, false, context.timeout)?.service;
+        let labels = &mut spec.annotations.labels;
+        if STOPPED.of(labels) == is_stopped {
+            return Ok(None);
+        }
+        labels.remove(STOPPED.key);
+        labels.extend(is_stopped.then(|| (STOPPED.key.to_owned(), true.to_string())));
+        match context.client.update_service(id, spec, Some(meta.version), context.timeout) {
+            Err(error) if error.status().code == Code::Aborted && attempts.next().is_some() => {}
+            result => return result.map(|written| Some(written.revision)),
+        }
+    }
+}
+
+fn is_paused(service: &Service) -> bool {
+    service
+        .update_status
+        .as_ref()
+        .is_some_and(|it| matches!(it.state, UpdateState::Paused | UpdateState::RollbackPaused))
+}
+
+fn target(service: &Service, goal: Goal, written: Option<Revision>) -> Target {
+    Target { service: service.id.to_string(), goal, written }
+}
+
+/// Groups of services that depend only on earlier groups. Labels that were set by hand may form a circle, which comes last.
+fn in_order(mut rest: Vec<Service>) -> Vec<Vec<Service>> {
+    rest.sort_by(|a, b| a.spec.annotations.name.cmp(&b.spec.annotations.name));
+    let mut groups = Vec::new();
+    while !rest.is_empty() {
+        let waiting = BTreeSet::from_iter(rest.iter().map(|it| it.spec.annotations.name.clone()));
+        let is_free =
+            |it: &mut Service| DEPENDS_ON.of(&it.spec.annotations.labels).keys().all(|it| !waiting.contains(it));
+        let free = Vec::from_iter(rest.extract_if(.., is_free));
+        groups.push(if free.is_empty() { std::mem::take(&mut rest) } else { free });
+    }
+    groups
+}
+
+const ATTEMPTS: u32 = 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn services_follow_those_that_they_depend_on() {
+        let service = |(name, dependencies): (&str, &str)| {
+            let mut service = Service::default();
+            service.spec.annotations.name = name.to_owned();
+            service.spec.annotations.labels.insert(DEPENDS_ON.key.to_owned(), dependencies.to_owned());
+            service
+        };
+        let all = [("app", "db,job:ready"), ("job", "db:ready"), ("db", "removed"), ("x", "y"), ("y", "x"), ("z", "")];
+        let names = |group: &Vec<Service>| Vec::from_iter(group.iter().map(|it| &*it.spec.annotations.name)).join(" ");
+        let groups = in_order(all.map(service).into());
+        assert_eq!(Vec::from_iter(groups.iter().map(names)), ["db z", "job", "app", "x y"]);
+    }
+}
