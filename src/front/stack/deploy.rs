@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::existing::{self, Surroundings};
 use super::node::Warnings;
 use super::plan::{DeployPlan, Existing, Operation, Step, StoredData};
 use super::{DataSpec, NAMESPACE_LABEL, Stack};
 use crate::base::types::api::{Filter, Write};
 use crate::base::types::object::{ConfigSpec, SecretSpec};
 use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::workload::{Convergence, ServiceSummary};
 use crate::base::types::{Code, Kind, Object, ObjectId};
 use crate::transport::client::{Client, ClientError, Written};
 
@@ -24,25 +24,27 @@ impl Swarm<'_> {
     /// The steps that deploy `stack`. With `prune`, they remove its services that the files no longer have.
     pub fn plan_deploy(
         &mut self,
-        stack: &Stack,
+        stack: &mut Stack,
         prune: bool,
         warnings: &mut Warnings,
     ) -> Result<DeployPlan, ClientError> {
         let all = Filter::default();
         let services = self.client.services(&all, false, self.timeout)?;
-        let is_failed = |it: &&ServiceSummary| matches!(it.tasks, Convergence::Failed { .. });
         let volumes = match stack.services.iter().any(|service| service.needs_one_machine) {
             true => self.client.volumes(false, self.timeout)?,
             false => Vec::new(),
         };
         let existing = Existing {
-            failed: services.iter().filter(is_failed).map(|summary| summary.service.id).collect(),
+            failed: services.iter().filter(|it| existing::runs_again(it)).map(|summary| summary.service.id).collect(),
             claims: volumes.into_iter().map(|volume| volume.claim).collect(),
             here: self.client.hello().node_id,
             services: services.into_iter().map(|summary| summary.service).collect(),
             networks: self.client.networks(&all, false, self.timeout)?,
             data: self.stored_data(stack)?,
         };
+        let surroundings = Surroundings::read(self.client, self.timeout)?;
+        existing::adapt(stack, &existing.services, &existing.networks, &surroundings, warnings)
+            .map_err(ClientError::Refused)?;
         DeployPlan::new(stack, &existing, prune, warnings).map_err(ClientError::Refused)
     }
 

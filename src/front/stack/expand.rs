@@ -415,7 +415,9 @@ fn port_list(node: &Node, dialect: Dialect) -> Result<Node, Status> {
         if expanded.len() + ports.count() > MAX_PORTS {
             return Err(item.error(format!("a service publishes at most {MAX_PORTS} ports")));
         }
-        expanded.extend(ports.iter().map(|port| long_port(item, &port, address)));
+        // In Compose's dialect, the mode of a port that names none depends on its service.
+        let has_mode = dialect == Dialect::Stack || rest.to_ascii_lowercase().contains("mode=");
+        expanded.extend(ports.iter().map(|port| long_port(item, &port, address, has_mode)));
     }
     Ok(node.with(Value::List(expanded)))
 }
@@ -430,15 +432,14 @@ fn refuse_split_short_form(item: &Node, example: &str, is_short: impl Fn(&str) -
     }
 }
 
-fn long_port(at: &Node, port: &PortConfig, address: Option<&str>) -> Node {
+fn long_port(at: &Node, port: &PortConfig, address: Option<&str>, has_mode: bool) -> Node {
     let word = |value: serde_json::Value| at.with_text(value.as_str().unwrap_or_default());
     let published = (port.published_port != 0).then(|| ("published", at.with_plain(port.published_port)));
-    let keys = [
-        ("target", at.with_plain(port.target_port)),
-        ("protocol", word(json!(port.protocol))),
-        ("mode", word(json!(port.publish_mode))),
-    ];
-    at.with_map(keys.into_iter().chain(published).chain(address.map(|address| ("host_ip", at.with_text(address)))))
+    let keys = [("target", at.with_plain(port.target_port)), ("protocol", word(json!(port.protocol)))];
+    let mode = has_mode.then(|| ("mode", word(json!(port.publish_mode))));
+    at.with_map(
+        keys.into_iter().chain(mode).chain(published).chain(address.map(|address| ("host_ip", at.with_text(address)))),
+    )
 }
 
 /// `[SOURCE:]TARGET[:OPTION,...]`. The source is a path if it begins with `/`, `.` or `~`, and else a volume.

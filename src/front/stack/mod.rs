@@ -19,6 +19,7 @@
 
 mod convert;
 mod deploy;
+mod existing;
 mod expand;
 mod fields;
 mod load;
@@ -143,7 +144,9 @@ struct ServiceDefinition {
     networks: Vec<String>,
     /// By the names of other services.
     after: BTreeMap<String, Condition>,
-    /// A deploy starts it again if it has failed for good.
+    /// `None` outside Compose's dialect, and once `existing` has applied it to the spec.
+    conduct: Option<convert::Conduct>,
+    /// A deploy starts it again if it has ended for good.
     reruns_after_failure: bool,
     /// Unless it has constraints, it stays on the node of its first deploy.
     needs_one_machine: bool,

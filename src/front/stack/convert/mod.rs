@@ -1,6 +1,7 @@
 //! From the merged tree to specs, as `docker stack deploy` sends them. Every key is checked on the way.
 
 mod compose;
+mod conduct;
 mod deploy;
 mod mounts;
 mod objects;
@@ -9,6 +10,8 @@ mod service;
 mod unused;
 
 use std::collections::{BTreeMap, BTreeSet};
+
+pub use conduct::{Conduct, FixedAddress};
 
 use super::fields::{self, Fields};
 use super::node::{Location, Node, Warnings};
@@ -124,7 +127,8 @@ impl<'a> Converter<'a> {
 
     /// Compose allows a dot in a key, and Swarm does not in a name.
     fn service_name(&self, key: &str) -> String {
-        self.scoped(&if self.is_compose { key.replace('.', "-") } else { key.to_owned() })
+        let name = self.scoped(&if self.is_compose { key.replace('.', "-") } else { key.to_owned() });
+        self.fitted(name, conduct::MAX_NAME_LENGTH)
     }
 
     fn finish(self, services: Vec<ServiceDefinition>) -> Result<Stack, Status> {

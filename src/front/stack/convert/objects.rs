@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::conduct::{MAX_DATA_NAME_LENGTH, MAX_NAME_LENGTH};
 use super::{Converter, VolumeDefinition, refused_at};
 use crate::base::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
 use crate::base::types::object::{Annotations, Driver, Ipam, IpamConfig, NetworkSpec, Sensitive, VolumeOptions};
@@ -15,7 +16,7 @@ use crate::manager::control::workload as checks;
 impl Converter<'_> {
     pub(super) fn network(&mut self, key: &str, node: &Node) -> Result<NetworkDefinition, Status> {
         fields::read(node, |fields| {
-            let (name, is_external) = self.identity(key, fields)?;
+            let (name, is_external) = self.identity(key, MAX_NAME_LENGTH, fields)?;
             let mut driver = driver(fields)?;
             if driver.name.is_empty() {
                 OVERLAY_DRIVER.clone_into(&mut driver.name);
@@ -50,7 +51,7 @@ impl Converter<'_> {
     pub(super) fn volume(&self, key: &str, node: &Node) -> Result<VolumeDefinition, Status> {
         fields::read(node, |fields| {
             fields.refuse(&[("x-cluster-spec", "use a volume driver that is installed on each node")])?;
-            let (name, is_external) = self.identity(key, fields)?;
+            let (name, is_external) = self.identity(key, usize::MAX, fields)?;
             let driver = Some(driver(fields)?).filter(|driver| *driver != Driver::default());
             let options = VolumeOptions { labels: self.labels(fields)?, driver, ..VolumeOptions::default() };
             let options = if is_external { VolumeOptions::default() } else { options };
@@ -62,7 +63,7 @@ impl Converter<'_> {
         let (name, is_external, labels, templating, sources) = fields::read(node, |fields| {
             let hint = "give its data with file or environment";
             fields.refuse(&[("driver", hint), ("driver_opts", hint)])?;
-            let (name, is_external) = self.identity(key, fields)?;
+            let (name, is_external) = self.identity(key, MAX_DATA_NAME_LENGTH, fields)?;
             let templating = fields.parse("template_driver", |name| Ok(name.to_owned()))?;
             let keys = ["file", "environment", "content"].into_iter();
             let keys = keys.filter(|key| kind == Kind::Config || *key != "content");
@@ -112,7 +113,7 @@ impl Converter<'_> {
     }
 
     /// The name of an object in the swarm, and whether it is external: made by someone else.
-    fn identity(&self, key: &str, fields: &mut Fields) -> Result<(String, bool), Status> {
+    fn identity(&self, key: &str, limit: usize, fields: &mut Fields) -> Result<(String, bool), Status> {
         let mut name = fields.text("name")?;
         let is_external = match fields.get("external") {
             Some(node @ Node { value: Value::Map(_), .. }) => {
@@ -126,7 +127,7 @@ impl Converter<'_> {
             other => other.map_or(Ok(false), Node::boolean)?,
         };
         if name.is_empty() {
-            name = if is_external { key.to_owned() } else { self.scoped(key) };
+            name = if is_external { key.to_owned() } else { self.fitted(self.scoped(key), limit) };
         }
         Ok((name, is_external))
     }

@@ -46,7 +46,8 @@ impl Converter<'_> {
         self.warn_of_unused_values(node, &spec);
         let (location, reruns_after_failure) = (node.location.clone(), self.is_compose);
         let needs_one_machine = self.is_compose && compose::needs_one_machine(&spec);
-        Ok(ServiceDefinition { location, spec, networks, after, reruns_after_failure, needs_one_machine })
+        let conduct = self.conduct(node, &spec)?;
+        Ok(ServiceDefinition { location, spec, networks, after, conduct, reruns_after_failure, needs_one_machine })
     }
 
     fn spec(&mut self, key: &str, node: &Node, fields: &mut Fields) -> Result<ServiceSpec, Status> {
@@ -179,8 +180,13 @@ impl Converter<'_> {
             }
             let network = self.networks.get(network_key).ok_or_else(|| undeclared(node, "network", network_key))?;
             let mut attachment = fields::read(node, |fields| {
-                fields.ignore(&["ipv4_address", "ipv6_address", "priority"], self.warnings);
+                if !self.is_compose {
+                    fields.ignore(&["ipv4_address"], self.warnings);
+                }
+                fields.ignore(&["ipv6_address", "priority"], self.warnings);
                 if self.is_compose {
+                    // `conduct` reads it.
+                    fields.get("ipv4_address");
                     fields.ignore(&["gw_priority", "interface_name", "link_local_ips", "mac_address"], self.warnings);
                 }
                 let (aliases, driver_options) = (fields.texts("aliases")?, fields.pairs("driver_opts")?);

@@ -1,0 +1,68 @@
+//! What a service needs to behave as under Compose. It is kept beside the spec, because `existing` decides who gets it.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use super::Converter;
+use crate::base::types::Status;
+use crate::base::types::object::{PortConfig, ServiceSpec};
+use crate::front::stack::node::{Location, Node};
+use crate::front::syntax::ports;
+use crate::manager::settings;
+
+#[derive(Clone, Default)]
+pub struct Conduct {
+    /// The ports of the spec for which the file names no mode.
+    pub ports_without_mode: BTreeSet<PortConfig>,
+    pub addresses: Vec<FixedAddress>,
+}
+
+/// An `ipv4_address`.
+#[derive(Clone)]
+pub struct FixedAddress {
+    pub location: Location,
+    /// Its name in the swarm.
+    pub network: String,
+    pub address: Ipv4Addr,
+}
+
+impl Converter<'_> {
+    /// `spec` is what `service` was converted to. `None` outside Compose's dialect.
+    pub(super) fn conduct(&self, service: &Node, spec: &ServiceSpec) -> Result<Option<Conduct>, Status> {
+        if !self.is_compose {
+            return Ok(None);
+        }
+        let mut with_mode = BTreeSet::new();
+        for port in service.get("ports").map_or(Ok(&[][..]), Node::list)?.iter().filter(|it| it.get("mode").is_some()) {
+            let published = port.get("published").and_then(|node| node.integer::<u32>().ok());
+            let protocol = port.get("protocol").and_then(|node| node.parse(ports::protocol).ok());
+            with_mode.extend(published.map(|number| (number, protocol.unwrap_or_default())));
+        }
+        let has_no_mode = |port: &&PortConfig| !with_mode.contains(&(port.published_port, port.protocol));
+        let ports_without_mode = settings::ports(spec).iter().filter(has_no_mode).cloned().collect();
+
+        let mut addresses = Vec::new();
+        for (key, attachment) in service.get("networks").map(Node::map).transpose()?.into_iter().flatten() {
+            let written = attachment.get("ipv4_address").filter(|node| node.text().ok() != Some(""));
+            let Some((node, network)) = written.zip(self.networks.get(key)) else { continue };
+            let address = node.parse(|text| text.parse().map_err(|_| "expected an IPv4 address".to_owned()))?;
+            addresses.push(FixedAddress { location: node.location.clone(), network: network.name.clone(), address });
+        }
+        Ok(Some(Conduct { ports_without_mode, addresses }))
+    }
+
+    /// Compose has no limit on names. One that exceeds the swarm's `limit` keeps its beginning, and ends in a hash of the whole.
+    /// Objects are found by these names, so the rule never changes.
+    pub(super) fn fitted(&self, name: String, limit: usize) -> String {
+        if !self.is_compose || name.len() <= limit || !name.is_ascii() {
+            return name;
+        }
+        let suffix = format!("-{:08x}", xxhash_rust::xxh3::xxh3_64(name.as_bytes()) >> 32);
+        format!("{}{suffix}", &name[..limit - suffix.len()])
+    }
+}
+
+/// Of a service or a network.
+pub(super) const MAX_NAME_LENGTH: usize = 63;
+/// Of a secret or a config.
+pub(super) const MAX_DATA_NAME_LENGTH: usize = 64;

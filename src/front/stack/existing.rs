@@ -1,0 +1,266 @@
+//! Defaults that only new services get, so that a deploy of an unchanged file replaces no task.
+//!
+//! In Compose's dialect a new service behaves as under Compose. The label `skep.unhealthy` marks such a service, so later deploys
+//! treat it in the same way. A service without the label keeps its former behaviour until its file sets the label.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use ipnet::Ipv4Net;
+
+use super::convert::{Conduct, FixedAddress};
+use super::node::Warnings;
+use super::{Condition, NetworkDefinition, ServiceDefinition, Stack};
+use crate::base::types::api::Filter;
+use crate::base::types::labels::{DEPENDS_ON, DNS_SELF, KEEPS_UNHEALTHY, PROXY_PROTOCOL, SCHEDULE, VIRTUAL_IPS};
+use crate::base::types::object::{
+    IpamConfig, Network, NodeState, PortConfig, Protocol, PublishMode, ResolutionMode, Service, ServiceMode,
+    ServiceSpec,
+};
+use crate::base::types::workload::defaults::ServiceDefaults;
+use crate::base::types::workload::network::{HOST_NETWORK_ID, parse_address};
+use crate::base::types::workload::{Convergence, ServiceSummary, volumes};
+use crate::base::types::{Kind, Object, Status};
+use crate::manager::settings;
+use crate::transport::client::{Client, ClientError};
+
+/// What the defaults depend on, besides the services and networks that exist.
+#[derive(Default)]
+pub(super) struct Surroundings {
+    /// A manager, or a node that is up, is too old for the labels of Compose's behaviour.
+    pub has_older_node: bool,
+    pub node_count: usize,
+    pub defaults: ServiceDefaults,
+}
+
+impl Surroundings {
+    pub fn read(client: &mut Client, timeout: Duration) -> Result<Self, ClientError> {
+        let is_older = |object: Object| match object {
+            Object::Cluster(cluster) => cluster.feature_level < KEEPS_UNHEALTHY.level,
+            Object::Node(node) if node.status.state == NodeState::Ready => {
+                node.description.feature_level().is_some_and(|level| level < KEEPS_UNHEALTHY.level)
+            }
+            _ => false,
+        };
+        let cluster = client.list_as(Kind::Cluster, &Filter::default(), false, timeout, is_older)?;
+        let nodes = client.list_as(Kind::Node, &Filter::default(), false, timeout, is_older)?;
+        Ok(Self {
+            has_older_node: cluster.contains(&true) || nodes.contains(&true),
+            node_count: nodes.len(),
+            defaults: client.service_defaults(false, timeout)?,
+        })
+    }
+}
+
+/// Completes the specs of a stack before it is planned.
+pub(super) fn adapt(
+    stack: &mut Stack,
+    services: &[Service],
+    networks: &[Network],
+    swarm: &Surroundings,
+    warnings: &mut Warnings,
+) -> Result<(), Status> {
+    let shared_ports = shared_ports(&stack.services);
+    let mut addresses = Addresses::new(&mut stack.networks, networks);
+    let mut on_one_node = Vec::new();
+    for service in &mut stack.services {
+        let name = service.spec.annotations.name.clone();
+        let old = services.iter().map(|it| &it.spec).find(|it| it.annotations.name == name);
+        swarm.defaults.apply(old, &mut service.spec);
+        let Some(conduct) = service.conduct.take() else { continue };
+        if !(is_as_compose(&service.spec) || old.map_or(!swarm.has_older_node, is_as_compose)) {
+            warn_of_former_behaviour(old.is_none(), &conduct, warnings);
+            continue;
+        }
+        add_labels(service);
+        addresses.assign(&mut service.spec, &conduct.addresses, warnings)?;
+        if publish_on_host(service, old, &conduct, &shared_ports) && old.is_none() {
+            on_one_node.push(name);
+        }
+    }
+    if swarm.node_count > 1 && !on_one_node.is_empty() {
+        warnings.push(format!(
+            "the ports of {} are open only on the node that runs the service, which then sees its clients' addresses; \
+             `mode: ingress` opens a port on every node",
+            on_one_node.join(", ")
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a deploy in Compose's dialect runs the service again although its spec is unchanged.
+pub(super) fn runs_again(summary: &ServiceSummary) -> bool {
+    let spec = &summary.service.spec;
+    let has_ended = match spec.mode.is_job() {
+        true => summary.completed > 0 && SCHEDULE.of(&spec.annotations.labels).is_none(),
+        false => summary.running < summary.desired,
+    };
+    match summary.tasks {
+        Convergence::Failed { .. } => true,
+        Convergence::Converged => has_ended && is_as_compose(spec),
+        Convergence::Converging { .. } => false,
+    }
+}
+
+fn is_as_compose(spec: &ServiceSpec) -> bool {
+    spec.annotations.labels.contains_key(KEEPS_UNHEALTHY.key)
+}
+
+fn warn_of_former_behaviour(is_new: bool, conduct: &Conduct, warnings: &mut Warnings) {
+    if is_new {
+        warnings.push(
+            "a node of the swarm is too old to run services as Compose does, so new services behave as in Swarm: an \
+             unhealthy container is stopped, and ports are in ingress mode"
+                .to_owned(),
+        );
+    }
+    for FixedAddress { location, .. } in &conduct.addresses {
+        let why =
+            "has no effect until every node is upgraded and the service has `skep.unhealthy: keep` in deploy.labels";
+        warnings.add(location, why);
+    }
+}
+
+/// A label of the file comes first.
+fn add_labels(ServiceDefinition { spec, after, .. }: &mut ServiceDefinition) {
+    let dependency = |(name, condition): (&String, &Condition)| match condition {
+        Condition::Started => name.clone(),
+        Condition::Healthy | Condition::Completed => format!("{name}:ready"),
+    };
+    let dependencies = Vec::from_iter(after.iter().map(dependency)).join(",");
+    for (key, text, applies) in [
+        (KEEPS_UNHEALTHY.key, "keep", true),
+        (DNS_SELF.key, "true", is_on_overlay(spec)),
+        (DEPENDS_ON.key, dependencies.as_str(), (1..=MAX_DEPENDENCY_BYTES).contains(&dependencies.len())),
+    ] {
+        if applies {
+            spec.annotations.labels.entry(key.to_owned()).or_insert_with(|| text.to_owned());
+        }
+    }
+}
+
+fn is_container(spec: &ServiceSpec) -> bool {
+    spec.task.container().is_some_and(|container| !container.is_host())
+}
+
+fn is_on_overlay(spec: &ServiceSpec) -> bool {
+    is_container(spec) && spec.task.networks.iter().any(|it| it.target != HOST_NETWORK_ID)
+}
+
+/// The one task of a service that cannot leave its node needs no proxy, which would hide its clients' addresses. Returns
+/// whether a port has changed its mode.
+fn publish_on_host(
+    service: &mut ServiceDefinition,
+    old: Option<&ServiceSpec>,
+    conduct: &Conduct,
+    shared: &BTreeSet<(Protocol, u32)>,
+) -> bool {
+    let spec = &mut service.spec;
+    let labels = &spec.annotations.labels;
+    let is_pinned = volumes::is_pinned(labels) && spec.task.container().is_some_and(|it| it.has_local_volume());
+    let is_single = matches!(spec.mode, ServiceMode::Replicated { replicas: 0 | 1 }) && is_container(spec);
+    if !is_single || !(is_pinned || service.needs_one_machine) || PROXY_PROTOCOL.of(labels).is_some() {
+        return false;
+    }
+    let old_ports = old.map_or(&[][..], settings::ports).iter();
+    let proxied = BTreeSet::from_iter(old_ports.filter(|it| it.publish_mode == PublishMode::Ingress).map(number));
+    let mut has_changed = false;
+    for port in spec.endpoint.iter_mut().flat_map(|endpoint| &mut endpoint.ports) {
+        // In host mode, a port without a number would get another one with each task.
+        let is_open = port.publish_mode == PublishMode::Ingress && port.published_port != 0;
+        let must_stay = proxied.contains(&number(port)) || shared.contains(&number(port));
+        if is_open && !must_stay && conduct.ports_without_mode.contains(port) {
+            (port.publish_mode, has_changed) = (PublishMode::Host, true);
+        }
+    }
+    has_changed
+}
+
+/// The ports that several services publish. In ingress mode the plan refuses them, and in host mode a task would wait for good.
+fn shared_ports(services: &[ServiceDefinition]) -> BTreeSet<(Protocol, u32)> {
+    let mut seen = BTreeSet::new();
+    services.iter().flat_map(|it| settings::ports(&it.spec)).map(number).filter(|port| !seen.insert(*port)).collect()
+}
+
+const fn number(port: &PortConfig) -> (Protocol, u32) {
+    (port.protocol, port.published_port)
+}
+
+/// Turns fixed addresses into virtual ones. A new network sets them aside, or a task that starts earlier could be given one.
+struct Addresses<'a> {
+    declared: &'a mut [NetworkDefinition],
+    existing: &'a [Network],
+    /// The name of the service that has each.
+    holders: BTreeMap<Ipv4Addr, String>,
+}
+
+impl<'a> Addresses<'a> {
+    /// A network that exists keeps what it has set aside.
+    fn new(declared: &'a mut [NetworkDefinition], existing: &'a [Network]) -> Self {
+        for network in declared.iter_mut() {
+            let stored = stored_config(existing, &network.name).into_iter().flat_map(|config| config.reserved.clone());
+            if let Some(config) = declared_config(network) {
+                config.reserved.extend(stored.filter(|(key, _)| key.starts_with(RESERVATION_PREFIX)));
+            }
+        }
+        Self { declared, existing, holders: BTreeMap::new() }
+    }
+
+    fn assign(&mut self, spec: &mut ServiceSpec, all: &[FixedAddress], warnings: &mut Warnings) -> Result<(), Status> {
+        let is_balanced = spec.endpoint.as_ref().is_none_or(|endpoint| endpoint.mode == ResolutionMode::VirtualIp);
+        let (name, mut given) = (&spec.annotations.name, Vec::new());
+        for fixed @ FixedAddress { location, network, address } in all {
+            let stored = stored_config(self.existing, network);
+            let declared = self.declared.iter_mut().find(|it| it.name == *network).and_then(declared_config);
+            let Some(config) = stored.or(declared.as_deref()) else {
+                warnings.add(location, format!("has no effect: the network {network} has no ipam.config.subnet"));
+                continue;
+            };
+            if !is_balanced || !is_on_overlay(spec) {
+                warnings.add(location, "has no effect: the service has no virtual address");
+                continue;
+            }
+            check_address(fixed, config)?;
+            if let Some(other) = self.holders.insert(*address, name.clone()) {
+                return Err(location.error(format!("the service {other} has the address {address} too")));
+            }
+            if let Some(config) = declared.filter(|_| stored.is_none()) {
+                config.reserved.insert(format!("{RESERVATION_PREFIX}{name}"), address.to_string());
+            }
+            given.push(address.to_string());
+        }
+        if !given.is_empty() {
+            spec.annotations.labels.entry(VIRTUAL_IPS.key.to_owned()).or_insert(given.join(","));
+        }
+        Ok(())
+    }
+}
+
+fn stored_config<'a>(existing: &'a [Network], name: &str) -> Option<&'a IpamConfig> {
+    existing.iter().find(|it| it.name().eq_ignore_ascii_case(name))?.ipam.as_ref()?.configs.first()
+}
+
+fn declared_config(network: &mut NetworkDefinition) -> Option<&mut IpamConfig> {
+    network.spec.as_mut()?.ipam.as_mut()?.configs.first_mut().filter(|config| !config.subnet.is_empty())
+}
+
+fn check_address(
+    FixedAddress { location, network, address }: &FixedAddress,
+    config: &IpamConfig,
+) -> Result<(), Status> {
+    let subnet: Ipv4Net = config.subnet.parse().unwrap_or_default();
+    if *address <= subnet.network() || *address >= subnet.broadcast() {
+        let error = location.error(format!("{address} is no address of a host in {subnet}, the subnet of {network}"));
+        return Err(error.with_hint("choose an address in that subnet; a network that exists keeps its subnet"));
+    }
+    if parse_address(&config.gateway).or_else(|| subnet.hosts().next()) == Some(*address) {
+        return Err(location.error(format!("{address} is the gateway of the network {network}")));
+    }
+    Ok(())
+}
+
+/// With a service's name, the key of its address among a network's auxiliary addresses.
+const RESERVATION_PREFIX: &str = "skep.";
+/// A longer list would crowd out the other labels. Without it, `stack stop` and `start` only know less of the order.
+const MAX_DEPENDENCY_BYTES: usize = 4096;
