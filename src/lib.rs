@@ -127,6 +127,7 @@
 //! | `worker/process` | the executor for the image `host` |
 //! | `worker/container` | the built-in executor for containers |
 //! | `worker/docker` | the executor for containers on the node's Docker or Podman engine |
+//! | `worker/data` | finds a node's volumes in its own store and its engine's, and who else writes to them |
 //! | `worker/helper` | the shim's short-lived children: privileged jobs, and exec, ports and usage in any task |
 //! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
 //! | `worker/agent` | keeps a node's identity alive: certificate, roots, role; talks to the managers for a worker |

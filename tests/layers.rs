@@ -15,6 +15,7 @@ const LAYERED: &[&str] = &[
     "worker/network",
     "worker/image",
     "worker/oci",
+    "worker/data",
     "worker/helper",
     "worker/shim",
     "worker/container",

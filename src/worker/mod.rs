@@ -2,6 +2,7 @@
 
 pub mod agent;
 pub(crate) mod container;
+pub(crate) mod data;
 pub mod docker;
 pub mod executor;
 pub(crate) mod helper;

@@ -14,6 +14,7 @@ use crate::node::{self, Config, Node, Options, StartError};
 use crate::worker::container::{self, ContainerExecutor};
 use crate::worker::docker::{self, Discovery, DockerExecutor};
 use crate::worker::executor::choice::{self, ContainerKind};
+use crate::worker::executor::stores::StoreSetup;
 use crate::worker::process::ProcessExecutor;
 use crate::worker::shim;
 
@@ -159,6 +160,11 @@ impl ServerOptions {
         node.streams.docker_socket = Some(api_socket.to_owned());
         let discovery = self.engine_socket.map_or_else(Discovery::usual, |socket| Discovery::at(vec![socket]));
         let discovery = discovery.skipping(api_socket.to_owned());
+        if self.containers != Some(ContainerKind::Engine) && self.always_seeks_engine {
+            // No task runs on it, but it may have their data from before.
+            let other = discovery.clone();
+            processes.shim().stores().set(move || StoreSetup { sockets: other.sockets(), ..StoreSetup::default() });
+        }
         match self.containers {
             Some(ContainerKind::Builtin) => {
                 let executor = ContainerExecutor::beside(&processes, api_socket.to_owned());

@@ -89,7 +89,8 @@ pub struct Search<'a> {
 impl Search<'_> {
     /// `None` if no node needs to be asked.
     pub fn question(&self) -> Result<Option<Question>, String> {
-        let mut question = Question { sources: self.ties.sought.clone(), nodes: BTreeSet::new() };
+        let is_for_process = self.task.spec.executor() == PROCESS_EXECUTOR;
+        let mut question = Question { sources: self.ties.sought.clone(), nodes: BTreeSet::new(), is_for_process };
         for node in self.state.nodes().filter(|node| !self.ties.sought.is_empty() && can_be_asked(node)) {
             match node.status.state {
                 NodeState::Down => self.pass_over(node.id)?,

@@ -24,6 +24,8 @@ type StartThread = Box<dyn Fn(Surveys) -> bool + Send + Sync>;
 #[derive(Debug, Default)]
 pub struct Request {
     pub sources: BTreeSet<String>,
+    /// Those of the sources that processes mount.
+    pub process_volumes: BTreeSet<String>,
     /// Each with the number of its inquiry.
     tasks: BTreeMap<ObjectId, u64>,
 }
@@ -32,6 +34,7 @@ pub struct Request {
 pub struct Question {
     pub sources: BTreeSet<String>,
     pub nodes: BTreeSet<NodeId>,
+    pub is_for_process: bool,
 }
 
 /// `None` for a node that has not answered.
@@ -77,6 +80,7 @@ impl Surveys {
         for node in &question.nodes {
             let request = queues.requests.entry(*node).or_default();
             request.sources.extend(question.sources.iter().cloned());
+            request.process_volumes.extend(question.sources.iter().filter(|_| question.is_for_process).cloned());
             request.tasks.insert(task, number);
         }
         let missing = (queues.requests.len() + queues.busy.len()).min(MAX_THREADS).saturating_sub(queues.threads);

@@ -18,12 +18,14 @@ use crate::base::types::workload::image::noted_digests;
 use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::network::overlays_of;
 use crate::base::types::workload::process::check_ulimits;
+use crate::base::types::workload::survey::{Query, Survey};
 use crate::base::types::workload::volumes::check_not_vanished;
 use crate::worker::executor::choice::ContainerKind;
 use crate::worker::executor::container::{self, Description};
 use crate::worker::executor::ignored::Ignored;
 use crate::worker::executor::spec::FileSpec;
 use crate::worker::executor::stop::{OVERLAY_DRAIN, SHORTEST_DRAIN};
+use crate::worker::executor::stores::check_other_store;
 use crate::worker::executor::volumes::STACK_LABEL;
 use crate::worker::executor::{Launch, read_only_socket};
 use crate::worker::oci::bundle::Plan;
@@ -82,6 +84,8 @@ fn prepare(
     let is_on_host = !has_overlays && !task.networks.is_empty();
     let mut ignored = ignored(task, spec, Ignored::of(task, spec, node, is_on_host, health_check.is_some()));
     let all_volumes = Volumes::of(&node.data_dir);
+    let is_only_there = |name: &str| Ok::<_, String>(!all_volumes.is_whole(name)? && engine_has_volume(shared, name));
+    ignored.0.extend(check_other_store(task, &node.hostname, is_only_there)?);
     check_not_vanished(task, |name| all_volumes.is_whole(name))?;
     let drivers = inspect_volumes(&all_volumes, spec, &mut ignored)?;
     let sockets = [layout::api_socket(&node.data_dir, false)];
@@ -140,6 +144,13 @@ fn prepare(
         notes: Some(notes),
         warnings,
     })
+}
+
+/// It only explains why a volume is missing, so an engine that does not answer holds up no task.
+fn engine_has_volume(shared: &Shared, name: &str) -> bool {
+    let query = Query { sources: [name.to_owned()].into(), ..Query::default() };
+    let survey = shared.shim.run_job::<Survey>(&Job::Survey(shared.shim.stores().get(), query));
+    survey.is_ok_and(|survey| survey.found.values().any(|found| found.is_in_other_store))
 }
 
 /// Chosen again after its package was removed.

@@ -74,6 +74,12 @@ impl Discovery {
         candidates.iter().find(listens).cloned()
     }
 
+    /// The sockets that [`Self::find`] would try.
+    pub fn sockets(&self) -> Vec<PathBuf> {
+        let candidates = self.chosen.get().map_or(self.candidates.as_slice(), std::slice::from_ref);
+        candidates.iter().filter(|socket| !self.is_own(socket)).cloned().collect()
+    }
+
     /// `None` until the node has started, and on a node that runs no containers.
     pub fn executor(&self) -> Option<ExecutorView> {
         self.executor.get()?.upgrade().map(ExecutorView)

@@ -21,6 +21,7 @@ use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route};
 use crate::worker::executor::access::Helpers;
 use crate::worker::executor::choice;
+use crate::worker::executor::stores::{Containers, StoreSetup};
 use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
 use crate::worker::process::ProcessExecutor;
 use crate::worker::shim::ShimHandle;
@@ -116,6 +117,9 @@ impl Executor for DockerExecutor {
         let shared = self.shared.get_or_init(|| shared).clone();
         let monitor = Monitor::new(shared.clone(), self.discovery.clone(), self.is_required);
         self.discovery.set_executor(&shared);
+        let containers = if self.is_required { Containers::Engine } else { Containers::OptionalEngine };
+        let discovery = self.discovery.clone();
+        self.shim.stores().set(move || StoreSetup { containers, sockets: discovery.sockets() });
         thread::spawn("containers", move || shared.dispatch())?;
         thread::spawn("engine", move || monitor.run()).map(drop)
     }

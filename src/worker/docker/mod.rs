@@ -53,7 +53,7 @@ mod volumes;
 mod warnings;
 
 pub(crate) use discovery::Discovery;
-pub(crate) use engine::Engine;
+pub(crate) use engine::{Engine, if_found};
 pub use executor::DockerExecutor;
 pub(crate) use executor::remove_containers;
 pub(crate) use health::{CheckResult, ContainerHealth, HealthStatus};

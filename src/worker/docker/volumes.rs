@@ -3,7 +3,6 @@
 //! An engine ignores the options in a mount if the volume exists, and Podman always does. Nothing here deletes a volume.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use serde_json::{Value, json};
 
@@ -12,20 +11,25 @@ use super::start::Obstacle;
 use crate::base::http::encode_path;
 use crate::base::types::object::{ContainerSpec, Driver, MountKind, Task, VolumeOptions};
 use crate::base::types::workload::volumes::check_not_vanished;
+use crate::worker::executor::NodeInfo;
 use crate::worker::executor::container::DATA_DIR_LABEL;
+use crate::worker::executor::stores::check_other_store;
 use crate::worker::executor::volumes::{STACK_LABEL, difference};
+use crate::worker::oci::volumes::Volumes;
 
 /// Returns warnings. A new volume gets the label by which `skep uninstall --purge` tells it from those of others.
-pub fn prepare(engine: &Engine, task: &Task, spec: &ContainerSpec, data_dir: &Path) -> Result<Vec<String>, Obstacle> {
+pub fn prepare(engine: &Engine, task: &Task, spec: &ContainerSpec, node: &NodeInfo) -> Result<Vec<String>, Obstacle> {
+    let is_own = |name: &str| Volumes::of(&node.data_dir).is_whole(name) == Ok(true);
+    let is_only_own = |name: &str| Ok::<_, Obstacle>(is_own(name) && find(engine, name)?.is_none());
+    let mut warnings = check_other_store(task, &node.hostname, is_only_own)?;
     check_not_vanished(task, |name| Ok::<_, Obstacle>(find(engine, name)?.is_some()))?;
-    let mut warnings = Vec::new();
     for mount in spec.mounts.iter().filter(|mount| !mount.source.is_empty()) {
         let MountKind::Volume(volume) = &mount.kind else { continue };
         let driver = volume.driver.clone().unwrap_or_default();
         let mut labels = volume.labels.clone();
         // The volume of a plugin may be shared with other nodes, and removing it may delete their data.
         if matches!(driver.name.as_str(), "" | "local") {
-            labels.insert(DATA_DIR_LABEL.to_owned(), data_dir.to_string_lossy().into_owned());
+            labels.insert(DATA_DIR_LABEL.to_owned(), node.data_dir.to_string_lossy().into_owned());
         }
         let found = find_or_create(engine, &mount.source, &driver, &labels)?;
         warnings.extend(compare(engine, &mount.source, volume, &found).map_err(Obstacle::Reject)?);

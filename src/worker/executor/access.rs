@@ -4,6 +4,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use super::stores::{StoreSetup, StoreSlot};
 use crate::base::sys::mutex::lock;
 use crate::base::types::workload::stream::Request;
 use crate::base::types::{Code, Status};
@@ -12,11 +13,19 @@ use crate::transport::stream::Stream;
 
 /// Starts helper processes, which reach into the node's tasks.
 #[derive(Clone)]
-pub struct Helpers(Arc<dyn Fn() -> Result<UnixStream, String> + Send + Sync>);
+pub struct Helpers(Arc<dyn Fn() -> Result<UnixStream, String> + Send + Sync>, StoreSlot);
 
 impl Helpers {
-    pub(crate) fn new(connect: impl Fn() -> Result<UnixStream, String> + Send + Sync + 'static) -> Self {
-        Self(Arc::new(connect))
+    pub(crate) fn new(
+        connect: impl Fn() -> Result<UnixStream, String> + Send + Sync + 'static,
+        stores: StoreSlot,
+    ) -> Self {
+        Self(Arc::new(connect), stores)
+    }
+
+    /// What a job on volumes needs to know of the node.
+    pub(crate) fn stores(&self) -> StoreSetup {
+        self.1.get()
     }
 
     /// The connection to a new helper, which waits for its job. Blocks while a shim starts.

@@ -36,6 +36,7 @@ pub(crate) mod read_only_socket;
 pub(crate) mod spec;
 pub(crate) mod status;
 pub(crate) mod stop;
+pub(crate) mod stores;
 pub(crate) mod volumes;
 
 pub(crate) use exposure::{Exposure, without_covered};

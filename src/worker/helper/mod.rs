@@ -40,7 +40,7 @@ use crate::worker::oci::job::{DISK_FULL, Job, receive, send};
 use crate::worker::oci::paths::cannot;
 use crate::worker::oci::volumes::Volumes;
 use crate::worker::oci::{launch, runtime, terminal};
-use crate::worker::{image, oci};
+use crate::worker::{data, image, oci};
 
 /// The whole of a helper process. `arguments` follow [`HELPER_ARGUMENT`](crate::worker::oci::bundle::HELPER_ARGUMENT).
 pub fn main(arguments: &[OsString]) -> ExitCode {
@@ -101,6 +101,11 @@ fn answer() -> io::Result<()> {
         Job::DiskUsage(dir) => {
             let bytes = dir.exists().then(|| oci::volumes::disk_usage(&dir)).transpose();
             send(&connection, &bytes.map_err(cannot(&format!("measure {}", dir.display()))))
+        }
+        Job::Survey(setup, query) => send(&connection, &data::survey(Path::new(".."), setup, query)),
+        Job::Adopt(setup, adoption) => {
+            let stores = data::Stores::open(Path::new(".."), &setup);
+            send(&connection, &stores.and_then(|stores| data::adopt(&stores, &adoption)))
         }
         Job::DeleteDiscardedVolumes => send(&connection, &Volumes::of(Path::new("..")).delete_discarded()),
     }

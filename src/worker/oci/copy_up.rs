@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
-use std::io;
+use std::io::{self, Read as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags, openat};
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, SeekFrom, Timespec, Timestamps, Uid, XattrFlags, openat};
 use rustix::io::Errno;
 
 use super::paths::{open_below, path_of};
@@ -47,6 +47,20 @@ pub fn copy_up(source: &Path, volume: &Path, staging: Option<&Path>, has_floor: 
         fs::rename(entry.path(), volume.join(entry.file_name()))?;
     }
     fs::remove_dir(staging)
+}
+
+/// Creates `target` as a durable copy of a volume that nothing writes to.
+pub fn copy_volume(source: &Path, target: &Path) -> io::Result<()> {
+    fs::create_dir(target)?;
+    copy(source, target, true).map_err(|error| match error.kind() {
+        io::ErrorKind::StorageFull => io::Error::new(error.kind(), "the node's disk has no room for a copy"),
+        _ => error,
+    })?;
+    let (dir, wanted) = (File::open(target)?, fs::metadata(source)?);
+    dir.set_modified(wanted.modified()?)?;
+    let dir = OwnedFd::from(dir);
+    set_metadata(&dir, source, &wanted)?;
+    Ok(rustix::fs::syncfs(dir)?)
 }
 
 fn copy(source: &Path, target: &Path, has_floor: bool) -> io::Result<()> {
@@ -105,7 +119,7 @@ impl Copier<'_> {
             }
         }
         if self.has_floor {
-            check_space(self.target, wanted.len())?;
+            check_space(self.target, wanted.len().min(wanted.blocks().saturating_mul(512)))?;
         }
         let open = |flags: OFlags| openat(dir, name, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::RWXU);
         let created = match FileType::from_raw_mode(wanted.mode()) {
@@ -120,9 +134,9 @@ impl Copier<'_> {
                 below
             }
             FileType::RegularFile => {
-                let mut file = File::from(open(OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?);
+                let file = File::from(open(OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?);
                 note()?;
-                io::copy(&mut File::open(&source)?, &mut file)?;
+                copy_contents(&File::open(&source)?, &file, &wanted)?;
                 // NFS and CIFS report a failed write only when a descriptor of the file is closed.
                 close(file.try_clone()?.into())?;
                 file.into()
@@ -142,6 +156,23 @@ impl Copier<'_> {
         let time = Timespec { tv_sec: wanted.mtime(), tv_nsec: wanted.mtime_nsec() as _ };
         let times = Timestamps { last_access: time, last_modification: time };
         Ok(rustix::fs::utimensat(dir, name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+}
+
+/// Holes stay holes.
+fn copy_contents(mut source: &File, mut target: &File, wanted: &Metadata) -> io::Result<()> {
+    if wanted.blocks().saturating_mul(512) >= wanted.len() {
+        return io::copy(&mut source, &mut target).map(drop);
+    }
+    let mut end = 0;
+    loop {
+        let start = match rustix::fs::seek(source, SeekFrom::Data(end)) {
+            Err(Errno::NXIO) => return target.set_len(wanted.len()),
+            found => found?,
+        };
+        end = rustix::fs::seek(source, SeekFrom::Hole(start))?;
+        [source, target].into_iter().try_for_each(|file| rustix::fs::seek(file, SeekFrom::Start(start)).map(drop))?;
+        io::copy(&mut source.take(end - start), &mut target)?;
     }
 }
 

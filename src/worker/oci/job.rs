@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::types::ObjectId;
 use crate::base::types::workload::stream::ExecSpec;
+use crate::base::types::workload::survey::{Adoption, Query};
+use crate::worker::executor::stores::StoreSetup;
 use crate::worker::image::LayerJob;
 
 /// The task of a job is a process or a container of either kind, unless it says otherwise.
@@ -38,6 +40,9 @@ pub enum Job {
     Devices(BTreeSet<String>),
     /// Answered with the bytes that a directory takes on its file system.
     DiskUsage(PathBuf),
+    /// Answered with a `Survey` without images.
+    Survey(StoreSetup, Query),
+    Adopt(StoreSetup, Adoption),
 }
 
 pub fn send(mut connection: &UnixStream, message: &impl Serialize) -> io::Result<()> {

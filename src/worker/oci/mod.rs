@@ -22,7 +22,7 @@
 //! | `config` | the runtime's `config.json` |
 //! | `devices` | the node's devices that a container gets |
 //! | `runtime` | chooses crun or runc |
-//! | `copy_up` | gives an empty volume the files of the image |
+//! | `copy_up` | gives an empty volume the files of the image, or of another volume |
 //! | `targets` | follows the links in the targets of mounts, and keeps them out of the kernel's file systems |
 //! | `volumes` | named volumes, and the options of the `local` driver |
 //! | `fstab` | waits for a disk that is not mounted yet |
@@ -36,7 +36,7 @@ pub mod apparmor;
 pub mod bundle;
 pub mod capabilities;
 mod config;
-mod copy_up;
+pub mod copy_up;
 pub mod devices;
 pub mod exec;
 mod fstab;

@@ -34,6 +34,7 @@ use crate::base::types::workload::{LogPage, LogPosition, Route};
 use crate::transport::client::connect_unix;
 use crate::worker::executor::access::Helpers;
 use crate::worker::executor::status::Status;
+use crate::worker::executor::stores::StoreSlot;
 use crate::worker::executor::{Detach, Launch, NodeInfo, Reporter};
 use crate::worker::linux::user;
 use crate::worker::network::state::Peers;
@@ -45,6 +46,7 @@ pub(crate) struct ShimHandle {
     attached: Arc<OnceLock<Attached>>,
     /// The public executors hold this handle, and were released as `UnwindSafe`. The observer's state is behind locks.
     containers: Arc<AssertUnwindSafe<OnceLock<Weak<dyn ContainerObserver>>>>,
+    stores: Arc<AssertUnwindSafe<StoreSlot>>,
 }
 
 /// Gets the shim's news of built-in containers, on the link's thread.
@@ -219,7 +221,11 @@ impl ShimHandle {
 
     pub fn helpers(&self) -> Helpers {
         let shim = self.clone();
-        Helpers::new(move || shim.with_shim(|| shim.connect_to_helper()))
+        Helpers::new(move || shim.with_shim(|| shim.connect_to_helper()), self.stores().clone())
+    }
+
+    pub fn stores(&self) -> &StoreSlot {
+        &self.stores.0
     }
 
     fn connect_to_helper(&self) -> io::Result<UnixStream> {

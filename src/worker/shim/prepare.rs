@@ -33,7 +33,8 @@ pub fn start(
     record.directories =
         Directories::choose(spec.has_files(), spec.volumes.iter().map(|it| it.source.clone()).collect())?;
     record.status.ports = ports.assign(&spec.ports, &settings.task_ports, monotonic())?;
-    let (cgroup, notes) = Cgroup::create(spec.id, &spec.limits);
+    let (cgroup, mut notes) = Cgroup::create(spec.id, &spec.limits);
+    spec.warnings.iter().for_each(|warning| notes.warn(warning));
     record.cgroup = cgroup;
     record.set_notes(notes);
     (record.drain_limit_ms, record.keeps_unhealthy) = (spec.drain_limit_ms, spec.keeps_unhealthy);

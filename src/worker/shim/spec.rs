@@ -13,6 +13,7 @@ use crate::base::types::workload::volumes::check_not_vanished;
 use crate::worker::executor::health::HealthCheck;
 use crate::worker::executor::spec::{DEFAULT_PATH, FileSpec, Limits, resource_variables};
 use crate::worker::executor::stop::DEFAULT_STOP_GRACE_MS;
+use crate::worker::executor::stores::{check_other_store, docker_roots, podman_root};
 use crate::worker::executor::{Launch, NodeInfo, TaskFile};
 use crate::worker::linux::procfs::TASK_ID_VARIABLE;
 use crate::worker::oci::bundle::Plan;
@@ -49,6 +50,9 @@ pub struct ProcessSpec {
     pub configs: Vec<FileSpec>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Mount>,
+    /// For its notes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A built-in container. Its ports and files are reserved, and its network namespace exists.
@@ -82,7 +86,14 @@ impl ProcessSpec {
         if argv.is_empty() {
             return Err("the task has no command, and the image `host` has no default command".to_owned());
         }
-        check_not_vanished(task, |name| Volumes::of(&node.data_dir).is_whole(name))?;
+        let own = Volumes::of(&node.data_dir);
+        // The caller must not wait for an engine, so only the directories that engines are known to have count.
+        let on_engine = |name: &str| {
+            docker_roots().into_iter().chain([podman_root()]).any(|root| root.join("volumes").join(name).is_dir())
+        };
+        let is_only_there = |name: &str| Ok::<_, String>(!own.is_whole(name)? && on_engine(name));
+        let warnings = check_other_store(task, &node.hostname, is_only_there)?;
+        check_not_vanished(task, |name| own.is_whole(name))?;
         let files = |files: &[TaskFile]| {
             files.iter().map(|file| FileSpec { target: file.target.clone(), data: (*file.data).clone() }).collect()
         };
@@ -107,6 +118,7 @@ impl ProcessSpec {
             secrets: files(&launch.secrets),
             configs: files(&launch.configs),
             volumes: container.mounts.clone(),
+            warnings,
         })
     }
 

@@ -15,6 +15,7 @@ use serde_json::Value;
 use crate::base::sys::error::describe;
 use crate::base::types::ObjectId;
 use crate::base::types::workload::stream::{ExecSpec, Usage};
+use crate::base::types::workload::survey::{Adoption, Query, Survey};
 use crate::transport::stream::Stream;
 use crate::worker::executor::access::Helpers;
 use crate::worker::oci::job::{self, Job};
@@ -43,6 +44,14 @@ pub fn disk_usage(helpers: &Helpers, dir: PathBuf) -> Result<Option<u64>, String
 
 pub fn delete_discarded_volumes(helpers: &Helpers) -> Result<(), String> {
     answer(open(helpers, &Job::DeleteDiscardedVolumes, None)?)
+}
+
+pub fn survey(helpers: &Helpers, query: Query) -> Result<Survey, String> {
+    answer(open(helpers, &Job::Survey(helpers.stores(), query), Some(TIMEOUT))?)
+}
+
+pub fn adopt(helpers: &Helpers, adoption: Adoption) -> Result<(), String> {
+    answer(open(helpers, &Job::Adopt(helpers.stores(), adoption), None)?)
 }
 
 pub fn connect(helpers: &Helpers, task: ObjectId, port: u16) -> Result<TcpStream, String> {

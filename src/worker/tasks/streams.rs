@@ -14,6 +14,7 @@ use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::sys::wake::Wake;
 use crate::base::types::workload::stream::{Message, Request, TaskAction, TaskUsage, VolumeAction};
+use crate::base::types::workload::survey::{Adoption, Survey};
 use crate::base::types::workload::wire::NodeCall;
 use crate::base::types::{Code, ObjectId, Status};
 use crate::transport::access::audit::quoted;
@@ -135,6 +136,9 @@ fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, da
     let (request, principal) = stream.receive()?.into_request().ok_or_else(unexpected)?;
     let who = principal.map_or_else(|| "a manager".to_owned(), |principal| principal.to_string());
     let refused = |why: String| Status::new(Code::FailedPrecondition, why);
+    if helpers.is_none() && matches!(request, Request::Volumes { action: VolumeAction::Survey(_), .. }) {
+        return stream.send(&Message::Json(serde_json::json!(Survey::default()).to_string()));
+    }
     let helpers = helpers
         .ok_or_else(|| refused("the node's executors have no way to reach into tasks and volumes".to_owned()))?;
     let (task, action) = match request {
@@ -188,7 +192,19 @@ fn on_volumes(volumes: &NodeVolumes<'_>, action: VolumeAction, who: &str) -> Res
             .remove(&name)
             .inspect(|()| info!("deleted the volume {name} for {who}"))
             .map(|()| serde_json::Value::Null),
+        VolumeAction::Survey(query) => Ok(serde_json::json!(volumes.survey(parse(&query)?)?)),
+        VolumeAction::Adopt(adoption) => {
+            let adoption: Adoption = parse(&adoption)?;
+            let name = quoted(&adoption.name);
+            reach::adopt(volumes.helpers, adoption)?;
+            info!("gave the data of an anonymous volume to the volume {name} for {who}");
+            Ok(serde_json::Value::Null)
+        }
     }
+}
+
+fn parse<T: serde::de::DeserializeOwned>(json: &str) -> Result<T, String> {
+    serde_json::from_str(json).map_err(|error| format!("the request cannot be read: {error}"))
 }
 
 fn busy() -> Status {

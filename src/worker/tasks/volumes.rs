@@ -1,10 +1,12 @@
-//! Measures and deletes a node's named volumes: its own, and through its Docker API those of its engine.
+//! Surveys, measures and deletes a node's named volumes: its own, and through its Docker API those of its engine.
 
 use std::path::{Path, PathBuf};
 
 use super::{local_api, reach};
 use crate::base::http::encode_path;
+use crate::base::types::workload::survey::{Query, Survey};
 use crate::worker::executor::access::Helpers;
+use crate::worker::oci::targets::volume_targets;
 use crate::worker::oci::volumes::Volumes;
 use crate::worker::shim;
 
@@ -15,6 +17,19 @@ pub struct NodeVolumes<'a> {
 }
 
 impl NodeVolumes<'_> {
+    pub fn survey(&self, mut query: Query) -> Result<Survey, String> {
+        let images = std::mem::take(&mut query.images);
+        let mut survey = reach::survey(self.helpers, query)?;
+        for image in images {
+            let inspect = |socket| local_api::call(socket, "GET", &format!("/images/{}/json", encode_path(&image)));
+            // An optional engine that is absent has no images, and an engine refuses a name that is none.
+            let Some(Ok(Some(found))) = self.docker_socket.map(inspect) else { continue };
+            let declared = found["Config"]["Volumes"].as_object().into_iter().flat_map(|paths| paths.keys());
+            survey.image_volumes.insert(image, volume_targets(declared));
+        }
+        Ok(survey)
+    }
+
     /// What the volume takes on disk. `None` if the node has no such volume.
     pub fn size_bytes(&self, name: &str) -> Result<Option<u64>, String> {
         let own = Volumes::of(self.data_dir).contents(name).filter(|dir| dir.exists());

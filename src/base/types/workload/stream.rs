@@ -109,6 +109,20 @@ pub enum VolumeAction {
     Measure(Vec<String>),
     /// Deletes a volume with its data. Answered with the `Json` of `null`.
     Remove(String),
+    /// The JSON of a [`Query`](super::survey::Query). Answered with the `Json` of a [`Survey`](super::survey::Survey).
+    Survey(String),
+    /// The JSON of an [`Adoption`](super::survey::Adoption). Answered with the `Json` of `null`.
+    Adopt(String),
+}
+
+impl VolumeAction {
+    /// The feature level from which a node can read it.
+    pub const fn level(&self) -> u32 {
+        match self {
+            Self::Measure(_) | Self::Remove(_) => LEVEL,
+            Self::Survey(_) | Self::Adopt(_) => super::survey::LEVEL,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -18,6 +18,8 @@ pub const LEVEL: u32 = 5;
 pub struct Query {
     /// The names of volumes, absolute paths, and the names of the claims of paths.
     pub sources: BTreeSet<String>,
+    /// Those of the sources that processes mount. A process has its volumes in the node's own store, also beside an engine.
+    pub process_volumes: BTreeSet<String>,
     /// Asks for the containers of the Compose project with this name.
     pub project: Option<String>,
     /// Asks for the volumes without a name of this stack's running tasks.
@@ -28,8 +30,11 @@ pub struct Query {
 
 impl Query {
     /// The request for a node that is reached at this feature level. Below [`LEVEL`] it can only measure volumes.
-    pub fn action(&self, _level: u32) -> VolumeAction {
-        VolumeAction::Measure(self.sources.iter().filter(|it| volumes::is_name(it)).cloned().collect())
+    pub fn action(&self, level: u32) -> VolumeAction {
+        match level >= LEVEL {
+            true => VolumeAction::Survey(serde_json::to_string(self).expect("it has only strings")),
+            false => VolumeAction::Measure(self.sources.iter().filter(|it| volumes::is_name(it)).cloned().collect()),
+        }
     }
 }
 
@@ -48,7 +53,10 @@ pub struct Survey {
 
 impl Survey {
     /// Reads the answer to [`Query::action`].
-    pub fn decode(_level: u32, json: &str) -> Option<Self> {
+    pub fn decode(level: u32, json: &str) -> Option<Self> {
+        if level >= LEVEL {
+            return serde_json::from_str(json).ok();
+        }
         let sizes: BTreeMap<String, Option<u64>> = serde_json::from_str(json).ok()?;
         let found = sizes.into_iter().filter_map(|(name, size)| size.map(|_| (name, Found::default())));
         Some(Self { found: found.collect(), ..Self::default() })
@@ -69,9 +77,9 @@ pub struct Found {
     pub generation: u64,
     /// The running containers that are no tasks, and that mount it for writing.
     pub writers: Vec<Writer>,
-    /// The Compose project that has created the volume.
+    /// The Compose project, or else the stack, that has created the volume.
     pub project: Option<String>,
-    /// The device and inode of a path, by which a client tells whether it sees the same file.
+    /// The device and inode of a path or of a volume's directory, by which a client tells whether it sees the same file.
     pub inode: Option<(u64, u64)>,
 }
 

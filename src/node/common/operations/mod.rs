@@ -18,6 +18,7 @@ use crate::base::types::access::Permission::{
 use crate::base::types::api::{Admin, Call, LeaveRequest, Query, QueryKind, WatchRequest, Write, WriteRequest};
 use crate::base::types::record::{Edit, RecordRead, RecordWrite};
 use crate::base::types::workload::stream::{Request, TaskAction, VolumeAction};
+use crate::base::types::workload::survey::Adoption;
 use crate::base::types::workload::wire::{
     AttachmentAction, NodeCall, NodeReport, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
@@ -51,6 +52,11 @@ pub fn of_stream(request: &Request) -> Operation {
         Request::Volumes { action: VolumeAction::Measure(_), .. } => ("measuring volumes", (Read, None)),
         Request::Volumes { action: VolumeAction::Remove(name), .. } => {
             ("deleting a volume", named(Administer, "deletes", "the volume", name.clone()))
+        }
+        Request::Volumes { action: VolumeAction::Survey(_), .. } => ("looking for volumes", (Deploy, None)),
+        Request::Volumes { action: VolumeAction::Adopt(json), .. } => {
+            let name = serde_json::from_str::<Adoption>(json).unwrap_or_default().name;
+            ("naming a volume", named(Administer, "gives an anonymous volume's data to", "the volume", name))
         }
     };
     Operation { name: name.into(), permission, action }

@@ -104,6 +104,12 @@ fn every_stream_admits_exactly_its_callers() {
         (task(TaskAction::Connect(80)), ADMINS, "connects to port 80 of"),
         (task(TaskAction::Inspect), ADMINS, ""),
         (volumes(VolumeAction::Measure(Vec::new())), ADMINS, ""),
+        (volumes(VolumeAction::Survey("{}".into())), ADMINS, ""),
+        (
+            volumes(VolumeAction::Adopt(r#"{"name":"v"}"#.into())),
+            ADMINS,
+            r#"gives an anonymous volume's data to the volume "v""#,
+        ),
         (volumes(VolumeAction::Remove("v".into())), ADMINS, r#"deletes the volume "v""#),
         (of_stream(&Request::Usage { nodes: Vec::new(), timeout_ms: 1 }), ADMINS, ""),
         (of_stream(&Request::Collect), ADMINS, "deletes unused blobs"),

@@ -1,6 +1,5 @@
 //! The threads `survey`, which ask nodes for the scheduler which volumes they have. They run only while it has questions.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Admitted, DAEMON, Requester, Server};
@@ -18,7 +17,8 @@ pub(super) fn serve(server: &Arc<Server>, surveys: &Surveys, wake: impl Fn() + C
         let (Some(server), wake) = (server.upgrade(), wake.clone()) else { return false };
         let run = move || {
             while let Some((node, request)) = surveys.take_request() {
-                let survey = server.survey(node, &request.sources);
+                let (sources, process_volumes) = (request.sources.clone(), request.process_volumes.clone());
+                let survey = server.survey(node, &Query { sources, process_volumes, ..Query::default() });
                 let survey = survey.inspect_err(|status| debug!("node {node} does not tell its volumes: {status}"));
                 surveys.reply(node, request, survey.ok());
                 wake();
@@ -29,8 +29,8 @@ pub(super) fn serve(server: &Arc<Server>, surveys: &Surveys, wake: impl Fn() + C
 }
 
 impl Server {
-    fn survey(&self, node: NodeId, sources: &BTreeSet<String>) -> Result<Survey, Status> {
-        let (query, level) = (Query { sources: sources.clone(), ..Query::default() }, self.level_towards(node));
+    fn survey(&self, node: NodeId, query: &Query) -> Result<Survey, Status> {
+        let level = self.level_towards(node);
         let request = Request::Volumes { node, action: query.action(level) };
         let by = Admitted { requester: Requester::Local, principal: DAEMON, action: None };
         match self.open(None, node, &request, &by)? {

@@ -9,7 +9,7 @@ use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::access::Principal;
 use crate::base::types::object::NodeState;
-use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskUsage};
+use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskUsage, VolumeAction};
 use crate::base::types::workload::wire::Assignment;
 use crate::base::types::{Code, NodeId, Status};
 use crate::transport::access::audit::{self, Action};
@@ -28,6 +28,10 @@ impl Server {
         let mut entry = audit::Entry::begin(module_path!(), by.principal, action);
         let mut reach = || {
             let _session = self.claim_session()?;
+            if matches!(request, Request::Volumes { action, .. } if self.is_too_old_for(node, action)) {
+                return Err(Status::new(Code::Unimplemented, format!("{node_name}: its version of skep is too old"))
+                    .with_hint("upgrade that node"));
+            }
             if let Some(why) = self.obstacle(node) {
                 return Err(Status::new(Code::FailedPrecondition, format!("{node_name}: {why}")));
             }
@@ -98,6 +102,12 @@ impl Server {
             Some(node) if node.description.feature_level() < Some(LEVEL) => Some("its version of skep is too old"),
             Some(_) => None,
         })
+    }
+
+    /// For an action that came after streams.
+    fn is_too_old_for(&self, node: NodeId, action: &VolumeAction) -> bool {
+        let level = self.store.view(|state| state.node(node)?.description.feature_level());
+        action.level() > LEVEL && level.is_some_and(|level| level < action.level())
     }
 
     fn with_place(&self, mut action: Action, request: &Request, node_name: &str) -> Action {

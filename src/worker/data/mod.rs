@@ -1,0 +1,33 @@
+//! Finds the data that tasks mount on this node, and who else writes to it.
+//!
+//! A node has two stores of volumes: its own directory, for processes and built-in containers, and that of an engine.
+//! [`Stores`] locates a volume in both, also in the directory of an engine that does not run. The work needs root and may
+//! block, so it runs in a helper of the shim (`worker::helper`).
+//!
+//! Not here: what follows from an answer (`manager::volumes`), and mounting (`oci`, `docker`).
+//!
+//! Invariants: an engine that should answer and does not is an error, and never a volume that is missing. A survey touches
+//! no network file system, and ends within a fixed time. Nothing here replaces or deletes a file of a volume.
+//!
+//! A part may import only from parts above it.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `paths` | follows a path without touching a network file system |
+//! | `containers` | an engine's containers, with their mounts |
+//! | `stores` | **locates a volume**, and knows which store the tasks use |
+//! | `anonymous` | lists volumes without a name, and gives their data to a named one |
+//! | `survey` | answers a `Query` |
+
+mod anonymous;
+mod containers;
+mod paths;
+pub mod stores;
+mod survey;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+pub use anonymous::adopt;
+pub use stores::Stores;
+pub use survey::survey;

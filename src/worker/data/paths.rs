@@ -1,0 +1,125 @@
+//! Follows a path of the node without touching a network file system, where any call may hang.
+
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Component, Path, PathBuf};
+
+use crate::base::types::workload::survey::{Found, SourceKind};
+use crate::worker::oci::paths::cannot;
+
+/// The mount points of this process in the order of mounting, each with the type of its file system.
+pub struct MountTable(Vec<(PathBuf, String)>);
+
+/// Where a path leads.
+pub enum Place {
+    Missing,
+    /// On a network file system, which is not asked whether it has the path.
+    Remote,
+    /// The path has no symbolic link.
+    Local(PathBuf, Metadata),
+}
+
+impl MountTable {
+    pub fn load() -> Self {
+        Self::parse(&String::from_utf8_lossy(&fs::read("/proc/self/mounts").unwrap_or_default()))
+    }
+
+    pub fn parse(table: &str) -> Self {
+        let entry = |line: &str| {
+            let mut fields = line.split(' ');
+            let point = fields.nth(1)?.replace(r"\040", " ").replace(r"\011", "\t").replace(r"\134", r"\");
+            Some((point.into(), fields.next()?.to_owned()))
+        };
+        Self(table.lines().filter_map(entry).collect())
+    }
+
+    pub fn follow(&self, path: &Path) -> Result<Place, String> {
+        let place = std::path::absolute(path).and_then(|path| self.walk(path));
+        match place.map_err(cannot(&format!("look at {}", path.display())))? {
+            // The walk has made the automounter mount it.
+            Place::Local(path, _) if self.kind_at(&path) == "autofs" && Self::load().is_remote(&path) => {
+                Ok(Place::Remote)
+            }
+            place => Ok(place),
+        }
+    }
+
+    fn walk(&self, mut rest: PathBuf) -> io::Result<Place> {
+        let (mut done, mut links) = (PathBuf::new(), 0);
+        while !self.is_remote(&done.join(&rest)) {
+            let mut components = rest.components();
+            let Some(next) = components.next() else { return fs::metadata(&done).map(|file| Place::Local(done, file)) };
+            let mut tail = components.as_path().to_owned();
+            if next == Component::ParentDir {
+                done.pop();
+            } else if next != Component::CurDir {
+                done.push(next);
+            }
+            match fs::symlink_metadata(&done) {
+                Ok(file) if file.is_symlink() && links == MAX_LINKS => return Ok(Place::Missing),
+                Ok(file) if file.is_symlink() => {
+                    (tail, links) = (fs::read_link(&done)?.join(tail), links + 1);
+                    done.pop();
+                }
+                Ok(_) => {}
+                Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                    return Ok(Place::Missing);
+                }
+                Err(error) => return Err(error),
+            }
+            rest = tail;
+        }
+        Ok(Place::Remote)
+    }
+
+    fn is_remote(&self, path: &Path) -> bool {
+        is_network_file_system(self.kind_at(path))
+    }
+
+    /// Of several mounts at one point, the last is visible.
+    fn kind_at(&self, path: &Path) -> &str {
+        let above = self.0.iter().filter(|(point, _)| path.starts_with(point));
+        above.max_by_key(|(point, _)| point.as_os_str().len()).map_or("", |(_, kind)| kind)
+    }
+}
+
+impl Place {
+    /// What a survey says of it, without its writers.
+    pub fn describe(&self) -> Option<Found> {
+        let (path, file) = match self {
+            Self::Missing => return None,
+            Self::Remote => return Some(Found { kind: SourceKind::Remote, ..Found::default() }),
+            Self::Local(path, file) => (path, file),
+        };
+        let kind = match file.file_type() {
+            kind if kind.is_dir() => SourceKind::Directory,
+            kind if kind.is_file() => SourceKind::File,
+            _ => SourceKind::Special,
+        };
+        Some(Found {
+            kind,
+            is_empty: file.is_dir() && is_empty(path),
+            inode: Some((file.dev(), file.ino())),
+            ..Found::default()
+        })
+    }
+
+    pub fn path(&self) -> Option<&Path> {
+        if let Self::Local(path, _) = self { Some(path) } else { None }
+    }
+}
+
+/// A directory that cannot be read may have data.
+pub fn is_empty(dir: &Path) -> bool {
+    fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none())
+}
+
+pub fn is_network_file_system(kind: &str) -> bool {
+    NETWORK_FILE_SYSTEMS.split(' ').any(|known| known == kind.strip_prefix("fuse.").unwrap_or(kind))
+}
+
+const NETWORK_FILE_SYSTEMS: &str = "nfs nfs4 cifs smb3 ceph ceph-fuse glusterfs lustre beegfs gpfs afs gfs2 ocfs2 davfs sshfs \
+                                    rclone s3fs gcsfuse juicefs seaweedfs mfs";
+/// As the kernel's.
+const MAX_LINKS: u32 = 40;

@@ -1,0 +1,55 @@
+//! Answers a [`Query`], except for its images, which the daemon knows.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::anonymous;
+use super::containers::PROJECT_LABEL;
+use super::stores::Stores;
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::queue::{Received, bounded};
+use crate::base::sys::thread;
+use crate::base::sys::time::monotonic;
+use crate::base::types::workload::survey::{Query, Survey};
+use crate::base::types::workload::volumes::path_of;
+use crate::worker::executor::stores::StoreSetup;
+use crate::worker::oci::paths::cannot;
+
+/// For a process that exits after it has answered: a thread that hangs is left behind.
+pub fn survey(data_dir: &Path, setup: StoreSetup, query: Query) -> Result<Survey, String> {
+    let ((sender, receiver), data_dir) = (bounded(1, Gauge::default()), data_dir.to_owned());
+    let run = move || {
+        // Nobody waits for an answer that comes too late.
+        let _ = sender.try_send(Stores::open(&data_dir, &setup).and_then(|stores| answer(&stores, &query)));
+    };
+    thread::spawn("survey", run).map_err(cannot("start a thread"))?;
+    match receiver.recv_until(monotonic() + PATIENCE) {
+        Received::Item(answer) => answer,
+        _ => Err(format!("an engine or a file system of the node has not answered in {} s", PATIENCE.as_secs())),
+    }
+}
+
+pub(super) fn answer(stores: &Stores, query: &Query) -> Result<Survey, String> {
+    let mut survey = Survey::default();
+    for source in &query.sources {
+        let found = match path_of(source) {
+            Some(path) => stores.survey_path(Path::new(path))?,
+            None => stores.survey_volume(source, query.process_volumes.contains(source))?,
+        };
+        survey.found.extend(found.map(|found| (source.clone(), found)));
+    }
+    if let Some(project) = &query.project {
+        let running = stores.foreign().filter(|(_, container)| container.label(PROJECT_LABEL) == Some(project));
+        survey.project_containers.extend(running.map(|(_, container)| container.as_writer()));
+    }
+    let is_asked = |it: &anonymous::Anonymous| {
+        Some(&it.owner) == if it.volume.is_task { query.stack.as_ref() } else { query.project.as_ref() }
+    };
+    if query.project.is_some() || query.stack.is_some() {
+        survey.anonymous.extend(anonymous::list(stores).into_iter().filter(is_asked).map(|it| it.volume));
+    }
+    Ok(survey)
+}
+
+/// Less than the daemon waits for the helper.
+const PATIENCE: Duration = Duration::from_secs(8);

@@ -1,0 +1,143 @@
+//! What the daemon knows of the places where its node keeps volumes. `worker::data` looks into them.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::types::object::Task;
+use crate::base::types::workload::volumes::{EXISTING_LABEL, is_name};
+
+/// Goes to a helper of the shim with each job on volumes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StoreSetup {
+    pub containers: Containers,
+    /// Where an engine may listen. A node that runs its containers on an engine uses the first that does.
+    pub sockets: Vec<PathBuf>,
+}
+
+/// What runs the node's containers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Containers {
+    /// The built-in executor, or nothing.
+    #[default]
+    NoEngine,
+    Engine,
+    /// An engine, if the machine has one.
+    OptionalEngine,
+}
+
+/// Gives the node's present [`StoreSetup`]. Clones share it.
+#[derive(Clone, Default)]
+pub struct StoreSlot(Arc<OnceLock<Box<dyn Fn() -> StoreSetup + Send + Sync>>>);
+
+impl StoreSlot {
+    /// The first call counts.
+    pub fn set(&self, setup: impl Fn() -> StoreSetup + Send + Sync + 'static) {
+        self.0.get_or_init(|| Box::new(setup));
+    }
+
+    pub fn get(&self) -> StoreSetup {
+        self.0.get().map(|setup| setup()).unwrap_or_default()
+    }
+}
+
+impl std::fmt::Debug for StoreSlot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("StoreSlot").finish_non_exhaustive()
+    }
+}
+
+/// The data directories that a Docker which does not run may have. One that is configured hides the default.
+pub fn docker_roots() -> Vec<PathBuf> {
+    let root = |(settings, default): &(&str, &str)| {
+        let settings: serde_json::Value =
+            fs::read(settings).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        let named =
+            ["data-root", "graph"].iter().find_map(|key| settings[key].as_str().filter(|it| it.starts_with('/')));
+        PathBuf::from(named.unwrap_or(default))
+    };
+    DOCKER.iter().map(root).flat_map(|root| remapped(&root).into_iter().chain([root])).collect()
+}
+
+/// The same for Podman.
+pub fn podman_root() -> PathBuf {
+    let settings = fs::read_to_string("/etc/containers/storage.conf").unwrap_or_default();
+    graph_root(&settings).unwrap_or("/var/lib/containers/storage").into()
+}
+
+/// Refuses a pinned volume that the node has only in the store which the task does not use. Returns a warning for each
+/// other such volume, because the task gets an empty one.
+pub fn check_other_store<E: From<String>>(
+    task: &Task,
+    hostname: &str,
+    mut is_only_there: impl FnMut(&str) -> Result<bool, E>,
+) -> Result<Vec<String>, E> {
+    let mounts = task.spec.container().into_iter().flat_map(|container| container.local_volumes());
+    let (pinned, mut warnings) = (task.annotations.labels.get(EXISTING_LABEL), Vec::new());
+    for name in BTreeSet::from_iter(mounts.map(|mount| &mount.source).filter(|name| is_name(name))) {
+        if !is_only_there(name)? {
+            continue;
+        }
+        let place = "this node's other store (an engine's volumes and skep's own are apart)";
+        if pinned.is_some_and(|names| names.split(',').any(|it| it == name)) {
+            let hint = format!("`skep volume move {name} {hostname}` brings it over");
+            return Err(E::from(format!("the pinned volume {name} is in {place}; {hint}")));
+        }
+        warnings.push(format!("volume {name} is new and empty, and {place} has one of that name"));
+    }
+    Ok(warnings)
+}
+
+/// With `userns-remap` Docker keeps everything in a directory such as `100000.100000`.
+fn remapped(root: &Path) -> Vec<PathBuf> {
+    let is_ids =
+        |name: &str| name.split_once('.').is_some_and(|ids| [ids.0, ids.1].iter().all(|id| id.parse::<u32>().is_ok()));
+    let entries = fs::read_dir(root).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_name().to_str().is_some_and(is_ids)).map(|entry| entry.path()).collect()
+}
+
+fn graph_root(settings: &str) -> Option<&str> {
+    let value = settings.lines().find_map(|line| line.trim().strip_prefix("graphroot")?.trim().strip_prefix('='))?;
+    value.split(['"', '\'']).nth(1).filter(|path| path.starts_with('/'))
+}
+
+/// The settings and the default directory of a package, and of the snap.
+const DOCKER: [(&str, &str); 2] = [
+    ("/etc/docker/daemon.json", "/var/lib/docker"),
+    ("/var/snap/docker/current/config/daemon.json", "/var/snap/docker/common/var-lib-docker"),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::object::{ContainerSpec, Mount, MountKind, Runtime};
+
+    #[test]
+    fn a_volume_in_the_other_store_rejects_a_pinned_task_and_warns_another() {
+        let mount = |name: &str| Mount {
+            kind: MountKind::Volume(Default::default()),
+            source: name.to_owned(),
+            target: format!("/{name}"),
+            read_only: false,
+            consistency: Default::default(),
+        };
+        let mut task = Task::default();
+        let container = ContainerSpec { mounts: vec![mount("db"), mount("new")], ..ContainerSpec::default() };
+        task.spec.runtime = Runtime::Container(container.into());
+        let check = |task: &Task| check_other_store::<String>(task, "n1", |name| Ok(name == "db"));
+        assert!(check(&task).is_ok_and(|it| it.len() == 1 && it[0].starts_with("volume db is new and empty")));
+        task.annotations.labels.insert(EXISTING_LABEL.to_owned(), "new,db".to_owned());
+        assert!(check(&task).is_err_and(|error| error.contains("`skep volume move db n1`")));
+    }
+
+    #[test]
+    fn podmans_directory_is_not_read_from_a_comment() {
+        assert_eq!(graph_root("[storage]\n# graphroot = \"/old\"\n graphroot = \"/srv/a b\" # x\n"), Some("/srv/a b"));
+        assert_eq!(graph_root("[storage]\n#graphroot = \"/old\"\n"), None);
+    }
+}
