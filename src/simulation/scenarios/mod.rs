@@ -9,6 +9,7 @@ use crate::base::types::workload::wire::WorkloadWrite;
 
 mod addresses;
 mod clocks;
+mod compose;
 mod control;
 mod docker_socket;
 mod encryption;

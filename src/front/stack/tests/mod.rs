@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod compose;
+mod existing;
 mod files;
 mod plans;
 

@@ -1,0 +1,141 @@
+//! Which services behave as under Compose.
+
+use super::*;
+use crate::base::types::object::{Network, PublishMode, Service};
+use crate::base::types::workload::defaults::ServiceDefaults;
+use crate::base::types::workload::{Convergence, ServiceSummary};
+use crate::front::stack::existing::{Surroundings, adapt, runs_again};
+use crate::manager::settings::{self, TaskTemplate};
+
+const SECTIONS: &str = "volumes: {v: }\nnetworks: {n: {ipam: {config: [subnet: 172.20.0.0/24]}}}";
+
+fn converted(services: &str) -> Stack {
+    load(&[&format!("x-skep: {{compose: true}}\nservices: {{{services}}}\n{SECTIONS}")]).unwrap().0
+}
+
+/// The stack as it is deployed over `old`, and the warnings.
+fn adapted(mut stack: Stack, old: Option<&Stack>, swarm: &Surroundings) -> Result<(Stack, String), String> {
+    let service = |it: &ServiceDefinition| Service { spec: it.spec.clone(), ..Service::default() };
+    let network = |it: &NetworkDefinition| {
+        let spec = it.spec.clone().unwrap();
+        Network { ipam: spec.ipam.clone(), spec, ..Network::default() }
+    };
+    let services = Vec::from_iter(old.iter().flat_map(|it| &it.services).map(service));
+    let networks = Vec::from_iter(old.iter().flat_map(|it| &it.networks).map(network));
+    let mut warnings = Warnings::default();
+    adapt(&mut stack, &services, &networks, swarm, &mut warnings).map_err(|status| status.message)?;
+    Ok((stack, warnings.messages().join("\n")))
+}
+
+#[track_caller]
+fn deployed(services: &str, old: Option<&Stack>) -> Stack {
+    adapted(converted(services), old, &Surroundings::default()).unwrap().0
+}
+
+fn definitions(stack: &Stack) -> String {
+    let networks = Vec::from_iter(stack.networks.iter().map(|it| &it.spec));
+    format!("{:?} {networks:?}", Vec::from_iter(stack.services.iter().map(|it| &it.spec)))
+}
+
+const PROJECT: &str = "db: {image: a, volumes: ['v:/v'], ports: ['53:53'], networks: {n: {ipv4_address: 172.20.0.2}}}, \
+                       web: {image: a, depends_on: {db: {condition: service_healthy}}}";
+
+#[test]
+fn a_new_service_behaves_as_under_compose_and_goes_on_doing_so() {
+    let first = deployed(PROJECT, None);
+    let [db, web] = [0, 1].map(|index| &first.services[index].spec.annotations.labels);
+    assert_eq!(
+        ["skep.unhealthy", "skep.dns.self", "skep.virtual-ips"].map(|key| &db[key]),
+        ["keep", "true", "172.20.0.2"]
+    );
+    assert_eq!(web["skep.depends-on"], "s_db:ready");
+    let network = first.networks.iter().find(|it| it.name == "s_n").unwrap().spec.as_ref().unwrap();
+    assert_eq!(network.ipam.as_ref().unwrap().configs[0].reserved["skep.s_db"], "172.20.0.2");
+    let older = Surroundings { has_older_node: true, ..Surroundings::default() };
+    assert_eq!(definitions(&adapted(converted(PROJECT), Some(&first), &older).unwrap().0), definitions(&first));
+}
+
+#[test]
+fn a_service_that_exists_or_meets_an_older_node_gets_nothing_new() {
+    let former = converted(PROJECT);
+    assert_eq!(definitions(&deployed(PROJECT, Some(&former))), definitions(&former));
+    let older = Surroundings { has_older_node: true, ..Surroundings::default() };
+    let (stack, warnings) = adapted(converted(PROJECT), None, &older).unwrap();
+    assert_eq!(definitions(&stack), definitions(&former));
+    assert!(warnings.contains("too old") && warnings.contains("ipv4_address: has no effect"), "{warnings}");
+}
+
+#[test]
+fn the_label_in_the_file_converts_a_service_in_one_deploy_and_leaves_its_ports() {
+    let file = PROJECT.replacen("image: a", "image: a, deploy: {labels: {skep.unhealthy: replace}}", 1);
+    let first = deployed(&file, Some(&converted(PROJECT)));
+    let spec = &first.services[0].spec;
+    assert_eq!(["skep.unhealthy", "skep.dns.self"].map(|key| &spec.annotations.labels[key]), ["replace", "true"]);
+    assert_eq!(settings::ports(spec)[0].publish_mode, PublishMode::Ingress);
+    assert_eq!(TaskTemplate::of(&deployed(&file, Some(&first)).services[0].spec), TaskTemplate::of(spec));
+}
+
+#[test]
+fn only_one_task_that_is_tied_to_its_node_publishes_in_host_mode() {
+    use PublishMode::{Host, Ingress};
+    for (keys, mode) in [
+        ("volumes: ['v:/v'], ports: ['80:80']", Host),
+        ("volumes: ['./data:/v'], ports: [{target: 80, published: '80', protocol: udp}]", Host),
+        ("ports: ['80:80', '127.0.0.1:81:81']", Host),
+        ("ports: ['80:80']", Ingress),
+        ("volumes: ['v:/v'], ports: ['80']", Ingress),
+        ("volumes: ['v:/v'], ports: ['80:80'], scale: 2", Ingress),
+        ("volumes: ['v:/v'], ports: [{target: 80, published: 80, mode: ingress}]", Ingress),
+        ("volumes: ['v:/v'], ports: ['80:80'], deploy: {labels: {skep.proxy-protocol: v2}}", Ingress),
+    ] {
+        let stack = deployed(&format!("a: {{image: a, {keys}}}"), None);
+        assert_eq!(settings::ports(&stack.services[0].spec)[0].publish_mode, mode, "{keys}");
+    }
+}
+
+#[test]
+fn an_address_that_cannot_be_given_is_refused_with_its_line() {
+    let at = |name, address| format!("{name}: {{image: a, networks: {{n: {{ipv4_address: {address}}}}}}}");
+    for (services, why) in [
+        (at("a", "172.21.0.2"), "no address of a host in 172.20.0.0/24"),
+        (at("a", "172.20.0.1"), "is the gateway"),
+        ([at("a", "172.20.0.2"), at("b", "172.20.0.2")].join(", "), "the service s_a has the address"),
+    ] {
+        let error = adapted(converted(&services), None, &Surroundings::default()).map(drop).unwrap_err();
+        assert!(error.contains(why) && error.contains("line 2"), "{error}");
+    }
+}
+
+#[test]
+fn a_long_name_is_shortened_and_its_key_stays_an_alias() {
+    let key = "x".repeat(62);
+    let stack = converted(&format!("{key}1: {{image: a, depends_on: [{key}2]}}, {key}2: {{image: a}}"));
+    let [second, first] = [0, 1].map(|index| &stack.services[index]);
+    assert_eq!(first.spec.annotations.name, format!("s_{}-2c5fa16e", &key[..52]));
+    assert!(first.after.contains_key(&second.spec.annotations.name));
+    assert_eq!(first.spec.task.networks[0].aliases, [format!("{key}1")]);
+}
+
+#[test]
+fn the_pin_of_the_swarm_is_no_change_at_the_next_deploy() {
+    let plain = || load(&["services: {a: {image: a, volumes: ['v:/v']}}\nvolumes: {v: }"]).unwrap().0;
+    let pinning = Surroundings { defaults: ServiceDefaults { pin_volumes: true }, ..Surroundings::default() };
+    let first = adapted(plain(), None, &pinning).unwrap().0;
+    assert_eq!(first.services[0].spec.annotations.labels["skep.volumes"], "pin");
+    assert_eq!(definitions(&adapted(plain(), Some(&first), &Surroundings::default()).unwrap().0), definitions(&first));
+    assert_eq!(definitions(&adapted(plain(), Some(&plain()), &pinning).unwrap().0), definitions(&plain()));
+}
+
+#[test]
+fn a_deploy_runs_again_what_has_ended_unless_it_is_older_or_scheduled() {
+    let check = |mut stack: Stack, running, completed| {
+        let service = Service { spec: stack.services.remove(0).spec, ..Service::default() };
+        let (tasks, update) = (Convergence::Converged, Convergence::Converged);
+        runs_again(&ServiceSummary { service, running, desired: 1, completed, up_to_date: running, tasks, update })
+    };
+    let (service, job) = ("a: {image: a}", "a: {image: a, deploy: {mode: replicated-job}}");
+    let scheduled = "a: {image: a, deploy: {mode: replicated-job, labels: {skep.schedule: '0 3 * * *'}}}";
+    assert!(check(deployed(service, None), 0, 0) && check(deployed(job, None), 0, 1));
+    assert!(!check(deployed(service, None), 1, 0) && !check(deployed(scheduled, None), 0, 1));
+    assert!(!check(converted(service), 0, 0) && !check(converted(job), 0, 1));
+}
