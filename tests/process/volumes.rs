@@ -118,7 +118,8 @@ services:
     assert_eq!(cluster.running("shared_app")[0]["id"], before[0]["id"]);
     fs::remove_file(dir.join("broken")).unwrap();
     deploy("two").ok();
+    // As in Compose, each deploy runs the job.
     deploy("two").ok();
     assert_ne!(cluster.await_running("shared_app", 1)[0]["id"], before[0]["id"]);
-    assert_eq!(fs::read_to_string(dir.join("migrated")).unwrap(), "one\ntwo\n");
+    assert_eq!(fs::read_to_string(dir.join("migrated")).unwrap(), "one\ntwo\ntwo\n");
 }
