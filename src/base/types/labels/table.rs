@@ -316,6 +316,20 @@ table! {
         page: Some("stacks.md#stopping-and-starting"),
     };
 
+    COMPOSE_NAME: bool = Label {
+        key: "skep.compose-name",
+        reader: Reader::new(boolean, || false),
+        level: 5,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "true|false",
+        example: "true",
+        default: "false",
+        help: "The service was created under the name that Compose gives its project, so no other project keeps that name.",
+        set_by: Some("`stack deploy --compose`"),
+        page: Some("compose.md#names-from-030"),
+    };
+
     PINNED_BY_SWARM: bool = Label {
         key: "skep.volumes.by-swarm",
         reader: Reader::new(boolean, || false),
