@@ -1,14 +1,20 @@
 //! Opens streams, and the requests that operators make on them.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::{Client, ClientError, Connection, Target, TlsTarget};
 use crate::base::codec::frame::FrameKind;
 use crate::base::pki::tls::STREAM_PROTOCOL;
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::mutex::lock;
+use crate::base::sys::queue::{Received, bounded};
+use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Task;
 use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskAction, TaskUsage, VolumeAction};
+use crate::base::types::workload::survey::{Query, Survey};
 use crate::base::types::{Code, NodeId, Status};
 use crate::transport::stream::{Stream, naming, unexpected};
 
@@ -77,6 +83,41 @@ impl Dialer {
         receive_json(&self.request(Request::Volumes { node, action }, timeout)?)
     }
 
+    /// Asks nodes for their data, each at its feature level, and waits at most `timeout` for them all.
+    pub fn survey(
+        &self,
+        query: &Query,
+        levels: &BTreeMap<NodeId, u32>,
+        timeout: Duration,
+    ) -> BTreeMap<NodeId, Result<Survey, String>> {
+        let (deadline, waiting) = (monotonic() + timeout, Arc::new(Mutex::new(levels.clone())));
+        let (sender, answers) = bounded(levels.len().max(1), Gauge::default());
+        for _ in 0..levels.len().min(SURVEYS_AT_ONCE) {
+            let (dialer, query, waiting, sender) = (self.clone(), query.clone(), waiting.clone(), sender.clone());
+            let ask = move || {
+                let next = || lock(&waiting).pop_first().filter(|_| monotonic() < deadline);
+                while let Some((node, level)) = next() {
+                    let json = dialer.ask_for_volumes::<serde_json::Value>(node, query.action(level), timeout);
+                    let survey = json.and_then(|json| Survey::decode(level, &json.to_string()).ok_or_else(unexpected));
+                    // The queue has a place for each node.
+                    let _ = sender.try_send((node, survey.map_err(|status| status.message)));
+                }
+            };
+            // Without any thread, the nodes are silent.
+            let _ = thread::spawn("survey", ask);
+        }
+        let mut all = BTreeMap::new();
+        while all.len() < levels.len()
+            && let Received::Item((node, answer)) = answers.recv_until(deadline)
+        {
+            all.insert(node, answer);
+        }
+        levels
+            .keys()
+            .for_each(|node| _ = all.entry(*node).or_insert_with(|| Err("it has not answered in time".to_owned())));
+        all
+    }
+
     /// Asks nodes what their tasks use, and waits at most `timeout` for them.
     pub fn usage(&self, nodes: Vec<NodeId>, timeout: Duration) -> Result<SwarmUsage, Status> {
         let silent = |node: &NodeId| (*node, Err("it is not connected to a manager".to_owned()));
@@ -122,3 +163,6 @@ fn receive_json<T: serde::de::DeserializeOwned>(stream: &Stream) -> Result<T, St
 pub(crate) fn of_manager(status: Status) -> Status {
     naming("the manager", status)
 }
+
+/// A quarter of the streams that a manager serves.
+const SURVEYS_AT_ONCE: usize = 64;

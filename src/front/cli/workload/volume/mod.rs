@@ -1,5 +1,7 @@
 //! `skep volume`: the claims that bind named volumes to nodes.
 
+mod claim;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -34,6 +36,14 @@ pub enum VolumeCommand {
         #[arg(short, long)]
         quiet: bool,
     },
+    /// Pin a volume that has no claim yet to a node; its tasks get what that node has, or an empty volume
+    Claim {
+        /// The name of a volume, or STACK:/PATH for a path that a stack mounts
+        volume: String,
+        node: String,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
     /// Free a pinned volume, or bind it to another node; no data is moved or deleted
     Release {
         volume: String,
@@ -60,6 +70,9 @@ pub enum VolumeCommand {
 pub fn volume(context: &mut CommandContext, command: &VolumeCommand) -> Ended {
     match command {
         VolumeCommand::Ls { quiet } => list(context, *quiet)?,
+        VolumeCommand::Claim { volume, node, write } => {
+            claim::claim(context, volume, node, write).map_err(cannot("claim volume", volume))?;
+        }
         VolumeCommand::Release { volume, node, yes, write } => {
             release(context, volume, node.clone(), *yes, write).map_err(cannot("release volume", volume))?;
         }
