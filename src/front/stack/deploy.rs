@@ -6,11 +6,13 @@ use std::time::Duration;
 use super::existing::{self, Surroundings};
 use super::node::Warnings;
 use super::plan::{DeployPlan, Existing, Operation, Step, StoredData};
+use super::storage::{self, Facts, NewClaim, StoragePlan};
 use super::{DataSpec, NAMESPACE_LABEL, Stack};
 use crate::base::types::api::{Filter, Write};
-use crate::base::types::object::{ConfigSpec, SecretSpec};
+use crate::base::types::object::{ConfigSpec, SecretSpec, Service};
+use crate::base::types::workload::stream::VolumeAction;
 use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, Kind, Object, ObjectId};
+use crate::base::types::{Code, Kind, Object, ObjectId, Status};
 use crate::transport::client::{Client, ClientError, Written};
 
 /// A connection to the swarm. Reads are linearizable.
@@ -20,32 +22,78 @@ pub struct Swarm<'a> {
     pub timeout: Duration,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub struct DeployOptions {
+    /// Removes the stack's services that the files no longer have.
+    pub prunes: bool,
+    /// Makes first claims although a node cannot be asked for its data.
+    pub skips_silent_nodes: bool,
+}
+
 impl Swarm<'_> {
-    /// The steps that deploy `stack`. With `prune`, they remove its services that the files no longer have.
+    /// The steps that deploy `stack`.
     pub fn plan_deploy(
         &mut self,
         stack: &mut Stack,
-        prune: bool,
+        options: DeployOptions,
         warnings: &mut Warnings,
     ) -> Result<DeployPlan, ClientError> {
         let all = Filter::default();
         let services = self.client.services(&all, false, self.timeout)?;
-        let volumes = match stack.services.iter().any(|service| service.needs_one_machine) {
-            true => self.client.volumes(false, self.timeout)?,
-            false => Vec::new(),
-        };
         let existing = Existing {
             failed: services.iter().filter(|it| existing::runs_again(it)).map(|summary| summary.service.id).collect(),
-            claims: volumes.into_iter().map(|volume| volume.claim).collect(),
-            here: self.client.hello().node_id,
             services: services.into_iter().map(|summary| summary.service).collect(),
             networks: self.client.networks(&all, false, self.timeout)?,
             data: self.stored_data(stack)?,
         };
+        let (mut facts, has_unknown_image) = self.name_image_volumes(stack, &existing.services, warnings)?;
         let surroundings = Surroundings::read(self.client, self.timeout)?;
         existing::adapt(stack, &existing.services, &existing.networks, &surroundings, warnings)
             .map_err(ClientError::Refused)?;
-        DeployPlan::new(stack, &existing, prune, warnings).map_err(ClientError::Refused)
+        // Those two steps may have added volumes and pins.
+        facts.ask(self.client, stack, &existing.services, self.timeout);
+        let storage = StoragePlan::new(stack, &existing.services, &facts, options.skips_silent_nodes, warnings);
+        let plan = DeployPlan::new(stack, &existing, options.prunes, warnings).map_err(ClientError::Refused)?;
+        Ok(DeployPlan { storage: StoragePlan { has_unknown_image, ..storage }, ..plan })
+    }
+
+    /// After a deploy with [`StoragePlan::has_unknown_image`]: the nodes have pulled it by now.
+    pub fn warn_of_image_volumes(&mut self, stack: &mut Stack, warnings: &mut Warnings) -> Result<(), ClientError> {
+        let filter = Filter { labels: stack_labels(Some(&stack.name)), ..Filter::default() };
+        let services = self.client.services(&filter, false, self.timeout)?;
+        let services = Vec::from_iter(services.into_iter().map(|summary| summary.service));
+        self.name_image_volumes(stack, &services, warnings).map(drop)
+    }
+
+    /// Also returns whether the image of a new service is unknown.
+    fn name_image_volumes(
+        &mut self,
+        stack: &mut Stack,
+        services: &[Service],
+        warnings: &mut Warnings,
+    ) -> Result<(Facts, bool), ClientError> {
+        let mut facts = Facts::read(self.client, stack, self.timeout)?;
+        facts.ask(self.client, stack, services, self.timeout);
+        let has_unknown_image = storage::name_image_volumes(stack, services, &facts, warnings);
+        Ok((facts, has_unknown_image))
+    }
+
+    /// Brings the data of anonymous volumes along, and makes the claims. Running it again repeats nothing.
+    pub fn settle_storage(&mut self, storage: &StoragePlan) -> Result<(), ClientError> {
+        for (node, adoption) in &storage.adoptions {
+            let action = VolumeAction::Adopt(serde_json::json!(adoption).to_string());
+            self.client.dialer().ask_for_volumes::<()>(*node, action, self.timeout).map_err(ClientError::Refused)?;
+        }
+        for NewClaim { name, node, found } in &storage.claims {
+            let write = WorkloadWrite::ClaimVolume { name: name.clone(), node: node.to_string(), found: *found };
+            self.client.write_workload(write, None, self.timeout).map_err(|error| match error {
+                ClientError::Refused(status) => {
+                    ClientError::Refused(Status { message: format!("{name}: {}", status.message), ..status })
+                }
+                other => other,
+            })?;
+        }
+        Ok(())
     }
 
     fn stored_data(&mut self, stack: &Stack) -> Result<Vec<StoredData>, ClientError> {

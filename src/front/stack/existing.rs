@@ -156,11 +156,11 @@ fn publish_on_host(
     conduct: &Conduct,
     shared: &BTreeSet<(Protocol, u32)>,
 ) -> bool {
-    let spec = &mut service.spec;
+    let (needs_one_machine, spec) = (service.needs_one_machine(), &mut service.spec);
     let labels = &spec.annotations.labels;
     let is_pinned = volumes::is_pinned(labels) && spec.task.container().is_some_and(|it| it.has_local_volume());
     let is_single = matches!(spec.mode, ServiceMode::Replicated { replicas: 0 | 1 }) && is_container(spec);
-    if !is_single || !(is_pinned || service.needs_one_machine) || PROXY_PROTOCOL.of(labels).is_some() {
+    if !is_single || !(is_pinned || needs_one_machine) || PROXY_PROTOCOL.of(labels).is_some() {
         return false;
     }
     let old_ports = old.map_or(&[][..], settings::ports).iter();

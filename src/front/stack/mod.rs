@@ -5,8 +5,8 @@
 //! `docker compose` instead.
 //!
 //! ```text
-//! each file:  yaml -> variables -> expand     all files:  merge -> convert     with the swarm:  plan -> deploy
-//!             `------------------ Project::load -----------'       Stack                        DeployPlan
+//! each file:  yaml -> variables -> expand     all files:  merge -> convert     with the swarm:  storage -> plan -> deploy
+//!             `------------------ Project::load -----------'       Stack                        StoragePlan, DeployPlan
 //! ```
 //!
 //! Everything up to [`Stack`] needs no manager, and every error there names a file and a line. A [`DeployPlan`] is made from reads
@@ -28,20 +28,22 @@ mod node;
 mod plan;
 mod ports;
 mod project;
+mod storage;
 mod variables;
 mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-pub use deploy::{Swarm, stack_labels};
+pub use deploy::{DeployOptions, Swarm, stack_labels};
 use node::Location;
 pub use node::Warnings;
 pub use plan::{Action, DeployPlan, Step, keep_digest};
 pub use project::Project;
 use project::check_service_count;
+pub use storage::{MountRow, StoragePlan};
 
-use crate::base::types::object::{Annotations, Driver, NetworkSpec, Sensitive, ServiceSpec};
+use crate::base::types::object::{Annotations, Driver, Mount, NetworkSpec, Sensitive, ServiceSpec};
 use crate::base::types::{Kind, Status};
 
 /// The label that names an object's stack.
@@ -110,6 +112,13 @@ pub struct Stack {
     services: Vec<ServiceDefinition>,
     /// The names of services in inactive profiles. Pruning keeps them.
     inactive: BTreeSet<String>,
+    /// Those that a service mounts, by their names.
+    volumes: BTreeMap<String, storage::DeclaredVolume>,
+    dialect: Dialect,
+    /// That of the project, in Compose's dialect.
+    directory: Option<String>,
+    /// The `VOLUME` paths of the images that a registry has told of.
+    pub image_volumes: BTreeMap<String, Vec<String>>,
 }
 
 struct NetworkDefinition {
@@ -146,10 +155,11 @@ struct ServiceDefinition {
     after: BTreeMap<String, Condition>,
     /// `None` outside Compose's dialect, and once `existing` has applied it to the spec.
     conduct: Option<convert::Conduct>,
-    /// A deploy starts it again if it has ended for good.
-    reruns_after_failure: bool,
-    /// Unless it has constraints, it stays on the node of its first deploy.
-    needs_one_machine: bool,
+    /// Under `services`.
+    key: String,
+    is_compose: bool,
+    /// The bind mounts whose files it gets as secrets.
+    travelled: Vec<Mount>,
 }
 
 impl Stack {

@@ -12,14 +12,14 @@ use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use super::node::Warnings;
+use super::storage::{DIRECTORY_LABEL, StoragePlan};
 use super::{
     Condition, DataDefinition, DataSpec, IMAGE_LABEL, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack,
     ports,
 };
 use crate::base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec, UpdateState};
 use crate::base::types::workload::image;
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::{Code, Kind, NodeId, ObjectId, Status};
+use crate::base::types::{Code, Kind, ObjectId, Status};
 use crate::manager::allocator::networks::check_isolation;
 use crate::manager::control::workload::login;
 use crate::manager::settings::TaskTemplate;
@@ -32,9 +32,6 @@ pub(super) struct Existing {
     pub data: Vec<StoredData>,
     /// The services whose tasks have failed, and are not restarted.
     pub failed: BTreeSet<ObjectId>,
-    /// The node of the manager that was asked.
-    pub here: NodeId,
-    pub claims: Vec<Claim>,
 }
 
 /// A secret or config.
@@ -50,6 +47,8 @@ pub(super) struct StoredData {
 #[derive(Default)]
 pub struct DeployPlan {
     pub steps: Vec<Step>,
+    /// It is settled before the first step.
+    pub storage: StoragePlan,
     /// The ids of the stack's networks that exist, by name.
     pub(super) networks: BTreeMap<String, ObjectId>,
 }
@@ -341,10 +340,9 @@ impl<'a> Planner<'a> {
         let networks: Vec<_> = definition.networks.iter().filter_map(|name| self.network_spec(name)).collect();
         check_isolation(&new.spec.task, &networks).map_err(|it| location.error(it.message).with_hint(it.hint))?;
         let old = self.existing.services.iter().find(|it| it.spec.annotations.name.eq_ignore_ascii_case(name));
-        if definition.needs_one_machine {
-            self.keep_on_one_node(old, &mut new, warnings)?;
-        }
+        let directory = self.stack.directory.clone().map(|it| (DIRECTORY_LABEL.to_owned(), it));
         let Some(old) = old else {
+            new.spec.annotations.labels.extend(directory);
             return Ok(Step::new(Kind::Service, name, None, Operation::CreateService(new.into())));
         };
         let old_name = &old.spec.annotations.name;
@@ -362,8 +360,7 @@ impl<'a> Planner<'a> {
             warnings.push(warning);
         }
         // As with `docker compose up`. What depends on it would never be deployed otherwise.
-        new.spec.task.force_update +=
-            u64::from(definition.reruns_after_failure && self.existing.failed.contains(&old.id));
+        new.spec.task.force_update += u64::from(definition.is_compose && self.existing.failed.contains(&old.id));
         let mut changes = changed_fields(&old.spec, &new.spec);
         // Writing the same spec resumes a paused update, and clears the failure of one that was rolled back.
         let state = old.update_status.as_ref().map(|status| status.state);
@@ -372,46 +369,11 @@ impl<'a> Planner<'a> {
         {
             changes.push(Change::UpdateStatus(state));
         }
+        // Another checkout of the same project is no reason for a write.
+        new.spec.annotations.labels.extend(directory);
         let replaces_tasks = TaskTemplate::of(&old.spec) != TaskTemplate::of(&new.spec);
         let operation = if changes.is_empty() { Operation::Keep } else { Operation::UpdateService(new.into()) };
         Ok(Step { changes, replaces_tasks, ..Step::new(Kind::Service, name, Some(old.id), operation) })
-    }
-
-    /// The node is that of the first deploy, so a deploy through another manager moves nothing.
-    fn keep_on_one_node(
-        &self,
-        old: Option<&Service>,
-        new: &mut ServiceDefinition,
-        warnings: &mut Warnings,
-    ) -> Result<(), Status> {
-        let mounts = new.spec.task.container().into_iter().flat_map(|container| container.local_volumes());
-        let is_elsewhere = |claim: &&Claim| claim.node != self.existing.here;
-        let elsewhere = mounts
-            .filter_map(|it| self.existing.claims.iter().filter(is_elsewhere).find(|claim| claim.name == it.source))
-            .min_by_key(|claim| &claim.name);
-        let constraints = &mut new.spec.task.placement.get_or_insert_default().constraints;
-        if !constraints.is_empty() {
-            return Ok(());
-        }
-        let earlier = old.and_then(|old| old.spec.task.placement.as_ref()).map_or(&[][..], |it| &it.constraints);
-        constraints.extend(earlier.iter().find(|constraint| constraint.starts_with("node.id==")).cloned());
-        if constraints.is_empty() {
-            if let Some(Claim { name, hostname, .. }) = elsewhere {
-                let why =
-                    format!("it needs this machine's files or address, and its volume {name} is pinned to {hostname}");
-                let hint = format!(
-                    "add the constraint node.hostname=={hostname} if that node has them too, or move the volume"
-                );
-                return Err(new.location.error(why).with_hint(hint));
-            }
-            constraints.push(format!("node.id=={}", self.existing.here));
-            warnings.push(
-                "services with a bind mount or a port at one address run on this manager's node, and so do those that \
-                 share their volumes; deploy.placement.constraints chooses another"
-                    .to_owned(),
-            );
-        }
-        Ok(())
     }
 
     fn resolve_data(&self, spec: &mut ServiceSpec) {
@@ -496,6 +458,9 @@ fn relabel(stored: &StoredData, labels: &BTreeMap<String, String>) -> Step {
 /// Keeps what a file cannot say and what would replace tasks if it were lost.
 fn carry_over(old: &ServiceSpec, new: &mut ServiceSpec) {
     new.annotations.indices.clone_from(&old.annotations.indices);
+    if let Some(directory) = old.annotations.labels.get(DIRECTORY_LABEL) {
+        new.annotations.labels.entry(DIRECTORY_LABEL.to_owned()).or_insert_with(|| directory.clone());
+    }
     new.task.force_update = old.task.force_update;
     keep_digest(old, new);
 }

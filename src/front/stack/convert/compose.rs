@@ -14,6 +14,7 @@ use crate::base::types::workload::devices::{Device, HostAccess, PortAddress};
 use crate::base::types::workload::volumes;
 use crate::front::stack::fields::{self, Fields};
 use crate::front::stack::node::{Node, Value};
+use crate::front::stack::storage::name_volume;
 use crate::front::syntax::{ports, values};
 
 impl Converter<'_> {
@@ -176,14 +177,6 @@ impl Converter<'_> {
     }
 }
 
-/// Compose hands a volume without a name on to the next container.
-fn name_volume(mount: &mut Mount, service: &str) {
-    if matches!(mount.kind, MountKind::Volume(_)) && mount.source.is_empty() {
-        let hash = xxhash_rust::xxh3::xxh3_64(mount.target.trim_end_matches('/').as_bytes());
-        mount.source = format!("{service}.{{{{.Task.Slot}}}}-{:08x}", hash >> 32);
-    }
-}
-
 /// Compose has no templates, and many programs take Go templates of their own. Only one that is clearly skep's stays a template.
 fn keep_literal(variable: &mut String) {
     let Some((name, value)) = variable.split_once('=') else { return };
@@ -265,18 +258,6 @@ fn tmpfs(text: &str) -> Result<Mount, String> {
     Ok(Mount { kind, source: String::new(), target, read_only, consistency: Default::default() })
 }
 
-/// Whether a service needs the machine that its file was written for: for files there, or for a port at one address.
-pub(super) fn needs_one_machine(spec: &ServiceSpec) -> bool {
-    let is_data = |mount: &Mount| {
-        matches!(mount.kind, MountKind::Bind(_))
-            && !ON_EVERY_NODE.iter().any(|it| Path::new(&mount.source).starts_with(it))
-    };
-    let has_files = spec.task.container().is_some_and(|container| container.mounts.iter().any(is_data));
-    !spec.mode.is_global() && (has_files || !HostAccess::of(&spec.annotations.labels).port_addresses.is_empty())
-}
-
-const ON_EVERY_NODE: [&str; 9] =
-    ["/dev", "/proc", "/sys", "/run", "/var/run", "/lib/modules", "/etc/localtime", "/etc/timezone", "/etc/machine-id"];
 const MAX_PROFILE_BYTES: usize = 64 << 10;
 
 /// Without them a container gets no more than it would with them, except that limits are missing.

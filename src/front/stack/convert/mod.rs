@@ -15,6 +15,7 @@ pub use conduct::{Conduct, FixedAddress};
 
 use super::fields::{self, Fields};
 use super::node::{Location, Node, Warnings};
+use super::storage::DeclaredVolume;
 use super::{
     Condition, DataDefinition, Dialect, Files, NAMESPACE_LABEL, NetworkDefinition, Project, ServiceDefinition, Stack,
 };
@@ -84,6 +85,7 @@ struct VolumeDefinition {
     name: String,
     options: VolumeOptions,
     is_used: bool,
+    declared: DeclaredVolume,
 }
 
 impl<'a> Converter<'a> {
@@ -133,7 +135,8 @@ impl<'a> Converter<'a> {
 
     fn finish(self, services: Vec<ServiceDefinition>) -> Result<Stack, Status> {
         let inactive = self.project.inactive.iter().map(|key| self.service_name(key)).collect();
-        let Self { networks, data, used, .. } = self;
+        let Self { networks, volumes, data, used, .. } = self;
+        let volumes = volumes.into_values().filter(|it| it.is_used).map(|it| (it.name, it.declared)).collect();
         let networks = networks.into_iter().filter(|(key, _)| used.contains(&(Kind::Network, key.clone())));
         let networks: Vec<_> = networks.map(|(_, network)| network).collect();
         let data = data.into_iter().filter(|(key, definition)| definition.spec.is_some() || used.contains(key));
@@ -146,7 +149,9 @@ impl<'a> Converter<'a> {
         distinct(own_networks.map(|it| (Kind::Network, &it.name, &it.location)))?;
         distinct(data.iter().filter(|it| it.spec.is_some()).map(|it| (it.kind, &it.name, &it.location)))?;
         distinct(services.iter().map(|it| (Kind::Service, &it.spec.annotations.name, &it.location)))?;
-        Ok(Stack { name: self.stack.to_owned(), networks, data, services, inactive })
+        let (name, dialect, image_volumes) = (self.stack.to_owned(), self.project.dialect, BTreeMap::new());
+        let directory = None;
+        Ok(Stack { name, networks, data, services, inactive, volumes, dialect, directory, image_volumes })
     }
 
     fn scoped(&self, key: &str) -> String {

@@ -10,6 +10,7 @@ use crate::base::types::workload::network::OVERLAY_DRIVER;
 use crate::base::types::{Kind, Status};
 use crate::front::stack::fields::{self, Fields};
 use crate::front::stack::node::{Node, Value};
+use crate::front::stack::storage::DeclaredVolume;
 use crate::front::stack::{DataDefinition, DataSpec, Files, NetworkDefinition};
 use crate::manager::control::workload as checks;
 
@@ -55,7 +56,9 @@ impl Converter<'_> {
             let driver = Some(driver(fields)?).filter(|driver| *driver != Driver::default());
             let options = VolumeOptions { labels: self.labels(fields)?, driver, ..VolumeOptions::default() };
             let options = if is_external { VolumeOptions::default() } else { options };
-            Ok(VolumeDefinition { name, options, is_used: false })
+            let is_named = node.get("name").is_some();
+            let declared = DeclaredVolume { location: node.location.clone(), is_external, is_named };
+            Ok(VolumeDefinition { name, options, is_used: false, declared })
         })
     }
 

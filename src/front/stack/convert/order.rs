@@ -100,11 +100,9 @@ pub(super) fn join_placements(services: &mut [ServiceDefinition]) {
         }
         let placements = group.iter().flat_map(|service| &service.spec.task.placement);
         let all = BTreeSet::from_iter(placements.flat_map(|placement| placement.constraints.clone()));
-        let needs_one_machine = group.iter().any(|service| service.needs_one_machine);
         for service in group {
             let own = &mut service.spec.task.placement.get_or_insert_default().constraints;
             own.extend(Vec::from_iter(all.iter().filter(|constraint| !own.contains(constraint)).cloned()));
-            service.needs_one_machine = needs_one_machine;
         }
     }
 }

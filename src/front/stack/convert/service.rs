@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Converter, compose, deploy, refused_at, undeclared};
+use super::{Converter, deploy, refused_at, undeclared};
 use crate::base::types::object::{
     ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, Driver, HealthConfig, NetworkAttachmentConfig,
     PortConfig, Privileges, Runtime, SecretReference, ServiceSpec, Ulimit,
@@ -44,10 +44,9 @@ impl Converter<'_> {
         })?;
         checks::check_service(&spec).map_err(refused_at(&node.location))?;
         self.warn_of_unused_values(node, &spec);
-        let (location, reruns_after_failure) = (node.location.clone(), self.is_compose);
-        let needs_one_machine = self.is_compose && compose::needs_one_machine(&spec);
+        let (location, key, is_compose) = (node.location.clone(), key.to_owned(), self.is_compose);
         let conduct = self.conduct(node, &spec)?;
-        Ok(ServiceDefinition { location, spec, networks, after, conduct, reruns_after_failure, needs_one_machine })
+        Ok(ServiceDefinition { location, spec, networks, after, conduct, key, is_compose, travelled: Vec::new() })
     }
 
     fn spec(&mut self, key: &str, node: &Node, fields: &mut Fields) -> Result<ServiceSpec, Status> {

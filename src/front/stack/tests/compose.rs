@@ -119,9 +119,9 @@ fn volumes_are_pinned_and_their_services_are_placed_together() {
     .unwrap();
     let outline = |it: &ServiceDefinition| {
         assert_eq!(own_labels(&it.spec), ["skep.volumes=pin"]);
-        (it.needs_one_machine, it.spec.task.placement.as_ref().unwrap().constraints.len())
+        (it.needs_one_machine(), it.spec.task.placement.as_ref().unwrap().constraints.len())
     };
-    assert_eq!(Vec::from_iter(stack.services.iter().map(outline)), [(true, 0), (true, 0), (false, 1), (false, 1)]);
+    assert_eq!(Vec::from_iter(stack.services.iter().map(outline)), [(false, 0), (true, 0), (false, 1), (false, 1)]);
     let bind = &stack.services[1].spec.task.container().unwrap().mounts[1];
     assert!(
         matches!(&bind.kind, MountKind::Bind(options) if options.create_mountpoint) && bind.source == "/srv/app/files"

@@ -60,7 +60,7 @@ fn project(files: &[&str], profiles: &[&str], warnings: &mut Warnings) -> Result
 }
 
 /// The stack `s` and the warnings, or the error and its hint.
-fn load(files: &[&str]) -> Result<(Stack, Vec<String>), String> {
+pub(super) fn load(files: &[&str]) -> Result<(Stack, Vec<String>), String> {
     let mut warnings = Warnings::default();
     let stack = project(files, &[], &mut warnings).and_then(|project| project.stack("s", &Directory, &mut warnings));
     Ok((stack.map_err(|status| format!("{} ({})", status.message, status.hint))?, warnings.messages().to_vec()))

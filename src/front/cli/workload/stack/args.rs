@@ -89,9 +89,12 @@ pub struct DeployArgs {
     /// Remove the stack's services that the files no longer have
     #[arg(long)]
     pub prune: bool,
-    /// Print what would change, and change nothing
+    /// Print what would change and what each mount would find, and change nothing
     #[arg(long)]
     pub dry_run: bool,
+    /// Pin new volumes although a node cannot be asked whether it has them
+    #[arg(long)]
+    pub skip_silent_nodes: bool,
     /// Return at once; else the command waits, for 15m unless --timeout is given
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub detach: Option<bool>,

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::args::DeployArgs;
 use super::files::{self, Disk};
+use super::mounts;
 use super::{tasks_of, with_warnings};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{Runtime, ServiceSpec};
@@ -18,7 +19,9 @@ use crate::front::command::escape::clean;
 use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::output::warn;
 use crate::front::install::firewall::warn_of_closed_ports;
-use crate::front::stack::{Action, Condition, DeployPlan, IMAGE_LABEL, Stack, Step, Swarm, Warnings, stack_labels};
+use crate::front::stack::{
+    Action, Condition, DeployOptions, DeployPlan, IMAGE_LABEL, MountRow, Stack, Step, Swarm, Warnings, stack_labels,
+};
 use crate::transport::client::{ClientError, Written};
 
 /// Reads and checks everything that needs no manager.
@@ -46,18 +49,28 @@ pub fn deploy(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs
     pin_images(context, stack, args)?;
     let waiter = Waiter::new(context, args.wait);
     let json = context.out.json;
-    let mut plan = with_warnings(json, |warnings| swarm(context).plan_deploy(stack, args.prune, warnings))
-        .map_err(|error| Failure::from(error).while_attempting(|| format!("cannot deploy stack {}", stack.name)))?;
+    let (name, options) =
+        (stack.name.clone(), DeployOptions { prunes: args.prune, skips_silent_nodes: args.skip_silent_nodes });
+    let cannot_deploy =
+        |error: ClientError| Failure::from(error).while_attempting(|| format!("cannot deploy stack {name}"));
+    let mut plan =
+        with_warnings(json, |warnings| swarm(context).plan_deploy(stack, options, warnings)).map_err(cannot_deploy)?;
+    mounts::review(json, &mut plan.storage, args.dry_run)
+        .map_err(|status| cannot_deploy(ClientError::Refused(status)))?;
     let loose = plan.steps.iter().filter(|step| step.created().is_some_and(pinned::is_loose));
     if let names @ [_, ..] = &Vec::from_iter(loose.map(|step| step.name.as_str()))[..] {
         warn(json, &pinned::advice(names, "add `skep.volumes: pin` to deploy.labels, or deploy with --compose"));
     }
     warn_of_closed_ports(context, plan.steps.iter().filter_map(|step| step.created()?.endpoint.as_ref()));
-    let mut report = Report::default();
+    let mut report = Report { mounts: std::mem::take(&mut plan.storage.rows), ..Report::default() };
     if args.dry_run {
         plan.steps.iter().try_for_each(|step| report.add(context, step))?;
+        if !json && !report.mounts.is_empty() {
+            context.out.text(&format!("\n{}", mounts::table(&report.mounts)))?;
+        }
         return Ok(report.finish(context)?);
     }
+    swarm(context).settle_storage(&plan.storage).map_err(cannot_deploy)?;
     let waits = args.detach != Some(true);
     if !waits && plan.steps.iter().any(|step| step.after.values().any(|it| *it > Condition::Started)) {
         warn(json, "with --detach, depends_on only orders the writes, and a failed service stops nothing");
@@ -78,7 +91,14 @@ pub fn deploy(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs
     let mut targets = Vec::from_iter(targets.into_iter().map(|(_, target)| target));
     // Updates first: they always end, and a new service may wait in vain for one that was rolled back.
     targets.sort_by_key(|target| !matches!(target.goal, Goal::OwnUpdate(_)));
-    if waits { waiter.wait(context, &targets).map(drop) } else { Ok(()) }
+    if waits {
+        waiter.wait(context, &targets)?;
+    }
+    if waits && plan.storage.has_unknown_image {
+        // The deploy has succeeded, and the next one warns too.
+        let _ = with_warnings(json, |warnings| swarm(context).warn_of_image_volumes(stack, warnings));
+    }
+    Ok(())
 }
 
 /// `written` has the services of the earlier steps, and `reached` what was already waited for.
@@ -206,6 +226,7 @@ fn apply(context: &mut CommandContext, plan: &mut DeployPlan, index: usize) -> R
 #[derive(Default)]
 struct Report {
     rows: Vec<Value>,
+    mounts: Vec<MountRow>,
 }
 
 impl Report {
@@ -213,14 +234,19 @@ impl Report {
         let Step { kind, name, id, changes, replaces_tasks, .. } = step;
         let action = step.action().name();
         if context.out.json {
-            self.rows.push(json!({
+            let mut row = json!({
                 "action": action,
                 "kind": kind.name(),
                 "name": name,
                 "id": id,
                 "changes": changes,
                 "replaces_tasks": replaces_tasks,
-            }));
+            });
+            let mounts = Vec::from_iter(self.mounts.iter().filter(|it| *kind == Kind::Service && it.service == *name));
+            if !mounts.is_empty() {
+                row["mounts"] = json!(mounts);
+            }
+            self.rows.push(row);
             return Ok(());
         }
         let mut line = format!("{action:6} {:7} {name}", kind.name());

@@ -3,6 +3,7 @@
 mod args;
 mod change;
 mod files;
+mod mounts;
 mod switch;
 
 use std::collections::BTreeMap;

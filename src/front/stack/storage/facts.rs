@@ -1,0 +1,166 @@
+//! Reads what the swarm, its nodes and this machine have of a stack's data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::time::Duration;
+
+use super::old_spec;
+use super::sources::claimable;
+use crate::base::types::api::Filter;
+use crate::base::types::object::{Node, NodeState, Service, Task, TaskState};
+use crate::base::types::workload::survey::{self, Found, Query, Survey};
+use crate::base::types::workload::volumes::{self, Claim, PLACE_PREFIX};
+use crate::base::types::workload::{PROCESS_EXECUTOR, TaskFilter};
+use crate::base::types::{Kind, NodeId, Object};
+use crate::front::stack::{Dialect, IMAGE_LABEL, Stack, stack_labels};
+use crate::manager::volumes::search::{can_be_asked, may_have_volumes};
+use crate::transport::client::{Client, ClientError};
+
+#[derive(Default)]
+pub struct Facts {
+    /// The swarm's feature level.
+    pub level: u32,
+    /// The node of the manager that was asked.
+    pub here: NodeId,
+    pub nodes: Vec<Node>,
+    /// With the places of volumes.
+    pub claims: BTreeMap<String, Claim>,
+    /// The stack's tasks that have a node, and are meant to run.
+    pub tasks: Vec<Task>,
+    pub surveys: BTreeMap<NodeId, Survey>,
+    /// Each with the reason.
+    pub silent: BTreeMap<NodeId, String>,
+    /// The mounted paths that this machine has as a file, or as a directory that is not empty.
+    pub own_paths: BTreeSet<String>,
+    /// The sources that the nodes were asked for.
+    pub(super) asked: BTreeSet<String>,
+}
+
+impl Facts {
+    /// Reads nothing for a stack that has no use for it.
+    pub fn read(client: &mut Client, stack: &Stack, timeout: Duration) -> Result<Self, ClientError> {
+        let mut facts = Self { here: client.hello().node_id, ..Self::default() };
+        if stack.dialect != Dialect::Compose && stack.services.iter().all(|it| claimable(&it.spec).is_empty()) {
+            return Ok(facts);
+        }
+        for kind in [Kind::Cluster, Kind::Node] {
+            for object in client.list(kind, &Filter::default(), false, timeout)? {
+                match object {
+                    Object::Cluster(cluster) => facts.level = cluster.feature_level,
+                    Object::Node(node) => facts.nodes.push(*node),
+                    _ => {}
+                }
+            }
+        }
+        facts.nodes.sort_by(|a, b| a.description.hostname.cmp(&b.description.hostname));
+        let claims: Vec<Claim> = match facts.level >= survey::LEVEL {
+            true => client.records::<Claim>("", false, timeout)?.into_iter().map(|it| it.value).collect(),
+            false => client.volumes(false, timeout)?.into_iter().map(|it| it.claim).collect(),
+        };
+        facts.claims = claims.into_iter().map(|claim| (claim.name.clone(), claim)).collect();
+        let filter = TaskFilter { labels: stack_labels(Some(&stack.name)), ..TaskFilter::default() };
+        let is_live =
+            |it: &Task| it.is_wanted() && (TaskState::Assigned..=TaskState::Running).contains(&it.status.state);
+        let tasks = client.tasks_as(&filter, false, timeout, |it| Some(it.task).filter(is_live))?;
+        facts.tasks = tasks.into_iter().flatten().collect();
+        Ok(facts)
+    }
+
+    /// Asks for the stack's sources that no earlier call has asked for. A deploy that adds no service and no source asks only the
+    /// nodes that it uses, so that a silent node elsewhere does not delay it.
+    pub fn ask(&mut self, client: &Client, stack: &Stack, services: &[Service], timeout: Duration) {
+        let (sources, is_first) = (&stack.sources(&self.claims) - &self.asked, self.surveys.is_empty());
+        let mut query = Query { sources, ..Query::default() };
+        let is_compose = stack.dialect == Dialect::Compose;
+        if query.sources.is_empty() && !(is_first && is_compose) {
+            return;
+        }
+        let processes = stack.services.iter().filter(|it| it.spec.task.executor() == PROCESS_EXECUTOR);
+        query.process_volumes = processes.flat_map(|it| claimable(&it.spec)).map(|(_, name, _)| name).collect();
+        if is_first {
+            query.stack = Some(stack.name.clone());
+            query.project = is_compose.then(|| stack.name.clone());
+            for spec in stack.services.iter().map(|it| &it.spec).filter(|_| is_compose) {
+                let resolved = spec.task.container().map(|it| &it.image);
+                query.images.extend(resolved.into_iter().chain(spec.annotations.labels.get(IMAGE_LABEL)).cloned());
+            }
+        }
+        let names = query.sources.iter().filter(|name| !name.starts_with('/'));
+        let has_news = names.clone().any(|name| self.claim(name).is_none())
+            || stack.services.iter().any(|it| old_spec(services, it).is_none());
+        let of_claims = names.filter_map(|name| Some(self.claim(name)?.node));
+        let used = BTreeSet::from_iter(of_claims.chain(self.tasks.iter().filter_map(|task| task.node_id)));
+        let mut levels = BTreeMap::new();
+        for node in self.nodes.iter().filter(|it| can_be_asked(it) && (has_news || used.contains(&it.id))) {
+            if node.status.state == NodeState::Down {
+                self.silent.insert(node.id, "it is down".to_owned());
+            } else if !self.silent.contains_key(&node.id) {
+                levels.insert(node.id, node.description.feature_level().unwrap_or(0).min(self.level));
+            }
+        }
+        let paths = query.sources.iter().filter_map(|name| volumes::path_of(name));
+        self.own_paths.extend(paths.filter(|path| has_data(path)).map(str::to_owned));
+        for (node, answer) in client.dialer().survey(&query, &levels, timeout.max(SHORTEST_WAIT)) {
+            match answer {
+                Ok(answer) => match self.surveys.get_mut(&node) {
+                    Some(earlier) => earlier.found.extend(answer.found),
+                    None => _ = self.surveys.insert(node, answer),
+                },
+                Err(why) => _ = self.silent.insert(node, why),
+            }
+        }
+        self.asked.extend(query.sources);
+    }
+
+    pub(super) fn claim(&self, name: &str) -> Option<&Claim> {
+        self.claims.get(name)
+    }
+
+    /// Where a volume was last used.
+    pub(super) fn place(&self, name: &str) -> Option<&Claim> {
+        self.claims.get(&format!("{PLACE_PREFIX}{name}"))
+    }
+
+    /// A copy that was replaced does not count.
+    pub(super) fn found(&self, node: NodeId, name: &str) -> Option<&Found> {
+        let generation = self.claim(name).or(self.place(name)).map_or(0, |it| it.generation);
+        self.surveys.get(&node)?.found.get(name).filter(|found| found.generation >= generation)
+    }
+
+    pub(super) fn copies<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (NodeId, &'a Found)> {
+        self.nodes.iter().filter_map(move |node| Some((node.id, self.found(node.id, name)?)))
+    }
+
+    /// Whether the node has said which paths and devices it has. An older one tells only of volumes.
+    pub(super) fn knows_paths(&self, id: NodeId) -> bool {
+        let level = self.node(id).and_then(|node| node.description.feature_level()).min(Some(self.level));
+        level >= Some(survey::LEVEL) && self.surveys.contains_key(&id) && !self.silent.contains_key(&id)
+    }
+
+    pub(super) fn was_asked(&self, source: &str) -> bool {
+        self.asked.contains(source)
+    }
+
+    pub(super) fn too_old_to_ask(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| may_have_volumes(node) && !can_be_asked(node))
+    }
+
+    pub(super) fn node(&self, id: NodeId) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+
+    pub(super) fn hostname(&self, id: NodeId) -> &str {
+        let of_claim = || self.claims.values().find(|claim| claim.node == id).map(|claim| claim.hostname.as_str());
+        self.node(id).map(|node| node.description.hostname.as_str()).or_else(of_claim).unwrap_or("a removed node")
+    }
+}
+
+/// A directory that this user cannot read is taken to have data.
+fn has_data(path: &str) -> bool {
+    fs::metadata(path).is_ok_and(|it| {
+        it.is_file() || it.is_dir() && fs::read_dir(path).map_or(true, |mut entries| entries.next().is_some())
+    })
+}
+
+/// A node needs up to 5 s to dial back.
+const SHORTEST_WAIT: Duration = Duration::from_secs(10);

@@ -1,0 +1,316 @@
+//! Chooses the node of one group: where its claims and data are, checked against its constraints and devices.
+
+use super::sources::{Group, Source, slots_of};
+use super::{NODE_CONSTRAINT, NewClaim, Situation, constraints};
+use crate::base::types::object::Node;
+use crate::base::types::workload::devices::HostAccess;
+use crate::base::types::workload::facts::ExecutorState;
+use crate::base::types::workload::survey::Adoption;
+use crate::base::types::workload::volumes;
+use crate::base::types::{Code, NodeId, Status};
+use crate::front::stack::ServiceDefinition;
+use crate::front::stack::node::Warnings;
+use crate::manager::constraint::{Constraint, has_platform};
+use crate::manager::volumes::names;
+use crate::manager::volumes::search::{Whereabouts, is_released, rival, stop_command, takes_tasks};
+
+pub(super) struct Home {
+    /// `None` if the scheduler chooses, or if the data does not point to one node.
+    pub node: Option<NodeId>,
+    pub refusal: Option<Status>,
+}
+
+/// What the sources say about the node.
+#[derive(Default)]
+struct Clues<'a> {
+    /// Each of these sources is on that node.
+    anchors: Vec<(NodeId, &'a Source)>,
+    /// These nodes have a volume without data, which may have options.
+    hints: Vec<NodeId>,
+    /// An external volume without data, with the nodes that have it.
+    external: Option<(&'a Source, Vec<NodeId>)>,
+    has_skipped_a_node: bool,
+}
+
+impl Situation<'_> {
+    /// `planned` are the claims of earlier groups.
+    pub(super) fn home(
+        &self,
+        group: &Group,
+        adoptions: &[(NodeId, Adoption)],
+        planned: &[NewClaim],
+        warnings: &mut Warnings,
+    ) -> Home {
+        let suits = |node: &&Node| self.members(group).all(|service| self.obstacle(service, node).is_none());
+        let allowed = Vec::from_iter(self.facts.nodes.iter().filter(suits));
+        let mut clues = Clues::default();
+        for source in group.sources.values() {
+            let adopted = adoptions.iter().find(|(_, it)| it.name == source.name).map(|(node, _)| *node);
+            if let Some(node) = self.settled_node(source).or(adopted) {
+                clues.anchors.push((node, source));
+            } else if let Err(refusal) = self.search(source, &allowed, &mut clues, warnings) {
+                return Home { node: None, refusal: Some(refusal) };
+            }
+        }
+        let node =
+            clues.anchors.first().map(|(node, _)| *node).or_else(|| self.choose(group, &allowed, &clues, planned));
+        let mut refusal = self.check_placement(group, &clues, node).err();
+        // What was so before this deploy must not block it, and the task's status tells of it too.
+        if let Some(status) = refusal.take_if(|_| self.is_unchanged(group)) {
+            warnings.push(status.message);
+        }
+        let unusable = || group.sources.values().find_map(|source| self.check_usable(source, node?).err());
+        Home { node, refusal: refusal.or_else(unusable) }
+    }
+
+    /// Why a service can never run on a node. What passes by itself, such as a drain or a lack of memory, does not count.
+    pub(super) fn obstacle(&self, service: &ServiceDefinition, node: &Node) -> Option<String> {
+        let (task, access) = (&service.spec.task, HostAccess::of(&service.spec.annotations.labels));
+        let lacks = |path: &&str| match node.description.has_device(path) {
+            Some(has) => !has,
+            None => {
+                self.facts.was_asked(path)
+                    && self.facts.knows_paths(node.id)
+                    && self.facts.found(node.id, path).is_none()
+            }
+        };
+        if let Some(constraint) = Constraint::of(task).iter().find(|it| !it.holds(node)) {
+            Some(format!("does not meet the constraint {constraint}"))
+        } else if let Some(path) = access.devices.iter().map(|it| it.source.as_str()).find(lacks) {
+            Some(format!("lacks the device {path}"))
+        } else if node.description.executor(task.executor()) == ExecutorState::Missing {
+            Some(format!("lacks the {} executor", task.executor()))
+        } else {
+            (!has_platform(task, node)).then(|| "has another platform".to_owned())
+        }
+    }
+
+    fn members<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a ServiceDefinition> + Clone {
+        group.services.iter().map(|index| &self.stack.services[*index])
+    }
+
+    /// The node of a source that has a claim, or that a task uses.
+    fn settled_node(&self, source: &Source) -> Option<NodeId> {
+        let of_task = || self.facts.tasks.iter().find(|task| names(task).contains(&source.name))?.node_id;
+        let mut services = source.mounts.iter().map(|(index, ..)| &self.stack.services[*index]);
+        let former = || services.find_map(|it| self.former_node(it).filter(|_| source.path.is_some()));
+        self.facts.claim(&source.name).map(|claim| claim.node).or_else(of_task).or_else(former)
+    }
+
+    fn search<'a>(
+        &self,
+        source: &'a Source,
+        allowed: &[&Node],
+        clues: &mut Clues<'a>,
+        warnings: &mut Warnings,
+    ) -> Result<(), Status> {
+        let (facts, name) = (self.facts, &source.name);
+        let only = allowed.first().map(|node| node.id).filter(|_| allowed.len() == 1);
+        let mut whereabouts = Whereabouts::of(facts.copies(source.sought()), facts.place(name), only);
+        if let Some(path) = &source.path {
+            whereabouts = self.narrowed(whereabouts, path, allowed);
+        }
+        let is_certain = source.path.is_some() && matches!(whereabouts, Whereabouts::On(_));
+        for (node, why) in
+            facts.silent.iter().filter(|(node, _)| !is_certain && !is_released(facts.place(name), **node))
+        {
+            let text = format!("node {} cannot be asked which data it has: {why}", facts.hostname(*node));
+            if !self.skips_silent_nodes {
+                let hint =
+                    format!("bring the node back; if {name} is not there, --skip-silent-nodes goes on without it");
+                return Err(Status::new(Code::FailedPrecondition, text).with_hint(hint));
+            }
+            clues.has_skipped_a_node = true;
+            warnings.push(text);
+        }
+        for node in facts.too_old_to_ask() {
+            warnings.push(format!("node {} is too old to be asked which volumes it has", node.description.hostname));
+        }
+        let is_external = self.stack.volumes.get(name).is_some_and(|volume| volume.is_external);
+        match whereabouts {
+            Whereabouts::On(node) => clues.anchors.push((node, source)),
+            Whereabouts::Several(nodes) => {
+                let nodes = Vec::from_iter(nodes.iter().take(10).map(|node| facts.hostname(*node))).join(", ");
+                let why = format!("several nodes have data in {}: {nodes}", describe(source));
+                return Err(self.refuse(source, why, format!("`skep volume claim {name} NODE` chooses one")));
+            }
+            Whereabouts::Empty(nodes) if is_external && nodes.is_empty() => {
+                let hint =
+                    format!("create it on its node, or start with an empty one after `skep volume claim {name} NODE`");
+                let refusal = self.refuse(source, format!("no node has the external volume {name}"), hint);
+                return Err(Status { code: Code::NotFound, ..refusal });
+            }
+            Whereabouts::Empty(nodes) if is_external => clues.external = Some((source, nodes)),
+            Whereabouts::Empty(nodes) => clues.hints.extend(nodes),
+        }
+        Ok(())
+    }
+
+    /// Unrelated machines often have the same path. The project's own machine comes first, and constraints rule others out.
+    fn narrowed(&self, whereabouts: Whereabouts, path: &str, allowed: &[&Node]) -> Whereabouts {
+        let (here, is_own) = (self.facts.here, self.facts.own_paths.contains(path));
+        let holders = match whereabouts {
+            Whereabouts::On(node) => vec![node],
+            Whereabouts::Several(nodes) => nodes,
+            empty => return empty,
+        };
+        let fitting = Vec::from_iter(holders.iter().copied().filter(|id| allowed.iter().any(|node| node.id == *id)));
+        match fitting[..] {
+            _ if fitting.contains(&here) => Whereabouts::On(here),
+            [node] => Whereabouts::On(node),
+            [] if holders.contains(&here) => Whereabouts::On(here),
+            [] if is_own => Whereabouts::On(holders[0]),
+            [] => Whereabouts::Empty(Vec::new()),
+            _ => Whereabouts::Several(fitting),
+        }
+    }
+
+    /// The node of a group without data, unless the scheduler can choose as well.
+    fn choose(&self, group: &Group, allowed: &[&Node], clues: &Clues<'_>, planned: &[NewClaim]) -> Option<NodeId> {
+        let members = self.members(group);
+        let is_tied = members.clone().any(|it| self.is_tied_to_machine(it));
+        let has_path = group.sources.values().any(|source| source.path.is_some());
+        let access = Vec::from_iter(members.clone().map(|it| HostAccess::of(&it.spec.annotations.labels)));
+        // The first service to be written would make the claim, before the swarm knows what the others need.
+        let has_later_device = access.len() > 1 && access.iter().any(|it| !it.devices.is_empty());
+        if !(is_tied || has_path || has_later_device || clues.external.is_some() || clues.has_skipped_a_node) {
+            return None;
+        }
+        let former = members.clone().find_map(|it| self.former_node(it));
+        let has_address = |node: &Node| {
+            let (own, mut wanted) =
+                (node.description.facts().link_addresses, access.iter().flat_map(|it| &it.port_addresses));
+            wanted.any(|port| !port.ip.is_loopback() && own.iter().any(|it| it.addr() == port.ip))
+        };
+        let load = |id: NodeId| {
+            self.facts.claims.values().filter(|it| it.node == id).count()
+                + planned.iter().filter(|it| it.node == id).count()
+        };
+        let rank = |node: &&&Node| {
+            let is_own_machine = node.id == self.facts.here && (is_tied || has_path);
+            let merits = [
+                former == Some(node.id),
+                has_address(node),
+                !self.facts.silent.contains_key(&node.id),
+                takes_tasks(node),
+                is_own_machine,
+                clues.hints.contains(&node.id),
+            ];
+            (std::cmp::Reverse(merits), load(node.id))
+        };
+        let has_external = |node: &&&Node| clues.external.as_ref().is_none_or(|(_, nodes)| nodes.contains(&node.id));
+        let best = allowed.iter().filter(has_external).min_by_key(rank).map(|node| node.id);
+        // The check of the placement then says why this node will not do.
+        let fallback =
+            clues.external.as_ref().map(|(_, nodes)| nodes[0]).or((is_tied || has_path).then_some(self.facts.here));
+        best.or(former).or(fallback)
+    }
+
+    fn check_placement(&self, group: &Group, clues: &Clues<'_>, node: Option<NodeId>) -> Result<(), Status> {
+        let (Some(id), Some(first)) = (node, group.sources.values().next()) else { return Ok(()) };
+        let (source, hostname) = (clues.anchors.first().map_or(first, |it| it.1), self.facts.hostname(id));
+        let (name, what) = (&source.name, describe(source));
+        if let Some((elsewhere, other)) = clues.anchors.iter().find(|(node, _)| *node != id) {
+            let why = format!(
+                "{what} is on {hostname} and {} on {}, but they are needed on one node",
+                describe(other),
+                self.facts.hostname(*elsewhere)
+            );
+            return Err(self.refuse(
+                other,
+                why,
+                format!("`skep volume move {} {hostname}` brings them together", other.name),
+            ));
+        }
+        if let Some((external, _)) = clues.external.as_ref().filter(|(_, nodes)| !nodes.contains(&id)) {
+            let why = format!("{what} is on {hostname}, which lacks the external volume {}", external.name);
+            return Err(self.refuse(external, why, "create it there".to_owned()));
+        }
+        let Some(node) = self.facts.node(id) else {
+            let why = format!("{what} is pinned to {hostname}, which was removed from the swarm");
+            return Err(self.refuse(
+                source,
+                why,
+                format!("`skep volume release {name} --node NODE` binds it to another"),
+            ));
+        };
+        for service in self.members(group) {
+            let spec = &service.spec;
+            let most = spec.task.placement.as_ref().map_or(0, |placement| placement.max_replicas);
+            let has_one_source = first.mounts.iter().all(|(_, slot, _)| *slot == first.mounts[0].1)
+                && !spec.task.container().is_some_and(|it| it.mounts.iter().any(|it| it.source.contains("{{")));
+            let is_crowded = has_one_source && !spec.mode.is_job() && (1..slots_of(spec).len() as u64).contains(&most);
+            let obstacle = self.obstacle(service, node).map(|why| format!("{hostname} {why}"));
+            let Some(why) =
+                obstacle.or(is_crowded.then(|| "max_replicas_per_node is less than its replicas".to_owned()))
+            else {
+                continue;
+            };
+            let hint = match self.facts.claim(name) {
+                _ if is_crowded => {
+                    "give each replica its own volume, or list the path in the label skep.volumes.shared".to_owned()
+                }
+                _ if clues.anchors.is_empty() => "no node suits it; `skep node ls` lists them".to_owned(),
+                Some(claim) if !claim.exists => {
+                    format!("no task has used it yet; `skep volume release {name}` frees it")
+                }
+                _ => format!("move the data first, with `skep volume move {name} NODE`"),
+            };
+            let error = service.location.error(format!("it must run on {hostname} for {what}, but {why}"));
+            return Err(Status { code: Code::FailedPrecondition, ..error }.with_hint(hint));
+        }
+        Ok(())
+    }
+
+    fn check_usable(&self, source: &Source, node: NodeId) -> Result<(), Status> {
+        let (facts, name, hostname) = (self.facts, &source.name, self.facts.hostname(node));
+        let (found, claim) = (facts.found(node, source.sought()), facts.claim(name));
+        let is_used = facts.tasks.iter().any(|task| names(task).contains(name));
+        if let Some(writer) = found.and_then(|it| rival(it, claim.is_some() || is_used, Some(&self.stack.name))) {
+            let why = format!("the container {:.80} on {hostname} writes to {}", writer.container, describe(source));
+            let mut hint = format!("stop it there first: `{}`", stop_command(writer));
+            if writer.project.as_ref() != Some(&self.stack.name) {
+                hint += &format!("; if both may write at once, run `skep volume claim {name} {hostname}`");
+            }
+            return Err(self.refuse(source, why, hint));
+        }
+        if found.is_some_and(|it| it.is_in_other_store && !it.is_empty) {
+            let why = format!("volume {name} on {hostname} belongs to the other kind of containers");
+            return Err(self.refuse(source, why, format!("`skep volume move {name} {hostname}` brings it over")));
+        }
+        let is_missing = found.is_none_or(|it| it.is_empty && claim.is_none()) && !is_used && facts.knows_paths(node);
+        if let Some(path) = source.path.as_ref().filter(|path| is_missing && facts.own_paths.contains(*path)) {
+            let why = format!("this machine has {path}, and the node {hostname} does not");
+            let hint = format!(
+                "copy it to that path on {hostname}, or mount it with `:ro` so that it travels with the service, if it has at \
+                 most 512,000 bytes"
+            );
+            return Err(self.refuse(source, why, hint));
+        }
+        Ok(())
+    }
+
+    /// Whether the deploy changes nothing that decides the group's node.
+    fn is_unchanged(&self, group: &Group) -> bool {
+        let keeps = |service: &ServiceDefinition| {
+            self.old(service).is_some_and(|old| {
+                let (before, now) = (constraints(old), constraints(&service.spec));
+                let devices = [old, &service.spec].map(|it| HostAccess::of(&it.annotations.labels).devices);
+                let sources = [old, &service.spec]
+                    .map(|it| it.task.container().map(|it| it.mounts.iter().map(|it| &it.source).collect::<Vec<_>>()));
+                let was_tied = now.is_empty() && before.iter().all(|it| it.starts_with(NODE_CONSTRAINT));
+                (before == now || was_tied) && devices[0] == devices[1] && sources[0] == sources[1]
+            })
+        };
+        self.members(group).all(keeps)
+    }
+
+    fn refuse(&self, source: &Source, why: String, hint: String) -> Status {
+        let error = self.stack.services[source.mounts[0].0].location.error(why);
+        Status { code: Code::FailedPrecondition, ..error }.with_hint(hint)
+    }
+}
+
+fn describe(source: &Source) -> String {
+    volumes::path_of(&source.name).map_or_else(|| format!("volume {}", source.name), str::to_owned)
+}

@@ -1,0 +1,94 @@
+//! Notices when a deploy is about to use data that is another's, or to leave its own behind.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::Situation;
+use crate::base::types::object::{Mount, MountKind, ServiceSpec};
+use crate::base::types::workload::volumes::STACK_LABEL;
+use crate::base::types::{Code, Status};
+use crate::front::stack::node::Warnings;
+
+/// The label of a service that names its project's directory. Compose gives its containers the same.
+pub const DIRECTORY_LABEL: &str = "com.docker.compose.project.working_dir";
+
+impl Situation<'_> {
+    /// The stack `shop` with `db_data` and the stack `shop_db` with `data` arrive at one name.
+    pub(super) fn foreign_volumes(&self, warnings: &mut Warnings) -> Vec<Status> {
+        let own = &self.stack.name;
+        let all = self.services.iter().flat_map(|service| mounts(&service.spec));
+        let stacks_of =
+            |name: &str| BTreeSet::from_iter(all.clone().filter(|it| it.source == name).filter_map(stack_of));
+        let mut refusals = Vec::new();
+        for (name, volume) in self.stack.volumes.iter().filter(|(_, it)| !it.is_external && !it.is_named) {
+            let stacks = stacks_of(name);
+            let creators =
+                self.facts.copies(name).filter(|(_, it)| !it.is_empty).filter_map(|(_, it)| it.project.as_ref());
+            // A volume keeps the label of its creator, whoever has used it since.
+            let creators = creators.filter(|other| !stacks.contains(own) && name.starts_with(&format!("{other}_")));
+            let Some(other) = stacks.iter().copied().chain(creators).find(|other| *other != own) else { continue };
+            let text = format!("{name} is also the name of a volume of the stack or project {other:.80}");
+            if stacks.contains(own) {
+                warnings.add(&volume.location, text);
+            } else {
+                let hint = format!("give it another key; or, to share the data, write `name: {name}` under it");
+                refusals.push(Status { code: Code::AlreadyExists, ..volume.location.error(text) }.with_hint(hint));
+            }
+        }
+        refusals
+    }
+
+    /// Returns whether the user should see the mounts: at a first deploy, with a new source, or from another project.
+    pub(super) fn warn_of_changes(&self, warnings: &mut Warnings) -> bool {
+        let mut is_notable = self.warn_of_other_project(warnings);
+        for service in &self.stack.services {
+            let (name, Some(old)) = (&service.spec.annotations.name, self.old(service)) else {
+                is_notable |= mounts(&service.spec).chain(&service.travelled).next().is_some();
+                continue;
+            };
+            for mount in mounts(&service.spec) {
+                let before = mounts(old).find(|it| Path::new(&it.target) == Path::new(&mount.target));
+                is_notable |= before.is_none_or(|it| it.source != mount.source);
+                if let Some(before) = before.filter(|it| !it.source.is_empty() && it.source != mount.source) {
+                    let (target, was, now) = (&mount.target, &before.source, &mount.source);
+                    warnings.push(format!("{name}: {target} was {was}, and is now {now}; the data stays in {was}"));
+                }
+            }
+        }
+        for (node, survey) in &self.facts.surveys {
+            if let Some(container) = survey.project_containers.first() {
+                let (stack, hostname) = (&self.stack.name, self.facts.hostname(*node));
+                warnings.push(format!(
+                    "the Compose project {stack} still runs on {hostname}, with {:.80}; `docker compose -p {stack} stop` \
+                     there stops it",
+                    container.container
+                ));
+            }
+        }
+        is_notable
+    }
+
+    fn warn_of_other_project(&self, warnings: &mut Warnings) -> bool {
+        let (name, Some(directory)) = (&self.stack.name, &self.stack.directory) else { return false };
+        let labels = self.services.iter().map(|service| &service.spec.annotations.labels);
+        let own = labels.filter(|labels| labels.get(STACK_LABEL) == Some(name));
+        let earlier = BTreeSet::from_iter(own.filter_map(|labels| labels.get(DIRECTORY_LABEL)));
+        let Some(other) = earlier.first().filter(|_| !earlier.contains(directory)) else { return false };
+        warnings.push(format!(
+            "the stack {name} was deployed from {other:.200}; if {directory} is another project, give it another name, or \
+             the two share their volumes"
+        ));
+        true
+    }
+}
+
+/// The volumes and bind mounts.
+pub(super) fn mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> + Clone {
+    let all = spec.task.container().into_iter().flat_map(|container| &container.mounts);
+    all.filter(|mount| matches!(mount.kind, MountKind::Volume(_) | MountKind::Bind(_)))
+}
+
+/// The stack that has declared the volume as its own.
+fn stack_of(mount: &Mount) -> Option<&String> {
+    if let MountKind::Volume(volume) = &mount.kind { volume.labels.get(STACK_LABEL) } else { None }
+}

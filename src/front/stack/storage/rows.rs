@@ -1,0 +1,122 @@
+//! What each mount of a stack will find, and on which node.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::Situation;
+use super::owners::mounts;
+use super::sources::{claimable, is_on_every_node};
+use crate::base::types::NodeId;
+use crate::base::types::object::{Mount, MountKind};
+use crate::base::types::workload::survey::Adoption;
+use crate::base::types::workload::volumes;
+use crate::front::stack::ServiceDefinition;
+use crate::manager::volumes::names;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct MountRow {
+    pub service: String,
+    pub target: String,
+    pub source: String,
+    /// `None` if it is not tied to one node, or if the scheduler chooses.
+    pub node: Option<String>,
+    pub state: MountState,
+    /// The container that writes to it.
+    pub writer: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MountState {
+    Found,
+    /// By a task of the stack, or by the row's `writer`.
+    InUse,
+    Empty,
+    /// The data comes from an anonymous volume.
+    Adopted,
+    /// The service gets a copy of this machine's files.
+    Travels,
+    /// Each node has its own.
+    NotPinned,
+    /// The nodes that have data do not point to one.
+    Ambiguous,
+    Vanished,
+    Unknown,
+}
+
+impl MountRow {
+    /// The state for people.
+    pub fn outlook(&self) -> String {
+        let text = match (self.state, &self.writer) {
+            (MountState::InUse, Some(container)) => return format!("in use by {container}"),
+            (MountState::InUse, None) => "found, and in use",
+            (MountState::Found, _) => "found",
+            (MountState::Empty, _) => "will be empty",
+            (MountState::Adopted, _) => "found in an anonymous volume",
+            (MountState::Travels, _) => "travels with the service",
+            (MountState::NotPinned, _) => "not pinned",
+            (MountState::Ambiguous, _) => "found, but no node is chosen",
+            (MountState::Vanished, _) => "has vanished",
+            (MountState::Unknown, _) => "unknown",
+        };
+        text.to_owned()
+    }
+}
+
+impl Situation<'_> {
+    /// `homes` has the node of each source that has one.
+    pub(super) fn rows(&self, homes: &BTreeMap<String, NodeId>, adoptions: &[(NodeId, Adoption)]) -> Vec<MountRow> {
+        let sources = BTreeMap::from_iter(self.groups().into_iter().flat_map(|group| group.sources));
+        let mut rows = Vec::new();
+        for service in &self.stack.services {
+            let claimable = claimable(&service.spec);
+            for mount in
+                mounts(&service.spec).filter(|it| !(matches!(it.kind, MountKind::Bind(_)) && is_on_every_node(it)))
+            {
+                let own = claimable.iter().filter(|(_, _, it)| it.target == mount.target);
+                let mut own = Vec::from_iter(own.filter_map(|(_, name, _)| sources.get(name)));
+                own.dedup_by_key(|source| &source.name);
+                rows.extend(own.is_empty().then(|| row(service, mount, MountState::NotPinned)));
+                for source in own {
+                    let (name, node) = (&source.name, homes.get(&source.name).copied());
+                    let found = node.and_then(|node| self.facts.found(node, source.sought()));
+                    let writer = found.and_then(|it| it.writers.first()).map(|it| it.container.clone());
+                    let state = match (node, found) {
+                        _ if writer.is_some() => MountState::InUse,
+                        _ if adoptions.iter().any(|(_, it)| it.name == *name) => MountState::Adopted,
+                        _ if self.facts.tasks.iter().any(|task| names(task).contains(name)) => MountState::InUse,
+                        (_, Some(found)) if !found.is_empty => MountState::Found,
+                        _ => self.state_without_data(source.sought(), node),
+                    };
+                    let source = volumes::path_of(name).unwrap_or(name).to_owned();
+                    let node = node.map(|node| self.facts.hostname(node).to_owned());
+                    rows.push(MountRow { source, node, writer, ..row(service, mount, state) });
+                }
+            }
+            rows.extend(service.travelled.iter().map(|mount| row(service, mount, MountState::Travels)));
+        }
+        rows
+    }
+
+    fn state_without_data(&self, name: &str, node: Option<NodeId>) -> MountState {
+        let (facts, is_volume) = (self.facts, volumes::is_name(name));
+        let has_told = |node| facts.knows_paths(node) || is_volume && facts.surveys.contains_key(&node);
+        match node {
+            Some(node) if !has_told(node) => MountState::Unknown,
+            Some(node)
+                if is_volume && facts.found(node, name).is_none() && facts.claim(name).is_some_and(|it| it.exists) =>
+            {
+                MountState::Vanished
+            }
+            None if facts.copies(name).any(|(_, it)| !it.is_empty) => MountState::Ambiguous,
+            None if !facts.silent.is_empty() => MountState::Unknown,
+            _ => MountState::Empty,
+        }
+    }
+}
+
+fn row(service: &ServiceDefinition, mount: &Mount, state: MountState) -> MountRow {
+    let (service, Mount { source, target, .. }) = (service.spec.annotations.name.clone(), mount.clone());
+    MountRow { service, target, source, node: None, state, writer: None }
+}
