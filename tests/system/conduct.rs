@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::frame::{Host, IMAGE, Lan, quote};
+use crate::frame::{Host, IMAGE, Lan, Runtime, quote};
 use crate::needs;
 
 #[test]
@@ -16,7 +16,7 @@ fn built_in_containers_behave_as_under_compose() {
 #[ignore = "takes a minute"]
 fn the_containers_of_an_engine_behave_as_under_compose() {
     let Some(lan) = Lan::start().filter(|_| needs::tool("dockerd") && needs::tool("python3")) else { return };
-    let host = lan.host("m");
+    let host = lan.host_with("m", Runtime::Runc);
     host.start_engine();
     check(&lan, &host);
 }
@@ -35,7 +35,7 @@ fn check(lan: &Lan, host: &Host) {
     host.until("skep service why shop_db | grep 'gets no traffic while it is unhealthy'");
     let db = ids("db");
     host.sh(&exec("db", "echo up >/www/ready")).ok();
-    let fetch = exec("app", "wget -qO- -T 2 172.29.0.2/other");
+    let fetch = exec("app", "timeout 2 wget -qO- 172.29.0.2/other");
     host.until(&fetch);
 
     host.sh(&exec("db", "rm /www/ready")).ok();
