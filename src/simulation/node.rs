@@ -6,6 +6,7 @@ use super::spec::Program;
 use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
 use crate::base::template::NodeFields;
+use crate::base::types::labels::KEEPS_UNHEALTHY;
 use crate::base::types::object::{PortConfig, Task, TaskState, TaskStatus};
 use crate::base::types::workload::details::{TaskCause, Why};
 use crate::base::types::workload::legacy::sentences;
@@ -292,7 +293,8 @@ impl Process {
             ""
         }
         .to_owned();
-        self.cause = self.has_finished.then_some(TaskCause::Finished);
+        let is_left = has_degraded && KEEPS_UNHEALTHY.of(&self.task.service_annotations.labels);
+        self.cause = self.has_finished.then_some(TaskCause::Finished).or(is_left.then_some(TaskCause::Unhealthy));
         self.status =
             TaskStatus { timestamp: Timestamp(now_ms), state, message, error, ports, ..TaskStatus::default() };
         self.next = match (state, Program::of(&self.task)) {

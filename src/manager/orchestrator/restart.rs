@@ -15,7 +15,7 @@ pub(super) enum Exhausted {
 /// The record of the successor of a task that has ended or was given up.
 pub(super) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exhausted> {
     if last.record.was_stopped {
-        return Ok(view.first_record());
+        return Ok(if is_one_off(view, last) { Record::default() } else { view.first_record() });
     }
     let (policy, state) = (settings::restart_policy(&view.service.spec), last.task.status.state);
     let is_allowed = match policy.condition {
@@ -46,6 +46,12 @@ pub(super) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exh
         restarts.times_ms.extend(has_window.then_some(ended_ms));
     }
     Ok(record)
+}
+
+/// Whether the task's program has exited with 0 and is meant to. It would fail the monitor period of an update by doing so again.
+pub(super) fn is_one_off(view: &View<'_>, last: &Entry<'_>) -> bool {
+    last.task.status.state == TaskState::Complete
+        && settings::restart_policy(&view.service.spec).condition != RestartCondition::Any
 }
 
 /// The record of another attempt after `last`, whatever the policy's limits are.

@@ -5,29 +5,35 @@
 
 use super::plan::Plan;
 use super::record::Record;
-use super::view::View;
+use super::view::{Entry, Slot, View};
 use crate::base::types::labels::STOPPED;
 use crate::base::types::object::{Service, ServiceSpec, UpdateState};
 
 pub(super) fn reconcile(plan: &mut Plan<'_, '_>) {
-    let is_job = plan.view.service.spec.mode.is_job();
     for slot in plan.view.slots().values() {
         if plan.is_full() {
             return;
         }
         slot.wanted().for_each(|entry| plan.retire(entry.task));
-        let Some(newest) = slot.newest().filter(|entry| !entry.record.was_stopped) else { continue };
-        if !is_job || newest.task.is_wanted() && !newest.task.status.state.is_terminal() {
+        if let Some(newest) = unmarked(plan.view, slot) {
             plan.set_record(newest.task, &Record { was_stopped: true, ..newest.record.clone() });
         }
     }
 }
 
-/// Whether every task has ended, apart from those on nodes that are down.
+/// The task of a slot that should have the mark, unless it has it.
+fn unmarked<'s, 'a>(view: &View<'_>, slot: &'s Slot<'a>) -> Option<&'s Entry<'a>> {
+    let newest = slot.newest().filter(|entry| !entry.record.was_stopped)?;
+    let is_live = newest.task.is_wanted() && !newest.task.status.state.is_terminal();
+    (is_live || !view.service.spec.mode.is_job()).then_some(newest)
+}
+
+/// Whether every slot has its mark, and every task has ended apart from those on nodes that are down.
 pub(super) fn is_complete(view: &View<'_>) -> bool {
     let slots = view.slots();
     let mut tasks = slots.values().flat_map(|slot| &slot.entries).map(|entry| entry.task);
     tasks.all(|task| !task.is_wanted() && (task.status.state.is_terminal() || view.is_unreachable(task)))
+        && slots.values().all(|slot| unmarked(view, slot).is_none())
 }
 
 /// The service with `spec`, if that only stops or starts it. The spec to roll back to stays, and so does an unfinished update.

@@ -238,11 +238,7 @@ fn replace(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, cause: Cause) {
     let view = plan.view;
     let old = slot.wanted().next().map(|entry| entry.task);
     let stops_first = slot.running().is_none_or(|old| must_stop_first(view, old));
-    // A program that is meant to end would fail its monitor period by doing so again.
-    let is_one_off = slot.newest().is_some_and(|last| {
-        let is_final = matches!(restart::successor(view, last), Err(restart::Exhausted::Condition));
-        old.is_none() && last.task.status.state == TaskState::Complete && is_final
-    });
+    let is_one_off = old.is_none() && slot.newest().is_some_and(|last| restart::is_one_off(view, last));
     let monitored = view.service.spec_version.filter(|_| cause == Cause::Update && view.is_updating() && !is_one_off);
     let mut record = Record { replacement: Some((cause, view.now_ms)), monitored, ..Record::default() };
     // An earlier attempt at this replacement has ended beside the old task.

@@ -92,6 +92,18 @@ fn a_program_that_is_meant_to_end_runs_again_without_failing_its_update() {
 }
 
 #[test]
+fn an_update_fails_at_its_deadline_if_a_new_task_is_left_unhealthy() {
+    let spec = Spec::replicated("a", 2).label("skep.unhealthy", "keep").label("skep.update.deadline", "20s");
+    let mut world = settled(1, &spec);
+    world.update(&spec.runs(Program::Degrades { after_ms: 1000 }));
+    world.run(15_000);
+    assert_eq!(update_status(&world).state, UpdateState::Updating);
+    assert!(world.why("a").concat().contains("runs, and gets no traffic"), "{:?}", world.why("a"));
+    world.run(10_000);
+    assert!(failure(world.summary("a").update).contains("did not stay healthy"));
+}
+
+#[test]
 fn a_service_gets_the_virtual_address_that_it_names_unless_that_is_taken() {
     let mut world = World::new(1, 1);
     let network = world.create_network("n", "172.20.0.0/24");
