@@ -3,10 +3,15 @@
 //! The `tar` crate only decodes the fields of a header. Its reader splits PAX records at newlines, which breaks file
 //! capabilities and lets a value forge a record.
 
+mod acl;
+mod sparse;
+
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read as _};
 
 use tar::Header;
+
+pub use self::sparse::{MAX_REGIONS, Sparse};
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -37,13 +42,26 @@ pub struct Archive<R> {
     /// What is left of the current entry's content.
     content_bytes: u64,
     padding_bytes: u64,
+    is_of_volume: bool,
+    /// The map of the current entry.
+    sparse: Option<Sparse>,
 }
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
 impl<R: BufRead> Archive<R> {
     pub fn new(input: R) -> Self {
-        Self { input, content_bytes: 0, padding_bytes: 0 }
+        Self { input, content_bytes: 0, padding_bytes: 0, is_of_volume: false, sparse: None }
+    }
+
+    /// For the archive of a volume. It must have its end, and may have sparse files and ACLs as text.
+    pub fn of_volume(input: R) -> Self {
+        Self { is_of_volume: true, ..Self::new(input) }
+    }
+
+    /// Where the content of the current entry belongs, if it has holes.
+    pub fn take_sparse(&mut self) -> Option<Sparse> {
+        self.sparse.take()
     }
 
     pub fn into_inner(self) -> R {
@@ -65,12 +83,22 @@ impl<R: BufRead> Archive<R> {
                     let name = self.extension(&header)?.into_iter().take_while(|byte| *byte != 0).collect();
                     records.insert(if flag == b'L' { "path" } else { "linkpath" }.into(), name);
                 }
-                _ => {
-                    let entry = entry(&header, &records)?;
+                flag => {
+                    let is_sparse = flag == b'S' || records.keys().any(|key| key.starts_with(b"GNU.sparse."));
+                    if is_sparse && !self.is_of_volume {
+                        return Err(invalid("it has a sparse file; pack it without `--sparse`"));
+                    }
+                    let mut entry = entry(&header, &records)?;
+                    if self.is_of_volume {
+                        entry.xattrs.iter_mut().for_each(|(name, _)| *name = unescape(name));
+                        acl::add_from_text(&records, &mut entry.xattrs)?;
+                    }
                     // Other kinds have no content, whatever their size says.
                     if entry.kind == Kind::File {
                         self.begin(number(&records, "size", &header.as_old().size, || header.entry_size())?);
                     }
+                    let has_map = is_sparse && entry.kind == Kind::File;
+                    self.sparse = has_map.then(|| self.read_map(&header, &records)).transpose()?;
                     return Ok(Some(entry));
                 }
             }
@@ -104,7 +132,7 @@ impl<R: BufRead> Archive<R> {
         let mut block = Vec::with_capacity(BLOCK_BYTES as usize);
         (&mut self.input).take(BLOCK_BYTES).read_to_end(&mut block)?;
         if block.iter().all(|byte| *byte == 0) {
-            return Ok(None);
+            return if self.is_of_volume { self.check_end(block.len()).map(|()| None) } else { Ok(None) };
         } else if block.len() as u64 != BLOCK_BYTES {
             return Err(truncated());
         }
@@ -113,6 +141,21 @@ impl<R: BufRead> Archive<R> {
         block[148..156].fill(b' ');
         let is_intact = header.cksum().is_ok_and(|sum| sum == block.iter().copied().map(u32::from).sum::<u32>());
         if is_intact { Ok(Some(header)) } else { Err(invalid("it is not a tar archive, plain or in gzip or zstd")) }
+    }
+
+    /// Without its block of zeros, an archive may have been cut between two entries.
+    fn check_end(&mut self, zero_bytes: usize) -> io::Result<()> {
+        if zero_bytes as u64 != BLOCK_BYTES {
+            return Err(invalid("the archive is cut short: it has no end marker"));
+        }
+        loop {
+            let rest = self.input.fill_buf()?;
+            match rest.len() {
+                0 => return Ok(()),
+                _ if rest.iter().any(|byte| *byte != 0) => return Err(invalid("data follows the end of the archive")),
+                length => self.input.consume(length),
+            }
+        }
     }
 
     fn extension(&mut self, header: &Header) -> io::Result<Vec<u8>> {
@@ -126,17 +169,15 @@ impl<R: BufRead> Archive<R> {
 
 fn entry(header: &Header, records: &Records) -> io::Result<Entry> {
     let text = |key: &str| records.get(key.as_bytes()).filter(|value| !value.is_empty()).cloned();
-    let path = text("path").unwrap_or_else(|| header.path_bytes().into_owned());
+    let path = text("GNU.sparse.name").or_else(|| text("path")).unwrap_or_else(|| header.path_bytes().into_owned());
     let link = text("linkpath").unwrap_or_else(|| header.link_name_bytes().unwrap_or_default().into_owned());
     if [&path, &link].iter().any(|name| name.len() > MAX_PATH_BYTES || name.contains(&0)) {
         return Err(invalid("a path has a zero byte, or more than 4095 bytes"));
     }
     let device = |number: io::Result<Option<u32>>| number.ok().flatten().unwrap_or(0);
-    let is_sparse = records.keys().any(|key| key.starts_with(b"GNU.sparse."));
     let kind = match header.entry_type().as_byte() {
-        flag if flag == b'S' || is_sparse => return Err(invalid("it has a sparse file; pack it without `--sparse`")),
         b'0' if header.as_old().linkflag == [0] && path.ends_with(b"/") => Kind::Directory,
-        b'0' | b'7' => Kind::File,
+        b'0' | b'7' | b'S' => Kind::File,
         b'1' => Kind::HardLink(link),
         b'2' => Kind::Symlink(link),
         b'3' => Kind::CharacterDevice(device(header.device_major()), device(header.device_minor())),
@@ -192,6 +233,11 @@ fn parse_time(bytes: &[u8]) -> Option<(i64, u32)> {
     Some((seconds.parse().ok()?, format!("{fraction:0<9.9}").parse().ok()?))
 }
 
+/// GNU tar escapes `=` and `%` in the name of an attribute.
+fn unescape(name: &[u8]) -> Vec<u8> {
+    str::from_utf8(name).map_or_else(|_| name.to_vec(), |name| name.replace("%3D", "=").replace("%25", "%").into())
+}
+
 fn decimal(bytes: &[u8]) -> Option<u64> {
     str::from_utf8(bytes).ok()?.parse().ok()
 }
@@ -204,8 +250,8 @@ fn truncated() -> io::Error {
     invalid("the archive ends inside an entry")
 }
 
-const BLOCK_BYTES: u64 = 512;
-const MAX_PATH_BYTES: usize = 4095;
+pub const BLOCK_BYTES: u64 = 512;
+pub const MAX_PATH_BYTES: usize = 4095;
 /// As Go's reader.
 const MAX_EXTENSION_BYTES: u64 = 1 << 20;
 const MAX_HEADERS: usize = 8;

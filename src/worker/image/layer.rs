@@ -1,7 +1,9 @@
 //! Writes the entries of an archive into the directory of a layer, in the format of overlayfs.
 //!
 //! The kernel resolves the parent of each entry as if the layer were `/`, and the last component is never followed. Nothing
-//! else writes to the directory meanwhile.
+//! else writes to the directory meanwhile. `volume` writes the contents of a volume in the same way.
+
+pub mod volume;
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -26,17 +28,19 @@ use crate::worker::linux::user::is_in_user_namespace;
 pub fn unpack(input: impl BufRead, dir: &Path, lowers: &[PathBuf]) -> io::Result<u64> {
     let open = |dir: &Path| fs::open(dir, DIRECTORY, Mode::empty());
     let lowers = lowers.iter().rev().map(|dir| open(dir)).collect::<Result<_, _>>()?;
-    let mut layer = Layer { dir, root: open(dir)?, lowers, size_bytes: 0, unchecked_bytes: 0, entries: 0 };
+    let mut layer = Layer::new(dir, lowers, MAX_ENTRIES)?;
     // Docker gives every container this root, whatever the archive says.
     fs::fchmod(&layer.root, Mode::from_raw_mode(0o755))?;
     let (mut archive, mut parent) = (Archive::new(input), None);
     while let Some(entry) = archive.next_entry()? {
-        layer.add(&entry, &mut archive, &mut parent).map_err(|error| {
-            let path = printable(&String::from_utf8_lossy(&entry.path));
-            io::Error::new(error.kind(), format!("{path}: {}", describe(&error)))
-        })?;
+        layer.add(&entry, &mut archive, &mut parent).map_err(|error| at_path(&entry.path, &error))?;
     }
     Ok(layer.size_bytes)
+}
+
+/// Names the entry that an error is about.
+pub fn at_path(path: &[u8], error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {}", printable(&String::from_utf8_lossy(path)), describe(error)))
 }
 
 /// The path of an entry below the root, without `.` and `..`.
@@ -46,7 +50,7 @@ pub fn clean(path: &[u8]) -> io::Result<PathBuf> {
         match name {
             b"" | b"." => {}
             b".." if clean.pop() => {}
-            b".." => return Err(invalid("the path leads out of the layer")),
+            b".." => return Err(invalid("the path leads out of the archive")),
             name => clean.push(OsStr::from_bytes(name)),
         }
     }
@@ -62,6 +66,7 @@ struct Layer<'a> {
     /// Written since free space was last checked.
     unchecked_bytes: u64,
     entries: u64,
+    max_entries: u64,
 }
 
 /// A directory that is being filled. Dropping it restores its time, which each new entry changes.
@@ -84,7 +89,12 @@ impl Drop for Parent {
     }
 }
 
-impl Layer<'_> {
+impl<'a> Layer<'a> {
+    fn new(dir: &'a Path, lowers: Vec<OwnedFd>, max_entries: u64) -> io::Result<Self> {
+        let root = fs::open(dir, DIRECTORY, Mode::empty())?;
+        Ok(Self { dir, root, lowers, size_bytes: 0, unchecked_bytes: 0, entries: 0, max_entries })
+    }
+
     /// `last` is the parent of the previous entry, which most entries share.
     fn add(&mut self, entry: &Entry, archive: &mut Archive<impl BufRead>, last: &mut Option<Parent>) -> io::Result<()> {
         self.count_entry()?;
@@ -94,11 +104,7 @@ impl Layer<'_> {
         if parent.as_os_str().as_bytes().starts_with(b".wh..wh.") {
             return Ok(());
         }
-        last.take_if(|last| last.path != parent);
-        let dir = match last {
-            Some(last) => &last.dir,
-            None => &last.insert(Parent::new(parent, self.open_or_imply(parent)?)?).dir,
-        };
+        let dir = self.enter(parent, last)?;
         match name.as_bytes().strip_prefix(b".wh.") {
             Some(b".wh..opq") => make_opaque(dir),
             Some(b"" | b"." | b"..") => Err(invalid("the whiteout names no file")),
@@ -108,6 +114,14 @@ impl Layer<'_> {
             Some(hidden) => white_out(dir, OsStr::from_bytes(hidden)),
             None => self.create(dir, name, entry, archive),
         }
+    }
+
+    fn enter<'p>(&mut self, parent: &Path, last: &'p mut Option<Parent>) -> io::Result<&'p File> {
+        last.take_if(|last| last.path != parent);
+        Ok(match last {
+            Some(last) => &last.dir,
+            None => &last.insert(Parent::new(parent, self.open_or_imply(parent)?)?).dir,
+        })
     }
 
     fn create(&mut self, dir: &File, name: &OsStr, entry: &Entry, from: &mut Archive<impl BufRead>) -> io::Result<()> {
@@ -144,9 +158,13 @@ impl Layer<'_> {
 
     fn fill(&mut self, mut file: &File, from: &mut Archive<impl BufRead>) -> io::Result<()> {
         let (mut written_bytes, mut flushed_bytes) = (0, 0);
+        let mut sparse = from.take_sparse();
         from.content(|piece| {
             self.count_bytes(piece.len() as u64)?;
-            file.write_all(piece)?;
+            match &mut sparse {
+                Some(sparse) => sparse.write(file, piece)?,
+                None => file.write_all(piece)?,
+            }
             written_bytes += piece.len() as u64;
             if written_bytes - flushed_bytes >= WRITE_BACK_BYTES {
                 // This makes the kernel begin to write, which shortens the sync at the end of the pull.
@@ -157,7 +175,7 @@ impl Layer<'_> {
             Ok(())
         })?;
         self.size_bytes += written_bytes;
-        Ok(())
+        sparse.map_or(Ok(()), |sparse| file.set_len(sparse.size_bytes))
     }
 
     fn link(&self, dir: &File, name: &OsStr, target: &Path) -> io::Result<()> {
@@ -166,7 +184,7 @@ impl Layer<'_> {
             fs::linkat(self.open(from)?, from_name, dir, name, AtFlags::empty())
         };
         replacing(dir, name, link).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => invalid("the target of the hard link is not in its layer"),
+            io::ErrorKind::NotFound => invalid("the target of the hard link is not in its archive"),
             _ => error,
         })
     }
@@ -203,12 +221,13 @@ impl Layer<'_> {
     fn imply(&self, parent: &File, path: &Path) -> io::Result<File> {
         let name = path.file_name().ok_or(Errno::NOENT)?;
         if fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|it| !is_whiteout(&it)) {
-            return Err(invalid("a parent is neither a directory nor a link to one in its layer"));
+            return Err(invalid("a parent is neither a directory nor a link to one in its archive"));
         }
         let below = find_dir([&self.root].into_iter().chain(&self.lowers), path);
         let dir = make_dir(parent, name)?;
         let Some(below) = below.map(File::from) else {
-            std::os::unix::fs::fchown(&dir, Some(0), Some(0))?;
+            let (uid, gid) = (rustix::process::geteuid(), rustix::process::getegid());
+            fs::fchown(&dir, Some(uid), Some(gid))?;
             fs::fchmod(&dir, Mode::from_raw_mode(0o755))?;
             return Ok(dir);
         };
@@ -220,8 +239,8 @@ impl Layer<'_> {
 
     fn count_entry(&mut self) -> io::Result<()> {
         self.entries += 1;
-        if self.entries > MAX_ENTRIES {
-            return Err(invalid(&format!("the layer has more than {MAX_ENTRIES} entries")));
+        if self.entries > self.max_entries {
+            return Err(invalid(&format!("the layer has more than {} entries", self.max_entries)));
         }
         self.count_bytes(ENTRY_BYTES)
     }

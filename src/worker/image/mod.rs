@@ -21,7 +21,8 @@
 //! | `manifest` | indexes, manifests and configuration blobs |
 //! | `layout` | the store's directories |
 //! | `archive` | reads tar |
-//! | `layer` | writes the entries of an archive into a layer |
+//! | `layer` | writes the entries of an archive into a layer, or into a volume |
+//! | `pack` | writes a volume as tar |
 //! | `job` | the privileged work: unpacking and deleting |
 //! | `proxy` | which proxy a request goes through |
 //! | `settings` | mirrors, insecure registries, proxies and certificates |
@@ -54,6 +55,7 @@ mod json;
 mod layer;
 mod layout;
 mod manifest;
+mod pack;
 mod platform;
 mod proxy;
 mod pull;
@@ -72,8 +74,10 @@ mod transport;
 pub use config::ImageConfig;
 pub use credentials::{entries_for, stored_registry_auth};
 pub use error::PullError;
-pub use job::{LayerJob, Layers, run_job};
+pub use job::{LayerJob, Layers, decompressed, run_job};
+pub use layer::volume::unpack_volume;
 pub use layout::layer_dir;
+pub use pack::pack_volume;
 pub use platform::Platform;
 pub use pushed::{Export, Pushed};
 pub use saved::{Saved, SavedImage};

@@ -1,10 +1,13 @@
 //! Claims, which bind a local named volume, or a path that a stack mounts, to one node.
 
-use std::collections::BTreeMap;
+pub mod transfer;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use self::transfer::Hold;
 use crate::base::types::NodeId;
 use crate::base::types::labels::{DISPOSABLE_VOLUMES, SHARED_PATHS};
 use crate::base::types::object::{Mount, Task};
@@ -31,9 +34,15 @@ pub struct Claim {
     pub hostname: String,
     /// A task has run with the volume on that node.
     pub exists: bool,
-    /// Counts the times that the data was replaced or moved. A copy with a lower number is out of date.
+    /// Grows each time that the data is replaced or moved. A node remembers that of the copy which it was given.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub generation: u64,
+    /// The nodes that still have a replaced copy under this name, or one whose move was not committed. No task runs with such
+    /// a copy, and no search finds it. The generation cannot tell: a volume that is created later has none.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub outdated_on: BTreeSet<NodeId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Hold>,
 }
 
 /// One claim in a list.
@@ -56,6 +65,10 @@ struct ListedClaim {
     exists: bool,
     #[serde(skip)]
     generation: u64,
+    #[serde(skip)]
+    outdated_on: BTreeSet<NodeId>,
+    #[serde(skip)]
+    hold: Option<Hold>,
 }
 
 impl Claim {

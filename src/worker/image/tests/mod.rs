@@ -7,6 +7,7 @@ mod pulls;
 mod registries;
 mod saved;
 mod unpacking;
+mod volumes;
 
 use std::fs;
 use std::io::Write as _;

@@ -1,0 +1,242 @@
+//! Export, import and move: what a client asks of the nodes that have the data, and of the leader that has the claims.
+//!
+//! A replacement goes through these steps. Wherever it is cut, the claimed node has whole data.
+//!
+//! 1. [`Step::Hold`]: the leader stops the tasks that mount the volume, and starts none while the client renews the hold.
+//! 2. [`Action::Write`] stages an archive on the target, where no task sees it. An import does this first.
+//! 3. [`Step::Install`] notes that the target's copy is not to be used, and the target puts the staged data in its place.
+//! 4. [`Step::Commit`] binds the claims to the target, notes that the former node's copy is outdated, and ends the hold.
+//! 5. [`Action::Retire`] takes the name from that copy, and [`Step::Retired`] drops the note.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Claim, path_of};
+use crate::base::types::NodeId;
+use crate::base::types::workload::survey::Writer;
+
+/// The feature level that the swarm and both nodes need.
+pub const LEVEL: u32 = 5;
+/// A hold that is not renewed for this long ends.
+pub const LEASE_MS: u64 = 15_000;
+
+/// The most volumes in one move. Each has a stream until the end.
+pub const MAX_VOLUMES: usize = 64;
+
+/// Keeps all tasks off a volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Hold {
+    /// The client's random number.
+    pub id: u64,
+    pub renewals: u64,
+    /// The generation of the new copy. No other hold has the same.
+    pub generation: u64,
+    /// The claim was made for the hold, and ends with it unless the transfer is committed.
+    pub is_provisional: bool,
+}
+
+/// What a client is about to do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Intent {
+    pub name: String,
+    /// Where the volume is, if it has no claim.
+    pub from: NodeId,
+    pub to: NodeId,
+    /// A move takes all tied volumes along. An import concerns only the paths that overlap its own.
+    pub is_move: bool,
+}
+
+/// The leader's answer to an [`Intent`] that it would accept. It travels as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Plan {
+    /// The claims to hold, in order of name. Some may not be stored yet.
+    pub claims: Vec<Claim>,
+    /// The services that have tasks with them.
+    pub services: BTreeSet<String>,
+    /// The volumes that processes mount.
+    pub of_processes: BTreeSet<String>,
+    /// The tasks that may still use them, on nodes that are up.
+    pub tasks: BTreeSet<String>,
+}
+
+/// A write of the hold with this id.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Step {
+    /// Refused unless the plan still has exactly these claims, each with this node and generation.
+    Hold {
+        intent: Intent,
+        claims: BTreeMap<String, (NodeId, u64)>,
+    },
+    Renew {
+        names: BTreeSet<String>,
+    },
+    /// Also renews.
+    Install {
+        names: BTreeSet<String>,
+        to: NodeId,
+    },
+    /// `rebound` says of each claim that goes to `to` whether its volume exists there. The other `names` stay as they are.
+    Commit {
+        names: BTreeSet<String>,
+        to: NodeId,
+        rebound: BTreeMap<String, bool>,
+    },
+    Abort {
+        names: BTreeSet<String>,
+    },
+    /// The node no longer has the outdated copy. It needs no hold, and has no effect if the generation has changed.
+    Retired {
+        name: String,
+        node: NodeId,
+        generation: u64,
+    },
+}
+
+/// What a node does with its data under one name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    /// Answered with the `Json` of an [`Inspection`].
+    Inspect { subject: Subject, measures: bool },
+    /// Answered with `Accepted`, the `Data` of a tar archive, `End`, and the `Json` of a [`Summary`].
+    Read { subject: Subject, origin: Origin },
+    /// Answered with `Accepted`. The requester sends the `Data` of a tar archive and `End`, and gets the `Json` of a
+    /// [`Summary`] once the staged data is synced. It then sends the `Json` of the generation, and gets that of the replaced
+    /// copy's path or `null`. If the stream ends before, the staged data is deleted.
+    Write { subject: Subject, staging: Staging },
+    /// Keeps the copy under another name, unless its generation has changed. Answered with the `Json` of [`Retired`].
+    Retire { subject: Subject, generation: u64 },
+    /// Answered with the `Json` of a list of [`Replaced`].
+    ListReplaced,
+    /// Deletes the replaced copies. Answered with the `Json` of their number.
+    DeleteReplaced { name: String },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Subject {
+    /// Of a volume, or of the claim of a path.
+    pub name: String,
+    /// Its tasks are processes, which use the node's own store whatever runs its containers.
+    pub is_of_process: bool,
+    /// What the volume gets if it is new on the node.
+    pub settings: Settings,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    /// The store in which the node's tasks look.
+    Mounted,
+    OtherStore,
+    /// The newest replaced copy.
+    Replaced,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Staging {
+    /// The room to ask for before any data is sent.
+    pub expected_bytes: u64,
+    /// Data that the node has under this name may be replaced.
+    pub may_replace: bool,
+    /// The archive comes from a node, and not from a user: device files and `trusted.` attributes are kept.
+    pub is_move: bool,
+}
+
+/// The labels and the driver's options of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    pub labels: BTreeMap<String, String>,
+    pub options: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inspection {
+    pub mounted: Option<Contents>,
+    pub other_store: Option<Contents>,
+    /// That of the last copy that was installed, or 0.
+    pub generation: u64,
+}
+
+/// One store's copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Contents {
+    pub is_empty: bool,
+    /// On disk. 0 unless it was measured.
+    pub size_bytes: u64,
+    /// A running container or task has mounted it for writing.
+    pub is_in_use: bool,
+    /// The running containers that are no tasks, and that can write to it.
+    pub writers: Vec<Writer>,
+    pub settings: Settings,
+}
+
+impl Inspection {
+    /// Where the data is. An empty volume that a task has created does not hide the one in the other store.
+    pub fn data(&self) -> Option<(Origin, &Contents)> {
+        let stores = [Origin::Mounted, Origin::OtherStore].into_iter();
+        stores.filter_map(|origin| Some((origin, self.of(origin)?))).min_by_key(|(_, it)| it.is_empty)
+    }
+
+    pub const fn of(&self, origin: Origin) -> Option<&Contents> {
+        match origin {
+            Origin::Mounted => self.mounted.as_ref(),
+            Origin::OtherStore => self.other_store.as_ref(),
+            Origin::Replaced => None,
+        }
+    }
+
+    pub fn has_data(&self) -> bool {
+        self.data().is_some_and(|(_, contents)| !contents.is_empty)
+    }
+}
+
+/// Of one archive, as a node has read or written it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Summary {
+    /// XXH3-128 of its bytes.
+    pub digest: String,
+    pub entries: u64,
+    /// Files that changed or vanished while they were read.
+    pub changed_files: u64,
+    pub skipped_devices: u64,
+    /// Extended attributes that were not allowed, or that the file system cannot store.
+    pub skipped_attributes: u64,
+}
+
+impl Summary {
+    pub fn with_digest(self, digest: u128) -> Self {
+        Self { digest: format!("{digest:032x}"), ..self }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Retired {
+    /// Where the data is now.
+    pub kept_at: Option<String>,
+    /// A user's path that still has the data. skep neither renames nor deletes it.
+    pub left_at: Option<String>,
+}
+
+/// A copy that a move or an import has replaced.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Replaced {
+    pub name: String,
+    pub path: String,
+    pub replaced_ms: u64,
+    pub size_bytes: u64,
+    /// It is what an interrupted transfer has staged, and replaces nothing.
+    pub is_unfinished: bool,
+}
+
+/// Whether both names are of paths, and `inner` is `outer` or lies below it.
+pub fn contains(outer: &str, inner: &str) -> bool {
+    path_of(outer).zip(path_of(inner)).is_some_and(|(outer, inner)| Path::new(inner).starts_with(outer))
+}
