@@ -72,6 +72,7 @@ pub fn controllers(surveys: volumes::Surveys) -> Vec<Box<dyn Controller>> {
         Box::new(enforcer::Enforcer::default()),
         Box::new(reaper::Reaper::default()),
         Box::new(volumes::Keeper::default()),
+        Box::new(volumes::holds::Leases::default()),
     ]
 }
 
@@ -130,7 +131,14 @@ impl Controller for Orchestrator {
                 on_node.for_each(|task| self.mark(task));
                 self.services.extend(self.global.iter().copied());
             }
-            Changed::Network { .. } | Changed::Cluster | Changed::Record { .. } => {}
+            Changed::Record { old, new } => {
+                let began = new.and_then(volumes::holds::held).filter(|_| old.and_then(volumes::holds::held).is_none());
+                if let Some(claim) = began {
+                    state.tasks(Selector::Node(claim.node.into())).for_each(|task| self.mark(task));
+                    self.mark_in_indexes(state, claim.node);
+                }
+            }
+            Changed::Network { .. } | Changed::Cluster => {}
         }
     }
 

@@ -35,7 +35,7 @@ pub struct Record {
     pub is_lost: bool,
     /// A rebalance wants the task replaced.
     pub must_move: bool,
-    /// It was its slot's newest task when the service was stopped.
+    /// It was its slot's newest task when the service was stopped, or a hold of its volume has stopped it.
     pub was_stopped: bool,
     pub is_global_job: bool,
     /// The task's node was asked to pull the image of the spec with this version.

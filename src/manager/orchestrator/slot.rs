@@ -7,6 +7,7 @@ use super::{global, restart, update};
 use crate::base::types::object::{Task, TaskState};
 use crate::base::types::{Kind, Object};
 use crate::manager::allocator::networks;
+use crate::manager::volumes::holds;
 
 /// What was done in a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,6 +55,11 @@ pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, deadline: Deadline)
 /// Retires a task that has ended, or that cannot stay on its node.
 fn retire_if_over(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Step {
     let (view, task) = (plan.view, entry.task);
+    if holds::must_stop(view.state, task) {
+        plan.retire(task);
+        plan.set_record(task, &Record { was_stopped: true, ..entry.record.clone() });
+        return Step::Taken;
+    }
     let must_leave = view.is_lost(task) || view.is_misplaced(task) || global::is_evicted(view, slot, task);
     if (!task.status.state.is_terminal() || view.awaits_node(task)) && !must_leave {
         return Step::Nothing;

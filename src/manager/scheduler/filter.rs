@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::load::{NodeLoad, host_ports, reservations};
+use crate::base::types::NodeId;
 use crate::base::types::duration::short_duration;
 use crate::base::types::labels::{self, DEVICES};
 use crate::base::types::object::{
@@ -33,6 +34,8 @@ pub struct Needs<'a> {
     others_constraints: Vec<(&'a str, Constraint)>,
     /// The volume that an earlier task of its slot may still write to.
     busy_volume: Option<String>,
+    /// The nodes that have a replaced copy of one of its volumes, each with the volume's name.
+    outdated_copies: Vec<(NodeId, String)>,
 }
 
 /// The first thing that keeps a task off a node.
@@ -43,6 +46,9 @@ pub enum Obstacle<'a> {
     /// The node does not have this claim.
     Volume(&'a Claim),
     VolumeInUse(&'a str),
+    /// A move or an import has the volume.
+    VolumeHeld(&'a str),
+    OutdatedCopy(&'a str),
     /// A service that shares a volume with the task cannot run on the node.
     OtherService(&'a str),
     Device(&'a str),
@@ -78,7 +84,20 @@ pub enum Obstacle<'a> {
 
 impl<'a> Needs<'a> {
     pub fn of(state: &'a State, task: &'a Task) -> Self {
-        let ties = Ties::of(state, task);
+        let copies = |name: String| {
+            let nodes = volumes::history(state, &name).map(|it| it.outdated_on).unwrap_or_default();
+            nodes.into_iter().map(move |node| (node, name.clone()))
+        };
+        let outdated_copies = volumes::names(task).into_iter().flat_map(copies).collect();
+        Self { outdated_copies, ..Self::with_ties(state, task, Ties::of(state, task)) }
+    }
+
+    /// What the task needs of a node to which its volumes are brought.
+    pub fn without_volumes(state: &'a State, task: &'a Task) -> Self {
+        Self::with_ties(state, task, Ties::default())
+    }
+
+    fn with_ties(state: &'a State, task: &'a Task, ties: Ties<'a>) -> Self {
         let of_other = |other: &&'a Service| {
             let name = other.spec.annotations.name.as_str();
             Constraint::of(&other.spec.task).into_iter().map(move |constraint| (name, constraint))
@@ -93,6 +112,7 @@ impl<'a> Needs<'a> {
             devices: DEVICES.of(&task.service_annotations.labels),
             others_constraints: ties.others.iter().flat_map(of_other).collect(),
             busy_volume: volumes::other_writer(state, task, &ties.claims).map(|(_, name)| name),
+            outdated_copies: Vec::new(),
             ties,
         }
     }
@@ -106,6 +126,7 @@ impl<'a> Needs<'a> {
 
     pub fn obstacle<'o>(&'o self, node: &'o Node, load: &NodeLoad) -> Option<Obstacle<'o>> {
         self.mismatch(node)
+            .or_else(|| self.unusable_volume(node))
             .or_else(|| self.unavailability(node))
             .or_else(|| self.outdated(node))
             .or_else(|| self.missing_device(node))
@@ -126,6 +147,12 @@ impl<'a> Needs<'a> {
             .or_else(|| self.constraints.iter().find(|constraint| !constraint.holds(node)).map(Obstacle::Constraint))
             .or_else(|| (!has_platform(&self.task.spec, node)).then_some(Obstacle::Platform))
             .or_else(|| of_other().map(|(service, _)| Obstacle::OtherService(service)))
+    }
+
+    fn unusable_volume(&self, node: &Node) -> Option<Obstacle<'_>> {
+        let held = self.ties.claims.iter().find(|claim| claim.hold.is_some());
+        let outdated = self.outdated_copies.iter().find(|(id, _)| *id == node.id);
+        held.map(|claim| Obstacle::VolumeHeld(&claim.name)).or(outdated.map(|(_, name)| Obstacle::OutdatedCopy(name)))
     }
 
     fn missing_device(&self, node: &Node) -> Option<Obstacle<'_>> {
@@ -197,6 +224,8 @@ impl Obstacle<'_> {
             Self::Platform => "unsupported platform",
             Self::Volume(_) => "its pinned volumes are on different nodes",
             Self::VolumeInUse(_) => "an earlier task still has its pinned volume",
+            Self::VolumeHeld(_) => "its volume is being moved or imported",
+            Self::OutdatedCopy(_) => "outdated copy of its volume",
             Self::OtherService(_) => "constraints of a service that shares its volume not satisfied",
             Self::Device(_) => "missing device",
             Self::NoTunnel(_) => "cannot encrypt traffic",
@@ -232,14 +261,21 @@ impl Obstacle<'_> {
 
     /// Says that `count` nodes have this obstacle, of which this is the closest: `3 lack node.labels.disk==ssd`.
     pub fn describe(&self, count: usize, now_ms: u64) -> String {
+        format!("{count} {}", self.predicate(count, now_ms))
+    }
+
+    /// [`Self::describe`] without the number.
+    pub fn predicate(&self, count: usize, now_ms: u64) -> String {
         let (is, has, lacks, at_most, or_more) =
             if count == 1 { ("is", "has", "lacks", "", "") } else { ("are", "have", "lack", "at most ", " or more") };
         let cpus = |nano_cpus: &i64| *nano_cpus as f64 / 1e9;
-        let what = match self {
+        match self {
             Self::Constraint(constraint) => format!("{lacks} {constraint}"),
             Self::Platform => format!("{has} another platform"),
             Self::Volume(claim) => format!("{lacks} volume {}, which is pinned to {}", claim.name, claim.hostname),
             Self::VolumeInUse(name) => format!("still {has} an earlier task with volume {name}"),
+            Self::VolumeHeld(name) => format!("{is} busy with a move or an import of {name}"),
+            Self::OutdatedCopy(name) => format!("{has} a copy of {name} that was replaced"),
             Self::OtherService(name) => format!("{is} ruled out by the constraints of {name}, which shares a volume"),
             Self::Device(path) => format!("{lacks} the device {path}"),
             Self::NoTunnel(reason) => format!("cannot encrypt traffic ({reason})"),
@@ -261,8 +297,7 @@ impl Obstacle<'_> {
             Self::Generic { kind, free, needed } => format!("{has} {at_most}{free} {kind} of the {needed} needed"),
             Self::HostPort(port) => format!("{has} port {} in use", port_name(port)),
             Self::MaxReplicas(most) => format!("{has} the {most} replicas that --replicas-max-per-node allows"),
-        };
-        format!("{count} {what}")
+        }
     }
 }
 

@@ -6,6 +6,8 @@
 //!
 //! No first claim is made before the nodes have said who has the volume (`search`, through `surveys`).
 //!
+//! A move or an import `holds` all claims that are `tied` to its own, and changes their node in one change.
+//!
 //! A path that a stack mounts can have a claim too. Only a client makes it, and it only places tasks.
 //!
 //! The volumes of global services, and those on another machine such as an NFS server, have no claims.
@@ -13,11 +15,13 @@
 //! Invariants: each assignment rewrites the claims that it relies on, so that it conflicts with a concurrent release; a slot
 //! has one task on a claimed volume at a time.
 
+pub mod holds;
 mod keeper;
 mod places;
 pub mod search;
 mod servers;
 mod surveys;
+pub mod tied;
 pub mod writes;
 
 use std::borrow::Cow;
@@ -25,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 pub use keeper::Keeper;
-pub use places::place_for;
+pub use places::{history, place_for};
 pub use servers::suspected_servers;
 pub use surveys::{Inquiries, Surveys};
 
@@ -193,7 +197,8 @@ fn live_tasks(state: &State, node: NodeId) -> impl Iterator<Item = &Task> {
 /// A claim for a volume that no task has used on this node yet, as far as the swarm knows.
 pub fn new_claim(state: &State, name: &str, node: NodeId) -> Claim {
     let hostname = state.node(node).map(|node| node.description.hostname.clone()).unwrap_or_default();
-    Claim { name: name.to_owned(), node, hostname, ..Claim::default() }
+    let Claim { generation, outdated_on, .. } = history(state, name).unwrap_or_default();
+    Claim { name: name.to_owned(), node, hostname, generation, outdated_on, ..Claim::default() }
 }
 
 /// The first claims after the name `after`, in order of name.

@@ -14,6 +14,11 @@ pub fn place(state: &State, name: &str) -> Option<Claim> {
     find(state, &format!("{PLACE_PREFIX}{name}")).filter(|place| state.node(place.node).is_some())
 }
 
+/// The claim, or else the place. Each inherits from the other what moves and imports have left behind.
+pub fn history(state: &State, name: &str) -> Option<Claim> {
+    find(state, name).or_else(|| find(state, &format!("{PLACE_PREFIX}{name}")))
+}
+
 /// For the first task of a slot.
 pub fn place_for(state: &State, task: &Task) -> Option<Claim> {
     own_names(task).iter().filter(|name| find(state, name).is_none()).find_map(|name| place(state, name))
@@ -37,8 +42,9 @@ pub(super) fn note(
     node: NodeId,
     exists: bool,
 ) -> Vec<Operation> {
-    let new = Claim { exists, ..new_claim(state, &format!("{PLACE_PREFIX}{name}"), node) };
-    if !volumes::is_name(name) || find(state, &new.name).as_ref() == Some(&new) {
+    let new = Claim { name: format!("{PLACE_PREFIX}{name}"), exists, ..new_claim(state, name, node) };
+    let has_history = new.generation > 0 || !new.outdated_on.is_empty();
+    if !volumes::is_name(name) && !has_history || find(state, &new.name).as_ref() == Some(&new) {
         return Vec::new();
     }
     writer.put(&new).unwrap_or_default()

@@ -32,7 +32,7 @@ impl Whereabouts {
         place: Option<&Claim>,
         only: Option<NodeId>,
     ) -> Self {
-        let copies = Vec::from_iter(copies.filter(|(_, it)| it.generation >= place.map_or(0, |it| it.generation)));
+        let copies = Vec::from_iter(copies.filter(|(node, _)| place.is_none_or(|it| !it.outdated_on.contains(node))));
         let has_data = |it: &Found| !it.writers.is_empty() || !it.is_empty && it.kind != SourceKind::Remote;
         let nodes = Vec::from_iter(copies.iter().filter(|(_, it)| has_data(it)).map(|(node, _)| *node));
         match (&nodes[..], only) {
@@ -144,7 +144,8 @@ impl Search<'_> {
         let claim = |(name, node): (&String, NodeId)| {
             let copy = found(node, name).cloned().unwrap_or_default();
             let exists = !(copy.is_empty && copy.is_in_other_store);
-            let claim = Claim { exists, generation: copy.generation, ..new_claim(self.state, name, node) };
+            let new = new_claim(self.state, name, node);
+            let claim = Claim { exists, generation: copy.generation.max(new.generation), ..new };
             // The claim of a volume in the other store is made, so that it can be moved.
             self.check_usable(&claim, &Found { is_in_other_store: false, ..copy }, false).map(|()| claim)
         };
@@ -157,7 +158,7 @@ impl Search<'_> {
             let (container, stop) = (&writer.container, stop_command(writer));
             return Err(format!("the container {container:.80} on {hostname} writes to {name}; run `{stop}` there"));
         }
-        if found.is_in_other_store && !found.is_empty && found.generation >= claim.generation {
+        if found.is_in_other_store && !found.is_empty {
             return Err(format!(
                 "volume {name} on {hostname} belongs to the other kind of containers; `skep volume move {name} {hostname}` \
                  brings it over"

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{all_names, data_node, expanded_names, find, has_volumes, holders, names, new_claim, places, sample};
+use super::{
+    all_names, data_node, expanded_names, find, has_volumes, holders, holds, names, new_claim, places, sample,
+};
 use crate::base::template::NodeFields;
 use crate::base::types::object::{NodeState, Service, Task, TaskState};
 use crate::base::types::record;
-use crate::base::types::workload::volumes::{self, Claim, LABEL, PLACE_PREFIX};
+use crate::base::types::workload::volumes::{self, Claim, LABEL};
 use crate::base::types::{Code, Expect, Kind, NodeId, ObjectId, Operation, Status};
 use crate::consensus::store::State;
 use crate::manager::constraint::Constraint;
@@ -75,6 +77,7 @@ pub fn claim(state: &State, name: &str, node: NodeId, found: Option<u64>) -> Res
             .with_hint(format!("`skep volume move {name} NODE` moves it"));
         return if claim.node == node { Ok(records::put_admitted(state, &claim)) } else { Err(error) };
     }
+    holds::check_free(state, name, Some(node))?;
     let runs_elsewhere = |task: &&Task| {
         let is_live = (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
         is_live && task.is_wanted() && task.node_id != Some(node) && names(task).iter().any(|it| it == name)
@@ -84,9 +87,8 @@ pub fn claim(state: &State, name: &str, node: NodeId, found: Option<u64>) -> Res
         let hint = format!("stop it first: `skep service scale {}=0`", task.service_annotations.name);
         return Err(Status::new(Code::FailedPrecondition, why).with_hint(hint));
     }
-    let place = find(state, &format!("{PLACE_PREFIX}{name}")).map_or(0, |place| place.generation);
-    let generation = found.unwrap_or(0).max(place);
-    records::put(state, &Claim { exists: found == Some(generation), generation, ..new_claim(state, name, node) })
+    let new = new_claim(state, name, node);
+    records::put(state, &Claim { exists: found.is_some(), generation: found.unwrap_or(0).max(new.generation), ..new })
 }
 
 /// Frees a claim, or binds it to `node`, where the volume may then be new.
@@ -94,6 +96,7 @@ pub fn release(state: &State, name: &str, node: Option<NodeId>) -> Result<Vec<Op
     let claim = find(state, name).filter(|it| !it.is_place()).ok_or_else(|| {
         Status::new(Code::NotFound, "no volume with this name is pinned").with_hint("`skep volume ls` lists them")
     })?;
+    holds::check_free(state, name, node)?;
     let is_up = state.node(claim.node).is_some_and(|node| node.status.state != NodeState::Down);
     // A task of a vanished volume is rejected again and again, and never has the volume.
     let may_run = |task: &&Task| task.status.state >= TaskState::Starting || node != Some(claim.node) && node.is_some();

@@ -17,6 +17,7 @@ mod events;
 mod existing_data;
 mod failed_updates;
 mod jobs;
+mod moves;
 mod networks;
 mod nodes;
 mod overview;

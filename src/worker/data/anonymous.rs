@@ -17,6 +17,7 @@ use crate::base::sys::files::{RealDisk, replace};
 use crate::base::sys::tree;
 use crate::base::types::object::MountKind;
 use crate::base::types::workload::survey::{Adoption, AnonymousVolume};
+use crate::base::types::workload::volumes::transfer::Settings;
 use crate::worker::executor::container::NODE_ID_LABEL;
 use crate::worker::executor::volumes::STACK_LABEL;
 use crate::worker::oci::bundle::{ANONYMOUS_VOLUMES, Bundle, Plan, VOLUMES_DIR};
@@ -90,8 +91,11 @@ pub fn adopt(stores: &Stores, adoption: &Adoption) -> Result<(), String> {
     let found = list(stores).into_iter().find(is_wanted).ok_or_else(|| {
         format!("container {:.12} is gone, or has no volume without a name at {}", wanted.container, wanted.target)
     })?;
-    let create =
-        || store.find_or_create(name, labels, &stores.data_dir).and_then(|it| directory(&it).map(Path::to_owned));
+    let create = || {
+        store
+            .find_or_create(name, &Settings { labels: labels.clone(), ..Settings::default() }, &stores.data_dir)
+            .and_then(|it| directory(&it).map(Path::to_owned))
+    };
     let (from, made_up) = match found.source {
         Source::Directory(dir) => return install(&dir, &create()?, wanted).map_err(cannot(&failed)),
         Source::Volume(from, made_up) => (from, made_up),

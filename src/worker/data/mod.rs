@@ -7,7 +7,7 @@
 //! Not here: what follows from an answer (`manager::volumes`), and mounting (`oci`, `docker`).
 //!
 //! Invariants: an engine that should answer and does not is an error, and never a volume that is missing. A survey touches
-//! no network file system, and ends within a fixed time. Nothing here replaces or deletes a file of a volume.
+//! no network file system, and ends within a fixed time. Data that is replaced is kept until a user deletes it.
 //!
 //! A part may import only from parts above it.
 //!
@@ -17,17 +17,24 @@
 //! | `containers` | an engine's containers, with their mounts |
 //! | `stores` | **locates a volume**, and knows which store the tasks use |
 //! | `anonymous` | lists volumes without a name, and gives their data to a named one |
+//! | `copies` | stages a volume's new contents, puts them in place, and keeps what they replace |
+//! | `holdings` | what the node has under one name, who uses it, and where a copy can be made |
+//! | `transfer` | serves an export, an import or a move |
 //! | `survey` | answers a `Query` |
 
 mod anonymous;
 mod containers;
+mod copies;
+mod holdings;
 mod paths;
 pub mod stores;
 mod survey;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
+mod transfer;
 
 pub use anonymous::adopt;
 pub use stores::Stores;
 pub use survey::survey;
+pub use transfer::transfer;

@@ -10,9 +10,10 @@ use serde_json::{Value, json};
 use super::containers::{self, Container, PROJECT_LABEL, labels, text};
 use super::paths::{MountTable, Place, is_network_file_system};
 use crate::base::http::encode_path;
-use crate::base::types::object::VolumeOptions;
+use crate::base::types::object::{Driver, VolumeOptions};
 use crate::base::types::workload::survey::{Found, SourceKind, Writer};
 use crate::base::types::workload::volumes::is_name;
+use crate::base::types::workload::volumes::transfer::Settings;
 use crate::transport::client::connect_unix;
 use crate::worker::docker::{Engine, Records, if_found};
 use crate::worker::executor::choice::ContainerKind;
@@ -56,6 +57,8 @@ pub struct Located<'a> {
     pub contents: Contents,
     /// Empty if its engine does not run.
     pub labels: BTreeMap<String, String>,
+    /// Of its driver.
+    pub options: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,7 +134,7 @@ impl Stores {
     }
 
     /// Those that mount the path, or something below it, for writing. `path` has no symbolic link.
-    fn writers_of_path(&self, path: &Path) -> Vec<Writer> {
+    pub(super) fn writers_of_path(&self, path: &Path) -> Vec<Writer> {
         let writes = |(store, container): &(&Store, &Container)| {
             container.mounts.iter().filter(|mount| mount.is_writable).any(|mount| {
                 let source = match mount.volume.as_ref().map(|name| store.find(name)) {
@@ -202,32 +205,43 @@ impl Store {
             StoreKind::Own(data_dir) => {
                 let all = Volumes::of(data_dir);
                 let (dir, is_whole) = (all.dir(name)?.join(DATA), all.is_whole(name)?);
-                all.find(name)?.filter(|_| is_whole).map(|volume| (Contents::of(dir, &volume.options), volume.labels))
+                all.find(name)?
+                    .filter(|_| is_whole)
+                    .map(|volume| (Contents::of(dir, &volume.options), volume.labels, volume.options))
             }
             StoreKind::Engine(engine) => {
                 let volume = if_found(engine.call("GET", &format!("/volumes/{}", encode_path(name)), None));
                 let volume =
                     volume.map_err(|error| format!("cannot ask {} for volume {name}: {error}", engine.name))?;
                 volume.map(|it| match it["Driver"].as_str() {
-                    None | Some("" | "local") => {
-                        (Contents::of(text(&it["Mountpoint"]).into(), &labels(&it["Options"])), labels(&it["Labels"]))
-                    }
-                    Some(_) => (Contents::Remote, labels(&it["Labels"])),
+                    None | Some("" | "local") => (
+                        Contents::of(text(&it["Mountpoint"]).into(), &labels(&it["Options"])),
+                        labels(&it["Labels"]),
+                        labels(&it["Options"]),
+                    ),
+                    Some(_) => (Contents::Remote, labels(&it["Labels"]), BTreeMap::new()),
                 })
             }
             StoreKind::Directory(root) => {
                 let dir = root.join("volumes").join(name);
-                dir.join(DATA).is_dir().then(|| (Contents::of(dir.join(DATA), &saved_options(&dir)), BTreeMap::new()))
+                let options = saved_options(&dir);
+                dir.join(DATA).is_dir().then(|| (Contents::of(dir.join(DATA), &options), BTreeMap::new(), options))
             }
         };
-        Ok(found.map(|(contents, labels)| Located { store: self, name: name.to_owned(), contents, labels }))
+        Ok(found.map(|(contents, labels, options)| Located {
+            store: self,
+            name: name.to_owned(),
+            contents,
+            labels,
+            options,
+        }))
     }
 
-    /// A volume that exists keeps its labels and options. A new one has no options.
+    /// A volume that exists keeps its labels and options.
     pub fn find_or_create(
         &self,
         name: &str,
-        labels: &BTreeMap<String, String>,
+        Settings { labels, options }: &Settings,
         data_dir: &Path,
     ) -> Result<Located<'_>, String> {
         Volumes::of(data_dir).dir(name)?;
@@ -238,13 +252,16 @@ impl Store {
         match &self.kind {
             StoreKind::Own(data_dir) => {
                 let all = Volumes::of(data_dir);
-                all.open(name, &VolumeOptions { labels, ..VolumeOptions::default() })?;
+                let driver = Some(Driver { name: String::new(), options: options.clone() });
+                labels.remove(DATA_DIR_LABEL);
+                all.open(name, &VolumeOptions { labels, driver, ..VolumeOptions::default() })?;
                 fs::create_dir_all(all.dir(name)?.join(DATA)).map_err(cannot(&format!("create volume {name}")))?;
             }
             StoreKind::Engine(engine) => {
                 // By this label `skep uninstall --purge` tells the volume from those of others.
                 labels.insert(DATA_DIR_LABEL.to_owned(), data_dir.to_string_lossy().into_owned());
-                let created = engine.call("POST", "/volumes/create", Some(&json!({ "Name": name, "Labels": labels })));
+                let volume = json!({ "Name": name, "Labels": labels, "DriverOpts": options });
+                let created = engine.call("POST", "/volumes/create", Some(&volume));
                 created.map_err(|error| format!("cannot create volume {name}: {error}"))?;
             }
             StoreKind::Directory(root) => return Err(format!("the engine of {} does not run", root.display())),

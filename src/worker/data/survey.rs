@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::anonymous;
 use super::containers::PROJECT_LABEL;
 use super::stores::Stores;
+use super::{anonymous, copies};
 use crate::base::sys::metrics::Gauge;
 use crate::base::sys::queue::{Received, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
-use crate::base::types::workload::survey::{Query, Survey};
+use crate::base::types::workload::survey::{Found, Query, Survey};
 use crate::base::types::workload::volumes::path_of;
 use crate::worker::executor::stores::StoreSetup;
 use crate::worker::oci::paths::cannot;
@@ -36,7 +36,8 @@ pub(super) fn answer(stores: &Stores, query: &Query) -> Result<Survey, String> {
             Some(path) => stores.survey_path(Path::new(path))?,
             None => stores.survey_volume(source, query.process_volumes.contains(source))?,
         };
-        survey.found.extend(found.map(|found| (source.clone(), found)));
+        let generation = copies::generation(&stores.data_dir, source);
+        survey.found.extend(found.map(|found| (source.clone(), Found { generation, ..found })));
     }
     if let Some(project) = &query.project {
         let running = stores.foreign().filter(|(_, container)| container.label(PROJECT_LABEL) == Some(project));

@@ -107,6 +107,12 @@ fn answer() -> io::Result<()> {
             let stores = data::Stores::open(Path::new(".."), &setup);
             send(&connection, &stores.and_then(|stores| data::adopt(&stores, &adoption)))
         }
+        Job::Transfer(setup, action) => {
+            let stream = Stream::new(connection, None, early);
+            // A client that is gone needs no answer.
+            let _ = stream.send(&data::transfer(Path::new(".."), &setup, &action, &stream));
+            Ok(())
+        }
         Job::DeleteDiscardedVolumes => send(&connection, &Volumes::of(Path::new("..")).delete_discarded()),
     }
 }

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::types::ObjectId;
 use crate::base::types::workload::stream::ExecSpec;
 use crate::base::types::workload::survey::{Adoption, Query};
+use crate::base::types::workload::volumes::transfer::Action;
 use crate::worker::executor::stores::StoreSetup;
 use crate::worker::image::LayerJob;
 
@@ -43,6 +44,8 @@ pub enum Job {
     /// Answered with a `Survey` without images.
     Survey(StoreSetup, Query),
     Adopt(StoreSetup, Adoption),
+    /// Not answered in JSON: the connection goes on as a stream.
+    Transfer(StoreSetup, Box<Action>),
 }
 
 pub fn send(mut connection: &UnixStream, message: &impl Serialize) -> io::Result<()> {

@@ -16,6 +16,7 @@ use crate::base::sys::error::describe;
 use crate::base::types::ObjectId;
 use crate::base::types::workload::stream::{ExecSpec, Usage};
 use crate::base::types::workload::survey::{Adoption, Query, Survey};
+use crate::base::types::workload::volumes::transfer::Action;
 use crate::transport::stream::Stream;
 use crate::worker::executor::access::Helpers;
 use crate::worker::oci::job::{self, Job};
@@ -52,6 +53,11 @@ pub fn survey(helpers: &Helpers, query: Query) -> Result<Survey, String> {
 
 pub fn adopt(helpers: &Helpers, adoption: Adoption) -> Result<(), String> {
     answer(open(helpers, &Job::Adopt(helpers.stores(), adoption), None)?)
+}
+
+/// The stream goes on as the action says.
+pub fn transfer(helpers: &Helpers, action: Box<Action>) -> Result<Stream, String> {
+    Ok(Stream::new(open(helpers, &Job::Transfer(helpers.stores(), action), None)?, None, Vec::new()))
 }
 
 pub fn connect(helpers: &Helpers, task: ObjectId, port: u16) -> Result<TcpStream, String> {

@@ -143,6 +143,10 @@ fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, da
         .ok_or_else(|| refused("the node's executors have no way to reach into tasks and volumes".to_owned()))?;
     let (task, action) = match request {
         Request::Task { task, action, .. } => (task, action),
+        Request::Volumes { action: VolumeAction::Transfer(action), .. } => {
+            relay(stream, &reach::transfer(helpers, action).map_err(refused)?, "the node's shim");
+            return Ok(());
+        }
         Request::Volumes { action, .. } => {
             let volumes = NodeVolumes { data_dir, docker_socket: options.docker_socket.as_deref(), helpers };
             return stream.send(&Message::Json(on_volumes(&volumes, action, &who).map_err(refused)?.to_string()));
@@ -192,6 +196,7 @@ fn on_volumes(volumes: &NodeVolumes<'_>, action: VolumeAction, who: &str) -> Res
             .remove(&name)
             .inspect(|()| info!("deleted the volume {name} for {who}"))
             .map(|()| serde_json::Value::Null),
+        VolumeAction::Transfer(_) => Err(unexpected().message),
         VolumeAction::Survey(query) => Ok(serde_json::json!(volumes.survey(parse(&query)?)?)),
         VolumeAction::Adopt(adoption) => {
             let adoption: Adoption = parse(&adoption)?;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::pushed::Blob;
+use super::volumes::transfer;
 use crate::base::types::access::Principal;
 use crate::base::types::{NodeId, ObjectId, Status};
 
@@ -113,6 +114,7 @@ pub enum VolumeAction {
     Survey(String),
     /// The JSON of an [`Adoption`](super::survey::Adoption). Answered with the `Json` of `null`.
     Adopt(String),
+    Transfer(Box<transfer::Action>),
 }
 
 impl VolumeAction {
@@ -121,6 +123,7 @@ impl VolumeAction {
         match self {
             Self::Measure(_) | Self::Remove(_) => LEVEL,
             Self::Survey(_) | Self::Adopt(_) => super::survey::LEVEL,
+            Self::Transfer(_) => transfer::LEVEL,
         }
     }
 }

@@ -20,6 +20,7 @@ use super::pushed::{ImageSummary, Version};
 use super::stream::TaskUsage;
 use super::tunnel::{self, Encryption};
 use super::volumes::VolumeSummary;
+use super::volumes::transfer::{Intent, Step};
 use super::{
     Explanation, LogPage, LogPosition, Reason, ReasonKind, Route, ServiceSummary, TaskFilter, TaskMove, TaskSummary,
 };
@@ -117,6 +118,11 @@ pub(crate) enum WorkloadWrite {
         /// The node has shown this generation of the data.
         found: Option<u64>,
     },
+    /// A step of a move or an import. Needs feature level 5.
+    Transfer {
+        hold: u64,
+        step: Step,
+    },
 }
 
 /// What is `None` stays as it is.
@@ -186,6 +192,8 @@ pub(crate) enum WorkloadRead {
     Records(RecordRead),
     /// The reasons of [`Self::ExplainService`] with their kinds. Needs a manager of feature level 5.
     Reasons(String),
+    /// Needs a manager of feature level 5.
+    PlanTransfer(Intent),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -206,6 +214,8 @@ pub(crate) enum WorkloadAnswer {
     /// Redacted, in JSON.
     Records(Page<Versioned<Sensitive>>),
     Reasons(Vec<(ReasonKind, Reason)>),
+    /// The JSON of a [`Plan`](super::volumes::transfer::Plan).
+    TransferPlan(String),
 }
 
 /// What `skep top` and the metrics show of a task besides its usage.

@@ -16,6 +16,7 @@ mod networks;
 mod overview;
 mod read;
 pub(crate) mod reported;
+mod transfers;
 mod validate;
 mod write;
 

@@ -4,7 +4,7 @@ use ring::digest::{SHA256, digest};
 
 use super::super::redact::redact_task_spec;
 use super::super::{filter, refusal};
-use super::{explain, networks};
+use super::{explain, networks, transfers};
 use crate::base::types::api::{Filter, PAGE_BYTES, PAGE_OBJECTS};
 use crate::base::types::object::{NodeState, Service, ServiceMode, Task, TaskState};
 use crate::base::types::workload::wire::{Page, RunningTask, WorkloadAnswer, WorkloadRead};
@@ -58,6 +58,9 @@ pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Wo
             WorkloadAnswer::RunningTasks(running_tasks(state, services, *after)?)
         }
         WorkloadRead::Volumes { after } => WorkloadAnswer::Volumes(volumes::list(state, after)),
+        WorkloadRead::PlanTransfer(intent) => {
+            WorkloadAnswer::TransferPlan(serde_json::json!(transfers::plan(state, intent)?).to_string())
+        }
         WorkloadRead::Records(read) => WorkloadAnswer::Records(records::requests::read(state, read)?),
         WorkloadRead::SecretEquals { secret, digest } => {
             WorkloadAnswer::Equals(secret_equals(state, *secret, &digest.0)?)

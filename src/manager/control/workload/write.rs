@@ -2,7 +2,7 @@
 
 use super::super::write::{Reject, attempt_id, cluster_id, expect_version, object_id, resolve};
 use super::super::{encode, refusal, validate as validate_data};
-use super::{login, networks, validate};
+use super::{login, networks, transfers, validate};
 use crate::base::codec::envelope;
 use crate::base::template;
 use crate::base::types::api::Answer;
@@ -89,6 +89,7 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
         CreateNetwork(_) => object_id(request.change, Kind::Network),
         WorkloadWrite::Record(write) => record::id(&write.kind, &write.key),
         ClaimVolume { name, .. } => record::id(Claim::KIND, name),
+        Transfer { .. } => ObjectId(0),
         PutImage { name, .. } => pushed::id(name),
         RemoveService { .. } | RemoveNetwork { .. } | RemoveImages { .. } | ReleaseVolume { .. } => ObjectId(0),
         UpdateService { service, .. }
@@ -155,6 +156,7 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
         }
         WorkloadWrite::RemoveImages { images } => names::remove(state, images).map_err(Reject::Precondition),
         WorkloadWrite::Record(write) => records::requests::write(state, write).map_err(Reject::Precondition),
+        WorkloadWrite::Transfer { hold, step } => transfers::write(state, *hold, step).map_err(Reject::Precondition),
         WorkloadWrite::ReleaseVolume { name, node } => {
             let node = node.as_deref().map(|node| resolve(state, Kind::Node, node)).transpose()?;
             volumes::writes::release(state, name, node.map(|node| node.object.id().into()))

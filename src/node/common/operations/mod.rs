@@ -19,6 +19,7 @@ use crate::base::types::api::{Admin, Call, LeaveRequest, Query, QueryKind, Watch
 use crate::base::types::record::{Edit, RecordRead, RecordWrite};
 use crate::base::types::workload::stream::{Request, TaskAction, VolumeAction};
 use crate::base::types::workload::survey::Adoption;
+use crate::base::types::workload::volumes::transfer::{self, Step};
 use crate::base::types::workload::wire::{
     AttachmentAction, NodeCall, NodeReport, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
@@ -52,6 +53,9 @@ pub fn of_stream(request: &Request) -> Operation {
         Request::Volumes { action: VolumeAction::Measure(_), .. } => ("measuring volumes", (Read, None)),
         Request::Volumes { action: VolumeAction::Remove(name), .. } => {
             ("deleting a volume", named(Administer, "deletes", "the volume", name.clone()))
+        }
+        Request::Volumes { action: VolumeAction::Transfer(action), .. } => {
+            ("copying a volume", transfer_action(action))
         }
         Request::Volumes { action: VolumeAction::Survey(_), .. } => ("looking for volumes", (Deploy, None)),
         Request::Volumes { action: VolumeAction::Adopt(json), .. } => {
@@ -122,6 +126,7 @@ fn workload_query(query: &WorkloadQuery) -> Rule {
         | WorkloadRead::FindImages(_)
         | WorkloadRead::TaskOfContainer(_)
         | WorkloadRead::RunningTasks { .. }
+        | WorkloadRead::PlanTransfer(_)
         | WorkloadRead::Volumes { .. } => (Read, None),
         WorkloadRead::Records(RecordRead { kind, .. }) => {
             let permission = read_permission(kind);
@@ -183,6 +188,7 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::RemoveImages { images } => named(Deploy, "removes", "images", images.join(" ")),
         WorkloadWrite::ClaimVolume { name, .. } => named(Deploy, "claims", "volume", name),
         WorkloadWrite::ReleaseVolume { name, .. } => object("releases", Kind::Volume, name),
+        WorkloadWrite::Transfer { step, .. } => transfer_step(step),
         WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) => {
             let verb = match edit {
                 Edit::Put(_) => "stores",
@@ -194,6 +200,32 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::UpdateCluster { .. } => does(Administer, "updates", "the swarm's settings"),
         WorkloadWrite::SetAddressPool { .. } => does(Administer, "updates", "the address pool"),
         WorkloadWrite::ChangeEncryption { .. } => does(Administer, "updates", "the encryption of traffic"),
+    }
+}
+
+fn transfer_action(action: &transfer::Action) -> Rule {
+    use transfer::Action::{DeleteReplaced, Inspect, ListReplaced, Retire, Write};
+    let (verb, name) = match action {
+        Inspect { .. } | ListReplaced => return (Administer, None),
+        transfer::Action::Read { subject, .. } => ("exports", &subject.name),
+        Write { subject, .. } => ("imports", &subject.name),
+        Retire { subject, .. } => ("sets aside", &subject.name),
+        DeleteReplaced { name } => ("deletes the replaced copies of", name),
+    };
+    named(Administer, verb, "the volume", name.clone())
+}
+
+fn transfer_step(step: Step) -> Rule {
+    let of = |verb, names: Vec<String>| named(Administer, verb, "the volumes", names.join(" "));
+    match step {
+        Step::Hold { claims, .. } => of("stops the tasks of", claims.into_keys().collect()),
+        Step::Commit { rebound, to, .. } => {
+            let (permission, action) = of("binds", rebound.into_keys().collect());
+            (permission, action.map(|action| action.with(format_args!("to node {to}"))))
+        }
+        Step::Abort { names } => of("resumes the tasks of", names.into_iter().collect()),
+        Step::Retired { name, .. } => named(Administer, "forgets", "an outdated copy of", name),
+        Step::Renew { .. } | Step::Install { .. } => (Administer, None),
     }
 }
 

@@ -97,6 +97,8 @@ fn a_task_may_attach_a_container_but_not_act_as_its_node() {
 fn every_stream_admits_exactly_its_callers() {
     let task = |action| of_stream(&Request::Task { node: NodeId(1), task: ObjectId(1), action });
     let volumes = |action| of_stream(&Request::Volumes { node: NodeId(1), action });
+    let transfer = |action| volumes(VolumeAction::Transfer(Box::new(action)));
+    let subject = transfer::Subject { name: "v".into(), ..Default::default() };
     let (argv, env) = (vec!["psql".into(), VALUE.into()], vec![VALUE.into()]);
     let exec = ExecSpec { argv, env, user: "db".into(), ..ExecSpec::default() };
     check([
@@ -109,6 +111,12 @@ fn every_stream_admits_exactly_its_callers() {
             volumes(VolumeAction::Adopt(r#"{"name":"v"}"#.into())),
             ADMINS,
             r#"gives an anonymous volume's data to the volume "v""#,
+        ),
+        (transfer(transfer::Action::ListReplaced), ADMINS, ""),
+        (
+            transfer(transfer::Action::Read { subject, origin: transfer::Origin::Mounted }),
+            ADMINS,
+            r#"exports the volume "v""#,
         ),
         (volumes(VolumeAction::Remove("v".into())), ADMINS, r#"deletes the volume "v""#),
         (of_stream(&Request::Usage { nodes: Vec::new(), timeout_ms: 1 }), ADMINS, ""),

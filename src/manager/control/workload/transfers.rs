@@ -1,0 +1,159 @@
+//! The leader's part in a move or an import of volumes: whether it may begin, and the steps of its hold.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::types::object::{Endpoint, Node, NodeState, Task};
+use crate::base::types::workload::volumes::transfer::{Hold, Intent, LEVEL, MAX_VOLUMES, Plan, Step};
+use crate::base::types::workload::volumes::{Claim, is_name, path_of};
+use crate::base::types::{Code, NodeId, Operation, Selector, Status, record};
+use crate::consensus::store::State;
+use crate::manager::records::{self, Writer};
+use crate::manager::scheduler::{Needs, NodeLoad, holds_resources};
+use crate::manager::volumes::tied::{Tied, overlap};
+use crate::manager::volumes::{self, holds};
+
+/// Refuses what the swarm's state rules out. A claim that is held is the client's to wait for.
+pub(super) fn plan(state: &State, intent: &Intent) -> Result<Plan, Status> {
+    record::check_protocol(state.feature_level())?;
+    let (name, target) = (&intent.name, usable(state, intent.to)?);
+    let (tied, stored) = (Tied::of(state, name, intent.is_move), volumes::find(state, name));
+    if !is_name(name) && (path_of(name).is_none() || stored.is_none() && tied.tasks.is_empty()) {
+        return Err(Status::new(Code::InvalidArgument, "it is no volume, and no path that a stack mounts")
+            .with_hint("`skep volume ls` lists the pinned ones"));
+    }
+    if tied.names.len() > MAX_VOLUMES {
+        return Err(refused(format!("{} volumes are tied to it, and the limit is {MAX_VOLUMES}", tied.names.len())));
+    }
+    let from = stored.map_or(intent.from, |claim| claim.node);
+    let claim = |name: &String| volumes::find(state, name).unwrap_or_else(|| volumes::new_claim(state, name, from));
+    let claims = Vec::from_iter(tied.names.iter().map(claim));
+    for claim in &claims {
+        // An import is the way back when the node is lost.
+        if intent.is_move {
+            usable(state, claim.node)?;
+        }
+        check_tasks(state, &tied, claim, target)?;
+    }
+    if intent.is_move && claims.iter().any(|claim| claim.node != target.id) {
+        check_placement(state, &tied, target)?;
+    }
+    let is_process = |task: &&Task| task.spec.container().is_some_and(|it| it.is_host());
+    let samples = tied.tasks.iter().map(|(_, task)| task);
+    let tasks = Vec::from_iter(claims.iter().flat_map(|it| holds::awaited(state, it)));
+    let wanted = tasks.iter().filter(|task| task.is_wanted());
+    Ok(Plan {
+        services: wanted.map(|task| task.service_annotations.name.clone()).collect(),
+        of_processes: samples.filter(is_process).flat_map(volumes::volume_names).collect(),
+        tasks: tasks.iter().map(|task| task.full_name()).collect(),
+        claims,
+    })
+}
+
+pub(super) fn write(state: &State, id: u64, step: &Step) -> Result<Vec<Operation>, Status> {
+    record::check_protocol(state.feature_level())?;
+    let held = |names| holds::claims_of(state, id, names);
+    match step {
+        Step::Hold { intent, claims } => hold(state, id, intent, claims),
+        Step::Renew { names } => Ok(holds::renew(state, held(names)?, None)),
+        Step::Install { names, to } => Ok(holds::renew(state, held(names)?, Some(*to))),
+        Step::Commit { names, to, rebound } => holds::commit(state, held(names)?, *to, rebound),
+        Step::Abort { names } => Ok(holds::end(state, held(names)?)),
+        Step::Retired { name, node, generation } => holds::retired(state, name, *node, *generation),
+    }
+}
+
+fn hold(
+    state: &State,
+    id: u64,
+    intent: &Intent,
+    seen: &BTreeMap<String, (NodeId, u64)>,
+) -> Result<Vec<Operation>, Status> {
+    let claims = plan(state, intent)?.claims;
+    if let Some(claim) = claims.iter().find(|claim| claim.hold.is_some()) {
+        return Err(holds::under_way(&claim.name));
+    }
+    if *seen != BTreeMap::from_iter(claims.iter().map(|it| (it.name.clone(), (it.node, it.generation)))) {
+        return Err(Status::new(Code::Aborted, "its claims have changed meanwhile").with_hint("run the command again"));
+    }
+    let generation = claims.iter().map(|claim| claim.generation + 1).fold(state.revision().0, u64::max);
+    let (mut writer, mut operations) = (Writer::new(state), Vec::new());
+    for claim in claims {
+        let is_provisional = volumes::find(state, &claim.name).is_none();
+        let hold = Some(Hold { id, renewals: 0, generation, is_provisional });
+        operations.extend(writer.put(&Claim { hold, ..claim })?);
+    }
+    Ok(operations)
+}
+
+fn usable(state: &State, id: NodeId) -> Result<&Node, Status> {
+    let lost = "`skep volume import NAME --node NODE` brings a volume back from an archive";
+    let node =
+        state.node(id).ok_or_else(|| refused("its node was removed from the swarm".to_owned()).with_hint(lost))?;
+    let hostname = &node.description.hostname;
+    if node.status.state == NodeState::Down {
+        return Err(refused(format!("node {hostname} is down")).with_hint("run the command again when it is back"));
+    }
+    if node.description.feature_level() < Some(LEVEL) {
+        return Err(refused(format!("node {hostname} has a skep too old for this")).with_hint("upgrade it"));
+    }
+    Ok(node)
+}
+
+/// Every task that uses the data must be one that the hold stops, and that can be started again.
+fn check_tasks(state: &State, tied: &Tied<'_>, claim: &Claim, target: &Node) -> Result<(), Status> {
+    let name = &claim.name;
+    let is_unheld_job = |task: &&Task| claim.hold.is_none() && task.job_iteration.is_some();
+    if let Some(job) = holds::awaited(state, claim).into_iter().find(is_unheld_job) {
+        let why = format!("the job's task {} uses {name}", job.full_name());
+        return Err(refused(why).with_hint("run the command again when it has ended"));
+    }
+    let is_elsewhere = |task: &&Task| task.is_wanted() && holds_resources(task) && task.node_id != Some(claim.node);
+    let own = tied.tasks.iter().flat_map(|(service, task)| state.tasks(Selector::Slot(service.id, task.slot)));
+    if let Some(task) = own.filter(is_elsewhere).find(|task| volumes::names(task).contains(name)) {
+        let why = format!("task {} has a volume {name} of its own on another node", task.full_name());
+        return Err(
+            refused(why).with_hint(format!("`skep service scale {}=0` stops it", task.service_annotations.name))
+        );
+    }
+    if path_of(name).is_none() {
+        return Ok(());
+    }
+    if let Some(task) = [claim.node, target.id].into_iter().find_map(|node| tied.other_writer(state, name, node)) {
+        return Err(refused(format!("task {} also writes to the path of {name}", task.full_name()))
+            .with_hint(format!("`skep service scale {}=0` stops it", task.service_annotations.name)));
+    }
+    let is_in_the_way = |it: &Claim| {
+        it.node == target.id && !it.is_place() && !tied.names.contains(&it.name) && overlap(&it.name, name)
+    };
+    match records::list(state).find(is_in_the_way) {
+        Some(other) => Err(refused(format!("{} is pinned to {}, and overlaps {name}", other.name, other.hostname))),
+        None => Ok(()),
+    }
+}
+
+/// The tasks must fit on the target together.
+fn check_placement(state: &State, tied: &Tied<'_>, target: &Node) -> Result<(), Status> {
+    let is_tied =
+        |task: &Task| tied.tasks.iter().any(|(_, it)| (it.service_id, it.slot) == (task.service_id, task.slot));
+    let mut load = NodeLoad::default();
+    for task in state.tasks(Selector::Node(target.id.into())).filter(|task| holds_resources(task) && !is_tied(task)) {
+        load.claim(task, &task.assigned_generic_resources, 1);
+    }
+    for (service, task) in &tied.tasks {
+        let endpoint = service.spec.endpoint.clone().map(|spec| Box::new(Endpoint { spec, ..Endpoint::default() }));
+        let task = Task { endpoint, ..task.clone() };
+        if let Some(obstacle) = Needs::without_volumes(state, &task).obstacle(target, &load) {
+            let (name, hostname) = (&service.spec.annotations.name, &target.description.hostname);
+            return Err(refused(format!("{name} cannot run on {hostname}, which {}", obstacle.predicate(1, 0)))
+                .with_hint("choose another node, or change the service first"));
+        }
+        if !service.spec.mode.is_job() {
+            load.claim(&task, &[], 1);
+        }
+    }
+    Ok(())
+}
+
+fn refused(why: String) -> Status {
+    Status::new(Code::FailedPrecondition, why)
+}

@@ -1,0 +1,299 @@
+//! The copies of a volume that no task sees: one that is being staged, and those that were replaced.
+//!
+//! Each lies in a directory of its own on the file system of the volume, so that a rename puts it in place. A restore from a
+//! backup can use [`Copies::stage`] and [`Staged::install`] as an import does.
+//!
+//! ```text
+//! <data-dir>/volumes/.copies/ID.json         the volume's name, and where the directory is
+//!                            KEY.generation  that of the last copy that was installed
+//!                            KEY.lock
+//! DIRECTORY/new                              staged
+//!           old                              replaced
+//! ```
+//!
+//! Invariants: a record is durable before its directory has data. Only [`Copies::delete_replaced`] deletes data that a task
+//! has seen.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::fs::{CWD, FlockOperation, RenameFlags};
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
+
+use super::paths::is_empty;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::files::{RealDisk, replace};
+use crate::base::sys::time::{monotonic, wall_ms};
+use crate::base::sys::tree;
+use crate::base::types::record;
+use crate::base::types::workload::volumes::path_of;
+use crate::base::types::workload::volumes::transfer::Replaced;
+use crate::worker::oci::bundle::VOLUMES_DIR;
+use crate::worker::oci::volumes::disk_usage;
+
+/// The copies of one name, which no other process changes while this exists.
+pub struct Copies {
+    dir: PathBuf,
+    name: String,
+    _lock: File,
+}
+
+/// Where the directory of a copy is made.
+#[derive(Debug)]
+pub struct Area {
+    pub dir: PathBuf,
+    /// Begins the directory's name.
+    pub prefix: String,
+}
+
+/// Dropping it deletes the data, unless that was installed.
+pub struct Staged<'a> {
+    copies: &'a Copies,
+    record: Record,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Record {
+    #[serde(skip)]
+    file: PathBuf,
+    name: String,
+    dir: PathBuf,
+    at_ms: u64,
+    /// The inode of the staged data, from just before the exchange. If `new` has another, it is the replaced data.
+    installs: Option<u64>,
+}
+
+impl Copies {
+    /// Waits a while for a helper that is cleaning up after an earlier attempt.
+    pub fn lock(data_dir: &Path, name: &str) -> io::Result<Self> {
+        let (dir, deadline) = (records_dir(data_dir), monotonic() + LOCK_WAIT);
+        DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+        dir.ancestors().skip(1).take(2).try_for_each(sync)?;
+        let lock = File::create(file_of(&dir, name, "lock"))?;
+        loop {
+            match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
+                Ok(()) => return Ok(Self { dir, name: name.to_owned(), _lock: lock }),
+                Err(Errno::WOULDBLOCK) if monotonic() < deadline => std::thread::sleep(LOCK_PAUSE),
+                Err(Errno::WOULDBLOCK) => return Err(io::Error::other("another move or import is writing to it")),
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+    }
+
+    /// Deletes what a helper that was killed has staged.
+    pub fn delete_unfinished(&self) -> io::Result<()> {
+        self.own().iter().filter(|record| record.replaced().is_none()).try_for_each(Record::delete)
+    }
+
+    /// Returns how many there were.
+    pub fn delete_replaced(&self) -> io::Result<usize> {
+        let records = self.own();
+        records.iter().try_for_each(Record::delete).map(|()| records.len())
+    }
+
+    /// Makes an empty directory for new contents.
+    pub fn stage(&self, area: &Area) -> io::Result<Staged<'_>> {
+        let staged = Staged { copies: self, record: self.begin(area)? };
+        fs::create_dir(staged.path()).map(|()| staged)
+    }
+
+    /// Takes `contents` away. Returns where they are kept, unless they were an empty directory.
+    pub fn set_aside(&self, contents: &Path, area: &Area) -> io::Result<Option<PathBuf>> {
+        let record = self.begin(area)?;
+        let moved = fs::rename(contents, record.dir.join(OLD)).and_then(|()| sync_parent(contents));
+        let kept = record.settle();
+        moved.and(kept)
+    }
+
+    fn begin(&self, area: &Area) -> io::Result<Record> {
+        let id = format!("{:016x}", OsEntropy.next_u64());
+        let (file, dir) = (self.dir.join(format!("{id}.json")), area.dir.join(format!("{}{id}", area.prefix)));
+        let record = Record { file, name: self.name.clone(), dir, at_ms: wall_ms(), installs: None };
+        record.save()?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&record.dir)?;
+        // What is staged must inherit no ACL from the directory above, which usually has none.
+        let _ = rustix::fs::removexattr(&record.dir, "system.posix_acl_default");
+        record.dir.ancestors().skip(1).take(2).try_for_each(sync).map(|()| record)
+    }
+
+    fn own(&self) -> Vec<Record> {
+        records(&self.dir).into_iter().filter(|record| record.name == self.name).collect()
+    }
+}
+
+impl Staged<'_> {
+    pub fn path(&self) -> PathBuf {
+        self.record.dir.join(NEW)
+    }
+
+    /// Makes the only file in the staged directory the staged data.
+    pub fn keep_only(&self, file: &Path) -> io::Result<()> {
+        let between = self.record.dir.join("file");
+        fs::rename(file, &between)?;
+        fs::remove_dir(self.path())?;
+        fs::rename(between, self.path())
+    }
+
+    pub fn sync(&self) -> io::Result<()> {
+        Ok(rustix::fs::syncfs(File::open(&self.record.dir)?)?)
+    }
+
+    /// Puts the synced data at `contents`, in one step where the file system can. Returns where the former contents are kept.
+    pub fn install(mut self, contents: &Path, generation: u64) -> io::Result<Option<PathBuf>> {
+        let (new, old, Copies { dir, name, .. }) = (self.path(), self.record.dir.join(OLD), self.copies);
+        replace(&RealDisk, &file_of(dir, name, GENERATION), generation.to_string().as_bytes())?;
+        (self.record.installs, self.record.at_ms) = (Some(new.symlink_metadata()?.ino()), wall_ms());
+        self.record.save()?;
+        match rustix::fs::renameat_with(CWD, &new, CWD, contents, RenameFlags::EXCHANGE) {
+            Ok(()) => fs::rename(&new, &old)?,
+            // Older versions of ZFS have no exchange.
+            Err(Errno::NOENT | Errno::INVAL) => {
+                contents.symlink_metadata().map_or(Ok(()), |_| fs::rename(contents, &old))?;
+                fs::rename(&new, contents).inspect_err(|_| drop(fs::rename(&old, contents)))?;
+            }
+            Err(errno) => return Err(errno.into()),
+        }
+        sync_parent(contents)?;
+        self.record.settle()
+    }
+}
+
+impl Drop for Staged<'_> {
+    fn drop(&mut self) {
+        if self.record.replaced().is_none() {
+            // What stays is listed, and the next attempt deletes it.
+            let _ = self.record.delete();
+        }
+    }
+}
+
+impl Record {
+    /// A copy that cannot be looked at counts as one with data.
+    fn replaced(&self) -> Option<PathBuf> {
+        let (old, new) = (self.dir.join(OLD), self.dir.join(NEW));
+        if !old.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            return Some(old);
+        }
+        let staged = self.installs?;
+        new.symlink_metadata().is_ok_and(|found| found.ino() != staged).then_some(new)
+    }
+
+    /// An empty directory is not worth keeping.
+    fn settle(&self) -> io::Result<Option<PathBuf>> {
+        match self.replaced().filter(|kept| !is_empty(kept)) {
+            Some(kept) => sync(&self.dir).map(|()| Some(kept)),
+            None => self.delete().map(|()| None),
+        }
+    }
+
+    fn save(&self) -> io::Result<()> {
+        replace(&RealDisk, &self.file, &serde_json::to_vec(self)?)
+    }
+
+    fn delete(&self) -> io::Result<()> {
+        tree::remove(&self.dir).and_then(|()| tree::remove(&self.file))
+    }
+}
+
+/// The generation of the copy that a move or an import has last installed under this name, or 0.
+pub fn generation(data_dir: &Path, name: &str) -> u64 {
+    let text = fs::read_to_string(file_of(&records_dir(data_dir), name, GENERATION));
+    text.ok().and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+/// Oldest first.
+pub fn list(data_dir: &Path) -> Vec<Replaced> {
+    let describe = |record: Record| {
+        let replaced = record.replaced();
+        let is_unfinished = replaced.is_none();
+        let path = replaced.unwrap_or_else(|| record.dir.join(NEW));
+        let (size_bytes, path) = (disk_usage(&path).ok()?, path.to_string_lossy().into_owned());
+        Some(Replaced { name: record.name, path, replaced_ms: record.at_ms, size_bytes, is_unfinished })
+    };
+    records(&records_dir(data_dir)).into_iter().filter_map(describe).collect()
+}
+
+pub fn newest_replaced(data_dir: &Path, name: &str) -> Option<PathBuf> {
+    records(&records_dir(data_dir)).iter().rev().filter(|record| record.name == name).find_map(Record::replaced)
+}
+
+/// It is also the area of the node's own volumes.
+pub fn records_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join(VOLUMES_DIR).join(".copies")
+}
+
+fn records(dir: &Path) -> Vec<Record> {
+    let files = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let read = |file: PathBuf| {
+        let record: Record = serde_json::from_slice(&fs::read(&file).ok()?).ok()?;
+        Some(Record { file, ..record })
+    };
+    let mut all = Vec::from_iter(files.filter(|file| file.extension().is_some_and(|it| it == "json")).filter_map(read));
+    all.sort_by_key(|record| record.at_ms);
+    all
+}
+
+/// Two stacks that name one path mean the same data.
+fn file_of(dir: &Path, name: &str, extension: &str) -> PathBuf {
+    dir.join(format!("{}.{extension}", record::id("copy", path_of(name).unwrap_or(name))))
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), sync)
+}
+
+fn sync(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+const NEW: &str = "new";
+const OLD: &str = "old";
+const GENERATION: &str = "generation";
+const LOCK_WAIT: Duration = Duration::from_secs(30);
+const LOCK_PAUSE: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replaced_data_is_kept_also_after_a_crash_and_staged_data_is_not() {
+        let top = tempfile::tempdir().unwrap();
+        let (dir, contents) = (top.path(), top.path().join("contents"));
+        let (copies, area) = (Copies::lock(dir, "v").unwrap(), Area { dir: dir.join("area"), prefix: String::new() });
+        let stage = |text: &str| {
+            let staged = copies.stage(&area).unwrap();
+            fs::write(staged.path().join("file"), text).unwrap();
+            staged
+        };
+        let read = |dir: &Path| fs::read_to_string(dir.join("file")).unwrap();
+        let kept = || {
+            let mut all = Vec::from_iter(list(dir).iter().map(|it| (read(it.path.as_ref()), it.is_unfinished)));
+            all.sort();
+            all
+        };
+        assert_eq!(stage("1").install(&contents, 7).unwrap(), None);
+        assert_eq!(read(&stage("2").install(&contents, 8).unwrap().unwrap()), "1");
+        drop(stage("dropped"));
+        std::mem::forget(stage("killed"));
+
+        // Killed right after the exchange.
+        let mut staged = stage("3");
+        staged.record.installs = Some(staged.path().metadata().unwrap().ino());
+        staged.record.save().unwrap();
+        rustix::fs::renameat_with(CWD, staged.path(), CWD, &contents, RenameFlags::EXCHANGE).unwrap();
+        std::mem::forget(staged);
+
+        assert_eq!(kept(), [("1".into(), false), ("2".into(), false), ("killed".into(), true)]);
+        copies.delete_unfinished().unwrap();
+        assert_eq!(kept(), [("1".into(), false), ("2".into(), false)]);
+        assert_eq!((copies.delete_replaced().unwrap(), kept()), (2, Vec::new()));
+        assert_eq!((read(&contents), generation(dir, "v"), generation(dir, "other")), ("3".into(), 8, 0));
+    }
+}
