@@ -13,6 +13,7 @@ use super::object::{
 use super::{NodeId, ObjectId};
 
 pub(crate) mod addresses;
+pub(crate) mod archive;
 pub(crate) mod change;
 pub(crate) mod defaults;
 pub(crate) mod details;

@@ -53,7 +53,7 @@ pub fn apply(
     }
     let mut has_reserved = false;
     for target in image.volumes.iter().map(|path| clean(&format!("/{path}"))) {
-        if own.mounts.iter().any(|mount| Path::new(&mount.target) == target) {
+        if own.mounts.iter().any(|mount| Path::new(&mount.target) == target) || own.file_targets.contains(&target) {
             continue;
         }
         if is_reserved(&target) {

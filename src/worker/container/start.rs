@@ -211,7 +211,7 @@ fn reserve(shared: &Shared, launch: &Launch, spec: &ContainerSpec, is_on_host: b
             .filter(|port| !is_on_host && !container::is_fixed(port))
             .cloned()
             .collect(),
-        files: files.map(|file| FileSpec { target: file.target.clone(), data: (*file.data).clone() }).collect(),
+        files: files.map(FileSpec::of).collect(),
         api: spec.mounts.iter().any(container::is_docker_socket).then(api),
     };
     if needs.ports.is_empty() && needs.files.is_empty() && needs.api.is_none() {

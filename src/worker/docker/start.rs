@@ -235,7 +235,7 @@ impl Task {
         let needs = Needs {
             ports: ports.cloned().collect(),
             files: files
-                .map(|file| FileSpec { target: on_node(&file.target, &step.engine), data: (*file.data).clone() })
+                .map(|file| FileSpec { target: on_node(&file.target, &step.engine), ..FileSpec::of(file) })
                 .collect(),
             api: api.map(|socket| ApiTarget { socket, group: group(), is_read_only }),
         };

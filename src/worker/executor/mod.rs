@@ -158,6 +158,8 @@ pub struct TaskFile {
     pub target: FileTarget,
     /// Its contents.
     pub data: Arc<Sensitive>,
+    /// The data is an [`Archive`](crate::base::types::workload::archive::Archive) of what belongs at the target.
+    pub(crate) is_archive: bool,
 }
 
 /// Takes what an executor observes. No public method blocks: a later status of a task replaces an earlier one.

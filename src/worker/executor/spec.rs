@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::TaskFile;
 use crate::base::types::object::{FileTarget, GenericResource, ResourceRequirements, Sensitive, Task};
 
 /// A secret or a config.
@@ -11,6 +12,14 @@ use crate::base::types::object::{FileTarget, GenericResource, ResourceRequiremen
 pub struct FileSpec {
     pub target: FileTarget,
     pub data: Sensitive,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_archive: bool,
+}
+
+impl FileSpec {
+    pub fn of(file: &TaskFile) -> Self {
+        Self { target: file.target.clone(), data: (*file.data).clone(), is_archive: file.is_archive }
+    }
 }
 
 /// The variables that name a task's generic resources, as in Docker.

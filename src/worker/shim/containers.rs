@@ -12,6 +12,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::api_socket::ApiSocket;
+use super::archive;
 use super::calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
 use super::layout::Layout;
 use super::protocol::ShimSettings;
@@ -209,12 +210,13 @@ fn write_files(dir: &Path, files: &[FileSpec]) -> Result<(), String> {
     let created = DirBuilder::new().mode(0o700).create(dir);
     created.map_err(|error| format!("cannot create {}: {}", dir.display(), describe(&error)))?;
     files.iter().enumerate().try_for_each(|(index, file)| {
-        write_file(&dir.join(index.to_string()), file)
+        let write = if file.is_archive { archive::unpack } else { write_file };
+        write(&dir.join(index.to_string()), file)
             .map_err(|error| format!("cannot write {:?} with its owner: {}", file.target.name, describe(&error)))
     })
 }
 
-fn write_file(path: &Path, FileSpec { target, data }: &FileSpec) -> io::Result<()> {
+fn write_file(path: &Path, FileSpec { target, data, .. }: &FileSpec) -> io::Result<()> {
     let mut file = File::create_new(path)?;
     file.write_all(&data.0)?;
     file.set_permissions(Permissions::from_mode(target.mode & 0o777))?;

@@ -56,6 +56,7 @@
 //! | `task` | the life of one task |
 //! | `supervisor` | all tasks: timers, exits, leftover processes |
 //! | `api_socket` | the Docker socket that containers mount |
+//! | `archive` | unpacks a directory that secrets hold |
 //! | `containers` | answers the `calls` |
 //! | `jobs` | starts a helper process for privileged work of the daemon |
 //! | `server` | the process and its event loop |
@@ -64,6 +65,7 @@
 //! | `daemon_ports` | takes the daemon's ports back from the proxy |
 
 mod api_socket;
+mod archive;
 mod calls;
 mod client;
 mod containers;

@@ -94,9 +94,7 @@ impl ProcessSpec {
         let is_only_there = |name: &str| Ok::<_, String>(!own.is_whole(name)? && on_engine(name));
         let warnings = check_other_store(task, &node.hostname, is_only_there)?;
         check_not_vanished(task, |name| own.is_whole(name))?;
-        let files = |files: &[TaskFile]| {
-            files.iter().map(|file| FileSpec { target: file.target.clone(), data: (*file.data).clone() }).collect()
-        };
+        let files = |files: &[TaskFile]| files.iter().map(FileSpec::of).collect();
         Ok(Self {
             id: task.id,
             argv,

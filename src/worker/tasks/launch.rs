@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use crate::base::template::{Context, NodeFields};
 use crate::base::types::ObjectId;
+use crate::base::types::labels::SECRET_ARCHIVES;
 use crate::base::types::object::{ContainerSpec, FileTarget, Runtime, Sensitive, Task};
-use crate::base::types::workload::docker_socket;
+use crate::base::types::workload::{archive, docker_socket};
 use crate::worker::executor::{Launch, TaskFile};
 
 /// A secret or config that the node holds.
@@ -38,10 +39,30 @@ pub(super) fn prepare(mut task: Task, node: &NodeFields, files: &BTreeMap<Object
                 false => reference.file.data.clone(),
             };
             let list = if reference.kind == SECRET { &mut secrets } else { &mut configs };
-            list.push(TaskFile { target: reference.target.clone(), data });
+            list.push(TaskFile { target: reference.target.clone(), data, is_archive: false });
+        }
+        if !spec.is_host() && SECRET_ARCHIVES.of(&task.service_annotations.labels) {
+            secrets = join_archives(secrets);
         }
     }
     Ok(Launch { task, secrets, configs })
+}
+
+/// Replaces the parts of each archive by one file. The shim refuses an archive that lacks a part.
+fn join_archives(secrets: Vec<TaskFile>) -> Vec<TaskFile> {
+    let (mut files, mut archives) = (Vec::new(), BTreeMap::<String, BTreeMap<usize, Arc<Sensitive>>>::new());
+    for secret in secrets {
+        match archive::split_target(&secret.target.name) {
+            Some((path, number)) => drop(archives.entry(path.to_owned()).or_default().insert(number, secret.data)),
+            None => files.push(secret),
+        }
+    }
+    files.extend(archives.into_iter().map(|(name, parts)| TaskFile {
+        target: FileTarget { name, ..FileTarget::default() },
+        data: Arc::new(Sensitive(Vec::from_iter(parts.values().map(|part| &part.0[..])).concat())),
+        is_archive: true,
+    }));
+    files
 }
 
 fn references<'a>(spec: &'a ContainerSpec, files: &'a BTreeMap<ObjectId, File>) -> Result<Vec<Reference<'a>>, String> {

@@ -120,6 +120,20 @@ table! {
         page: Some("compose.md#where-a-service-runs"),
     };
 
+    SECRET_ARCHIVES: bool = Label {
+        key: "skep.secret-archives",
+        reader: Reader::new(boolean, || false),
+        level: 5,
+        node: Some((5, "a directory that travels")),
+        on_change: OnChange::Replaces,
+        syntax: "true|false",
+        example: "true",
+        default: "false",
+        help: "The secrets with the targets `PATH/.skep-archive-N` hold a directory, which a container gets at `PATH`.",
+        set_by: Some("`stack deploy --compose`"),
+        page: Some("compose.md#mounted-files"),
+    };
+
     DISPOSABLE_VOLUMES: BTreeSet<String> = Label {
         key: "skep.volumes.disposable",
         reader: Reader::new(|text| mount_list(text, true), BTreeSet::new),

@@ -111,6 +111,7 @@ fn files_and_the_docker_socket_are_bound_from_the_shim() {
     let file = |name: &str| TaskFile {
         target: FileTarget { name: name.to_owned(), ..FileTarget::default() },
         data: Default::default(),
+        is_archive: false,
     };
     let launch = Launch {
         secrets: vec![file("a"), file("/etc/b")],
@@ -185,7 +186,7 @@ fn a_secret_gets_the_selinux_label_and_the_remapped_owner_of_its_container() {
     let target = FileTarget { name: "a".to_owned(), uid: "7".to_owned(), ..FileTarget::default() };
     let FileTarget { uid, gid, .. } = on_node(&target, &engine);
     assert_eq!([uid, gid], ["1007", "2000"]);
-    let secrets = vec![TaskFile { target, data: Default::default() }];
+    let secrets = vec![TaskFile { target, data: Default::default(), is_archive: false }];
     let launch = Launch { secrets, ..launch(1, ContainerSpec::default()) };
     let body = body_for(&engine, &launch, "", &Reservation { files: Some("/f".into()), ..Reservation::default() });
     assert_eq!(body["HostConfig"]["Binds"], json!(["/f/0:/run/secrets/a:ro,Z"]));
