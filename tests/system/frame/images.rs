@@ -55,6 +55,11 @@ impl Image {
     /// Runs as the user postgres, creates its database in `/data` if there is none, and trusts every client. It also has `psql`
     /// and `pg_isready`.
     pub fn postgres() -> Option<Self> {
+        Self::postgres_in("/data")
+    }
+
+    /// As [`Self::postgres`], with its database in another directory.
+    pub fn postgres_in(data: &str) -> Option<Self> {
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().map(|entry| entry.unwrap().path());
         let home = versions.filter(|home| home.join("bin/postgres").exists()).max();
         needs::condition(home.is_some(), "Debian's postgresql");
@@ -68,9 +73,9 @@ impl Image {
             image.add(&home.join(file));
         }
         // A new volume gets the owner of the image's directory.
-        image.create_dir("/data", 0o700);
-        chown(image.path("/data"), Some(POSTGRES_UID), Some(POSTGRES_UID)).unwrap();
-        image.write("/start", START_POSTGRES);
+        image.create_dir(data, 0o700);
+        chown(image.path(data), Some(POSTGRES_UID), Some(POSTGRES_UID)).unwrap();
+        image.write("/start", START_POSTGRES.replace("/data", data));
         Some(image)
     }
 

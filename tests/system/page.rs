@@ -1,0 +1,102 @@
+//! Runs a page of the manual from its own text.
+//!
+//! A `yaml` or `nginx` block is saved under the name in its first line. An `sh` block is run, and must succeed. A `text` block is the output
+//! of the `sh` block before it, where `...` stands for any text. A comment `<!-- test: WORD, ... -->` applies to the next `sh` block:
+//!
+//! | Word | Meaning |
+//! |---|---|
+//! | `skip` | The block cannot run here. |
+//! | `repeat` | The block only reads, and is repeated until its output matches. |
+//! | `load` | No request to the site may fail while the block runs. |
+//! | `exit N` | The block must exit with N. |
+//!
+//! `<!-- test: disconnect m3 -->` and `<!-- test: reconnect m3 -->` do what the page asks the reader to do by hand.
+
+use std::time::{Duration, Instant};
+
+use regex_lite::Regex;
+
+use crate::command::Ended;
+
+pub enum Step {
+    Save {
+        name: String,
+        text: String,
+    },
+    Run(Block),
+    /// That of m3, to `up` or `down`.
+    SetLink(&'static str),
+}
+
+#[derive(Default)]
+pub struct Block {
+    pub script: String,
+    pub output: Option<String>,
+    pub code: i32,
+    pub is_skipped: bool,
+    pub is_repeated: bool,
+    pub has_load: bool,
+}
+
+impl Block {
+    /// `shell` runs a script with both streams in one, as on a terminal.
+    pub fn run(&self, patience: Duration, shell: impl Fn(&str) -> Ended) {
+        let deadline = Instant::now() + patience;
+        print!("{}", self.script);
+        loop {
+            let Ended { code, stdout, .. } = shell(&self.script);
+            if code == Some(self.code) && self.output.as_ref().is_none_or(|shown| matches(shown, &stdout)) {
+                println!("{stdout}");
+                break;
+            }
+            assert!(
+                self.is_repeated && Instant::now() < deadline,
+                "unlike the page, it exited with {code:?} after:\n{stdout}"
+            );
+            std::thread::sleep(Duration::from_secs(1));
+        }
+    }
+}
+
+pub fn parse(page: &str) -> Vec<Step> {
+    let (mut steps, mut next, mut lines) = (Vec::new(), Block::default(), page.lines());
+    while let Some(line) = lines.next() {
+        if let Some(comment) = line.strip_prefix("<!-- test: ") {
+            for word in comment.trim_end_matches(" -->").split(", ") {
+                match word {
+                    "skip" => next.is_skipped = true,
+                    "repeat" => next.is_repeated = true,
+                    "load" => next.has_load = true,
+                    "disconnect m3" => steps.push(Step::SetLink("down")),
+                    "reconnect m3" => steps.push(Step::SetLink("up")),
+                    _ => next.code = word.strip_prefix("exit ").expect(line).parse().unwrap(),
+                }
+            }
+        } else if let Some(kind) = line.strip_prefix("```") {
+            let text = Vec::from_iter(lines.by_ref().take_while(|line| *line != "```")).join("\n") + "\n";
+            match (kind, steps.last_mut()) {
+                ("sh", _) => steps.push(Step::Run(Block { script: text, ..std::mem::take(&mut next) })),
+                ("text", Some(Step::Run(block))) => block.output = Some(text),
+                ("yaml" | "nginx", _) => {
+                    let name = text.lines().next().unwrap().strip_prefix("# ").expect("a file begins with its name");
+                    steps.push(Step::Save { name: name.to_owned(), text });
+                }
+                _ => panic!("a block of the kind {kind:?} has no meaning here:\n{text}"),
+            }
+        }
+    }
+    steps
+}
+
+fn matches(shown: &str, printed: &str) -> bool {
+    let pattern = Vec::from_iter(shown.trim_end().split("...").map(regex_lite::escape)).join(".*");
+    Regex::new(&format!("(?s)^{pattern}$")).unwrap().is_match(printed.trim_end())
+}
+
+#[test]
+fn only_three_dots_stand_for_other_output() {
+    assert!(matches("a.b\n...\nend", "a.b\none\ntwo\nend\n"));
+    for other in ["axb\none\nend", "first\na.b\none\nend", "a.b\none\nend\nlast"] {
+        assert!(!matches("a.b\n...\nend", other), "{other}");
+    }
+}
