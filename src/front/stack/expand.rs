@@ -1,44 +1,35 @@
 //! Rewrites the short forms of one file as long forms, so that merging and converting meet one shape of each key.
 //!
-//! Paths become absolute, and `env_file` becomes part of `environment`. Keys are not checked here.
+//! Paths become absolute. Keys are not checked here.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use serde_json::json;
 
+use super::budget::Budget;
+use super::environment::EnvFiles;
+use super::merge::text;
 use super::node::{Map, Node, Value, Warnings};
 use super::variables::Variables;
 use super::yaml::{MAX_EXPANDED_BYTES, MAX_VALUES};
-use super::{Dialect, Files, check_service_count, fields};
+use super::{Dialect, check_service_count};
 use crate::base::types::Status;
 use crate::base::types::object::PortConfig;
 use crate::front::syntax::mounts::PROPAGATIONS;
 use crate::front::syntax::ports;
-use crate::front::syntax::values::choice;
 use crate::manager::settings::limits::MAX_PORTS;
 
-pub struct Expander<'a> {
+pub struct Expander<'a, 'f> {
     /// Relative paths begin here.
     pub directory: &'a Path,
     pub variables: &'a Variables,
-    pub files: &'a dyn Files,
+    pub budget: &'a Budget,
     pub warnings: &'a mut Warnings,
-    pub env_files: &'a mut EnvFiles,
+    pub env_files: &'a mut EnvFiles<'f>,
     pub dialect: Dialect,
 }
 
-/// The files that services have named in `env_file`.
-#[derive(Default)]
-pub struct EnvFiles {
-    /// By their paths, and whether they have Compose's format.
-    read: BTreeMap<(PathBuf, bool), Vec<String>>,
-    /// The variables of all uses, those that others override included.
-    used: Size,
-}
-
-impl Expander<'_> {
+impl Expander<'_, '_> {
     pub fn file(&mut self, root: &mut Node) -> Result<(), Status> {
         check_service_count(entries(root, "services").map(|service| &*service))?;
         // A range of ports, a command or an `env_file` becomes many values, and aliases repeat them.
@@ -46,15 +37,28 @@ impl Expander<'_> {
         for service in entries(root, "services") {
             self.service(service)?;
             size.add_service(service)?;
+            self.budget.spend_on_tree(&service.location, service)?;
         }
         if self.dialect == Dialect::Compose {
-            rewrite(root, &["include"], |node| each(node, |item| self.include(item)))?;
+            rewrite(root, &["include"], |node| each(node, self.budget, |item| self.include(item)))?;
         }
         for section in ["networks", "volumes", "secrets", "configs"] {
             for object in entries(root, section) {
                 rewrite(object, &["labels"], |node| self.pairs(node))?;
                 rewrite(object, &["driver_opts"], |node| self.pairs(node))?;
                 rewrite(object, &["file"], |node| self.path(node))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the `device` of a volume absolute if it is a directory to bind. Call it after the merge, because the options of one
+    /// volume may come from several files.
+    pub fn bound_devices(&self, root: &mut Node) -> Result<(), Status> {
+        for volume in entries(root, "volumes").filter(|volume| ["", "local"].contains(&text(volume, "driver"))) {
+            let options = volume.get("driver_opts").map_or("", |options| text(options, "o"));
+            if options.split(',').any(|option| ["bind", "rbind"].contains(&option.trim())) {
+                rewrite(volume, &["driver_opts", "device"], |node| self.path(node))?;
             }
         }
         Ok(())
@@ -69,13 +73,13 @@ impl Expander<'_> {
         for key in ["dns", "dns_search", "dns_opt", "env_file"] {
             rewrite(service, &[key], |node| Ok(as_list(node)))?;
         }
-        rewrite(service, &["command"], command)?;
-        rewrite(service, &["entrypoint"], command)?;
+        rewrite(service, &["command"], |node| self.command(node))?;
+        rewrite(service, &["entrypoint"], |node| self.command(node))?;
         rewrite(service, &["healthcheck", "test"], |node| match node.value {
             Value::Scalar { .. } => Ok(node.with(Value::List(vec![node.with_text("CMD-SHELL"), node.clone()]))),
             _ => Ok(node.clone()),
         })?;
-        rewrite(service, &["extra_hosts"], hosts)?;
+        rewrite(service, &["extra_hosts"], |node| self.hosts(node))?;
         rewrite(service, &["networks"], networks)?;
         for network in entries(service, "networks") {
             rewrite(network, &["driver_opts"], |node| self.pairs(node))?;
@@ -84,16 +88,24 @@ impl Expander<'_> {
         if self.dialect == Dialect::Compose {
             self.compose_keys(service)?;
         }
-        rewrite(service, &["volumes"], |node| each(node, |item| self.volume(item)))?;
-        rewrite(service, &["secrets"], |node| each(node, |item| Ok(as_map(item, "source"))))?;
-        rewrite(service, &["configs"], |node| each(node, |item| Ok(as_map(item, "source"))))?;
-        self.environment(service)
+        let budget = self.budget;
+        rewrite(service, &["volumes"], |node| each(node, budget, |item| self.volume(item)))?;
+        rewrite(service, &["secrets"], |node| each(node, budget, |item| Ok(as_map(item, "source"))))?;
+        rewrite(service, &["configs"], |node| each(node, budget, |item| Ok(as_map(item, "source"))))?;
+        rewrite(service, &["env_file"], |node| each(node, budget, |item| self.env_file(item)))?;
+        match self.dialect {
+            Dialect::Stack => self.env_files.resolve(service, self.variables, self.warnings),
+            Dialect::Compose => Ok(()),
+        }
     }
 
     fn compose_keys(&mut self, service: &mut Node) -> Result<(), Status> {
         rewrite(service, &["depends_on"], networks)?;
         for dependency in entries(service, "depends_on").filter(|node| node.is_null()) {
-            *dependency = dependency.with_map([("condition", dependency.with_text("service_started"))]);
+            let keys =
+                [("condition", dependency.with_text("service_started")), ("required", dependency.with_plain(true))];
+            *dependency = dependency.with_map(keys);
+            self.budget.spend_on_tree(&dependency.location, dependency)?;
         }
         rewrite(service, &["tmpfs"], |node| Ok(as_list(node)))?;
         rewrite(service, &["extends"], |node| Ok(as_map(node, "service")))?;
@@ -104,13 +116,13 @@ impl Expander<'_> {
             }
             _ => Ok(item.clone()),
         };
-        rewrite(service, &["security_opt"], |node| each(node, option))
+        rewrite(service, &["security_opt"], |node| each(node, self.budget, option))
     }
 
     fn include(&self, item: &Node) -> Result<Node, Status> {
         let mut item = as_map(item, "path");
         for key in ["path", "env_file"] {
-            rewrite(&mut item, &[key], |node| each(&as_list(node), |path| self.path(path)))?;
+            rewrite(&mut item, &[key], |node| each(&as_list(node), self.budget, |path| self.path(path)))?;
         }
         rewrite(&mut item, &["project_directory"], |node| self.path(node)).map(|()| item)
     }
@@ -148,6 +160,15 @@ impl Expander<'_> {
             return Ok(node.clone());
         }
         let written = node.text()?;
+        // YAML gives no type to a scalar with a tag.
+        if node.tag.is_some() {
+            return Ok(node.with_text(written));
+        }
+        let is_plain = matches!(node.value, Value::Scalar { is_plain: true, .. });
+        if is_plain && self.dialect == Dialect::Compose && ["True", "TRUE", "False", "FALSE"].contains(&written) {
+            self.warnings.add(&node.location, "YAML reads a boolean here and changes its spelling; put it in quotes");
+            return Ok(node.with_text(written.to_ascii_lowercase()));
+        }
         let text = node.number().map_or_else(|| written.to_owned(), |number| number.to_string());
         if text != written {
             self.warnings.add(&node.location, "YAML reads a number here and changes its spelling; put it in quotes");
@@ -155,78 +176,36 @@ impl Expander<'_> {
         Ok(node.with_text(text))
     }
 
-    /// The variables of `env_file` and then those of `environment`. One without a value takes the caller's.
-    fn environment(&mut self, service: &mut Node) -> Result<(), Status> {
-        let Value::Map(keys) = &mut service.value else { return Ok(()) };
-        let env_files = keys.remove("env_file").filter(|node| !node.is_null());
-        let mut variables = self.env_files(env_files.as_ref().map_or(Ok(&[][..]), Node::list)?)?;
-        let own = keys.remove("environment").filter(|node| !node.is_null());
-        variables.extend(own.as_ref().map(Node::map).transpose()?.cloned().unwrap_or_default());
-        for (name, node) in &mut variables {
-            let is_open = node.is_null() || self.dialect == Dialect::Stack && node.text().ok() == Some("");
-            if let Some(value) = self.variables.get(name).filter(|_| is_open) {
-                *node = node.with_text(value);
-            } else if node.is_null() {
-                // Any other text may be a value that has lost its `=`.
-                let is_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-                let name = if is_name { name.as_str() } else { "a variable" };
-                // Compose files list their optional variables in this way.
-                if !is_name || self.dialect == Dialect::Stack {
-                    self.warnings.add(&node.location, format!("{name:.80} has no value, here or in this environment"));
-                }
-            }
-        }
-        keys.extend(own.or(env_files).map(|node| ("environment".to_owned(), node.with_map(variables))));
-        Ok(())
+    fn env_file(&self, item: &Node) -> Result<Node, Status> {
+        let mut item = as_map(item, "path");
+        rewrite(&mut item, &["path"], |node| self.path(node)).map(|()| item)
     }
 
-    /// A later file wins, so one that is named again counts only at its last place.
-    fn env_files(&mut self, items: &[Node]) -> Result<Map, Status> {
-        let (mut variables, mut seen) = (Map::new(), BTreeSet::new());
-        for item in items.iter().rev() {
-            let mut format = self.dialect;
-            let (path, is_required) = fields::read(&as_map(item, "path"), |fields| {
-                if format == Dialect::Compose {
-                    format = fields.parse("format", |text| choice(text, &[("raw", Dialect::Stack)]))?.unwrap_or(format);
-                }
-                Ok((self.path(fields.require("path")?)?, fields.get("required").map_or(Ok(true), Node::boolean)?))
-            })?;
-            let path = PathBuf::from(path.text()?);
-            if (is_required || self.files.exists(&path)) && seen.insert(path.clone()) {
-                for (name, node) in self.env_file(item, path, format)?.iter().rev().map(|variable| pair(item, variable))
-                {
-                    variables.entry(name).or_insert(node);
-                }
-            }
+    fn command(&mut self, node: &Node) -> Result<Node, Status> {
+        if matches!(node.value, Value::List(_)) {
+            return Ok(node.clone());
         }
-        Ok(variables)
+        let (words, operator) = node.parse(|text| split_words(text, self.dialect))?;
+        if let Some(operator) = operator {
+            let what = format!("no shell runs this, and as in Compose it ends at the {operator}; write sh -c '...'");
+            self.warnings.add(&node.location, what);
+        }
+        Ok(node.with(Value::List(words.into_iter().map(|word| node.with_text(word)).collect())))
     }
 
-    /// Reads each file once, and counts each use.
-    fn env_file(&mut self, item: &Node, path: PathBuf, format: Dialect) -> Result<&[String], Status> {
-        let variables = match self.env_files.read.entry((path, format == Dialect::Compose)) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => {
-                let mut warnings = Vec::new();
-                let variables = match entry.key() {
-                    (path, true) => {
-                        self.files.source(path).and_then(|it| self.variables.of_env_file(&it, self.warnings))
-                    }
-                    (path, false) => self.files.env_file(path, &mut warnings),
-                };
-                warnings.into_iter().for_each(|warning| self.warnings.push(warning));
-                entry.insert(variables.map_err(|status| item.error(status.message).with_hint(status.hint))?)
+    /// A list of `NAME:IP`. To Compose, a name may have several addresses.
+    fn hosts(&self, node: &Node) -> Result<Node, Status> {
+        let Value::Map(map) = &node.value else { return Ok(node.clone()) };
+        let mut hosts = Vec::new();
+        for (name, value) in map {
+            let several = value.list().ok().filter(|_| self.dialect == Dialect::Compose);
+            for address in several.unwrap_or(std::slice::from_ref(value)) {
+                self.budget.spend(&address.location, 1, name.len())?;
+                hosts.push((format!("{name}:{}", address.text()?), address));
             }
-        };
-        let used = &mut self.env_files.used;
-        used.values += variables.len();
-        used.bytes += variables.iter().map(String::len).sum::<usize>();
-        if used.values > MAX_ENV_FILE_VARIABLES || used.bytes > MAX_ENV_FILE_BYTES {
-            let limits = format!("{MAX_ENV_FILE_VARIABLES} variables or {} MiB", MAX_ENV_FILE_BYTES >> 20);
-            let error = item.error(format!("the env files of all services hold more than {limits}"));
-            return Err(error.with_hint("give each service only the variables that it needs"));
         }
-        Ok(variables)
+        hosts.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok(node.with(Value::List(hosts.into_iter().map(|(text, at)| at.with_text(text)).collect())))
     }
 
     fn volume(&mut self, item: &Node) -> Result<Node, Status> {
@@ -260,6 +239,7 @@ impl Expander<'_> {
             }
             None => self.directory.join(text),
         };
+        self.budget.spend(&node.location, 0, joined.as_os_str().len())?;
         let mut path = PathBuf::new();
         for component in joined.components() {
             match component {
@@ -311,7 +291,8 @@ pub fn entries<'a>(node: &'a mut Node, key: &str) -> impl Iterator<Item = &'a mu
     map.into_iter().flat_map(Map::values_mut)
 }
 
-fn child<'a>(node: &'a mut Node, key: &str) -> Option<&'a mut Node> {
+/// The entry `key` of a mapping, unless it is null.
+pub fn child<'a>(node: &'a mut Node, key: &str) -> Option<&'a mut Node> {
     let Value::Map(map) = &mut node.value else { return None };
     map.get_mut(key).filter(|child| !child.is_null())
 }
@@ -324,8 +305,9 @@ fn rewrite(node: &mut Node, path: &[&str], change: impl FnOnce(&Node) -> Result<
     Ok(())
 }
 
-fn each(list: &Node, change: impl FnMut(&Node) -> Result<Node, Status>) -> Result<Node, Status> {
-    Ok(list.with(Value::List(list.list()?.iter().map(change).collect::<Result<_, _>>()?)))
+fn each(list: &Node, budget: &Budget, mut change: impl FnMut(&Node) -> Result<Node, Status>) -> Result<Node, Status> {
+    let paid = |item: &Node| change(item).and_then(|long| budget.spend_on_tree(&item.location, &long).map(|()| long));
+    Ok(list.with(Value::List(list.list()?.iter().map(paid).collect::<Result<_, _>>()?)))
 }
 
 fn as_list(node: &Node) -> Node {
@@ -336,27 +318,27 @@ fn as_map(node: &Node, key: &str) -> Node {
     if matches!(node.value, Value::Map(_)) { node.clone() } else { node.with_map([(key, node.clone())]) }
 }
 
-fn pair(at: &Node, text: &str) -> (String, Node) {
+/// `KEY=VALUE`, or a key alone with the value null.
+pub fn pair(at: &Node, text: &str) -> (String, Node) {
     match text.split_once('=') {
         Some((key, value)) => (key.to_owned(), at.with_text(value)),
         None => (text.to_owned(), at.with(Value::Null)),
     }
 }
 
-fn command(node: &Node) -> Result<Node, Status> {
-    if matches!(node.value, Value::List(_)) {
-        return Ok(node.clone());
-    }
-    Ok(node.with(Value::List(node.parse(split_words)?.into_iter().map(|word| node.with_text(word)).collect())))
-}
-
 /// Splits as Docker does. Unlike in a shell, a backslash in double quotes escapes any character, a line break included.
-fn split_words(text: &str) -> Result<Vec<String>, String> {
+///
+/// Compose knows no comments, keeps `$(...)` and backquotes in one word, and stops at a shell's operator, which is returned.
+fn split_words(text: &str, dialect: Dialect) -> Result<(Vec<String>, Option<char>), String> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    let mut characters = text.chars();
+    let (mut characters, is_compose) = (text.chars(), dialect == Dialect::Compose);
     while let Some(character) = characters.next() {
         match (character, quote) {
             _ if words.len() > MAX_VALUES => return Err(format!("more than {MAX_VALUES} words")),
+            ('`' | ')', _) if Some(character) == quote => {
+                word.get_or_insert_default().push(character);
+                quote = None;
+            }
             _ if Some(character) == quote => quote = None,
             ('\\', None | Some('"')) => {
                 word.get_or_insert_default().push(characters.next().ok_or("the text ends in a backslash")?);
@@ -365,24 +347,26 @@ fn split_words(text: &str) -> Result<Vec<String>, String> {
                 word.get_or_insert_default();
                 quote = Some(character);
             }
+            ('`' | '(', None)
+                if is_compose && (character == '`' || word.as_ref().is_some_and(|it| it.ends_with('$'))) =>
+            {
+                word.get_or_insert_default().push(character);
+                quote = Some(if character == '(' { ')' } else { character });
+            }
+            (';' | '&' | '|' | '<' | '>', None) if is_compose => {
+                // The number in `2>` belongs to the operator.
+                let is_descriptor =
+                    |word: &String| character == '>' && word.starts_with(|it: char| it.is_ascii_digit());
+                words.extend(word.filter(|word| !is_descriptor(word)));
+                return Ok((words, Some(character)));
+            }
             (' ' | '\t' | '\r' | '\n', None) => words.extend(word.take()),
-            ('#', None) if word.is_none() => drop(characters.find(|character| *character == '\n')),
+            ('#', None) if word.is_none() && !is_compose => drop(characters.find(|character| *character == '\n')),
             _ => word.get_or_insert_default().push(character),
         }
     }
     words.extend(word);
-    if quote.is_none() { Ok(words) } else { Err("a quote is not closed".to_owned()) }
-}
-
-/// A list of `NAME:IP`.
-fn hosts(node: &Node) -> Result<Node, Status> {
-    let Value::Map(map) = &node.value else { return Ok(node.clone()) };
-    let mut hosts = Vec::new();
-    for (name, address) in map {
-        hosts.push((format!("{name}:{}", address.text()?), address));
-    }
-    hosts.sort_by(|a, b| a.0.cmp(&b.0));
-    Ok(node.with(Value::List(hosts.into_iter().map(|(text, at)| at.with_text(text)).collect())))
+    if quote.is_none() { Ok((words, None)) } else { Err("a quote is not closed".to_owned()) }
 }
 
 /// Also for `depends_on`.
@@ -392,7 +376,7 @@ fn networks(node: &Node) -> Result<Node, Status> {
     Ok(node.with_map(entries.collect::<Result<Vec<_>, Status>>()?))
 }
 
-/// One entry for each port of a range.
+/// One entry for each port of a range. For Compose, a range for one target stays one entry: see [`super::ranges`].
 fn port_list(node: &Node, dialect: Dialect) -> Result<Node, Status> {
     let mut expanded = Vec::new();
     for item in node.list()? {
@@ -412,12 +396,21 @@ fn port_list(node: &Node, dialect: Dialect) -> Result<Node, Status> {
         };
         let ports = ports::parse(rest).map_err(|why| item.error(why))?;
         let address = Some(address.trim_matches(['[', ']'])).filter(|it| !["", "0.0.0.0"].contains(it));
-        if expanded.len() + ports.count() > MAX_PORTS {
+        let is_choice = dialect == Dialect::Compose && ports.count() > 1 && !ports.target_text().contains('-');
+        let count = if is_choice { 1 } else { ports.count() };
+        if expanded.len() + count > MAX_PORTS {
             return Err(item.error(format!("a service publishes at most {MAX_PORTS} ports")));
         }
         // In Compose's dialect, the mode of a port that names none depends on its service.
         let has_mode = dialect == Dialect::Stack || rest.to_ascii_lowercase().contains("mode=");
-        expanded.extend(ports.iter().map(|port| long_port(item, &port, address, has_mode)));
+        for port in ports.iter().take(count) {
+            let mut long = long_port(item, &port, address, has_mode);
+            if let Some(published) = child(&mut long, "published").filter(|_| is_choice) {
+                let first = port.published_port as usize;
+                *published = item.with_text(format!("{first}-{}", first + ports.count() - 1));
+            }
+            expanded.push(long);
+        }
     }
     Ok(node.with(Value::List(expanded)))
 }
@@ -477,5 +470,3 @@ fn short_volume(item: &Node, warnings: &mut Warnings) -> Result<Node, Status> {
 
 pub const WITHOUT_ADDRESS: &str = "a port is published on each node's own address; leave out the IP address";
 pub const WITH_COMPOSE: &str = "it works with --compose";
-const MAX_ENV_FILE_VARIABLES: usize = 4 * MAX_VALUES;
-const MAX_ENV_FILE_BYTES: usize = 4 * MAX_EXPANDED_BYTES;

@@ -1,143 +1,215 @@
-//! From the text of each file to its tree in long form. For Compose, that includes the files that `extends` and `include` name.
+//! From the text of each file to one tree in long form. For Compose, that includes the files that `extends` and `include` name.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::collections::btree_map::Entry;
+use std::path::Path;
+use std::rc::Rc;
 
-use super::expand::{self, EnvFiles, Expander, Size};
-use super::node::{Node, Value, Warnings};
+use super::budget::Budget;
+use super::environment::EnvFiles;
+use super::expand::{self, Expander};
+use super::merge::Merger;
+use super::node::{Map, Node, Value, Warnings};
+use super::tags::Discards;
 use super::variables::Variables;
-use super::{Dialect, Files, fields, merge, yaml};
+use super::{Dialect, Files, Source, fields, yaml};
 use crate::base::types::Status;
 
 pub struct Loader<'a> {
-    pub files: &'a dyn Files,
+    files: &'a dyn Files,
     pub warnings: &'a mut Warnings,
-    pub dialect: Dialect,
-    env_files: EnvFiles,
-    /// The files that `extends` has named, whose own `extends` are still open.
-    bases: BTreeMap<PathBuf, Node>,
-    files_read: usize,
-    size: Size,
+    dialect: Dialect,
+    budget: Budget,
+    pub env_files: EnvFiles<'a>,
+    /// Each file that another one has named, with the variables of its project.
+    pub named: Vec<(Rc<str>, Variables)>,
+    /// The files that `extends` has named in this project, by their paths. Their own `extends` are still open.
+    bases: BTreeMap<String, Rc<File>>,
+}
+
+/// One YAML document in long form.
+struct File {
+    root: Node,
+    discards: Discards,
 }
 
 impl<'a> Loader<'a> {
-    pub fn new(files: &'a dyn Files, dialect: Dialect, warnings: &'a mut Warnings) -> Self {
-        let (env_files, bases, size) = Default::default();
-        Self { files, warnings, dialect, env_files, bases, files_read: 0, size }
+    pub fn new(files: &'a dyn Files, dialect: Dialect, budget: Budget, warnings: &'a mut Warnings) -> Self {
+        let env_files = EnvFiles::new(files, dialect, budget.clone());
+        Self { files, warnings, dialect, budget, env_files, named: Vec::new(), bases: BTreeMap::new() }
     }
 
-    /// Later files override earlier ones. `None` without files.
+    /// Later documents override earlier ones. `None` without any.
     pub fn merged(
         &mut self,
-        parsed: &[Node],
+        documents: Vec<Node>,
         directory: &Path,
-        variables: &mut Variables,
+        variables: &Variables,
         depth: usize,
     ) -> Result<Option<Node>, Status> {
         let mut merged = None;
-        for file in parsed {
-            let mut root = self.expanded(file, directory, variables)?;
+        for document in documents {
+            let mut file = self.expanded(document, directory, variables)?;
             if self.dialect == Dialect::Compose {
-                self.extend_all(&mut root, variables)?;
-                self.include_all(&mut root, variables, depth)?;
+                self.include_all(&mut file, variables, depth)?;
+                self.extend_all(&mut file, variables)?;
             }
             match &mut merged {
-                Some(base) => merge::merge(base, root, self.dialect, self.warnings),
-                None => merged = Some(root),
+                Some(base) => self.merge(&[], base, file.root, Some(&file.discards))?,
+                None => merged = Some(file.root),
             }
+        }
+        if let (Some(root), Dialect::Compose) = (&mut merged, self.dialect) {
+            self.expander(directory, variables).bound_devices(root)?;
         }
         Ok(merged)
     }
 
-    /// Adds the variables of a project's `.env`, if it has one.
-    pub fn read_dotenv(&mut self, directory: &Path, variables: &mut Variables) -> Result<(), Status> {
-        let path = directory.join(".env");
-        // It may be a directory, such as a Python environment.
-        if !self.files.exists(&path) || self.files.exists(&path.join("..")) {
-            return Ok(());
-        }
-        variables.read_dotenv(&self.files.source(&path)?, self.warnings)
-    }
-
-    fn expanded(&mut self, parsed: &Node, directory: &Path, variables: &mut Variables) -> Result<Node, Status> {
+    fn expanded(&mut self, mut root: Node, directory: &Path, variables: &Variables) -> Result<File, Status> {
+        let Value::Map(sections) = &mut root.value else { return Err(root.mismatch("a mapping")) };
         // Extensions have served as anchors by now. A variable that only they use need not be set.
-        let sections = parsed.map()?.iter().filter(|(key, _)| !key.starts_with("x-"));
-        let mut root = parsed.with_map(sections.map(|(key, node)| (key, node.clone())));
+        sections.retain(|key, _| !key.starts_with("x-"));
+        let discards = Discards::take(&mut root, self.warnings);
         variables.interpolate(&mut root, self.warnings)?;
-        let Self { files, warnings, dialect, env_files, .. } = self;
-        Expander { directory, variables, files: *files, warnings, env_files, dialect: *dialect }.file(&mut root)?;
-        Ok(root)
+        self.expander(directory, variables).file(&mut root)?;
+        Ok(File { root, discards })
     }
 
-    fn parse(&mut self, named: &Node) -> Result<Node, Status> {
-        self.files_read += 1;
-        if self.files_read > MAX_FILES {
-            return Err(named.error(format!("include and extends name more than {MAX_FILES} files")));
+    fn expander<'e>(&'e mut self, directory: &'e Path, variables: &'e Variables) -> Expander<'e, 'a> {
+        let Self { warnings, dialect, env_files, budget, .. } = self;
+        Expander { directory, variables, warnings, env_files, budget, dialect: *dialect }
+    }
+
+    fn merge(
+        &mut self,
+        path: &[&str],
+        base: &mut Node,
+        later: Node,
+        discards: Option<&Discards>,
+    ) -> Result<(), Status> {
+        discards.into_iter().for_each(|discards| discards.apply(base));
+        Merger { dialect: self.dialect, budget: &self.budget, warnings: self.warnings }.merge(path, base, later)
+    }
+
+    fn source(&self, path: &Node) -> Result<Source, Status> {
+        self.files.source(Path::new(path.text()?)).map_err(|status| path.error(status.message))
+    }
+
+    fn parse(&mut self, path: &Node, variables: &Variables) -> Result<yaml::Parsed, Status> {
+        if self.named.len() >= MAX_FILES {
+            return Err(path.error(format!("include and extends name more than {MAX_FILES} files")));
         }
-        let source = self.files.source(Path::new(named.text()?)).map_err(|it| named.error(it.message))?;
-        yaml::parse(&source.name, &source.text, self.warnings)
+        let parsed = yaml::parse(&self.source(path)?, &self.budget, self.warnings)?;
+        self.named.push((parsed.end.file.clone(), variables.clone()));
+        Ok(parsed)
     }
 
-    fn extend_all(&mut self, root: &mut Node, variables: &mut Variables) -> Result<(), Status> {
-        let original = root.clone();
-        for service in expand::entries(root, "services").filter(|service| service.get("extends").is_some()) {
-            *service = self.extended(service, &original, variables, 0)?;
-            self.size.add_service(service)?;
+    fn extend_all(&mut self, file: &mut File, variables: &Variables) -> Result<(), Status> {
+        let mut extended = Map::new();
+        for (key, service) in file.root.get("services").and_then(|node| node.map().ok()).into_iter().flatten() {
+            if service.get("extends").is_some() {
+                extended.insert(key.clone(), self.extended(key, service, file, variables, 0)?);
+            }
+        }
+        if let Some(Node { value: Value::Map(services), .. }) = expand::child(&mut file.root, "services") {
+            services.extend(extended);
         }
         Ok(())
     }
 
-    /// `root` is the file that `service` stands in.
+    /// `file` is the one that `service` stands in.
     fn extended(
         &mut self,
+        key: &str,
         service: &Node,
-        root: &Node,
-        variables: &mut Variables,
+        file: &File,
+        variables: &Variables,
         depth: usize,
     ) -> Result<Node, Status> {
+        self.budget.spend_on_tree(&service.location, service)?;
         let Some(extends) = service.get("extends") else { return Ok(service.clone()) };
         if depth > MAX_DEPTH {
             return Err(extends.error(format!("services extend each other in a circle, or more than {MAX_DEPTH} deep")));
         }
-        let (name, file) = fields::read(extends, |fields| Ok((fields.require("service")?, fields.get("file"))))?;
-        let other = file.map(|file| self.base(file, variables)).transpose()?;
-        let root = other.as_ref().unwrap_or(root);
-        let base = root.get("services").and_then(|services| services.get(name.text().ok()?));
-        let base = base.ok_or_else(|| name.error(format!("{} has no such service", root.location.file)))?;
-        let mut merged = self.extended(base, root, variables, depth + 1)?;
+        let (name, path) = fields::read(extends, |fields| Ok((fields.require("service")?, fields.get("file"))))?;
+        let other = path.map(|path| self.base(path, variables)).transpose()?;
+        let home = other.as_deref().unwrap_or(file);
+        let base = home.root.get("services").and_then(|services| services.get(name.text().ok()?));
+        let base = base.ok_or_else(|| name.error(format!("{} has no such service", home.root.location.file)))?;
+        let mut merged = self.extended(name.text()?, base, home, variables, depth + 1)?;
         let own = service.map()?.iter().filter(|(key, _)| *key != "extends").map(|(key, node)| (key, node.clone()));
-        merge::extend(&mut merged, service.with_map(own), self.warnings);
+        let discards = file.discards.of("services", key);
+        self.budget.spend(&service.location, discards.map_or(0, Discards::count), 0)?;
+        self.merge(&["services", key], &mut merged, service.with_map(own), discards)?;
         Ok(Node { location: service.location.clone(), ..merged })
     }
 
-    fn base(&mut self, file: &Node, variables: &mut Variables) -> Result<Node, Status> {
-        let path = PathBuf::from(file.text()?);
-        if let Some(known) = self.bases.get(&path) {
+    fn base(&mut self, path: &Node, variables: &Variables) -> Result<Rc<File>, Status> {
+        let text = path.text()?;
+        if let Some(known) = self.bases.get(text) {
             return Ok(known.clone());
         }
-        let parsed = self.parse(file)?;
-        let root = self.expanded(&parsed, path.parent().unwrap_or(&path), variables)?;
-        Ok(self.bases.entry(path).or_insert(root).clone())
+        let root = self.parse(path, variables)?.single()?;
+        let file = Rc::new(self.expanded(root, parent(text), variables)?);
+        self.bases.insert(text.to_owned(), file.clone());
+        Ok(file)
     }
 
-    fn include_all(&mut self, root: &mut Node, variables: &Variables, depth: usize) -> Result<(), Status> {
-        let Value::Map(sections) = &mut root.value else { return Ok(()) };
+    /// The entries of `file` amend the included ones of the same name.
+    fn include_all(&mut self, file: &mut File, variables: &Variables, depth: usize) -> Result<(), Status> {
+        let Value::Map(sections) = &mut file.root.value else { return Ok(()) };
         let Some(list) = sections.remove("include").filter(|node| !node.is_null()) else { return Ok(()) };
+        for ((section, key), mut node) in self.included_entries(&list, variables, depth)? {
+            let entries = sections.entry(section.to_owned()).or_insert_with(|| list.with(Value::Null));
+            if entries.is_null() {
+                entries.value = Value::Map(Map::new());
+            }
+            let Value::Map(entries) = &mut entries.value else { return Err(entries.mismatch("a mapping")) };
+            let discards = file.discards.of(section, &key);
+            match entries.remove(&key) {
+                Some(own) if discards.is_some_and(|it| it.is_discarded) || own.is_same(&node) => node = own,
+                Some(own) => self.merge(&[section, &key], &mut node, own, discards)?,
+                None => {}
+            }
+            entries.insert(key, node);
+        }
+        Ok(())
+    }
+
+    /// By their sections and keys. Several projects may declare one object in the same way, such as an external network.
+    fn included_entries(
+        &mut self,
+        list: &Node,
+        variables: &Variables,
+        depth: usize,
+    ) -> Result<BTreeMap<(&'static str, String), Node>, Status> {
+        let mut all = BTreeMap::<_, Node>::new();
         for item in list.list()? {
             if depth >= MAX_DEPTH {
                 return Err(item.error(format!("files include each other in a circle, or more than {MAX_DEPTH} deep")));
             }
-            let Some(included) = self.included(item, variables, depth)? else { continue };
+            let Some(mut project) = self.included(item, variables, depth)? else { continue };
             for section in ["services", "networks", "volumes", "secrets", "configs"] {
-                for (key, node) in included.get(section).map(Node::map).transpose()?.into_iter().flatten() {
-                    if section == "services" {
-                        self.size.add_service(node)?;
+                let Some(entries) = expand::child(&mut project, section) else { continue };
+                let Value::Map(map) = &mut entries.value else { return Err(entries.mismatch("a mapping")) };
+                self.budget.spend(&item.location, map.len(), 0)?;
+                for (key, node) in std::mem::take(map) {
+                    match all.entry((section, key.clone())) {
+                        Entry::Vacant(entry) => drop(entry.insert(node)),
+                        Entry::Occupied(entry) if entry.get().is_same(&node) => {}
+                        Entry::Occupied(mut entry) => {
+                            let first = entry.insert(node);
+                            let what =
+                                "an earlier included file has this name too; the two are merged, and that one wins";
+                            self.warnings.add(&entry.get().location, what);
+                            self.budget.spend_on_tree(&item.location, &first)?;
+                            self.merge(&[section, &key], entry.get_mut(), first, None)?;
+                        }
                     }
-                    add_included(root, section, key, node)?;
                 }
             }
         }
-        Ok(())
+        Ok(all)
     }
 
     /// An included project has its own directory and its own `.env`, which the including one overrides.
@@ -147,43 +219,27 @@ impl<'a> Loader<'a> {
             Ok((paths, fields.get("project_directory"), fields.get("env_file").map(Node::list).transpose()?))
         })?;
         let Some(first) = paths.first() else { return Ok(None) };
-        let beside_first = Path::new(first.text()?).parent().unwrap_or(Path::new("/"));
-        let directory = directory.map(Node::text).transpose()?.map_or(beside_first, Path::new);
-        let mut own = variables.for_included();
+        let directory = directory.map(Node::text).transpose()?.map_or(parent(first.text()?), Path::new);
+        let mut own = variables.nested();
         if env_files.is_none() {
-            self.read_dotenv(directory, &mut own)?;
+            own.read_dotenv_of(directory, self.files, self.warnings)?;
         }
         for file in env_files.into_iter().flatten() {
-            let source = self.files.source(Path::new(file.text()?)).map_err(|it| file.error(it.message))?;
-            own.read_dotenv(&source, self.warnings)?;
+            own.read_dotenv(&self.source(file)?, self.warnings)?;
         }
-        let parsed = paths.iter().map(|path| self.parse(path)).collect::<Result<Vec<_>, _>>()?;
+        let mut documents = Vec::new();
+        for path in paths {
+            documents.extend(self.parse(path, &own)?.all(self.warnings));
+        }
         let outer_bases = std::mem::take(&mut self.bases);
-        let merged = self.merged(&parsed, directory, &mut own, depth + 1);
+        let merged = self.merged(documents, directory, &own, depth + 1);
         self.bases = outer_bases;
         merged
     }
 }
 
-/// Several files may declare one object in the same way, such as an external network.
-fn add_included(root: &mut Node, section: &str, key: &str, node: &Node) -> Result<(), Status> {
-    let Value::Map(sections) = &mut root.value else { return Ok(()) };
-    let entries = sections.entry(section.to_owned()).or_insert_with(|| node.with(Value::Null));
-    if entries.is_null() {
-        entries.value = Value::Map(BTreeMap::new());
-    }
-    let Value::Map(map) = &mut entries.value else { return Err(entries.mismatch("a mapping")) };
-    match map.get(key) {
-        Some(other) if yaml::to_json(other) != yaml::to_json(node) => {
-            let Node { location, .. } = other;
-            Err(node.error(format!("{}, line {} has another entry with this name", location.file, location.line)))
-        }
-        Some(_) => Ok(()),
-        None => {
-            map.insert(key.to_owned(), node.clone());
-            Ok(())
-        }
-    }
+fn parent(path: &str) -> &Path {
+    Path::new(path).parent().unwrap_or(Path::new("/"))
 }
 
 const MAX_DEPTH: usize = 16;

@@ -2,37 +2,142 @@
 //!
 //! Mappings are merged key by key, lists are joined, and a later single value wins. [`Rule`] has the exceptions.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
 use super::Dialect;
+use super::budget::Budget;
 use super::node::{Node, Value, Warnings};
+use crate::base::types::Status;
 
-pub fn merge(base: &mut Node, later: Node, dialect: Dialect, warnings: &mut Warnings) {
-    merge_at(&[], base, later, dialect, warnings);
-}
-
-/// Merges a service into the one that it extends.
-pub fn extend(base: &mut Node, own: Node, warnings: &mut Warnings) {
-    merge_at(&["services", ""], base, own, Dialect::Compose, warnings);
+pub struct Merger<'a> {
+    pub dialect: Dialect,
+    pub budget: &'a Budget,
+    pub warnings: &'a mut Warnings,
 }
 
 enum Rule {
     Merge,
     Replace,
-    /// An item of the list replaces the earlier items that have the same identity.
+    /// As `Replace`, and null replaces too.
+    ReplaceOrClear,
+    /// An item of the list replaces the earlier items that have the same identity. The result is sorted.
     ReplaceItems(fn(&Node) -> String),
+    /// The list keeps its order, and gains the items that it lacks.
+    AddItems,
+    /// Only the later subnets stay, each merged into the earlier entry for it.
+    Subnets,
+    /// As `Merge`, except that a later source of the data replaces an earlier one of another kind.
+    Data,
 }
 
-fn rule(path: &[&str], base: &Node, later: &Node, dialect: Dialect) -> Rule {
-    let is_compose = dialect == Dialect::Compose;
-    match path {
-        [_, _] if is_compose => Rule::Merge,
-        ["services", _, "ports"] if is_compose => Rule::ReplaceItems(|port| {
-            format!("{} {} {}", port_identity(port), text(port, "target"), text(port, "host_ip"))
-        }),
-        ["services", _, "cap_add" | "cap_drop" | "dns" | "dns_search" | "dns_opt" | "security_opt" | "profiles"]
-            if is_compose =>
-        {
-            Rule::ReplaceItems(|item| item.text().unwrap_or_default().to_owned())
+impl Merger<'_> {
+    /// `path` has the keys from the top of a file to both values.
+    pub fn merge(&mut self, path: &[&str], base: &mut Node, later: Node) -> Result<(), Status> {
+        let rule = if self.dialect == Dialect::Compose { compose_rule(path) } else { None };
+        let rule = rule.unwrap_or_else(|| stack_rule(path, base, &later));
+        self.warn_of_empty_value(path, &rule, base, &later);
+        match (&rule, &mut base.value) {
+            (Rule::Data, Value::Map(map)) if DATA_SOURCES.iter().any(|key| later.get(key).is_some()) => {
+                DATA_SOURCES.iter().for_each(|key| drop(map.remove(*key)));
+            }
+            // These visit the earlier items again, for each later file.
+            (Rule::ReplaceItems(_) | Rule::AddItems | Rule::Subnets, Value::List(items)) => {
+                items.iter().try_for_each(|item| self.budget.spend_on_tree(&later.location, item))?;
+            }
+            _ => {}
         }
+        match (rule, &mut base.value, later.value) {
+            (Rule::ReplaceOrClear, _, value) => *base = Node { value, ..later },
+            (_, _, Value::Null) => {}
+            (Rule::Merge | Rule::Data, Value::Map(map), Value::Map(entries)) => {
+                for (key, node) in entries {
+                    match map.get_mut(&key) {
+                        Some(earlier) => self.merge(&[path, &[key.as_str()]].concat(), earlier, node)?,
+                        None => drop(map.insert(key, node)),
+                    }
+                }
+            }
+            (Rule::Merge, Value::List(items), Value::List(more)) => items.extend(more),
+            (Rule::ReplaceItems(identity), Value::List(items), Value::List(more)) => {
+                let replaced: BTreeSet<String> = more.iter().map(identity).collect();
+                items.retain(|item| !replaced.contains(&identity(item)));
+                items.extend(more);
+                items.sort_by_cached_key(identity);
+            }
+            (Rule::AddItems, Value::List(items), Value::List(more)) => {
+                let mut seen = BTreeSet::new();
+                items.extend(more);
+                items.retain(|item| item.text().map_or(true, |text| seen.insert(text.to_owned())));
+            }
+            (Rule::Subnets, Value::List(items), Value::List(more)) => {
+                *items = self.subnets(std::mem::take(items), more)?
+            }
+            (_, earlier, value) => {
+                if is_empty(&value) && !is_empty(earlier) && self.dialect == Dialect::Stack {
+                    let what = "this replaces the value of an earlier file, which docker may keep";
+                    self.warnings.add(&later.location, what);
+                }
+                *base = Node { value, ..later };
+            }
+        }
+        Ok(())
+    }
+
+    fn subnets(&mut self, earlier: Vec<Node>, later: Vec<Node>) -> Result<Vec<Node>, Status> {
+        let mut earlier = BTreeMap::from_iter(earlier.into_iter().map(|item| (text(&item, "subnet").to_owned(), item)));
+        let merged = |item: Node| match earlier.remove(text(&item, "subnet")) {
+            Some(mut base) => self.merge(&["networks", "", "ipam", "config", ""], &mut base, item).map(|()| base),
+            None => Ok(item),
+        };
+        later.into_iter().map(merged).collect()
+    }
+
+    fn warn_of_empty_value(&mut self, path: &[&str], rule: &Rule, base: &Node, later: &Node) {
+        let is_ignored = match rule {
+            Rule::ReplaceOrClear => false,
+            Rule::Replace => later.is_null(),
+            _ => later.is_null() || later.list().is_ok_and(<[Node]>::is_empty),
+        };
+        // An entry of `environment` or `networks` needs no value.
+        let needs_value =
+            matches!(path, ["services", _, _, ..]) && !matches!(path, [_, _, "environment" | "networks", _]);
+        if is_ignored && needs_value && !is_empty(&base.value) {
+            let how = if self.dialect == Dialect::Compose { "; !reset does" } else { "" };
+            self.warnings
+                .add(&later.location, format!("is empty, and does not remove the value of an earlier file{how}"));
+        }
+    }
+}
+
+/// Where Compose differs from [`stack_rule`].
+fn compose_rule(path: &[&str]) -> Option<Rule> {
+    Some(match path {
+        ["secrets" | "configs", _] => Rule::Data,
+        [_, _] => Rule::Merge,
+        [_, _, "labels", _] => Rule::ReplaceOrClear,
+        ["networks", _, "ipam", "config"] => Rule::Subnets,
+        ["services", _, rest @ ..] => match rest {
+            ["command" | "entrypoint"] | ["environment" | "sysctls", _] | ["deploy", "labels", _] => {
+                Rule::ReplaceOrClear
+            }
+            ["cap_add" | "cap_drop" | "dns" | "dns_search" | "dns_opt" | "security_opt" | "profiles"]
+            | ["networks", _, "aliases"] => Rule::AddItems,
+            ["ports"] => Rule::ReplaceItems(|port| {
+                let address = Some(text(port, "host_ip")).filter(|address| *address != "0.0.0.0");
+                format!("{} {} {}", port_identity(port), text(port, "target"), address.unwrap_or_default())
+            }),
+            ["volumes"] => Rule::ReplaceItems(|volume| target(volume, "")),
+            ["secrets"] => Rule::ReplaceItems(|secret| target(secret, "/run/secrets")),
+            ["configs"] => Rule::ReplaceItems(|config| target(config, "/")),
+            _ => return None,
+        },
+        _ => return None,
+    })
+}
+
+fn stack_rule(path: &[&str], base: &Node, later: &Node) -> Rule {
+    match path {
         ["networks" | "volumes" | "secrets" | "configs", _] => Rule::Replace,
         ["services", _, rest @ ..] => match rest {
             ["command" | "entrypoint"] | ["healthcheck", "test"] | ["ulimits", _] | ["networks", _, "aliases"] => {
@@ -45,40 +150,6 @@ fn rule(path: &[&str], base: &Node, later: &Node, dialect: Dialect) -> Rule {
             _ => Rule::Merge,
         },
         _ => Rule::Merge,
-    }
-}
-
-fn merge_at(path: &[&str], base: &mut Node, later: Node, dialect: Dialect, warnings: &mut Warnings) {
-    let rule = rule(path, base, &later, dialect);
-    let is_joined = !matches!(rule, Rule::Replace) && matches!(later.value, Value::List(_));
-    // An entry of `environment` or `networks` needs no value.
-    let needs_value = matches!(path, ["services", _, _, ..]) && !matches!(path, [_, _, "environment" | "networks", _]);
-    if is_empty(&later.value) && (is_joined || later.is_null()) && needs_value && !is_empty(&base.value) {
-        warnings.add(&later.location, "is empty, and does not remove the value of an earlier file");
-    }
-    match (rule, &mut base.value, later.value) {
-        (_, _, Value::Null) => {}
-        (Rule::Merge, Value::Map(map), Value::Map(entries)) => {
-            for (key, node) in entries {
-                match map.get_mut(&key) {
-                    Some(earlier) => merge_at(&[path, &[key.as_str()]].concat(), earlier, node, dialect, warnings),
-                    None => drop(map.insert(key, node)),
-                }
-            }
-        }
-        (Rule::Merge, Value::List(items), Value::List(more)) => items.extend(more),
-        (Rule::ReplaceItems(identity), Value::List(items), Value::List(more)) => {
-            let replaced: std::collections::BTreeSet<String> = more.iter().map(identity).collect();
-            items.retain(|item| !replaced.contains(&identity(item)));
-            items.extend(more);
-            items.sort_by_cached_key(identity);
-        }
-        (_, earlier, value) => {
-            if is_empty(&value) && !is_empty(earlier) && dialect == Dialect::Stack {
-                warnings.add(&later.location, "this replaces the value of an earlier file, which docker may keep");
-            }
-            *base = Node { location: later.location, value };
-        }
     }
 }
 
@@ -105,6 +176,15 @@ fn port_identity(port: &Node) -> String {
     }
 }
 
-fn text<'a>(node: &'a Node, key: &str) -> &'a str {
+/// The path in the container, in one spelling. A relative one begins at `directory`.
+fn target(item: &Node, directory: &str) -> String {
+    let written = Some(text(item, "target")).filter(|target| !target.is_empty()).unwrap_or(text(item, "source"));
+    PathBuf::from_iter(Path::new(directory).join(written).components()).display().to_string()
+}
+
+/// The value of `key`. Empty unless it is a scalar.
+pub fn text<'a>(node: &'a Node, key: &str) -> &'a str {
     node.get(key).and_then(|node| node.text().ok()).unwrap_or_default()
 }
+
+const DATA_SOURCES: [&str; 3] = ["file", "environment", "content"];

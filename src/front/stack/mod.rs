@@ -13,12 +13,16 @@
 //! alone, and refuses what the swarm's state would refuse. Only [`Swarm::apply`] writes. The steps are not one
 //! transaction: after a failure, the same command finishes the rest.
 //!
+//! One [`Budget`] bounds the time and memory that all files take together.
+//!
 //! The checks of a single spec are the manager's own pure functions, so the two cannot disagree.
 //!
 //! Not here: decoding files, printing, and waiting for tasks (`cli`).
 
+mod budget;
 mod convert;
 mod deploy;
+mod environment;
 mod existing;
 mod expand;
 mod fields;
@@ -28,13 +32,17 @@ mod node;
 mod plan;
 mod ports;
 mod project;
+mod ranges;
+mod sources;
 mod storage;
+mod tags;
 mod variables;
 mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+pub use budget::Budget;
 pub use deploy::{DeployOptions, Swarm, stack_labels};
 use node::Location;
 pub use node::Warnings;
@@ -54,6 +62,7 @@ pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 pub const MAX_FILE_BYTES: usize = 1 << 20;
 
 /// A decoded text file.
+#[derive(Clone)]
 pub struct Source {
     /// How messages name it.
     pub name: String,

@@ -11,6 +11,14 @@ use crate::base::types::{Code, Status};
 pub struct Node {
     pub location: Location,
     pub value: Value,
+    pub tag: Option<Tag>,
+}
+
+/// See [`super::tags`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tag {
+    Reset,
+    Override,
 }
 
 #[derive(Clone, Debug)]
@@ -27,7 +35,7 @@ pub enum Value {
 
 pub type Map = BTreeMap<String, Node>;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Location {
     pub file: Rc<str>,
     /// From 1.
@@ -36,11 +44,18 @@ pub struct Location {
     pub key: Rc<str>,
 }
 
-/// What the user should know of a file that is accepted. Each message appears once, however often an alias repeats it.
+/// What the user should know of a file that is accepted. Each text appears once, with a count if it applies to several places.
 #[derive(Debug, Default)]
 pub struct Warnings {
-    messages: Vec<String>,
-    seen: BTreeSet<String>,
+    by_text: BTreeMap<String, Warning>,
+}
+
+#[derive(Debug)]
+struct Warning {
+    /// The number of warnings that came before it.
+    position: usize,
+    /// A place counts once, however often an alias repeats it.
+    places: BTreeSet<Location>,
 }
 
 /// A number as Docker's YAML library reads it.
@@ -69,7 +84,7 @@ integers!(u16, u32, u64, i64);
 impl Node {
     /// A new value at the same location.
     pub fn with(&self, value: Value) -> Self {
-        Self { location: self.location.clone(), value }
+        Self { location: self.location.clone(), value, tag: None }
     }
 
     pub fn with_text(&self, text: impl Into<String>) -> Self {
@@ -97,6 +112,28 @@ impl Node {
     pub fn get(&self, key: &str) -> Option<&Self> {
         let Value::Map(map) = &self.value else { return None };
         map.get(key).filter(|node| !node.is_null())
+    }
+
+    /// The items of a list, or the values of a mapping.
+    pub fn children(&self) -> impl Iterator<Item = &Self> {
+        let (items, map) = match &self.value {
+            Value::List(items) => (&items[..], None),
+            Value::Map(map) => (&[][..], Some(map)),
+            Value::Null | Value::Scalar { .. } => (&[][..], None),
+        };
+        items.iter().chain(map.into_iter().flat_map(Map::values))
+    }
+
+    /// Whether both have the same content, wherever it was written.
+    pub fn is_same(&self, other: &Self) -> bool {
+        let has_same_shape = match (&self.value, &other.value) {
+            (Value::Null, Value::Null) => true,
+            (Value::Scalar { text, .. }, Value::Scalar { text: other, .. }) => text == other,
+            (Value::List(items), Value::List(others)) => items.len() == others.len(),
+            (Value::Map(map), Value::Map(other)) => map.keys().eq(other.keys()),
+            _ => false,
+        };
+        has_same_shape && self.children().zip(other.children()).all(|(one, other)| one.is_same(other))
     }
 
     /// Any scalar as it was written, so a number is accepted where a string is wanted.
@@ -165,7 +202,20 @@ impl Node {
     }
 }
 
+impl Tag {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Reset => "!reset",
+            Self::Override => "!override",
+        }
+    }
+}
+
 impl Location {
+    pub fn in_file(file: &str, line: usize) -> Self {
+        Self { file: file.into(), line, key: "".into() }
+    }
+
     pub fn error(&self, why: impl Display) -> Status {
         Status::new(Code::InvalidArgument, format!("{self}: {why}"))
     }
@@ -180,17 +230,41 @@ impl Display for Location {
 
 impl Warnings {
     pub fn add(&mut self, location: &Location, what: impl Display) {
-        self.push(format!("{location}: {what}"));
+        self.entry(what.to_string()).places.insert(location.clone());
     }
 
+    /// A warning without a place.
     pub fn push(&mut self, message: String) {
-        if self.seen.insert(message.clone()) {
-            self.messages.push(message);
-        }
+        self.entry(message);
     }
 
-    pub fn messages(&self) -> &[String] {
-        &self.messages
+    /// In the order in which they first came.
+    pub fn messages(&self) -> Vec<String> {
+        let mut all = Vec::from_iter(&self.by_text);
+        all.sort_by_key(|(_, warning)| warning.position);
+        all.into_iter().map(|(text, warning)| warning.message(text)).collect()
+    }
+
+    fn entry(&mut self, text: String) -> &mut Warning {
+        let position = self.by_text.len();
+        self.by_text.entry(text).or_insert(Warning { position, places: BTreeSet::new() })
+    }
+}
+
+impl Warning {
+    /// Many texts are about their key, so the other keys are named.
+    fn message(&self, text: &str) -> String {
+        const MAX_KEYS: usize = 20;
+        let Some(first) = self.places.first() else { return text.to_owned() };
+        let mut seen = BTreeSet::from([&*first.key, ""]);
+        let keys = self.places.iter().map(|place| &*place.key).filter(|key| seen.insert(*key));
+        let mut keys = Vec::from_iter(keys.take(MAX_KEYS + 1).map(|key| format!("{key:.80}")));
+        keys.iter_mut().skip(MAX_KEYS).for_each(|key| "...".clone_into(key));
+        match self.places.len() {
+            1 => format!("{first}: {text}"),
+            count if keys.is_empty() => format!("{first}: {text} ({count} times)"),
+            count => format!("{first}: {text} ({count} times; also at {})", keys.join(", ")),
+        }
     }
 }
 
@@ -232,6 +306,27 @@ impl Display for Number {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_text_at_many_places_is_one_warning_with_its_first_place_and_a_count() {
+        let mut warnings = Warnings::default();
+        let places = [
+            (9, "pid", "x"),
+            (7, "ip", "y"),
+            (3, "pid", "x"),
+            (3, "pid", "x"),
+            (5, "uts", "x"),
+            (8, "ip", "y"),
+            (1, "a", "z"),
+        ];
+        for (line, key, text) in places {
+            warnings.add(&Location { key: key.into(), ..Location::in_file("f", line) }, text);
+            warnings.push("w".to_owned());
+        }
+        let expected =
+            ["f, line 3: pid: x (3 times; also at uts)", "w", "f, line 7: ip: y (2 times)", "f, line 1: a: z"];
+        assert_eq!(warnings.messages(), expected);
+    }
 
     /// The expected values are what docker 28.2 sends for them in `environment`.
     #[test]

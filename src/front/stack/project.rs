@@ -1,11 +1,14 @@
 //! A project: the files of a stack read as one tree, with its name and its active profiles.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use super::budget::Budget;
+use super::expand::{self, Size};
+use super::load::Loader;
 use super::node::{Node, Value, Warnings};
 use super::variables::Variables;
-use super::{Dialect, Files, Input, Stack, convert, load, yaml};
+use super::{Dialect, Files, Input, Stack, convert, ranges, tags, yaml};
 use crate::base::types::{Code, Status};
 
 /// The files of a stack as one tree in long form, without the services of inactive profiles.
@@ -15,50 +18,99 @@ pub struct Project {
     /// The keys of the services that were left out.
     pub(super) inactive: BTreeSet<String>,
     pub(super) dialect: Dialect,
-    /// Compose's name for a project that has none.
-    default_name: Option<String>,
+    /// The absolute directory at which its relative paths begin.
+    pub(super) directory: PathBuf,
+    /// In Compose's dialect, the name that it has unless the command gives one.
+    own_name: Option<String>,
+}
+
+/// The rules by which a project gets its name and its `.env` files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Naming {
+    Compose,
+    /// Those of 0.3.0. The top-level `name` comes first, as it is written, and only `--env-file` replaces `.env`.
+    Former,
 }
 
 impl Project {
     pub fn load(input: Input, files: &dyn Files, warnings: &mut Warnings) -> Result<Self, Status> {
-        let parsed = input.files.iter().map(|source| yaml::parse(&source.name, &source.text, warnings));
-        let parsed = parsed.collect::<Result<Vec<_>, _>>()?;
-        let asks_for_compose = parsed.iter().map(asks_for_compose).collect::<Result<Vec<_>, _>>()?.contains(&true);
-        let dialect = if asks_for_compose { Dialect::Compose } else { input.dialect };
-        let mut variables = Variables::new(input.environment, dialect);
-        input.env_files.iter().try_for_each(|source| variables.read_dotenv(source, warnings))?;
-        let mut loader = load::Loader::new(files, dialect, warnings);
-        let mut default_name = None;
-        if dialect == Dialect::Compose {
-            if input.env_files.is_empty() {
-                loader.read_dotenv(&input.directory, &mut variables)?;
-            }
-            let written =
-                parsed.iter().rev().find_map(|file| file.get("name")?.text().ok().filter(|it| !it.contains('$')));
-            let name = variables.get(PROJECT_NAME).or(written).map(str::to_owned);
-            default_name = name.or_else(|| project_name(&input.directory));
-            input.name.iter().chain(&default_name).take(1).for_each(|name| variables.set_default(PROJECT_NAME, name));
-        }
-        let merged = loader.merged(&parsed, &input.directory, &mut variables, 0)?;
-        let mut root = merged.ok_or_else(|| Status::new(Code::InvalidArgument, "no stack file is given"))?;
-        let mut profiles: Vec<&str> = input.profiles.iter().map(String::as_str).collect();
-        for profile in profiles.iter().filter(|profile| !["*", ""].contains(profile) && !has_profile(&root, profile)) {
-            warnings.push(format!("--profile {profile:.80} has no effect: no service has that profile"));
-        }
-        if profiles.is_empty() {
-            profiles.extend(variables.get("COMPOSE_PROFILES").unwrap_or_default().split(',').map(str::trim));
-        }
-        let inactive = remove_inactive(&mut root, &profiles)?;
-        if let (Dialect::Compose, marker, Value::Map(sections)) = (dialect, root.with_plain(true), &mut root.value) {
-            // So that the printed file means the same.
-            sections.insert(EXTENSION.to_owned(), marker.with_map([("compose", marker.clone())]));
-        }
-        Ok(Self { root, variables, inactive, dialect, default_name })
+        Self::read(input, Naming::Compose, files, warnings)
     }
 
-    /// The top-level `name`, or Compose's default.
+    /// With the names that 0.3.0 gave to the stack and to its volumes. It has no `environment`, and is not to be deployed.
+    pub fn load_former(input: Input, files: &dyn Files) -> Result<Self, Status> {
+        Self::read(input, Naming::Former, files, &mut Warnings::default())
+    }
+
+    /// The environment of `input`, with the variables of its `.env` files. Compose reads these before it looks for its files.
+    pub fn early_environment(
+        input: &Input,
+        files: &dyn Files,
+        warnings: &mut Warnings,
+    ) -> Result<BTreeMap<String, String>, Status> {
+        let mut variables = Variables::new(input.environment.clone(), Dialect::Compose, Budget::default());
+        read_env_files(input, Some(Naming::Compose), &mut variables, files, warnings)?;
+        let mut all = variables.into_file_values();
+        // No file chooses the files.
+        all.retain(|name, _| ![ENV_FILES, DISABLE_ENV_FILE].contains(&name.as_str()));
+        all.extend(input.environment.clone());
+        Ok(all)
+    }
+
+    fn read(input: Input, naming: Naming, files: &dyn Files, warnings: &mut Warnings) -> Result<Self, Status> {
+        let budget = Budget::default();
+        let (documents, dialect) = parse(&input, &budget, warnings)?;
+        let is_compose = dialect == Dialect::Compose;
+        let mut variables = Variables::new(input.environment.clone(), dialect, budget.clone());
+        read_env_files(&input, is_compose.then_some(naming), &mut variables, files, warnings)?;
+        let own_name = if is_compose { name(&input, naming, &documents, &mut variables, warnings)? } else { None };
+        let mut loader = Loader::new(files, dialect, budget.clone(), warnings);
+        let merged = loader.merged(documents, &input.directory, &variables, 0)?;
+        let mut root = merged.ok_or_else(|| Status::new(Code::InvalidArgument, "no stack file is given"))?;
+        variables.of_files = std::mem::take(&mut loader.named);
+        let profiles = active_profiles(&input, &root, &variables, loader.warnings);
+        let inactive = remove_inactive(&mut root, &profiles)?;
+        let mut project = Self { root, variables, inactive, dialect, directory: input.directory, own_name };
+        if is_compose && naming == Naming::Former {
+            let written = project.root.get("name").map(Node::text).transpose()?;
+            project.own_name = written.map(str::to_owned).or(project.own_name.take());
+        } else if is_compose {
+            project.complete(input.name, &mut loader, &budget)?;
+        }
+        Ok(project)
+    }
+
+    /// What Compose decides only for the merged files. `given` is the name from the command.
+    fn complete(&mut self, given: Option<String>, loader: &mut Loader, budget: &Budget) -> Result<(), Status> {
+        let mut size = Size::default();
+        for service in expand::entries(&mut self.root, "services") {
+            loader.env_files.resolve(service, &self.variables, loader.warnings)?;
+            size.add_service(service)?;
+        }
+        ranges::choose_ports(&mut self.root, budget, loader.warnings)?;
+        // So that the printed file means the same.
+        if let (marker, Value::Map(sections)) = (self.root.with_plain(true), &mut self.root.value) {
+            sections.insert(EXTENSION.to_owned(), marker.with_map([("compose", marker.clone())]));
+            sections.extend(given.or(self.own_name.clone()).map(|name| ("name".to_owned(), marker.with_text(name))));
+        }
+        Ok(())
+    }
+
+    /// The name that the stack has unless the command gives one.
     pub fn name(&self) -> Result<Option<&str>, Status> {
-        Ok(self.root.get("name").map(Node::text).transpose()?.or(self.default_name.as_deref()))
+        match self.dialect {
+            Dialect::Stack => self.root.get("name").map(Node::text).transpose(),
+            Dialect::Compose => Ok(self.own_name.as_deref()),
+        }
+    }
+
+    pub fn is_compose(&self) -> bool {
+        self.dialect == Dialect::Compose
+    }
+
+    /// What `${COMPOSE_PROJECT_NAME}` stands for in its files.
+    pub fn name_variable(&self) -> Option<&str> {
+        self.variables.get(PROJECT_NAME)
     }
 
     /// Checks the tree as [`Self::stack`] does, except that the data of secrets and configs is not read.
@@ -86,11 +138,97 @@ fn asks_for_compose(file: &Node) -> Result<bool, Status> {
     file.get(EXTENSION).and_then(|extension| extension.get("compose")).map_or(Ok(false), Node::boolean)
 }
 
-/// As Compose derives it from the project's directory.
-fn project_name(directory: &Path) -> Option<String> {
-    let mut name = directory.file_name()?.to_string_lossy().to_lowercase();
+/// The YAML documents of all files, and their dialect.
+fn parse(input: &Input, budget: &Budget, warnings: &mut Warnings) -> Result<(Vec<Node>, Dialect), Status> {
+    let parsed = input.files.iter().map(|source| yaml::parse(source, budget, warnings));
+    let parsed = parsed.collect::<Result<Vec<_>, _>>()?;
+    let asked = parsed.iter().flat_map(|file| &file.documents).map(asks_for_compose).collect::<Result<Vec<_>, _>>()?;
+    // If all are empty, that is an error in both dialects.
+    if !asked.is_empty() && (asked.contains(&true) || input.dialect == Dialect::Compose) {
+        return Ok((parsed.into_iter().flat_map(|file| file.all(warnings)).collect(), Dialect::Compose));
+    }
+    let documents = parsed.into_iter().map(yaml::Parsed::single).collect::<Result<Vec<_>, _>>()?;
+    documents.iter().try_for_each(tags::refuse)?;
+    Ok((documents, Dialect::Stack))
+}
+
+/// Those of `--env-file`, or else of `COMPOSE_ENV_FILES`, or else the project's `.env`. Without `naming`, only the first.
+fn read_env_files(
+    input: &Input,
+    naming: Option<Naming>,
+    variables: &mut Variables,
+    files: &dyn Files,
+    warnings: &mut Warnings,
+) -> Result<(), Status> {
+    if naming.is_none() || !input.env_files.is_empty() {
+        return input.env_files.iter().try_for_each(|source| variables.read_dotenv(source, warnings));
+    }
+    let setting = |name| input.environment.get(name).filter(|text| !text.is_empty() && naming == Some(Naming::Compose));
+    let refused = |name: &str, why: &str| Status::new(Code::InvalidArgument, format!("{name}: {why}"));
+    if let Some(list) = setting(ENV_FILES) {
+        return list.split(',').filter(|path| !path.is_empty()).try_for_each(|path| {
+            let source = files.source(&Path::new(".").join(path)).map_err(|status| {
+                refused(ENV_FILES, &status.message).with_hint("it lists files from the working directory, with commas")
+            })?;
+            variables.read_dotenv(&source, warnings)
+        });
+    }
+    match setting(DISABLE_ENV_FILE).map(|text| text.to_ascii_lowercase()).as_deref() {
+        Some("1" | "t" | "true") => Ok(()),
+        None | Some("0" | "f" | "false") => variables.read_dotenv_of(&input.directory, files, warnings),
+        Some(_) => Err(refused(DISABLE_ENV_FILE, "expected true or false")),
+    }
+}
+
+/// The project's own name: the variable, or else the last top-level `name`, or else the directory's. Sets the variable to the
+/// name that the stack gets.
+fn name(
+    input: &Input,
+    naming: Naming,
+    documents: &[Node],
+    variables: &mut Variables,
+    warnings: &mut Warnings,
+) -> Result<Option<String>, Status> {
+    let mut written = documents.iter().rev().filter_map(|document| document.get("name"));
+    let of_directory = || normalized(&input.directory.file_name()?.to_string_lossy());
+    let variable = variables.get(PROJECT_NAME).map(str::to_owned);
+    let (own, value);
+    if naming == Naming::Former {
+        let written = written.find_map(|node| node.text().ok().filter(|text| !text.contains('$')));
+        own = variable.clone().or(written.map(str::to_owned)).or_else(of_directory);
+        value = variable.or(input.name.clone()).or(own.clone());
+    } else {
+        let mut written = written.find(|node| node.text().ok() != Some("")).cloned();
+        written.iter_mut().try_for_each(|node| variables.interpolate(node, warnings))?;
+        let text = written.as_ref().map(Node::text).transpose()?;
+        let variable = variable.filter(|name| !name.is_empty());
+        let is_used = variable.is_none() && input.name.is_none();
+        own = variable.or(text.and_then(normalized)).or_else(of_directory);
+        if let (Some(node), Some(own)) = (&written, own.as_ref().filter(|own| is_used && text != Some(own.as_str()))) {
+            warnings.add(&node.location, format!("Compose makes this {own:.80}: a name has only a-z, 0-9, - and _"));
+        }
+        value = input.name.clone().or(own.clone());
+    }
+    value.iter().for_each(|value| variables.set(PROJECT_NAME, value));
+    Ok(own)
+}
+
+/// As Compose derives a project's name from any text.
+fn normalized(text: &str) -> Option<String> {
+    let mut name = text.to_lowercase();
     name.retain(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
     Some(name.trim_start_matches(['-', '_']).to_owned()).filter(|name| !name.is_empty())
+}
+
+fn active_profiles(input: &Input, root: &Node, variables: &Variables, warnings: &mut Warnings) -> BTreeSet<String> {
+    for profile in input.profiles.iter().filter(|name| !["*", ""].contains(&name.as_str()) && !has_profile(root, name))
+    {
+        warnings.push(format!("--profile {profile:.80} has no effect: no service has that profile"));
+    }
+    if !input.profiles.is_empty() {
+        return input.profiles.iter().cloned().collect();
+    }
+    variables.get("COMPOSE_PROFILES").unwrap_or_default().split(',').map(|name| name.trim().to_owned()).collect()
 }
 
 pub(super) fn check_service_count<'a>(mut services: impl Iterator<Item = &'a Node>) -> Result<(), Status> {
@@ -106,7 +244,7 @@ fn has_profile(root: &Node, profile: &str) -> bool {
 }
 
 /// Removes the services that have profiles of which none is active, and returns their keys.
-fn remove_inactive(root: &mut Node, active: &[&str]) -> Result<BTreeSet<String>, Status> {
+fn remove_inactive(root: &mut Node, active: &BTreeSet<String>) -> Result<BTreeSet<String>, Status> {
     let mut inactive = BTreeSet::new();
     let Value::Map(sections) = &mut root.value else { return Ok(inactive) };
     let Some(Node { value: Value::Map(services), .. }) = sections.get_mut("services") else { return Ok(inactive) };
@@ -114,7 +252,7 @@ fn remove_inactive(root: &mut Node, active: &[&str]) -> Result<BTreeSet<String>,
         let Value::Map(keys) = &mut service.value else { continue };
         let Some(profiles) = keys.remove("profiles").filter(|node| !node.is_null()) else { continue };
         let names = profiles.list()?.iter().map(Node::text).collect::<Result<Vec<_>, _>>()?;
-        if !names.is_empty() && !active.contains(&"*") && !names.iter().any(|name| active.contains(name)) {
+        if !names.is_empty() && !active.contains("*") && !names.iter().any(|name| active.contains(*name)) {
             inactive.insert(key.clone());
         }
     }
@@ -124,4 +262,6 @@ fn remove_inactive(root: &mut Node, active: &[&str]) -> Result<BTreeSet<String>,
 
 const EXTENSION: &str = "x-skep";
 const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+const ENV_FILES: &str = "COMPOSE_ENV_FILES";
+const DISABLE_ENV_FILE: &str = "COMPOSE_DISABLE_ENV_FILE";
 const MAX_SERVICES: usize = 1000;

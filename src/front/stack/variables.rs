@@ -3,65 +3,117 @@
 //! Messages name a variable and never show a value, which may be a password.
 
 use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
 
+use super::budget::Budget;
 use super::node::{Location, Node, Value, Warnings};
-use super::yaml::MAX_EXPANDED_BYTES;
-use super::{Dialect, Source};
+use super::{Dialect, Files, Source};
 use crate::base::types::Status;
 
+/// By their names.
+pub type Values = BTreeMap<String, String>;
+
 /// The variables of the caller's environment and of `.env` files. The environment wins.
+#[derive(Clone)]
 pub struct Variables {
-    environment: BTreeMap<String, String>,
-    from_files: BTreeMap<String, String>,
-    /// All that was substituted so far.
-    substituted_bytes: usize,
+    /// The environment, and then the variables of the projects that include this one. The first that has a name wins.
+    outer: Vec<Rc<Values>>,
+    from_files: Rc<Values>,
+    /// The files that `include` and `extends` name, each with the variables of its project.
+    pub of_files: Vec<(Rc<str>, Self)>,
     dialect: Dialect,
+    budget: Budget,
 }
 
 impl Variables {
-    pub const fn new(environment: BTreeMap<String, String>, dialect: Dialect) -> Self {
-        Self { environment, from_files: BTreeMap::new(), substituted_bytes: 0, dialect }
+    pub fn new(environment: Values, dialect: Dialect, budget: Budget) -> Self {
+        Self { outer: vec![environment.into()], from_files: Rc::default(), of_files: Vec::new(), dialect, budget }
     }
 
-    /// All of these override the files of an included project.
-    pub fn for_included(&self) -> Self {
-        let all = self.from_files.clone().into_iter().chain(self.environment.clone()).collect();
-        Self { substituted_bytes: self.substituted_bytes, ..Self::new(all, self.dialect) }
+    /// For an included project, whose files all of these override.
+    pub fn nested(&self) -> Self {
+        let outer = self.outer.iter().chain([&self.from_files]).cloned().collect();
+        Self { outer, ..Self::new(Values::new(), self.dialect, self.budget.clone()) }
     }
 
-    pub fn set_default(&mut self, name: &str, value: &str) {
-        self.from_files.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+    /// Those of the project in which `node` was written.
+    pub fn at(&self, node: &Node) -> &Self {
+        // Two projects may read one file, so the name is compared by its address.
+        let own = self.of_files.iter().find(|(file, _)| Rc::ptr_eq(file, &node.location.file));
+        own.map_or(self, |(_, variables)| variables)
     }
 
-    /// The `NAME=VALUE` lines of a service's `env_file` in Compose's format. A name alone takes its value from here.
-    pub fn of_env_file(&self, source: &Source, warnings: &mut Warnings) -> Result<Vec<String>, Status> {
-        let mut own = self.for_included();
-        own.read_dotenv(source, warnings)?;
-        let inherited = source.text.lines().map(str::trim).filter(|line| is_dotenv_name(line));
-        let inherited = inherited.filter_map(|name| Some(format!("{name}={}", self.get(name)?)));
-        Ok(inherited.chain(own.from_files.iter().map(|(name, value)| format!("{name}={value}"))).collect())
+    /// Overrides the environment too.
+    pub fn set(&mut self, name: &str, value: &str) {
+        self.outer.insert(0, Values::from([(name.to_owned(), value.to_owned())]).into());
     }
 
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.environment.get(name).or_else(|| self.from_files.get(name)).map(String::as_str)
+        self.outer.iter().chain([&self.from_files]).find_map(|values| values.get(name)).map(String::as_str)
+    }
+
+    /// Those that files have set, whether or not the environment overrides them.
+    pub fn into_file_values(self) -> Values {
+        Rc::unwrap_or_clone(self.from_files)
+    }
+
+    /// Adds a service's `env_file` in Compose's format to the variables of its `earlier` ones. A reference in it takes the
+    /// project's value, or else that of the service's `environment`, or else the last one in these files.
+    pub fn read_env_file(
+        &self,
+        source: &Source,
+        environment: &Rc<Values>,
+        earlier: Values,
+        warnings: &mut Warnings,
+    ) -> Result<Values, Status> {
+        let mut own = Self { from_files: earlier.into(), ..self.nested() };
+        own.outer.push(environment.clone());
+        own.read_dotenv(source, warnings)?;
+        Ok(own.into_file_values())
+    }
+
+    /// Adds the variables of a project's `.env`, if it has one.
+    pub fn read_dotenv_of(
+        &mut self,
+        directory: &Path,
+        files: &dyn Files,
+        warnings: &mut Warnings,
+    ) -> Result<(), Status> {
+        let path = directory.join(".env");
+        // It may be a directory, such as a Python environment.
+        if !files.exists(&path) || files.exists(&path.join("..")) {
+            return Ok(());
+        }
+        self.read_dotenv(&files.source(&path)?, warnings)
     }
 
     /// Adds the variables of a file in Compose's `.env` format. They replace those of earlier files.
     pub fn read_dotenv(&mut self, source: &Source, warnings: &mut Warnings) -> Result<(), Status> {
-        let mut location = Location { file: source.name.as_str().into(), line: 0, key: "".into() };
+        self.budget.spend_on_file(source)?;
+        let (mut location, is_compose) = (Location::in_file(&source.name, 0), self.dialect == Dialect::Compose);
         let (mut lines, mut set_on_line) = ((1..).zip(source.text.lines()), BTreeMap::new());
         while let Some((number, line)) = lines.next() {
             location.line = number;
             let line = line.trim_start();
             let exported = line.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t']));
             let line = exported.unwrap_or(line);
-            if line.is_empty() || line.starts_with('#') || is_dotenv_name(line.trim()) {
+            if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let Some((name, value)) = split_assignment(line) else {
+            self.budget.spend(&location, 2, 0)?;
+            // A name alone takes the value that it has outside the file.
+            if is_dotenv_name(line.trim(), is_compose) {
+                if let Some(value) = self.get(line.trim()).map(str::to_owned) {
+                    self.budget.spend(&location, 0, value.len())?;
+                    Rc::make_mut(&mut self.from_files).insert(line.trim().to_owned(), value);
+                }
+                continue;
+            }
+            let Some((name, value)) = split_assignment(line, is_compose) else {
                 return Err(location.error("expected NAME=VALUE").with_hint("begin a comment with #"));
             };
-            let template = dotenv_value(value, lines.by_ref().map(|(_, line)| line));
+            let template = dotenv_value(value, lines.by_ref().map(|(_, line)| line), is_compose);
             let template = template.map_err(|why| location.error(why))?;
             let value = self.substitute(&template, &location, 0, warnings)?;
             // A value that refers to variables may build on the earlier one.
@@ -69,13 +121,13 @@ impl Variables {
             if let Some(first) = set_on_line.insert(name, number).filter(|_| is_lost) {
                 warnings.add(&location, format!("this replaces the value of line {first}"));
             }
-            self.from_files.insert(name.to_owned(), value);
+            Rc::make_mut(&mut self.from_files).insert(name.to_owned(), value);
         }
         Ok(())
     }
 
     /// Substitutes in every value below `node`. Keys stay as they are.
-    pub fn interpolate(&mut self, node: &mut Node, warnings: &mut Warnings) -> Result<(), Status> {
+    pub fn interpolate(&self, node: &mut Node, warnings: &mut Warnings) -> Result<(), Status> {
         match &mut node.value {
             Value::Scalar { text, is_plain } if text.contains('$') => {
                 (*text, *is_plain) = (self.substitute(text, &node.location, 0, warnings)?, false);
@@ -87,13 +139,7 @@ impl Variables {
         }
     }
 
-    fn substitute(
-        &mut self,
-        text: &str,
-        at: &Location,
-        depth: usize,
-        warnings: &mut Warnings,
-    ) -> Result<String, Status> {
+    fn substitute(&self, text: &str, at: &Location, depth: usize, warnings: &mut Warnings) -> Result<String, Status> {
         // In a default, Docker takes every `$` literally. Only `${` has a meaning there for skep.
         let is_compose = self.dialect == Dialect::Compose;
         let marker = if depth == 0 || is_compose { "$" } else { "${" };
@@ -110,7 +156,13 @@ impl Variables {
                 result.push('$');
                 continue;
             }
-            let (reference, after) = Reference::parse(rest).ok_or_else(|| {
+            // Compose pairs all braces in a default, as in `${JSON:-{"a":1}}`.
+            let paired = if is_compose { Reference::parse(rest, "{") } else { None };
+            if is_compose && paired.is_none() {
+                // That search has read to the end.
+                self.budget.spend(at, 0, rest.len())?;
+            }
+            let (reference, after) = paired.or_else(|| Reference::parse(rest, "${")).ok_or_else(|| {
                 at.error("a $ begins no variable").with_hint("write ${NAME} or ${NAME:-default}, or $$ for a $ sign")
             })?;
             if !is_compose && !rest.starts_with('{') && after.strip_prefix(':').unwrap_or(after).starts_with(['-', '?'])
@@ -125,7 +177,7 @@ impl Variables {
     }
 
     fn evaluate(
-        &mut self,
+        &self,
         reference: &Reference,
         at: &Location,
         depth: usize,
@@ -153,10 +205,7 @@ impl Variables {
                 String::new()
             }
         };
-        self.substituted_bytes += value.len();
-        if self.substituted_bytes > MAX_EXPANDED_BYTES {
-            return Err(at.error(format!("variables expand to more than {} MiB", MAX_EXPANDED_BYTES >> 20)));
-        }
+        self.budget.spend(at, 1, value.len())?;
         Ok(value)
     }
 }
@@ -170,8 +219,8 @@ struct Reference<'a> {
 }
 
 impl<'a> Reference<'a> {
-    /// Reads the text after a `$`. Also returns the text after the reference.
-    fn parse(text: &'a str) -> Option<(Self, &'a str)> {
+    /// Reads the text after a `$`. Also returns the text after the reference. In an argument, each `opener` takes a `}`.
+    fn parse(text: &'a str, opener: &str) -> Option<(Self, &'a str)> {
         let Some(braced) = text.strip_prefix('{') else {
             return split_name(text).map(|(name, rest)| (Self { name, operator: "", argument: "" }, rest));
         };
@@ -183,7 +232,7 @@ impl<'a> Reference<'a> {
         let rest = &rest[operator.len()..];
         let mut open = 1;
         let (end, _) = rest.char_indices().find(|(at, character)| {
-            open += i32::from(rest[*at..].starts_with("${")) - i32::from(*character == '}');
+            open += i32::from(rest[*at..].starts_with(opener)) - i32::from(*character == '}');
             open == 0
         })?;
         Some((Self { name, operator, argument: &rest[..end] }, &rest[end + 1..]))
@@ -197,19 +246,25 @@ fn split_name(text: &str) -> Option<(&str, &str)> {
 }
 
 /// `NAME=VALUE` or `NAME: VALUE`. Without the space, as in `Logging:Level=x`, the colon was probably meant as part of a name.
-fn split_assignment(line: &str) -> Option<(&str, &str)> {
+fn split_assignment(line: &str, is_compose: bool) -> Option<(&str, &str)> {
     let (name, value) = line.split_once(['=', ':'])?;
     let is_separated = line[name.len()..].starts_with('=') || value.chars().next().is_none_or(char::is_whitespace);
-    Some((name.trim(), value)).filter(|(name, _)| is_separated && is_dotenv_name(name))
+    Some((name.trim(), value)).filter(|(name, _)| is_separated && is_dotenv_name(name, is_compose))
 }
 
-fn is_dotenv_name(name: &str) -> bool {
-    !name.is_empty() && name.chars().all(|character| character.is_alphanumeric() || "_.-".contains(character))
+fn is_dotenv_name(name: &str, is_compose: bool) -> bool {
+    // Compose allows `LIST[0]`. `[section]` is the heading of another format.
+    let symbols = if is_compose && !name.starts_with('[') { "_.-[]" } else { "_.-" };
+    !name.is_empty() && name.chars().all(|character| character.is_alphanumeric() || symbols.contains(character))
 }
 
 /// The value that begins with `first_line`, as a template in which a literal `$` is doubled. A quoted value may continue on
 /// further lines.
-fn dotenv_value<'a>(first_line: &'a str, further: impl Iterator<Item = &'a str>) -> Result<String, &'static str> {
+fn dotenv_value<'a>(
+    first_line: &'a str,
+    further: impl Iterator<Item = &'a str>,
+    is_compose: bool,
+) -> Result<String, &'static str> {
     let Some(quote @ ('"' | '\'')) = first_line.trim_start().chars().next() else {
         let comment = [" #", "\t#"].iter().filter_map(|start| first_line.find(start)).min();
         return Ok(first_line[..comment.unwrap_or(first_line.len())].trim().to_owned());
@@ -232,6 +287,11 @@ fn dotenv_value<'a>(first_line: &'a str, further: impl Iterator<Item = &'a str>)
                 ('"', '\\', Some('n')) => "\n",
                 ('"', '\\', Some('r')) => "\r",
                 ('"', '\\', Some('t')) => "\t",
+                ('\'', '\\', Some('\\')) if is_compose => "\\\\",
+                ('"', '\\', Some('a')) if is_compose => "\x07",
+                ('"', '\\', Some('b')) if is_compose => "\x08",
+                ('"', '\\', Some('f')) if is_compose => "\x0c",
+                ('"', '\\', Some('v')) if is_compose => "\x0b",
                 ('\'', '$', _) => {
                     value += "$$";
                     continue;
@@ -258,9 +318,10 @@ mod tests {
     /// The text after substitution, and the number of warnings.
     fn check(dotenv: &str, text: &str) -> Result<(String, usize), String> {
         let environment = [("SET", "v"), ("EMPTY", "")].map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let (mut variables, mut warnings) = (Variables::new(environment.into(), Dialect::Stack), Warnings::default());
+        let mut variables = Variables::new(environment.into(), Dialect::Stack, Budget::default());
+        let mut warnings = Warnings::default();
         let source = Source { name: ".env".to_owned(), text: dotenv.to_owned() };
-        let at = Location { file: "f".into(), line: 1, key: "".into() };
+        let at = Location::in_file("f", 1);
         let result = variables.read_dotenv(&source, &mut warnings);
         let result = result.and_then(|()| variables.substitute(text, &at, 0, &mut warnings));
         result.map(|text| (text, warnings.messages().len())).map_err(|status| status.message)
@@ -312,6 +373,6 @@ mod tests {
             assert!(error.starts_with(".env, line 2: ") && !error.contains("hunter2"), "{error}");
         }
         let doubling = format!("A=x\n{}", "A=$A$A\n".repeat(64));
-        assert!(check(&doubling, "").is_err_and(|error| error.contains("more than 16 MiB")));
+        assert!(check(&doubling, "").is_err_and(|error| error.contains("more than 256 MiB")));
     }
 }

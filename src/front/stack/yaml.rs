@@ -6,18 +6,47 @@ use std::rc::Rc;
 use granit_parser::{Event, Parser, ScalarStyle, ScanError, StrInput, Tag};
 use serde_json::json;
 
-use super::node::{Location, Map, Node, Number, Value, Warnings};
+use super::Source;
+use super::budget::Budget;
+use super::node::{self, Location, Map, Node, Number, Value, Warnings};
 use crate::base::types::Status;
 
-/// Reads the one document of a file.
-pub fn parse(file: &str, text: &str, warnings: &mut Warnings) -> Result<Node, Status> {
+/// The documents of a file that are not empty.
+pub struct Parsed {
+    pub documents: Vec<Node>,
+    pub end: Location,
+}
+
+impl Parsed {
+    /// The one document that `docker stack deploy` expects.
+    pub fn single(mut self) -> Result<Node, Status> {
+        if let Some(second) = self.documents.get(1) {
+            let error = second.error("a second YAML document begins");
+            return Err(error.with_hint("give each its own file and its own -c"));
+        }
+        self.documents.pop().ok_or_else(|| self.end.error("the file is empty"))
+    }
+
+    /// Compose takes each for a file of its own.
+    pub fn all(self, warnings: &mut Warnings) -> Vec<Node> {
+        if self.documents.is_empty() {
+            warnings.add(&self.end, "the file is empty");
+        }
+        self.documents
+    }
+}
+
+pub fn parse(source: &Source, budget: &Budget, warnings: &mut Warnings) -> Result<Parsed, Status> {
+    let (file, text) = (source.name.as_str(), source.text.as_str());
+    budget.spend_on_file(source)?;
     warn_of_pasted_text(file, text, warnings);
     // Docker's library descends from libyaml.
     let options = granit_parser::options! { block_scalar_eof_without_line_feed: true };
     let mut reader = Reader {
         text,
         events: Parser::new_from_str_with_options(text, options),
-        location: Location { file: file.into(), line: 1, key: "".into() },
+        location: Location::in_file(file, 1),
+        budget,
         anchors: BTreeMap::new(),
         values: 0,
         bytes: 0,
@@ -30,17 +59,14 @@ pub fn parse(file: &str, text: &str, warnings: &mut Warnings) -> Result<Node, St
             _ => {}
         }
     }
-    if let Some(second) = documents.get(1) {
-        return Err(second.error("a second YAML document begins").with_hint("give each its own file and its own -c"));
-    }
-    documents.pop().ok_or_else(|| reader.location.error("the file is empty"))
+    Ok(Parsed { documents, end: reader.location })
 }
 
 /// Names what copying from a web page leaves behind. The errors that it causes are often on another line.
 fn warn_of_pasted_text(file: &str, text: &str, warnings: &mut Warnings) {
     let mut warn = |what: &str, is_affected: fn(&str) -> bool| {
         if let Some(index) = text.lines().position(is_affected) {
-            warnings.add(&Location { file: file.into(), line: index + 1, key: "".into() }, what);
+            warnings.add(&Location::in_file(file, index + 1), what);
         }
     };
     warn("a Markdown code fence is not YAML", |line| line.starts_with("```"));
@@ -54,6 +80,7 @@ struct Reader<'a> {
     events: Parser<'a, StrInput<'a>>,
     /// Of the last event.
     location: Location,
+    budget: &'a Budget,
     anchors: BTreeMap<usize, Node>,
     /// The values and the bytes of text so far, copies included.
     values: usize,
@@ -96,9 +123,12 @@ impl<'a> Reader<'a> {
     fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Node, Status> {
         let (location, anchor) = (self.location.clone(), event.anchor_id());
         self.count(event.scalar().map_or(0, |(text, _)| text.len()), depth)?;
-        if let Some(tag) = event.tag().filter(|tag| tag.core_suffix().is_none()) {
-            return Err(location.error(format!("the tag {:.40} is not supported", tag.original())));
-        }
+        let own_tag = event.tag().filter(|tag| tag.core_suffix().is_none()).map(|tag| {
+            let (written, known) = (tag.original(), [node::Tag::Reset, node::Tag::Override]);
+            let known = known.into_iter().find(|known| known.name() == written);
+            known.ok_or_else(|| location.error(format!("the tag {written:.40} is not supported")))
+        });
+        let own_tag = own_tag.transpose()?;
         let value = match event {
             Event::Scalar { value, style, tag, .. } => scalar(value.into_owned(), style, tag.as_deref()),
             Event::SequenceStart { .. } => self.list(depth)?,
@@ -107,13 +137,16 @@ impl<'a> Reader<'a> {
                 let node = self.anchors.get(&anchor_id).cloned();
                 let node = node.ok_or_else(|| location.error("an alias is inside its own anchor"))?;
                 self.count_copy(&node, depth)?;
+                self.budget.spend_on_tree(&location, &node)?;
                 return Ok(node);
             }
             _ => return Err(location.error("expected a value")),
         };
-        let node = Node { location, value };
+        self.budget.spend_on_value(&location, &value)?;
+        let node = Node { location, value, tag: own_tag };
         if let Some(anchor) = anchor {
             self.count_copy(&node, depth)?;
+            self.budget.spend_on_tree(&node.location, &node)?;
             self.anchors.insert(anchor, node.clone());
         }
         Ok(node)
@@ -133,7 +166,7 @@ impl<'a> Reader<'a> {
         let mut map = Map::new();
         loop {
             let key = match self.next()? {
-                Event::MappingEnd { .. } => return resolve_merge_key(map),
+                Event::MappingEnd { .. } => return resolve_merge_key(map, self.budget),
                 event => self.node(event, depth + 1)?,
             };
             let Value::Scalar { text: name, .. } = key.value else {
@@ -200,12 +233,16 @@ fn set_key(node: &mut Node, key: &Rc<str>) {
 }
 
 /// A mapping's own keys win over those under `<<`, and there the first mapping wins.
-fn resolve_merge_key(mut map: Map) -> Result<Value, Status> {
-    if let Some(merged) = map.remove(MERGE_KEY) {
-        for source in merged.list().unwrap_or(std::slice::from_ref(&merged)) {
-            for (key, node) in source.map()? {
-                map.entry(key.clone()).or_insert_with(|| node.clone());
-            }
+fn resolve_merge_key(mut map: Map, budget: &Budget) -> Result<Value, Status> {
+    let sources = match map.remove(MERGE_KEY) {
+        Some(Node { value: Value::List(items), .. }) => items,
+        other => Vec::from_iter(other),
+    };
+    for source in sources {
+        let Value::Map(entries) = source.value else { return Err(source.mismatch("a mapping")) };
+        budget.spend(&source.location, entries.len(), 0)?;
+        for (key, node) in entries {
+            map.entry(key).or_insert(node);
         }
     }
     Ok(Value::Map(map))
@@ -293,7 +330,9 @@ mod tests {
     use super::*;
 
     fn check(text: &str) -> Result<serde_json::Value, String> {
-        parse("f", text, &mut Warnings::default()).map(|node| to_json(&node)).map_err(|status| status.message)
+        let source = Source { name: "f".to_owned(), text: text.to_owned() };
+        let parsed = parse(&source, &Budget::default(), &mut Warnings::default());
+        parsed.and_then(Parsed::single).map(|node| to_json(&node)).map_err(|status| status.message)
     }
 
     #[test]
@@ -320,7 +359,7 @@ mod tests {
             ("a: &a [1,\n *a]", "f, line 2: an alias is inside its own anchor"),
             ("a: 1\nb: {{.Node.ID}}", "f, line 2: a key must be a string"),
             ("a: 1\n---\nb: 2", "f, line 3: a second YAML document"),
-            ("a: !reset []", "f, line 1: the tag !reset"),
+            ("a: !merge []", "f, line 1: the tag !merge"),
             ("a:\n  <<: 1", "f, line 2: <<: expected a mapping"),
             ("", "f, line 1: the file is empty"),
         ] {

@@ -150,7 +150,7 @@ impl<'a> Converter<'a> {
         distinct(data.iter().filter(|it| it.spec.is_some()).map(|it| (it.kind, &it.name, &it.location)))?;
         distinct(services.iter().map(|it| (Kind::Service, &it.spec.annotations.name, &it.location)))?;
         let (name, dialect, image_volumes) = (self.stack.to_owned(), self.project.dialect, BTreeMap::new());
-        let directory = None;
+        let directory = (dialect == Dialect::Compose).then(|| self.project.directory.display().to_string());
         Ok(Stack { name, networks, data, services, inactive, volumes, dialect, directory, image_volumes })
     }
 

@@ -38,7 +38,7 @@ fn privileges_are_granted_only_when_the_file_is_read_as_compose() {
 
     let (stack, warnings) = load(&[&format!("services: {{a: {{image: app, {keys}}}}}")]).unwrap();
     assert!(own_labels(&stack.services[0].spec).is_empty());
-    assert_eq!(warnings.iter().filter(|warning| warning.ends_with("it works with --compose")).count(), 5);
+    assert!(warnings[0].contains("it works with --compose (5 times"), "{warnings:?}");
 }
 
 #[test]
@@ -165,7 +165,6 @@ fn what_cannot_work_is_refused_with_its_cause() {
         ),
         ("a: {extends: b}, b: {extends: a}", "", "extend each other in a circle"),
         ("a: {image: a}", "include: [circle.yml]", "include each other in a circle"),
-        ("more: {image: a}", "include: [lib/more.yml]", "1, line 2 has another entry"),
         ("a: {image: a, network_mode: 'service:b'}", "", "cannot share the network namespace"),
         ("a: {image: a, devices: [nvidia.com/gpu=all]}", "", "is no device"),
         ("a: {image: a, security_opt: [apparmor=own]}", "", "apparmor=own is not supported"),

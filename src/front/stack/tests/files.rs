@@ -19,7 +19,7 @@ configs: {motd: {content: hello $SET}}
 
 /// The warnings, without those for the `DECLARATIONS` that the service leaves unused.
 fn warnings(files: &[&str]) -> Vec<String> {
-    load(files).unwrap().1.into_iter().filter(|warning| !warning.ends_with("no service uses it")).collect()
+    load(files).unwrap().1.into_iter().filter(|warning| !warning.contains("no service uses it")).collect()
 }
 
 /// `path` is a JSON pointer into the spec of the first service; `~` stands for the container.
@@ -268,14 +268,14 @@ networks:
 volumes: {v: , w: }";
     let (_, warnings) = load(&[text]).unwrap();
     let places: Vec<&str> = warnings.iter().map(|it| it.split(" has no effect").next().unwrap()).collect();
-    assert_eq!(places, ["1, line 3: n: option mtu", "1, line 4: attachable:", "1, line 5: idle:", "1, line 6: w:"]);
+    assert_eq!(places, ["1, line 3: n: option mtu", "1, line 4: attachable:", "1, line 5: idle:"]);
+    assert!(warnings[2].ends_with("(2 times; also at w)"), "{warnings:?}");
 }
 
 #[test]
 fn an_empty_value_in_a_later_file_that_removes_nothing_is_reported() {
     let later = "services:\n  web:\n    ports: []\n    user:\n    networks: [front]";
-    let said = ["3: ports", "4: user"]
-        .map(|at| format!("2, line {at}: is empty, and does not remove the value of an earlier file"));
+    let said = ["2, line 3: ports: is empty, and does not remove the value of an earlier file (2 times; also at user)"];
     assert_eq!(warnings(&[&file("ports: [80]\nuser: a\nnetworks: {front: {aliases: [a]}}"), later]), said);
 }
 
@@ -285,7 +285,7 @@ fn an_env_file_counts_once_at_its_last_place_and_all_uses_have_a_limit() {
     check(&format!("env_file: [{}more, vars]", "large, vars, ".repeat(10_000)), "~/env", json!(["A=file", "B=file"]));
     let paths: Vec<String> = (0..1000).map(|number| format!("{number}/large")).collect();
     let error = load(&[&file(&format!("env_file: [{}]", paths.join(", ")))]).err().unwrap();
-    assert!(error.contains("more than 1000000 variables or 64 MiB"), "{error}");
+    assert!(error.contains("together, the files take more than 256 MiB"), "{error}");
 }
 
 #[test]

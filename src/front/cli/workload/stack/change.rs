@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::args::DeployArgs;
-use super::files::{self, Disk};
+use super::files::Disk;
+use super::former::Reading;
 use super::mounts;
 use super::{tasks_of, with_warnings};
 use crate::base::types::api::Filter;
@@ -24,13 +25,9 @@ use crate::front::stack::{
 };
 use crate::transport::client::{ClientError, Written};
 
-/// Reads and checks everything that needs no manager.
-pub fn read(args: &DeployArgs, warnings: &mut Warnings) -> Result<Stack, Failure> {
-    let project = files::load(&args.files, args.stack.as_deref(), warnings)?;
-    let name = args.stack.as_deref().or(project.name()?).ok_or_else(|| {
-        Failure::usage("the stack has no name").with_hint("give it as an argument, or as the file's top-level `name`")
-    })?;
-    let mut stack = project.stack(name, &Disk, warnings)?;
+/// Converts and checks everything that needs no manager.
+pub fn read(args: &DeployArgs, reading: &Reading, warnings: &mut Warnings) -> Result<Stack, Failure> {
+    let mut stack = reading.project.stack(&reading.name, &Disk, warnings)?;
     for spec in stack.specs_mut().filter(|_| args.with_registry_auth) {
         let Runtime::Container(container) = &mut spec.task.runtime else { continue };
         if !container.is_host() {
@@ -45,7 +42,6 @@ pub fn read(args: &DeployArgs, warnings: &mut Warnings) -> Result<Stack, Failure
 }
 
 pub fn deploy(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> Result<(), CommandError> {
-    args.wait.check(args.detach)?;
     pin_images(context, stack, args)?;
     let waiter = Waiter::new(context, args.wait);
     let json = context.out.json;

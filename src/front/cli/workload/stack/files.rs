@@ -1,5 +1,7 @@
 //! Reads the files of a stack from disk.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::args::FileArgs;
@@ -8,47 +10,144 @@ use crate::front::cli::workload::service::spec::environment;
 use crate::front::command::context::read_data;
 use crate::front::command::exit::Failure;
 use crate::front::command::text::TextFile;
-use crate::front::stack::{Dialect, Files, Input, MAX_FILE_BYTES, Project, Source, Warnings};
+use crate::front::stack::{Budget, Dialect, Files, Input, MAX_FILE_BYTES, Project, Source, Warnings};
 
 /// `name` is the stack's, if the command has one.
 pub fn load(args: &FileArgs, name: Option<&str>, warnings: &mut Warnings) -> Result<Project, Failure> {
-    let is_stdin = |path: &Path| path == Path::new("-");
-    let paths = if args.compose_file.is_empty() { default_files()? } else { args.compose_file.clone() };
-    if paths.iter().chain(&args.env_file).filter(|path| is_stdin(path)).count() > 1 {
-        return Err(Failure::usage("standard input is named twice, and can be read once"));
-    }
-    // As in Docker, the paths in every file are relative to the first one. The parent of `./-` is the current directory.
-    let first = std::path::absolute(&paths[0])
-        .map_err(|error| Failure::internal(format!("cannot find the current directory: {error}")))?;
-    let unicode =
-        |(name, value): (std::ffi::OsString, std::ffi::OsString)| name.into_string().ok().zip(value.into_string().ok());
-    let input = Input {
-        files: paths.iter().map(|path| source(path)).collect::<Result<_, _>>()?,
-        env_files: args.env_file.iter().map(|path| source(path)).collect::<Result<_, _>>()?,
-        environment: std::env::vars_os().filter_map(unicode).collect(),
-        profiles: args.profile.clone(),
-        directory: first.parent().unwrap_or(&first).to_owned(),
-        name: name.map(str::to_owned),
-        dialect: if args.compose { Dialect::Compose } else { Dialect::Stack },
-    };
-    Ok(Project::load(input, &Disk, warnings)?)
+    Reader::new(args).load(name, warnings)
 }
 
-/// Those of `COMPOSE_FILE`, or else the working directory's, with its override if it has one.
-fn default_files() -> Result<Vec<PathBuf>, Failure> {
+/// Loads a project, several times if need be. It reads each file once, because a file may be a pipe.
+pub struct Reader<'a> {
+    args: &'a FileArgs,
+    sources: RefCell<BTreeMap<PathBuf, Source>>,
+}
+
+impl<'a> Reader<'a> {
+    pub fn new(args: &'a FileArgs) -> Self {
+        Self { args, sources: RefCell::default() }
+    }
+
+    /// `name` is the stack's, if the command has one.
+    pub fn load(&self, name: Option<&str>, warnings: &mut Warnings) -> Result<Project, Failure> {
+        let mut input = self.input(&self.args.compose_file, name)?;
+        if input.files.is_empty() {
+            let environment = Project::early_environment(&input, self, warnings)?;
+            let paths = default_files(&environment, &input.directory, warnings)?;
+            input = Input { environment, ..self.input(&paths, name)? };
+        }
+        Ok(Project::load(input, self, warnings)?)
+    }
+
+    /// From the files that 0.3.0 chose, and with its names. `None` if they cannot be read.
+    pub fn load_former(&self, name: Option<&str>) -> Option<Project> {
+        let named = &self.args.compose_file;
+        let paths = if named.is_empty() { former_default_files()? } else { named.clone() };
+        Project::load_former(self.input(&paths, name).ok()?, self).ok()
+    }
+
+    fn input(&self, paths: &[PathBuf], name: Option<&str>) -> Result<Input, Failure> {
+        let (args, stdin, budget) = (self.args, Path::new("-"), Budget::default());
+        if paths.iter().chain(&args.env_file).filter(|path| *path == stdin).count() > 1 {
+            return Err(Failure::usage("standard input is named twice, and can be read once"));
+        }
+        // As in Docker, the paths in every file are relative to the first one. The parent of `./-` is the current directory.
+        let first = std::path::absolute(paths.first().map_or(stdin, PathBuf::as_path))
+            .map_err(|error| Failure::internal(format!("cannot find the current directory: {error}")))?;
+        let unicode = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
+            name.into_string().ok().zip(value.into_string().ok())
+        };
+        let read = |path: &PathBuf| {
+            let source = self.read(path)?;
+            budget.spend_on_file(&source)?;
+            Ok::<_, Failure>(source)
+        };
+        Ok(Input {
+            files: paths.iter().map(read).collect::<Result<_, _>>()?,
+            env_files: args.env_file.iter().map(read).collect::<Result<_, _>>()?,
+            environment: std::env::vars_os().filter_map(unicode).collect(),
+            profiles: args.profile.clone(),
+            directory: first.parent().unwrap_or(&first).to_owned(),
+            name: name.map(str::to_owned),
+            dialect: if args.compose { Dialect::Compose } else { Dialect::Stack },
+        })
+    }
+
+    fn read(&self, path: &Path) -> Result<Source, Failure> {
+        let mut sources = self.sources.borrow_mut();
+        if !sources.contains_key(path) {
+            sources.insert(path.to_owned(), source(path)?);
+        }
+        Ok(sources[path].clone())
+    }
+}
+
+impl Files for Reader<'_> {
+    fn exists(&self, path: &Path) -> bool {
+        Disk.exists(path)
+    }
+
+    fn source(&self, path: &Path) -> Result<Source, Status> {
+        self.read(path).map_err(status)
+    }
+
+    fn env_file(&self, path: &Path, warnings: &mut Vec<String>) -> Result<Vec<String>, Status> {
+        Disk.env_file(path, warnings)
+    }
+
+    fn data(&self, path: &Path, limit: usize) -> Result<Vec<u8>, Status> {
+        Disk.data(path, limit)
+    }
+}
+
+/// Those of `COMPOSE_FILE`, or else the file of the nearest directory that has one, with its override.
+fn default_files(
+    environment: &BTreeMap<String, String>,
+    working_directory: &Path,
+    warnings: &mut Warnings,
+) -> Result<Vec<PathBuf>, Failure> {
+    let setting = |name: &str| environment.get(name).map(String::as_str).filter(|text| !text.is_empty());
+    if let Some(list) = setting("COMPOSE_FILE") {
+        let paths = list.split(setting("COMPOSE_PATH_SEPARATOR").unwrap_or(":")).map(PathBuf::from);
+        let paths = Vec::from_iter(paths.take(MAX_LISTED_FILES + 1));
+        let hint = "it comes from the environment or from .env, and COMPOSE_PATH_SEPARATOR or : separates its files";
+        let why = match paths.iter().find(|path| *path != Path::new("-") && !path.exists()) {
+            Some(missing) => format!("COMPOSE_FILE names {missing:?}, which does not exist"),
+            None if paths.len() > MAX_LISTED_FILES => format!("COMPOSE_FILE names more than {MAX_LISTED_FILES} files"),
+            None => return Ok(paths),
+        };
+        return Err(Failure::refused(Code::InvalidArgument, why).with_hint(hint));
+    }
+    // Messages name the files of the working directory without it.
+    for directory in [Path::new("")].into_iter().chain(working_directory.ancestors().skip(1)) {
+        let Some(main) = first_of(directory, MAIN_FILES, warnings) else { continue };
+        if directory != Path::new("") {
+            warnings.push(format!("this directory has no Compose file, so {} is read", main.display()));
+        }
+        return Ok([main].into_iter().chain(first_of(directory, OVERRIDE_FILES, warnings)).collect());
+    }
+    Err(Failure::usage("this directory has neither compose.yaml nor docker-compose.yml")
+        .with_hint("name a file with -c"))
+}
+
+fn first_of(directory: &Path, names: [&str; 4], warnings: &mut Warnings) -> Option<PathBuf> {
+    let mut found = names.into_iter().map(|name| directory.join(name)).filter(|path| path.exists());
+    let first = found.next()?;
+    found.for_each(|other| warnings.push(format!("{} is not read, because {} is", other.display(), first.display())));
+    Some(first)
+}
+
+/// 0.3.0 took `COMPOSE_FILE` only from the environment, and `.yaml` always before `.yml`.
+fn former_default_files() -> Option<Vec<PathBuf>> {
     if let Some(list) = std::env::var_os("COMPOSE_FILE").filter(|list| !list.is_empty()) {
-        return Ok(std::env::split_paths(&list).collect());
+        return Some(std::env::split_paths(&list).collect());
     }
     let find = |middle: &str| {
         let names =
             ["compose", "docker-compose"].map(|stem| ["yaml", "yml"].map(|end| format!("{stem}{middle}.{end}")));
         names.concat().into_iter().map(PathBuf::from).find(|path| path.exists())
     };
-    let main = find("").ok_or_else(|| {
-        Failure::usage("this directory has neither compose.yaml nor docker-compose.yml")
-            .with_hint("name a file with -c")
-    })?;
-    Ok([main].into_iter().chain(find(".override")).collect())
+    Some([find("")?].into_iter().chain(find(".override")).collect())
 }
 
 fn source(path: &Path) -> Result<Source, Failure> {
@@ -85,3 +184,9 @@ fn status(failure: Failure) -> Status {
     let hint = if is_unreadable { "paths are relative to the first Compose file".to_owned() } else { failure.hint };
     Status::new(Code::InvalidArgument, failure.message).with_hint(hint)
 }
+
+/// In Compose's order of preference.
+const MAIN_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+const OVERRIDE_FILES: [&str; 4] =
+    ["compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml"];
+const MAX_LISTED_FILES: usize = 200;

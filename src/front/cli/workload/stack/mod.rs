@@ -3,6 +3,7 @@
 mod args;
 mod change;
 mod files;
+mod former;
 mod mounts;
 mod switch;
 
@@ -23,27 +24,23 @@ use crate::front::command::parse::FilterTerm;
 use crate::front::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
 
 pub use args::StackCommand;
+use former::Reading;
 use switch::Switch;
 
 pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result<Exit, CommandError> {
     match command {
-        StackCommand::Deploy(args) => {
-            let mut stack = with_warnings(out.json, |warnings| change::read(args, warnings))?;
-            change::deploy(&mut CommandContext::open(common, out)?, &mut stack, args)?;
-        }
+        StackCommand::Deploy(args) => deploy(common, out, args)?,
         StackCommand::Config { files, quiet } => config(&mut out, files, *quiet)?,
         StackCommand::Ls(format) => list(&mut CommandContext::open(common, out)?, format)?,
         StackCommand::Services { stack, list } => {
-            let stack = &name(stack)?;
-            let context = &mut CommandContext::open(common, out)?;
+            let (context, stack) = &mut open(common, out, stack)?;
             require(context, stack)?;
             let mut list = list.clone();
             list.filter.push(FilterTerm::Label(NAMESPACE_LABEL.to_owned(), Some(stack.clone())));
             read::services(context, &list)?;
         }
         StackCommand::Ps { stack, list } => {
-            let stack = &name(stack)?;
-            let context = &mut CommandContext::open(common, out)?;
+            let (context, stack) = &mut open(common, out, stack)?;
             // The tasks of a removed stack are listed until they have stopped.
             let tasks = context.client.tasks_as(&tasks_of(stack), context.stale, context.timeout, drop);
             if tasks.map_err(Failure::from)?.is_empty() {
@@ -52,8 +49,7 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
             read::tasks(context, tasks_of(stack), list)?;
         }
         StackCommand::Logs { stack, options } => {
-            let stack = &name(stack)?;
-            let context = &mut CommandContext::open(common, out)?;
+            let (context, stack) = &mut open(common, out, stack)?;
             require(context, stack)?;
             logs::print(context, tasks_of(stack), options).map_err(cannot("read the logs of stack", stack))?;
         }
@@ -67,22 +63,39 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
     Ok(Exit::Done)
 }
 
-fn switch(common: &Common, out: Output, switch: Switch, args: &args::SwitchArgs) -> Result<(), CommandError> {
-    let stack = name(&args.name)?;
-    switch::run(&mut CommandContext::open(common, out)?, &stack, switch, args)
+fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), CommandError> {
+    let json = out.json;
+    let (mut reading, mut stack) = with_warnings(json, |warnings| {
+        let reading = Reading::new(&args.files, args.stack.as_deref(), warnings)?;
+        change::read(args, &reading, warnings).map(|stack| (reading, stack))
+    })?;
+    args.wait.check(args.detach)?;
+    let context = &mut CommandContext::open(common, out)?;
+    if with_warnings(json, |warnings| reading.keep_former_names(context, warnings))? {
+        stack = change::read(args, &reading, &mut Warnings::default())?;
+    }
+    reading.mark(&mut stack, context)?;
+    change::deploy(context, &mut stack, args)
 }
 
-/// The argument, or else the name that `stack deploy --compose` gives the project in this directory.
-fn name(arg: &args::NameArg) -> Result<String, Failure> {
-    let of_project = || {
-        let args = args::FileArgs { compose: true, ..Default::default() };
-        let project = files::load(&args, None, &mut Warnings::default())?;
-        Ok::<_, Failure>(project.name()?.ok_or_else(|| Failure::usage("the project has no name"))?.to_owned())
-    };
-    arg.stack.clone().map_or_else(of_project, Ok).map_err(|failure| {
+fn switch(common: &Common, out: Output, switch: Switch, args: &args::SwitchArgs) -> Result<(), CommandError> {
+    let (context, stack) = &mut open(common, out, &args.name)?;
+    switch::run(context, stack, switch, args)
+}
+
+/// The stack is that of the argument, or else the one that `stack deploy --compose` deploys from this directory.
+fn open(common: &Common, out: Output, arg: &args::NameArg) -> Result<(CommandContext, String), Failure> {
+    if let Some(name) = &arg.stack {
+        return Ok((CommandContext::open(common, out)?, name.clone()));
+    }
+    let (args, warnings) = (args::FileArgs { compose: true, ..Default::default() }, &mut Warnings::default());
+    let mut reading = Reading::new(&args, None, warnings).map_err(|failure| {
         Failure::usage(format!("the command names no stack: {}", failure.message))
             .with_hint("give the stack's name; `skep stack ls` lists the stacks")
-    })
+    })?;
+    let mut context = CommandContext::open(common, out)?;
+    reading.keep_former_names(&mut context, warnings)?;
+    Ok((context, reading.name))
 }
 
 fn config(out: &mut Output, args: &args::FileArgs, quiet: bool) -> Result<(), Failure> {

@@ -1,0 +1,41 @@
+//! A range of published ports for one target, as in `8000-8010:80`. To Compose that is one free port of the range.
+
+use std::collections::BTreeSet;
+
+use super::budget::Budget;
+use super::expand::{child, entries};
+use super::merge::text;
+use super::node::{Node, Value, Warnings};
+use crate::base::types::Status;
+
+/// Replaces each range by its first port that the stack does not publish otherwise, so every deploy chooses the same one.
+pub fn choose_ports(root: &mut Node, budget: &Budget, warnings: &mut Warnings) -> Result<(), Status> {
+    let is_udp = |port: &Node| text(port, "protocol").eq_ignore_ascii_case("udp");
+    let fixed = ports(root).filter_map(|port| Some((port.get("published")?.integer::<u16>().ok()?, is_udp(port))));
+    let mut taken = BTreeSet::from_iter(fixed);
+    for port in ports(root) {
+        let is_udp = is_udp(port);
+        let Some(published) = child(port, "published") else { continue };
+        let Some((first, last)) = published.text().ok().and_then(range) else { continue };
+        let free = (first..=last).find(|number| taken.insert((*number, is_udp))).ok_or_else(|| {
+            let error = published.error(format!("the stack publishes every port from {first} to {last} already"));
+            error.with_hint("use a larger range")
+        })?;
+        budget.spend(&published.location, usize::from(free - first), 0)?;
+        warnings.add(&published.location, format!("of {first}-{last}, the service publishes only port {free}"));
+        *published = published.with_plain(free);
+    }
+    Ok(())
+}
+
+fn ports(root: &mut Node) -> impl Iterator<Item = &mut Node> {
+    entries(root, "services").flat_map(|service| match child(service, "ports") {
+        Some(Node { value: Value::List(items), .. }) => items.iter_mut(),
+        _ => [].iter_mut(),
+    })
+}
+
+fn range(text: &str) -> Option<(u16, u16)> {
+    let (first, last) = text.split_once('-')?;
+    Some((first.parse().ok()?, last.parse().ok()?)).filter(|(first, last)| (1..=*last).contains(first))
+}

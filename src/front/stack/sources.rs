@@ -1,0 +1,76 @@
+//! Where the services of a project keep their data, so that two readings of the same files can be compared.
+
+use std::collections::BTreeMap;
+
+use super::Project;
+use super::expand::child;
+use super::merge::text;
+use super::node::{Node, Value};
+
+/// A mount of a service.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MountPoint {
+    /// The service's key.
+    pub service: String,
+    pub target: String,
+    is_bind: bool,
+}
+
+impl Project {
+    /// The name of each named volume that a service mounts, and the path of each writable bind mount.
+    pub fn sources(&self, stack: &str) -> BTreeMap<MountPoint, String> {
+        let mut sources = BTreeMap::new();
+        for (key, service) in self.root.get("services").and_then(|node| node.map().ok()).into_iter().flatten() {
+            for mount in service.get("volumes").and_then(|node| node.list().ok()).unwrap_or_default() {
+                let is_read_only = mount.get("read_only").is_some_and(|node| node.boolean().unwrap_or(false));
+                let source = match (text(mount, "type"), text(mount, "source")) {
+                    (_, "") => continue,
+                    ("volume", key) => self.volume_name(stack, key),
+                    ("bind", path) if !is_read_only => path.to_owned(),
+                    _ => continue,
+                };
+                sources.insert(MountPoint::of(key, mount), source);
+            }
+        }
+        sources
+    }
+
+    /// Gives a mount of [`Self::sources`] another source. A volume gets that name for all services.
+    pub fn set_source(&mut self, point: &MountPoint, source: &str) {
+        let service = child(&mut self.root, "services").and_then(|services| child(services, &point.service));
+        let Some(Node { value: Value::List(mounts), .. }) = service.and_then(|it| child(it, "volumes")) else { return };
+        let mount = mounts.iter_mut().rfind(|mount| MountPoint::of(&point.service, mount) == *point);
+        let Some(written) = mount.and_then(|mount| child(mount, "source")) else { return };
+        let (key, name) = (written.text().unwrap_or_default().to_owned(), written.with_text(source));
+        if point.is_bind {
+            *written = name;
+        } else if let Some(Node { value: Value::Map(volumes), .. }) = child(&mut self.root, "volumes")
+            && let Some(volume) = volumes.get_mut(&key)
+        {
+            let mut keys = volume.map().cloned().unwrap_or_default();
+            // The old form of `external` has a name of its own.
+            if let Some(external) = keys.get_mut("external").filter(|node| node.map().is_ok()) {
+                *external = external.with_plain(true);
+            }
+            keys.insert("name".to_owned(), name);
+            volume.value = Value::Map(keys);
+        }
+    }
+
+    fn volume_name(&self, stack: &str, key: &str) -> String {
+        let volume = self.root.get("volumes").and_then(|volumes| volumes.get(key));
+        let external = volume.and_then(|volume| volume.get("external")).filter(|node| node.boolean().unwrap_or(true));
+        match [volume, external].into_iter().flatten().map(|node| text(node, "name")).find(|name| !name.is_empty()) {
+            Some(name) => name.to_owned(),
+            None if external.is_some() => key.to_owned(),
+            None => format!("{stack}_{key}"),
+        }
+    }
+}
+
+impl MountPoint {
+    fn of(service: &str, mount: &Node) -> Self {
+        let (service, target) = (service.to_owned(), text(mount, "target").to_owned());
+        Self { service, target, is_bind: text(mount, "type") == "bind" }
+    }
+}
