@@ -123,8 +123,8 @@ impl Facts {
 
     /// A copy that was replaced does not count.
     pub(super) fn found(&self, node: NodeId, name: &str) -> Option<&Found> {
-        let generation = self.claim(name).or(self.place(name)).map_or(0, |it| it.generation);
-        self.surveys.get(&node)?.found.get(name).filter(|found| found.generation >= generation)
+        let is_outdated = self.claim(name).or(self.place(name)).is_some_and(|it| it.outdated_on.contains(&node));
+        self.surveys.get(&node)?.found.get(name).filter(|_| !is_outdated)
     }
 
     pub(super) fn copies<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (NodeId, &'a Found)> {

@@ -147,6 +147,7 @@ fn doubt_is_refused_with_the_command_that_settles_it() {
 fn a_copy_that_a_move_has_replaced_is_not_found() {
     let mut swarm = Swarm::new().has(1, "s_v").with(2, "s_v", Found { generation: 1, ..Found::default() });
     let place = Claim { name: "~s_v".to_owned(), node: NodeId(2), generation: 1, exists: true, ..Claim::default() };
+    let place = Claim { outdated_on: [NodeId(1)].into(), ..place };
     swarm.facts.claims.insert(place.name.clone(), place);
     swarm.check(DB, &["s_v@2"]);
 }
