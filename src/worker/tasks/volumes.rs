@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use super::{local_api, reach};
 use crate::base::http::encode_path;
 use crate::base::types::workload::survey::{Query, Survey};
+use crate::base::types::workload::volumes::path_of;
 use crate::worker::executor::access::Helpers;
 use crate::worker::oci::targets::volume_targets;
 use crate::worker::oci::volumes::Volumes;
@@ -30,8 +31,11 @@ impl NodeVolumes<'_> {
         Ok(survey)
     }
 
-    /// What the volume takes on disk. `None` if the node has no such volume.
+    /// What the volume or the claimed path takes on disk. `None` if the node has no such volume.
     pub fn size_bytes(&self, name: &str) -> Result<Option<u64>, String> {
+        if let Some(path) = path_of(name) {
+            return reach::disk_usage(self.helpers, path.into());
+        }
         let own = Volumes::of(self.data_dir).contents(name).filter(|dir| dir.exists());
         let found = own.map_or_else(|| self.of_engine(name), |dir| Ok(Some(dir)))?;
         found.map_or(Ok(None), |dir| reach::disk_usage(self.helpers, dir))

@@ -82,7 +82,7 @@ fn a_failed_migration_stops_the_deploy(manager: &Host) {
 
 fn move_volume(manager: &Host, to: &Host) {
     if homes(manager) != [&*to.name] {
-        let names = [("pgdata", "shop_data"), (" db=", " shop_db="), ("n2", &to.name)];
+        let names = [("pgdata", "shop_data"), ("n2", &to.name)];
         manager.sh_within(2 * manager.patience, &example("Moving a volume", &names)).ok();
     }
     assert_eq!(homes(manager), [&*to.name]);

@@ -1,6 +1,6 @@
 //! The leader's part in a move or an import of volumes: whether it may begin, and the steps of its hold.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::base::types::object::{Endpoint, Node, NodeState, Task};
 use crate::base::types::workload::volumes::transfer::{Hold, Intent, LEVEL, MAX_VOLUMES, Plan, Step};

@@ -1,6 +1,11 @@
-//! `skep volume`: the claims that bind named volumes to nodes.
+//! `skep volume`: the claims that bind named volumes to nodes, and the copying of their data.
 
+mod archive;
 mod claim;
+mod nodes;
+mod relocate;
+mod replaced;
+mod session;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +22,7 @@ use crate::base::types::api::Filter;
 use crate::base::types::object::NodeState;
 use crate::base::types::size::binary_size;
 use crate::base::types::workload::stream::VolumeAction;
-use crate::base::types::workload::volumes::VolumeSummary;
+use crate::base::types::workload::volumes::{Claim, VolumeSummary, path_of, transfer};
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, Kind, NodeId, Object};
 use crate::front::command::args::WriteArgs;
@@ -26,6 +31,7 @@ use crate::front::command::escape::clean;
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::output::warn;
 use crate::front::command::question;
+use crate::manager::volumes::holds::under_way;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum VolumeCommand {
@@ -35,7 +41,16 @@ pub enum VolumeCommand {
         /// Print only the names
         #[arg(short, long)]
         quiet: bool,
+        /// List the copies that moves and imports have replaced instead
+        #[arg(long)]
+        replaced: bool,
     },
+    /// Write a volume to standard output as a tar archive
+    Export(archive::ExportArgs),
+    /// Fill a volume from a tar archive on standard input, plain or in gzip or zstd
+    Import(archive::ImportArgs),
+    /// Move a volume to another node, with its services and their other volumes
+    Move(relocate::MoveArgs),
     /// Pin a volume that has no claim yet to a node; its tasks get what that node has, or an empty volume
     Claim {
         /// The name of a volume, or STACK:/PATH for a path that a stack mounts
@@ -56,11 +71,14 @@ pub enum VolumeCommand {
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Delete pinned volumes with their data
+    /// Delete pinned volumes with their data; of a path, only free the claim
     #[command(visible_alias = "remove")]
     Rm {
         #[arg(value_name = "VOLUME", required = true)]
         volumes: Vec<String>,
+        /// Delete only the copies that moves and imports have replaced
+        #[arg(long)]
+        replaced: bool,
         /// Do not ask
         #[arg(long)]
         yes: bool,
@@ -69,14 +87,19 @@ pub enum VolumeCommand {
 
 pub fn volume(context: &mut CommandContext, command: &VolumeCommand) -> Ended {
     match command {
-        VolumeCommand::Ls { quiet } => list(context, *quiet)?,
+        VolumeCommand::Ls { quiet, replaced: false } => list(context, *quiet)?,
+        VolumeCommand::Ls { quiet, replaced: true } => replaced::list(context, *quiet)?,
+        VolumeCommand::Export(args) => archive::export(context, args)?,
+        VolumeCommand::Import(args) => archive::import(context, args)?,
+        VolumeCommand::Move(args) => relocate::run(context, args)?,
         VolumeCommand::Claim { volume, node, write } => {
             claim::claim(context, volume, node, write).map_err(cannot("claim volume", volume))?;
         }
         VolumeCommand::Release { volume, node, yes, write } => {
             release(context, volume, node.clone(), *yes, write).map_err(cannot("release volume", volume))?;
         }
-        VolumeCommand::Rm { volumes, yes } => remove(context, volumes, *yes)?,
+        VolumeCommand::Rm { volumes, replaced: false, yes } => remove(context, volumes, *yes)?,
+        VolumeCommand::Rm { volumes, replaced: true, yes } => replaced::remove(context, volumes, *yes)?,
     }
     DONE
 }
@@ -172,30 +195,51 @@ fn release(
 
 /// The claim goes last, so a removal that fails can be repeated.
 fn remove(context: &mut CommandContext, names: &[String], is_confirmed: bool) -> Result<(), Failure> {
+    let resolve = |name: &String| match path_of(name) {
+        Some(_) => nodes::resolve_name(context, name).map_err(cannot("remove volume", name)),
+        None => Ok(name.clone()),
+    };
+    let names = names.iter().map(resolve).collect::<Result<Vec<_>, _>>()?;
     let unused = |context: &mut CommandContext| {
         let all = context.client.volumes(false, context.timeout)?;
         let find = |name: &String| find_unused(&all, name).map_err(cannot("remove volume", name));
         names.iter().map(find).collect::<Result<Vec<_>, Failure>>()
     };
     let asked = unused(context)?;
+    let deleted = asked.iter().filter(|it| path_of(&it.claim.name).is_none());
     let lines =
-        asked.iter().map(|it| format!("This DELETES the volume {} on {}.", it.claim.name, clean(&it.claim.hostname)));
-    question::ask(&Vec::from_iter(lines).join("\n"), is_confirmed, context.out.json, std::io::stdin().lock())?;
+        deleted.map(|it| format!("This DELETES the volume {} on {}.", it.claim.name, clean(&it.claim.hostname)));
+    let text = Vec::from_iter(lines).join("\n");
+    question::ask(&text, is_confirmed || text.is_empty(), context.out.json, std::io::stdin().lock())?;
     if unused(context)? != asked {
         return Err(Failure::refused(Code::Aborted, "the volumes have changed meanwhile; nothing was deleted"));
     }
     for VolumeSummary { claim, .. } in &asked {
-        let action = VolumeAction::Remove(claim.name.clone());
-        let removed = context.client.dialer().ask_for_volumes::<()>(claim.node, action, context.timeout);
-        removed.map_err(cannot("remove volume", &claim.name))?;
+        let path = path_of(&claim.name);
+        if path.is_none() {
+            delete_data(context, claim).map_err(cannot("remove volume", &claim.name))?;
+        }
         let write = WorkloadWrite::ReleaseVolume { name: claim.name.clone(), node: None };
         context.client.write_workload(write, None, context.timeout).map_err(cannot("release volume", &claim.name))?;
+        if let Some(path) = path {
+            let text = format!("only the claim was freed; skep never deletes {path} on {}", claim.hostname);
+            warn(context.out.json, &clean(&text));
+        }
         if !context.out.json {
             context.out.line(&claim.name)?;
         }
     }
     let rows = asked.iter().map(|it| json!({ "name": it.claim.name, "node": it.claim.hostname }));
     if context.out.json { context.out.document(&rows.collect()).map(drop) } else { Ok(()) }
+}
+
+fn delete_data(context: &mut CommandContext, claim: &Claim) -> Result<(), Failure> {
+    let knows_holds = context.client.hello().feature_level >= transfer::LEVEL;
+    if knows_holds && nodes::history(context, &claim.name)?.is_some_and(|it| it.hold.is_some()) {
+        return Err(under_way(&claim.name).into());
+    }
+    let action = VolumeAction::Remove(claim.name.clone());
+    Ok(context.client.dialer().ask_for_volumes(claim.node, action, context.timeout)?)
 }
 
 fn find_unused(all: &[VolumeSummary], name: &str) -> Result<VolumeSummary, Failure> {

@@ -1,0 +1,206 @@
+//! `skep volume move`. The data passes through this command, from a stream of the source to one of the target.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use clap::Args;
+use serde_json::json;
+
+use super::nodes::{Peer, locate, not_found, resolve_name, subject};
+use super::replaced;
+use super::session::{Session, Upload, check_writers, listed};
+use crate::base::types::workload::stream::Message;
+use crate::base::types::workload::volumes::transfer::{
+    Action, Inspection, Intent, Origin, Plan, Staging, Subject, Summary, contains,
+};
+use crate::base::types::workload::volumes::{Claim, path_of};
+use crate::base::types::{Code, Status};
+use crate::front::cli::workload::service::cannot;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::front::command::question;
+use crate::transport::client::of_manager;
+use crate::transport::stream::{Stream, unexpected};
+
+#[derive(Clone, Debug, Args)]
+pub struct MoveArgs {
+    /// A volume, or a path that a stack mounts
+    volume: String,
+    /// The new node; the same one brings the volume over after a change of --containers
+    node: String,
+    /// Do not ask if that node has data under this name
+    #[arg(long)]
+    yes: bool,
+    /// Do not wait until the services run again
+    #[arg(short, long)]
+    detach: bool,
+    /// Show no progress
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+/// One volume or outermost path that has to change its node or its store.
+struct Part {
+    subject: Subject,
+    source: Peer,
+    /// `None` if no task has created it yet.
+    origin: Option<Origin>,
+    size_bytes: u64,
+    /// The target has data under this name.
+    replaces: bool,
+    /// That data is known to be out of date.
+    is_target_outdated: bool,
+}
+
+pub fn run(context: &mut CommandContext, args: &MoveArgs) -> Result<(), Failure> {
+    let mut session = Session::new(context, args.quiet);
+    let (name, target, plan) = relocate(&mut session, args).map_err(cannot("move volume", &args.volume))?;
+    if !args.detach {
+        session.await_services(&plan)?;
+    }
+    let (names, out) = (Vec::from_iter(plan.claims.iter().map(|claim| &claim.name)), &mut session.context.out);
+    let document = json!({ "name": name, "node": target.hostname, "volumes": names, "services": plan.services });
+    if out.json { out.document(&document) } else { out.line(&name) }.map(drop)
+}
+
+fn relocate(session: &mut Session<'_>, args: &MoveArgs) -> Result<(String, Peer, Plan), Failure> {
+    let name = resolve_name(session.context, &args.volume)?;
+    let target = Peer::named(session.context, &args.node)?;
+    let from = locate(session.context, &name)?.ok_or_else(not_found)?.id;
+    let intent = Intent { name: name.clone(), from, to: target.id, is_move: true };
+    let mut plan = session.plan(&intent)?;
+    let mut parts = Vec::new();
+    for claim in plan.claims.iter().filter(|claim| outer(&plan, claim).is_none()) {
+        parts.extend(Part::of(session.context, subject(&claim.name, Some(&plan)), claim, &target)?);
+    }
+    let rebound = rebound(&plan, &parts, &target)?;
+    if rebound.is_empty() {
+        session.note(&format!("{name} is on {} already", target.hostname));
+        plan.services.clear();
+    } else {
+        if rebound.keys().any(|other| *other != name) {
+            session.note(&format!("{name} is tied to other data; moving {}", listed(rebound.keys())));
+        }
+        confirm(session.context, &parts, &target, args.yes)?;
+        copy(session, &intent, &plan, &parts, &target).and_then(|uploads| session.commit(&uploads, rebound))?;
+    }
+    for claim in &plan.claims {
+        replaced::retire(session, &subject(&claim.name, Some(&plan)), outer(&plan, claim).is_some());
+    }
+    Ok((name, target, plan))
+}
+
+impl Part {
+    /// `None` if the data is where the target's tasks look.
+    fn of(
+        context: &CommandContext,
+        mut subject: Subject,
+        claim: &Claim,
+        target: &Peer,
+    ) -> Result<Option<Self>, Failure> {
+        let (source, name, stays) = (Peer::of_claim(context, claim), &claim.name, claim.node == target.id);
+        let found = source.inspect(&subject, true)?;
+        let data = chosen(&found, stays);
+        if stays && data.is_none() {
+            return Ok(None);
+        }
+        check_writers(&source, name, &found)?;
+        let contents = data.and_then(|origin| found.of(origin)).cloned().unwrap_or_default();
+        subject.settings = contents.settings;
+        let there = target.inspect(&subject, false)?;
+        check_writers(target, name, &there)?;
+        if data.is_none() && (claim.exists && path_of(name).is_none() || there.has_data()) {
+            let (why, hostname) = (format!("{} has no {name}", source.hostname), &target.hostname);
+            return Err(Failure::refused(Code::FailedPrecondition, why)
+                .with_hint(format!("`skep volume release {name} --node {hostname}` binds it to what {hostname} has")));
+        }
+        let replaces = if stays { there.mounted.as_ref().is_some_and(|it| !it.is_empty) } else { there.has_data() };
+        let is_target_outdated = claim.outdated_on.contains(&target.id);
+        Ok(Some(Self { subject, source, origin: data, size_bytes: contents.size_bytes, replaces, is_target_outdated }))
+    }
+}
+
+/// What to read. On the same node that is the other store, if it has anything that the tasks lack.
+fn chosen(found: &Inspection, stays: bool) -> Option<Origin> {
+    match &found.other_store {
+        _ if !stays => found.data().map(|(origin, _)| origin),
+        Some(other) if !other.is_empty || found.mounted.is_none() => Some(Origin::OtherStore),
+        _ => None,
+    }
+}
+
+/// The outermost claimed path that has this one inside it.
+fn outer<'p>(plan: &'p Plan, claim: &Claim) -> Option<&'p Claim> {
+    // A path sorts before those below it. Of two stacks that name one path, the first counts.
+    let all = plan.claims.iter().filter(|it| contains(&it.name, &claim.name));
+    all.min_by_key(|it| path_of(&it.name)).filter(|it| it.name != claim.name)
+}
+
+/// The claims that change, each with whether its data will exist on the target.
+fn rebound(plan: &Plan, parts: &[Part], target: &Peer) -> Result<BTreeMap<String, bool>, Failure> {
+    let mut rebound = BTreeMap::from_iter(parts.iter().map(|it| (it.subject.name.clone(), it.origin.is_some())));
+    for (claim, outer) in plan.claims.iter().filter_map(|claim| Some((claim, outer(plan, claim)?))) {
+        if claim.node != outer.node {
+            let why = format!("{} lies in {}, and they are pinned to different nodes", claim.name, outer.name);
+            return Err(Failure::refused(Code::FailedPrecondition, why).with_hint("`skep volume release` frees one"));
+        }
+        rebound.extend((claim.node != target.id).then(|| (claim.name.clone(), claim.exists)));
+    }
+    Ok(rebound)
+}
+
+fn confirm(context: &CommandContext, parts: &[Part], target: &Peer, is_confirmed: bool) -> Result<(), Failure> {
+    let names = listed(parts.iter().filter(|it| it.replaces && !it.is_target_outdated).map(|it| &it.subject.name));
+    let text = format!("Node {} has data in {names}. This replaces it, and keeps it as a copy.", target.hostname);
+    question::ask(&clean(&text), is_confirmed || names.is_empty(), context.out.json, std::io::stdin().lock())
+}
+
+/// The target accepts all volumes before a task is stopped.
+fn copy(
+    session: &mut Session<'_>,
+    intent: &Intent,
+    plan: &Plan,
+    parts: &[Part],
+    target: &Peer,
+) -> Result<Vec<Upload>, Failure> {
+    let (expected_bytes, mut uploads) = (parts.iter().map(|part| part.size_bytes).sum(), Vec::new());
+    let with_data = || parts.iter().filter_map(|part| Some((part, part.origin?)));
+    for (Part { subject, source, size_bytes, replaces, .. }, _) in with_data() {
+        let staging = Staging { expected_bytes, may_replace: *replaces || source.id == target.id, is_move: true };
+        let stream = target.open(Action::Write { subject: subject.clone(), staging })?;
+        uploads.push(Upload { name: subject.name.clone(), peer: target.clone(), stream, expected_bytes: *size_bytes });
+    }
+    session.stop_tasks(intent, plan)?;
+    for Part { subject, source, origin, .. } in parts {
+        let plain = Subject { settings: Default::default(), ..subject.clone() };
+        if chosen(&session.await_unused(source, &plain)?, source.id == target.id) != *origin {
+            let why = format!("a task has created {} meanwhile", subject.name);
+            return Err(Failure::refused(Code::Aborted, why).with_hint("run the command again"));
+        }
+    }
+    for ((part, origin), upload) in with_data().zip(&uploads) {
+        let (source, subject) = (part.source.clone(), Subject { settings: Default::default(), ..part.subject.clone() });
+        session.upload(upload, move |to, sent| pass_on(&source, Action::Read { subject, origin }, to, sent))?;
+    }
+    Ok(uploads)
+}
+
+fn pass_on(source: &Peer, read: Action, to: &Stream, sent: &AtomicU64) -> Result<Summary, Status> {
+    let from = source.open(read)?;
+    loop {
+        let message = source.receive(&from)?;
+        match &message {
+            Message::Data(bytes) => sent.fetch_add(bytes.len() as u64, Relaxed),
+            Message::End => break,
+            _ => return Err(unexpected()),
+        };
+        to.send(&message).map_err(of_manager)?;
+    }
+    let summary: Summary = source.receive_json(&from)?;
+    if summary.changed_files > 0 {
+        let why = format!("files on {} changed while they were copied; nothing was replaced", source.hostname);
+        return Err(Status::new(Code::Aborted, why).with_hint("stop the program on that node which writes to them"));
+    }
+    Ok(summary)
+}

@@ -1,0 +1,139 @@
+//! The copies that a move or an import has replaced: setting them aside, `skep volume ls --replaced` and `rm --replaced`.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::nodes::{Peer, ask_each, history, resolve_name, subject};
+use super::session::Session;
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::volumes::transfer::{Action, Replaced, Retired, Step, Subject};
+use crate::base::types::{Code, Timestamp};
+use crate::front::cli::workload::service::cannot;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::warn;
+use crate::front::command::question;
+
+/// Has each node with an outdated copy set it aside. That copy is out of use already, so a failure is only a warning.
+/// `is_nested` says that the path lies in another, about which the user hears.
+pub fn retire(session: &mut Session<'_>, subject: &Subject, is_nested: bool) {
+    let name = &subject.name;
+    let failures = match outdated(session.context, name) {
+        Ok(peers) => Vec::from_iter(peers.iter().filter_map(|peer| retire_on(session, peer, subject, is_nested).err())),
+        Err(failure) => vec![failure],
+    };
+    for Failure { message, .. } in failures {
+        session.warn(&format!(
+            "an outdated copy of {name} is still in place, and no task uses it ({message}); `skep volume rm --replaced \
+             {name}` deletes it later"
+        ));
+    }
+}
+
+fn outdated(context: &mut CommandContext, name: &str) -> Result<Vec<Peer>, Failure> {
+    let nodes = history(context, name)?.map(|record| record.outdated_on).unwrap_or_default();
+    let all = if nodes.is_empty() { Vec::new() } else { Peer::all(context)? };
+    Ok(all.into_iter().filter(|peer| nodes.contains(&peer.id)).collect())
+}
+
+/// The claim is read after the node has named its generation, so a move back to the node makes one of the two refuse.
+fn retire_on(session: &mut Session<'_>, peer: &Peer, subject: &Subject, is_nested: bool) -> Result<(), Failure> {
+    let (name, generation) = (&subject.name, peer.inspect(subject, false)?.generation);
+    let record = history(session.context, name)?.filter(|it| it.hold.is_none() && it.outdated_on.contains(&peer.id));
+    let Some(record) = record else { return Ok(()) };
+    let Retired { kept_at, left_at } = peer.ask(Action::Retire { subject: subject.clone(), generation })?;
+    if let Some(path) = kept_at {
+        session.note_kept(name, peer, &path);
+    }
+    match left_at {
+        Some(_) if is_nested => {}
+        Some(path) => {
+            session.note(&format!("{path} on {} is out of date; skep leaves it for you to delete", peer.hostname))
+        }
+        None => session.write(0, Step::Retired { name: name.clone(), node: peer.id, generation: record.generation })?,
+    }
+    Ok(())
+}
+
+pub fn list(context: &mut CommandContext, is_quiet: bool) -> Result<(), Failure> {
+    let peers = Peer::all(context)?;
+    let (copies, is_json) = (copies(context, peers), context.out.json);
+    if is_quiet && !is_json {
+        let names = BTreeSet::from_iter(copies.iter().map(|(_, copy)| &copy.name));
+        return names.into_iter().try_for_each(|name| context.out.line(&clean(name)).map(drop));
+    }
+    let row = |(peer, copy): &(Peer, Replaced)| {
+        let (state, at) = (if copy.is_unfinished { "unfinished" } else { "replaced" }, Timestamp(copy.replaced_ms));
+        let mut row =
+            json!({ "name": copy.name, "node": peer.hostname, "state": state, "since": at, "path": copy.path });
+        if is_json {
+            (row["size_bytes"], row["node_id"]) = (json!(copy.size_bytes), json!(peer.id));
+        } else {
+            row["size"] = binary_size(copy.size_bytes).into();
+        }
+        row
+    };
+    let columns = [
+        ("NAME", "name"),
+        ("NODE", "node"),
+        ("STATE", "state"),
+        ("SIZE", "size"),
+        ("SINCE", "since"),
+        ("PATH", "path"),
+    ];
+    context.out.rows(&columns, &Vec::<Value>::from_iter(copies.iter().map(row))).map(drop)
+}
+
+pub fn remove(context: &mut CommandContext, names: &[String], is_confirmed: bool) -> Result<(), Failure> {
+    let resolve = |name: &String| resolve_name(context, name).map_err(cannot("remove the copies of", name));
+    let names = names.iter().map(resolve).collect::<Result<BTreeSet<_>, _>>()?;
+    let mut session = Session::new(context, false);
+    names.iter().for_each(|name| retire(&mut session, &subject(name, None), false));
+    drop(session);
+    let peers = Peer::all(context)?;
+    let mut copies = copies(context, peers);
+    copies.retain(|(_, copy)| names.contains(&copy.name));
+    let line = |(peer, copy): &(Peer, Replaced)| {
+        clean(&format!("This DELETES a former copy of {} on {}, {}.", copy.name, peer.hostname, copy.path))
+    };
+    let text = Vec::from_iter(copies.iter().map(line)).join("\n");
+    question::ask(&text, is_confirmed || copies.is_empty(), context.out.json, std::io::stdin().lock())?;
+    let mut done = BTreeSet::new();
+    for (peer, Replaced { name, .. }) in copies.iter().filter(|(peer, copy)| done.insert((peer.id, &copy.name))) {
+        peer.ask::<usize>(Action::DeleteReplaced { name: name.clone() })
+            .map_err(cannot("remove the copies of", name))?;
+    }
+    for name in names.iter().filter(|name| copies.iter().all(|(_, copy)| copy.name != **name)) {
+        warn(context.out.json, &clean(&format!("no node has shown a replaced copy of {name}")));
+    }
+    if context.out.json {
+        let rows = copies.iter().map(|(peer, it)| json!({ "name": it.name, "node": peer.hostname, "path": it.path }));
+        return context.out.document(&rows.collect()).map(drop);
+    }
+    let deleted = BTreeSet::from_iter(copies.iter().map(|(_, copy)| &copy.name));
+    deleted.into_iter().try_for_each(|name| context.out.line(name).map(drop))
+}
+
+/// `only` restricts the search to one node.
+pub fn node_of_newest(context: &mut CommandContext, name: &str, only: Option<Peer>) -> Result<Peer, Failure> {
+    let peers = only.map_or_else(|| Peer::all(context), |peer| Ok(vec![peer]))?;
+    let own = copies(context, peers).into_iter().filter(|(_, copy)| copy.name == name && !copy.is_unfinished);
+    own.max_by_key(|(_, copy)| copy.replaced_ms).map(|(peer, _)| peer).ok_or_else(|| {
+        Failure::refused(Code::NotFound, "it has no replaced copy").with_hint("`skep volume ls --replaced` lists them")
+    })
+}
+
+/// In order of name and age. Warns of each node that does not answer.
+fn copies(context: &CommandContext, peers: Vec<Peer>) -> Vec<(Peer, Replaced)> {
+    let mut all = Vec::new();
+    for (peer, answer) in ask_each::<Vec<Replaced>>(peers, &Action::ListReplaced) {
+        match answer {
+            Ok(copies) => all.extend(copies.into_iter().map(|copy| (peer.clone(), copy))),
+            Err(status) => warn(context.out.json, &clean(&format!("copies may be missing: {}", status.message))),
+        }
+    }
+    all.sort_by_key(|(_, copy)| (copy.name.clone(), copy.replaced_ms));
+    all
+}
