@@ -44,7 +44,7 @@ fn files(host: &Host) -> String {
 }
 
 /// Lets the key in the file `key.pub` of `client` log in as root.
-fn serve_ssh(host: &Host, client: &Host) {
+pub fn serve_ssh(host: &Host, client: &Host) {
     host.write("/run/root/.ssh/authorized_keys", client.sh("cat /run/key.pub").ok());
     host.sh(
         "mkdir /run/sshd; ssh-keygen -q -t ed25519 -N '' -f /run/host_key; sed -i 's/^root:[^:]*/root:*/' /etc/shadow",

@@ -22,6 +22,7 @@ mod flushed_firewall;
 mod guests;
 mod install;
 mod isolation;
+mod moves;
 mod moving;
 mod names;
 mod networks;
