@@ -274,6 +274,14 @@ impl Situation<'_> {
             }
             return Err(self.refuse(source, why, hint));
         }
+        let new_path = source.path.as_ref().filter(|_| claim.is_none() && !is_used);
+        if let Some(other) = new_path.and_then(|path| self.foreign_service(path, node)) {
+            let why = format!("the service {} of another stack writes to {}", other.annotations.name, describe(source));
+            let hint = format!(
+                "remove that stack first; if both may write at once, run `skep volume claim {name} {hostname}`"
+            );
+            return Err(self.refuse(source, why, hint));
+        }
         if found.is_some_and(|it| it.is_in_other_store && !it.is_empty) {
             let why = format!("volume {name} on {hostname} belongs to the other kind of containers");
             return Err(self.refuse(source, why, format!("`skep volume move {name} {hostname}` brings it over")));

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use super::Situation;
 use crate::base::types::object::{Mount, MountKind, ServiceSpec};
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::{Code, Status};
+use crate::base::types::workload::volumes::{STACK_LABEL, path_name};
+use crate::base::types::{Code, NodeId, Status};
 use crate::front::stack::node::Warnings;
 
 /// The label of a service that names its project's directory. Compose gives its containers the same.
@@ -36,6 +36,19 @@ impl Situation<'_> {
             }
         }
         refusals
+    }
+
+    /// The service of another stack that writes to this path of the project on this node, as after a deploy under a new name.
+    /// Paths elsewhere, such as a library of films, are often shared on purpose.
+    pub(super) fn foreign_service(&self, path: &str, node: NodeId) -> Option<&ServiceSpec> {
+        self.stack.directory.as_ref().filter(|directory| Path::new(path).starts_with(directory))?;
+        self.services.iter().map(|service| &service.spec).find(|spec| {
+            let Some(stack) = spec.annotations.labels.get(STACK_LABEL).filter(|it| **it != self.stack.name) else {
+                return false;
+            };
+            let is_there = self.facts.claim(&path_name(stack, path)).is_none_or(|claim| claim.node == node);
+            is_there && mounts(spec).any(|mount| !mount.read_only && Path::new(&mount.source) == Path::new(path))
+        })
     }
 
     /// Returns whether the user should see the mounts: at a first deploy, with a new source, or from another project.

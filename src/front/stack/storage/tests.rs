@@ -287,6 +287,26 @@ fn two_stacks_do_not_arrive_at_one_volume_unasked() {
 }
 
 #[test]
+fn a_project_is_not_deployed_twice_under_two_names() {
+    let mut swarm = Swarm::new().has(1, DATA).running(FILES, &[]);
+    let other = &mut swarm.services[0].spec.annotations;
+    other.name = "old_app".to_owned();
+    other.labels.insert(crate::front::stack::NAMESPACE_LABEL.to_owned(), "old".to_owned());
+    swarm.check_refused(FILES, "the service old_app of another stack writes to /srv/app/data");
+    swarm.claimed(2, "old:/srv/app/data").check(FILES, &["s:/srv/app/data@1"]);
+}
+
+#[test]
+fn a_deploy_from_another_directory_is_shown() {
+    let mut swarm = Swarm::new().claimed(1, "s_v").running(DB, &[1]);
+    for (directory, is_other) in [("/srv/app", false), ("/home/me/app", true)] {
+        swarm.services[0].spec.annotations.labels.insert(DIRECTORY_LABEL.to_owned(), directory.to_owned());
+        assert_eq!(swarm.check(DB, &[]).is_notable, is_other);
+        assert_eq!(swarm.warnings.contains("the stack s was deployed from /home/me/app"), is_other);
+    }
+}
+
+#[test]
 fn a_renamed_volume_is_shown() {
     let mut swarm = Swarm::new().claimed(1, "s_v").running(DB, &[1]);
     assert!(!swarm.check(DB, &[]).is_notable);
