@@ -35,6 +35,7 @@
 //! | `source` | a repository and its mirrors: manifests, and resolving tags |
 //! | `download` | downloads a blob, and resumes |
 //! | `pushed` | fetches a pushed image from the node's manager |
+//! | `declared` | reads an image's configuration without its layers |
 //! | `saved` | reads the archive of `docker save`, or an OCI layout |
 //! | `store` | the images of a node, their names and leases |
 //! | `collect` | deletes unused images and leftovers |
@@ -46,6 +47,7 @@ mod challenge;
 mod collect;
 mod config;
 mod credentials;
+mod declared;
 mod dial;
 mod download;
 mod error;
@@ -73,6 +75,7 @@ mod transport;
 
 pub use config::ImageConfig;
 pub use credentials::{entries_for, stored_registry_auth};
+pub use declared::{config_in_registry, config_of_pushed};
 pub use error::PullError;
 pub use job::{LayerJob, Layers, decompressed, run_job};
 pub use layer::volume::unpack_volume;

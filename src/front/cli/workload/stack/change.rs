@@ -12,7 +12,7 @@ use super::{tasks_of, with_warnings};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{Runtime, ServiceSpec};
 use crate::base::types::{Code, Kind};
-use crate::front::cli::workload::service::spec::{pin, registry};
+use crate::front::cli::workload::service::spec::{image_volumes, pin, registry};
 use crate::front::cli::workload::service::wait::{Goal, Target, Waiter, is_transient};
 use crate::front::cli::workload::service::{CommandError, WaitArgs, pinned};
 use crate::front::command::context::CommandContext;
@@ -43,6 +43,7 @@ pub fn read(args: &DeployArgs, reading: &Reading, warnings: &mut Warnings) -> Re
 
 pub fn deploy(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> Result<(), CommandError> {
     pin_images(context, stack, args)?;
+    look_up_image_volumes(context, stack, args)?;
     let waiter = Waiter::new(context, args.wait);
     let json = context.out.json;
     let (name, options) =
@@ -135,6 +136,21 @@ fn pin_images(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs
         args.resolve_image.is_some(),
     )?;
     warnings.iter().for_each(|warning| warn(context.out.json, warning));
+    Ok(())
+}
+
+/// Only for new services: the nodes have the images of the others, and Docker Hub counts each look-up as a pull.
+fn look_up_image_volumes(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> Result<(), Failure> {
+    if !stack.is_compose() {
+        return Ok(());
+    }
+    let filter = Filter { labels: stack_labels(Some(&stack.name)), ..Filter::default() };
+    let deployed = context.client.services(&filter, false, context.timeout)?;
+    let new = stack
+        .specs_mut()
+        .filter(|spec| !deployed.iter().any(|it| it.service.spec.annotations.name == spec.annotations.name));
+    let containers = Vec::from_iter(new.filter_map(|spec| spec.task.container().cloned()));
+    stack.image_volumes = image_volumes::image_volumes(context, &containers, args.resolve_image.as_deref())?;
     Ok(())
 }
 

@@ -9,6 +9,7 @@
 
 pub mod environment;
 mod flags;
+pub mod image_volumes;
 mod lists;
 pub mod networks;
 pub mod pin;

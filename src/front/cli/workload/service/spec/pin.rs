@@ -12,7 +12,7 @@ use crate::front::command::exit::Failure;
 use crate::worker::image::resolve_digest;
 
 /// Whether `SKEP_RESOLVE_IMAGE=never` turns the look-ups in registries off, as on a machine that reaches no registry.
-fn is_off() -> bool {
+pub(super) fn is_off() -> bool {
     std::env::var_os("SKEP_RESOLVE_IMAGE").is_some_and(|when| when == "never")
 }
 
@@ -83,7 +83,7 @@ fn unpinned(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec> {
 }
 
 /// So many names of the greatest length fit into a query.
-const LOOKUPS_AT_ONCE: usize = 64;
+pub(super) const LOOKUPS_AT_ONCE: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// For the error of a look-up that has run out of time, which names the mirror or the proxy.
 const GRACE: Duration = Duration::from_millis(200);
