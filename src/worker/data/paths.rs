@@ -2,7 +2,6 @@
 
 use std::fs::{self, Metadata};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use crate::base::types::workload::survey::{Found, SourceKind};
@@ -97,12 +96,7 @@ impl Place {
             kind if kind.is_file() => SourceKind::File,
             _ => SourceKind::Special,
         };
-        Some(Found {
-            kind,
-            is_empty: file.is_dir() && is_empty(path),
-            inode: Some((file.dev(), file.ino())),
-            ..Found::default()
-        })
+        Some(Found { kind, is_empty: file.is_dir() && is_empty(path), ..Found::default() })
     }
 
     pub fn path(&self) -> Option<&Path> {

@@ -79,8 +79,6 @@ pub struct Found {
     pub writers: Vec<Writer>,
     /// The Compose project, or else the stack, that has created the volume.
     pub project: Option<String>,
-    /// The device and inode of a path or of a volume's directory, by which a client tells whether it sees the same file.
-    pub inode: Option<(u64, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
