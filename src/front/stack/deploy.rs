@@ -7,7 +7,7 @@ use super::existing::{self, Surroundings};
 use super::node::Warnings;
 use super::plan::{DeployPlan, Existing, Operation, Step, StoredData};
 use super::storage::{self, Facts, NewClaim, StoragePlan};
-use super::{DataSpec, NAMESPACE_LABEL, Stack};
+use super::{DataSpec, NAMESPACE_LABEL, Stack, travel};
 use crate::base::types::api::{Filter, Write};
 use crate::base::types::object::{ConfigSpec, SecretSpec, Service};
 use crate::base::types::workload::stream::VolumeAction;
@@ -40,20 +40,24 @@ impl Swarm<'_> {
     ) -> Result<DeployPlan, ClientError> {
         let all = Filter::default();
         let services = self.client.services(&all, false, self.timeout)?;
+        let failed = services.iter().filter(|it| existing::runs_again(it)).map(|summary| summary.service.id).collect();
+        let services = Vec::from_iter(services.into_iter().map(|summary| summary.service));
+        let surroundings = Surroundings::read(self.client, self.timeout)?;
+        travel::pack(stack, &services, surroundings.has_older_node, warnings);
         let existing = Existing {
-            failed: services.iter().filter(|it| existing::runs_again(it)).map(|summary| summary.service.id).collect(),
-            services: services.into_iter().map(|summary| summary.service).collect(),
+            failed,
+            services,
             networks: self.client.networks(&all, false, self.timeout)?,
             data: self.stored_data(stack)?,
         };
         let (mut facts, has_unknown_image) = self.name_image_volumes(stack, &existing.services, warnings)?;
-        let surroundings = Surroundings::read(self.client, self.timeout)?;
         existing::adapt(stack, &existing.services, &existing.networks, &surroundings, warnings)
             .map_err(ClientError::Refused)?;
         // Those two steps may have added volumes and pins.
         facts.ask(self.client, stack, &existing.services, self.timeout);
         let storage = StoragePlan::new(stack, &existing.services, &facts, options.skips_silent_nodes, warnings);
-        let plan = DeployPlan::new(stack, &existing, options.prunes, warnings).map_err(ClientError::Refused)?;
+        let mut plan = DeployPlan::new(stack, &existing, options.prunes, warnings).map_err(ClientError::Refused)?;
+        travel::remove_unused(stack, &existing, &mut plan);
         Ok(DeployPlan { storage: StoragePlan { has_unknown_image, ..storage }, ..plan })
     }
 
@@ -98,8 +102,10 @@ impl Swarm<'_> {
 
     fn stored_data(&mut self, stack: &Stack) -> Result<Vec<StoredData>, ClientError> {
         let mut stored = Vec::new();
-        for kind in [Kind::Secret, Kind::Config].into_iter().filter(|kind| stack.data.iter().any(|it| it.kind == *kind))
-        {
+        // A mount that has travelled may have left secrets.
+        let may_have =
+            |kind: &Kind| *kind == Kind::Secret && stack.is_compose() || stack.data.iter().any(|it| it.kind == *kind);
+        for kind in [Kind::Secret, Kind::Config].into_iter().filter(may_have) {
             let listed = self.client.list_as(kind, &Filter::default(), false, self.timeout, |it| compare(stack, it))?;
             stored.extend(listed.into_iter().flatten());
         }

@@ -36,6 +36,7 @@ mod ranges;
 mod sources;
 mod storage;
 mod tags;
+mod travel;
 mod variables;
 mod yaml;
 
@@ -126,6 +127,8 @@ pub struct Stack {
     dialect: Dialect,
     /// That of the project, in Compose's dialect.
     directory: Option<String>,
+    /// Of the bind mounts of all profiles.
+    written_sources: Vec<PathBuf>,
     /// The `VOLUME` paths of the images that a registry has told of.
     pub image_volumes: BTreeMap<String, Vec<String>>,
 }
@@ -172,6 +175,10 @@ struct ServiceDefinition {
 }
 
 impl Stack {
+    pub fn is_compose(&self) -> bool {
+        self.dialect == Dialect::Compose
+    }
+
     pub fn specs_mut(&mut self) -> impl Iterator<Item = &mut ServiceSpec> {
         self.services.iter_mut().map(|service| &mut service.spec)
     }

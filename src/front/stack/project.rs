@@ -8,7 +8,7 @@ use super::expand::{self, Size};
 use super::load::Loader;
 use super::node::{Node, Value, Warnings};
 use super::variables::Variables;
-use super::{Dialect, Files, Input, Stack, convert, ranges, tags, yaml};
+use super::{Dialect, Files, Input, Stack, convert, ranges, tags, travel, yaml};
 use crate::base::types::{Code, Status};
 
 /// The files of a stack as one tree in long form, without the services of inactive profiles.
@@ -20,6 +20,8 @@ pub struct Project {
     pub(super) dialect: Dialect,
     /// The absolute directory at which its relative paths begin.
     pub(super) directory: PathBuf,
+    /// Of the bind mounts of all profiles.
+    pub(super) written_sources: Vec<PathBuf>,
     /// In Compose's dialect, the name that it has unless the command gives one.
     own_name: Option<String>,
 }
@@ -69,8 +71,10 @@ impl Project {
         let mut root = merged.ok_or_else(|| Status::new(Code::InvalidArgument, "no stack file is given"))?;
         variables.of_files = std::mem::take(&mut loader.named);
         let profiles = active_profiles(&input, &root, &variables, loader.warnings);
+        let written_sources = travel::written_sources(&root);
         let inactive = remove_inactive(&mut root, &profiles)?;
-        let mut project = Self { root, variables, inactive, dialect, directory: input.directory, own_name };
+        let mut project =
+            Self { root, variables, inactive, dialect, directory: input.directory, written_sources, own_name };
         if is_compose && naming == Naming::Former {
             let written = project.root.get("name").map(Node::text).transpose()?;
             project.own_name = written.map(str::to_owned).or(project.own_name.take());

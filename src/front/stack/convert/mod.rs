@@ -151,7 +151,19 @@ impl<'a> Converter<'a> {
         distinct(services.iter().map(|it| (Kind::Service, &it.spec.annotations.name, &it.location)))?;
         let (name, dialect, image_volumes) = (self.stack.to_owned(), self.project.dialect, BTreeMap::new());
         let directory = (dialect == Dialect::Compose).then(|| self.project.directory.display().to_string());
-        Ok(Stack { name, networks, data, services, inactive, volumes, dialect, directory, image_volumes })
+        let written_sources = self.project.written_sources.clone();
+        Ok(Stack {
+            name,
+            networks,
+            data,
+            services,
+            inactive,
+            volumes,
+            dialect,
+            directory,
+            written_sources,
+            image_volumes,
+        })
     }
 
     fn scoped(&self, key: &str) -> String {

@@ -9,7 +9,7 @@ use super::*;
 use crate::base::types::Code;
 
 /// The files beside the stack file, which is in `/srv/app`.
-struct Directory;
+pub(super) struct Directory;
 
 impl Files for Directory {
     fn exists(&self, path: &Path) -> bool {

@@ -1,0 +1,426 @@
+//! Turns the small, read-only bind mounts of a Compose project into secrets, so that any node has their files.
+//!
+//! A file becomes one secret. A directory, or a file that no secret can hold, becomes an [`Archive`]. The plan gives changed
+//! data a new version as it does for any secret, which replaces the tasks.
+//!
+//! Not here: what becomes of a mount that stays a bind mount.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use super::node::{Node, Warnings};
+use super::plan::{DeployPlan, Existing, Operation, Step};
+use super::{DataDefinition, DataSpec, NAMESPACE_LABEL, ServiceDefinition, Stack};
+use crate::base::sys::error::describe;
+use crate::base::types::Kind;
+use crate::base::types::labels::SECRET_ARCHIVES;
+use crate::base::types::limits::MAX_SECRET_BYTES;
+use crate::base::types::object::{
+    Annotations, FileTarget, Mount, MountKind, MountPropagation, Runtime, SecretReference, Sensitive, Service,
+    ServiceSpec,
+};
+use crate::base::types::workload::archive::{self, Archive, Contents, Entry, MAX_BYTES, MAX_ENTRIES};
+use crate::base::types::workload::docker_socket::clean;
+use crate::base::types::workload::volumes::is_shared;
+use crate::worker::executor::volumes::is_bind;
+
+/// The sources of the writable bind mounts in a tree that still has the services of all profiles. An inactive one writes once
+/// it is run.
+pub(super) fn written_sources(root: &Node) -> Vec<PathBuf> {
+    let services = root.get("services").and_then(|node| node.map().ok()).into_iter().flat_map(BTreeMap::values);
+    let mounts = services.filter_map(|service| service.get("volumes")?.list().ok()).flatten();
+    let written = mounts.filter_map(|mount| {
+        let is_read_only = mount.get("read_only").is_some_and(|node| node.boolean().unwrap_or(false));
+        let is_written = mount.get("type")?.text().ok()? == "bind" && !is_read_only;
+        mount.get("source")?.text().ok().filter(|_| is_written).map(PathBuf::from)
+    });
+    written.collect()
+}
+
+/// Replaces each mount that can travel by secrets of the stack, and notes it in its service's `travelled`.
+///
+/// `services` are all that the swarm has. With `has_older_node` a service gets no archive unless it has one already.
+pub(super) fn pack(stack: &mut Stack, services: &[Service], has_older_node: bool, warnings: &mut Warnings) {
+    let Some(named) = stack.directory.as_deref().map(Path::new) else { return };
+    let directory = real_path(named);
+    let written = written_paths(stack, [named, &directory], services);
+    let mut packer = Packer { stack: &stack.name, directory, written, packed: BTreeMap::new(), data: &mut stack.data };
+    for service in &mut stack.services {
+        let name = &service.spec.annotations.name;
+        let old = services.iter().map(|it| &it.spec).find(|it| it.annotations.name == *name);
+        let takes_archives = !has_older_node || old.is_some_and(|old| SECRET_ARCHIVES.of(&old.annotations.labels));
+        for mount in mounts(&service.spec).to_vec() {
+            let Some(source) = packer.source_of(&mount, &service.spec, old) else { continue };
+            let packed = packer.pack(&source).and_then(|packed| match packed {
+                Packed::Archive(_) if !takes_archives => Err(Obstacle::OlderNode),
+                packed => Ok(packed),
+            });
+            match packed {
+                Ok(packed) => packer.replace(service, mount, &source, &packed),
+                Err(obstacle) if obstacle.is_usual() && !old.is_some_and(|old| has_travelled(old, &mount)) => {}
+                Err(obstacle) => {
+                    warnings.add(&service.location, format!("{} stays a bind mount: {obstacle}", mount.source));
+                }
+            }
+        }
+    }
+}
+
+/// Adds the steps that remove the secrets of mounts which neither the files nor a service or its previous spec need.
+pub(super) fn remove_unused(stack: &Stack, existing: &Existing, plan: &mut DeployPlan) {
+    let specs = existing.services.iter().flat_map(|it| [Some(&it.spec), it.previous_spec.as_deref()]).flatten();
+    let references = specs.filter_map(|spec| spec.task.container()).flat_map(|container| &container.secrets);
+    let planned = plan.steps.iter().filter_map(|step| step.id);
+    let settled = BTreeSet::from_iter(references.map(|reference| reference.secret_id).chain(planned));
+    for stored in existing.data.iter().filter(|stored| stored.kind == Kind::Secret && !settled.contains(&stored.id)) {
+        let Annotations { name, labels, .. } = &stored.annotations;
+        if labels.contains_key(SOURCE_LABEL) && labels.get(NAMESPACE_LABEL) == Some(&stack.name) {
+            plan.steps.push(Step::new(Kind::Secret, name, Some(stored.id), Operation::Remove));
+        }
+    }
+}
+
+struct Packer<'a> {
+    stack: &'a str,
+    /// No path here has a symbolic link.
+    directory: PathBuf,
+    written: Vec<PathBuf>,
+    /// Each source is read once, so all services get the same data.
+    packed: BTreeMap<PathBuf, Result<Packed, Obstacle>>,
+    data: &'a mut Vec<DataDefinition>,
+}
+
+#[derive(Clone)]
+enum Packed {
+    /// With its owner and mode.
+    File(FileTarget, Vec<u8>),
+    Archive(Vec<Vec<u8>>),
+}
+
+/// Why a read-only mount of the project does not travel.
+#[derive(Clone, Debug, thiserror::Error)]
+enum Obstacle {
+    #[error("it does not exist on this machine")]
+    Missing,
+    #[error("it has more than {MAX_BYTES} bytes")]
+    TooLarge,
+    #[error("it has more than {MAX_ENTRIES} files and directories")]
+    TooMany,
+    #[error("a service writes to {}", .0.display())]
+    Written(PathBuf),
+    #[error("{} is a socket, a pipe or a device", .0.display())]
+    Special(PathBuf),
+    #[error("cannot read {}: {why}", path.display())]
+    Unreadable { path: PathBuf, why: String },
+    #[error("a node of the swarm is too old to get a directory or an empty file")]
+    OlderNode,
+}
+
+impl Obstacle {
+    /// Such a mount is data and not configuration, so nobody expects it to travel unless it has done so before.
+    const fn is_usual(&self) -> bool {
+        matches!(self, Self::Missing | Self::TooLarge | Self::TooMany | Self::Written(_))
+    }
+}
+
+impl Packer<'_> {
+    /// `None` unless it is a read-only mount of the project that nobody wants as a bind mount.
+    fn source_of(&self, mount: &Mount, spec: &ServiceSpec, old: Option<&ServiceSpec>) -> Option<PathBuf> {
+        let is_plain = matches!(&mount.kind, MountKind::Bind(bind) if bind.propagation == MountPropagation::default());
+        let is_same_bind =
+            |it: &Mount| matches!(it.kind, MountKind::Bind(_)) && clean(&it.target) == clean(&mount.target);
+        let stays =
+            old.is_some_and(|old| mounts(old).iter().any(is_same_bind)) || is_shared(&spec.annotations.labels, mount);
+        // The target of a secret is no template.
+        let is_target = mount.target.starts_with('/')
+            && clean(&mount.target).file_name().is_some()
+            && !mount.target.contains(char::is_control)
+            && !mount.target.contains("{{");
+        if !(is_plain && mount.read_only && is_target && mount.source.starts_with('/')) || stays {
+            return None;
+        }
+        // A project in `/` would else take `/etc/localtime` from the client.
+        Some(real_path(Path::new(&mount.source)))
+            .filter(|it| it.starts_with(&self.directory) && self.directory.parent().is_some())
+    }
+
+    fn pack(&mut self, source: &Path) -> Result<Packed, Obstacle> {
+        if let Some(path) = self.written.iter().find(|path| path.starts_with(source) || source.starts_with(path)) {
+            return Err(Obstacle::Written(path.clone()));
+        }
+        let pack = || {
+            let archive = read(source)?;
+            Ok(match &archive.0[..] {
+                [Entry { contents: Contents::File(bytes), mode, uid, gid, .. }]
+                    if (1..MAX_SECRET_BYTES).contains(&bytes.len()) =>
+                {
+                    let target =
+                        FileTarget { name: String::new(), uid: uid.to_string(), gid: gid.to_string(), mode: *mode };
+                    Packed::File(target, bytes.clone())
+                }
+                _ => Packed::Archive(archive.parts()),
+            })
+        };
+        self.packed.entry(source.to_owned()).or_insert_with(pack).clone()
+    }
+
+    fn replace(&mut self, service: &mut ServiceDefinition, mount: Mount, source: &Path, packed: &Packed) {
+        let Runtime::Container(container) = &mut service.spec.task.runtime else { return };
+        let path = clean(&mount.target).display().to_string();
+        let secrets = match packed {
+            Packed::File(target, bytes) => vec![(FileTarget { name: path, ..target.clone() }, bytes)],
+            Packed::Archive(parts) => {
+                service.spec.annotations.labels.insert(SECRET_ARCHIVES.key.to_owned(), true.to_string());
+                let target = |name| FileTarget { name, uid: "0".to_owned(), gid: "0".to_owned(), mode: 0o400 };
+                (0..).map(|number| target(archive::part_target(&path, number))).zip(parts).collect()
+            }
+        };
+        // Relative, so that a deploy from another checkout changes nothing.
+        let relative = Path::new(".").join(source.strip_prefix(&self.directory).unwrap_or(source));
+        for (number, (target, bytes)) in secrets.into_iter().enumerate() {
+            let name = secret_name(self.stack, &relative, number);
+            if !self.data.iter().any(|it| it.kind == Kind::Secret && it.name == name) {
+                let labels = [(NAMESPACE_LABEL, self.stack.to_owned()), (SOURCE_LABEL, relative.display().to_string())];
+                let labels = labels.map(|(key, value)| (key.to_owned(), value)).into();
+                let annotations = Annotations { name: name.clone(), labels, ..Annotations::default() };
+                let spec = Some(DataSpec { annotations, templating: None, data: Sensitive(bytes.clone()) });
+                self.data.push(DataDefinition {
+                    location: service.location.clone(),
+                    kind: Kind::Secret,
+                    name: name.clone(),
+                    spec,
+                });
+            }
+            container.secrets.push(SecretReference {
+                secret_name: name,
+                target: Some(target),
+                ..SecretReference::default()
+            });
+        }
+        container.mounts.retain(|it| *it != mount);
+        service.travelled.push(mount);
+    }
+}
+
+/// Parents come first, and the names in a directory are sorted.
+fn read(root: &Path) -> Result<Archive, Obstacle> {
+    let (mut found, mut entries, mut room_bytes) = (vec![(0, root.to_owned())], Vec::new(), MAX_BYTES);
+    while let Some((parent, path)) = found.get(entries.len()).cloned() {
+        let unreadable = |error: io::Error| match error.kind() {
+            io::ErrorKind::NotFound if path == root => Obstacle::Missing,
+            _ => Obstacle::Unreadable { path: path.clone(), why: describe(&error) },
+        };
+        let file = fs::symlink_metadata(&path).map_err(unreadable)?;
+        let contents = if file.is_dir() {
+            let children = fs::read_dir(&path).map_err(unreadable)?.take(MAX_ENTRIES).map(|it| it.map(|it| it.path()));
+            let children = children.collect::<io::Result<BTreeSet<_>>>().map_err(unreadable)?;
+            found.extend(children.into_iter().map(|child| (entries.len(), child)));
+            Contents::Directory
+        } else if file.is_symlink() && path == root {
+            // A link that led anywhere would have been followed.
+            return Err(Obstacle::Missing);
+        } else if file.is_symlink() {
+            Contents::Link(fs::read_link(&path).map_err(unreadable)?.into_os_string().into_vec())
+        } else if file.is_file() {
+            let mut bytes = Vec::new();
+            File::open(&path)
+                .and_then(|it| it.take(room_bytes as u64 + 1).read_to_end(&mut bytes))
+                .map_err(unreadable)?;
+            Contents::File(bytes)
+        } else {
+            return Err(Obstacle::Special(path));
+        };
+        if let Contents::File(bytes) | Contents::Link(bytes) = &contents {
+            room_bytes = room_bytes.checked_sub(bytes.len()).ok_or(Obstacle::TooLarge)?;
+        }
+        if found.len() > MAX_ENTRIES {
+            return Err(Obstacle::TooMany);
+        }
+        let name = path.file_name().filter(|_| path != root).unwrap_or_default().to_owned().into_vec();
+        entries.push(Entry { parent, name, mode: file.mode() & 0o777, uid: file.uid(), gid: file.gid(), contents });
+    }
+    Ok(Archive(entries))
+}
+
+/// A service outside the files counts only with a path inside the project. One that mounts `/` or `/home` is a tool for backups
+/// or the like.
+fn written_paths(stack: &Stack, directories: [&Path; 2], services: &[Service]) -> Vec<PathBuf> {
+    let of_spec = |spec: &ServiceSpec| {
+        let path = |mount: &Mount| match &mount.kind {
+            MountKind::Bind(_) => Some(mount.source.clone()),
+            MountKind::Volume(volume) => {
+                volume.driver.as_ref().filter(|it| is_bind(&it.options))?.options.get("device").cloned()
+            }
+            _ => None,
+        };
+        Vec::from_iter(mounts(spec).iter().filter(|mount| !mount.read_only).filter_map(path).map(PathBuf::from))
+    };
+    let declared = BTreeSet::from_iter(stack.services.iter().map(|it| &it.spec.annotations.name));
+    let others =
+        services.iter().filter(|it| !declared.contains(&it.spec.annotations.name)).flat_map(|it| of_spec(&it.spec));
+    let others = others.filter(|path| directories.iter().any(|directory| path.starts_with(directory)));
+    let own = stack.services.iter().flat_map(|it| of_spec(&it.spec)).chain(stack.written_sources.iter().cloned());
+    own.chain(others).filter(|path| path.is_absolute()).map(|path| real_path(&path)).collect()
+}
+
+/// Follows symbolic links as far as the path exists.
+fn real_path(path: &Path) -> PathBuf {
+    let resolved = |dir: &Path| Some(dir.canonicalize().ok()?.join(path.strip_prefix(dir).ok()?));
+    path.ancestors().find_map(resolved).map_or_else(|| path.to_owned(), |found| found.components().collect())
+}
+
+fn mounts(spec: &ServiceSpec) -> &[Mount] {
+    spec.task.container().map_or(&[], |container| &container.mounts)
+}
+
+fn has_travelled(old: &ServiceSpec, mount: &Mount) -> bool {
+    let secrets = old.task.container().into_iter().flat_map(|container| &container.secrets);
+    let mut targets = secrets.filter_map(|secret| secret.target.as_ref()).map(|target| target.name.as_str());
+    targets.any(|name| Path::new(archive::split_target(name).map_or(name, |(path, _)| path)) == clean(&mount.target))
+}
+
+/// Short enough for the suffix of a version. The hash tells apart what the cuts and the replaced characters make equal.
+fn secret_name(stack: &str, relative: &Path, part: usize) -> String {
+    let base = relative.file_name().map_or_else(|| "project".into(), |name| name.to_string_lossy());
+    let base = base.replace(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c), "-");
+    let hash = xxhash_rust::xxh3::xxh3_64(format!("{stack}\0{}\0{part}", relative.display()).as_bytes());
+    format!("{stack:.24}_{base:.20}-{:012x}", hash >> 16)
+}
+
+/// Marks the secret of a mount. Its value is the path in the project.
+const SOURCE_LABEL: &str = "skep.stack.mounted-from";
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::base::types::ObjectId;
+    use crate::front::stack::plan::StoredData;
+    use crate::front::stack::tests::Directory;
+    use crate::front::stack::{Dialect, Input, Project, Source};
+
+    /// The project `app`, beside the file `outside`.
+    fn files() -> TempDir {
+        let top = tempfile::tempdir().unwrap();
+        let app = top.path().join("app");
+        ["conf/sub", "pipes"].iter().for_each(|dir| fs::create_dir_all(app.join(dir)).unwrap());
+        for (name, bytes) in [
+            ("file", 1),
+            ("conf/a", 1),
+            ("empty", 0),
+            ("limit", MAX_BYTES),
+            ("large", MAX_BYTES + 1),
+            ("../outside", 1),
+        ] {
+            fs::write(app.join(name), vec![b'x'; bytes]).unwrap();
+        }
+        [("conf", "alias"), ("../outside", "escape")]
+            .iter()
+            .for_each(|(to, name)| symlink(to, app.join(name)).unwrap());
+        rustix::fs::mkfifoat(rustix::fs::CWD, app.join("pipes/pipe"), rustix::fs::Mode::RWXU).unwrap();
+        top
+    }
+
+    fn load(top: &TempDir, services: &str) -> Stack {
+        let input = Input {
+            files: vec![Source { name: "1".to_owned(), text: format!("services: {{{services}}}") }],
+            env_files: Vec::new(),
+            environment: BTreeMap::new(),
+            profiles: Vec::new(),
+            directory: top.path().join("app"),
+            name: None,
+            dialect: Dialect::Compose,
+        };
+        let warnings = &mut Warnings::default();
+        Project::load(input, &Directory, warnings).unwrap().stack("app", &Directory, warnings).unwrap()
+    }
+
+    fn deployed(stack: &Stack) -> Vec<Service> {
+        stack.services.iter().map(|it| Service { spec: it.spec.clone(), ..Service::default() }).collect()
+    }
+
+    /// The targets of the secrets of the first service, and then the warnings.
+    fn check(mut stack: Stack, existing: &[Service], has_older_node: bool) -> Vec<String> {
+        let mut warnings = Warnings::default();
+        pack(&mut stack, existing, has_older_node, &mut warnings);
+        let secrets = &stack.services[0].spec.task.container().unwrap().secrets;
+        secrets.iter().map(|it| it.target.clone().unwrap().name).chain(warnings.messages()).collect()
+    }
+
+    fn service(source: &str) -> String {
+        format!("a: {{image: i, volumes: ['{source}:/t:ro']}}")
+    }
+
+    #[test]
+    fn only_small_sources_inside_the_project_travel() {
+        let top = files();
+        let check = |source: &str| check(load(&top, &service(source)), &[], false);
+        assert_eq!(check("./file"), ["/t"]);
+        assert_eq!(["./conf", "./alias", "./empty"].map(check), [["/t/.skep-archive-0"]; 3]);
+        assert_eq!(check("./limit"), ["/t/.skep-archive-0", "/t/.skep-archive-1"]);
+        assert_eq!(["./large", "./missing", "../outside", "./escape"].map(check), [[""; 0]; 4]);
+        assert!(check("./pipes").concat().contains("pipes/pipe is a socket, a pipe or a device"));
+    }
+
+    #[test]
+    fn a_source_stays_if_any_service_writes_to_an_overlapping_path() {
+        let top = files();
+        let travels = |other: &str| {
+            !check(load(&top, &format!("{}, b: {{image: i, {other}}}", service("./conf"))), &[], false).is_empty()
+        };
+        assert!(travels("volumes: ['./conf:/t:ro', './config:/u']"));
+        for other in ["volumes: ['.:/t']", "volumes: ['./alias/new:/t']", "profiles: [x], volumes: ['./conf:/t']"] {
+            assert!(!travels(other), "{other}");
+        }
+        let beside = |source: &str| {
+            let others = deployed(&load(&top, &format!("b: {{image: i, volumes: ['{source}:/t']}}")));
+            check(load(&top, &service("./conf")), &others, false).len()
+        };
+        assert_eq!(["./conf/sub", "/"].map(beside), [0, 1]);
+    }
+
+    #[test]
+    fn a_bind_mount_stays_if_it_is_deployed_or_shared_and_an_older_node_gets_no_archive() {
+        let top = files();
+        let (file, dir) = (|| load(&top, &service("./file")), || load(&top, &service("./conf")));
+        assert_eq!(check(file(), &deployed(&file()), false), [""; 0]);
+        let shared = "a: {image: i, volumes: ['./file:/t:ro'], deploy: {labels: {skep.volumes.shared: /t}}}";
+        assert_eq!(check(load(&top, shared), &[], false), [""; 0]);
+        assert_eq!(check(file(), &[], true), ["/t"]);
+        assert!(check(dir(), &[], true).concat().contains("too old"));
+        let mut earlier = dir();
+        pack(&mut earlier, &[], false, &mut Warnings::default());
+        assert_eq!(check(dir(), &deployed(&earlier), true), ["/t/.skep-archive-0"]);
+        fs::rename(top.path().join("app/large"), top.path().join("app/conf/large")).unwrap();
+        assert!(check(dir(), &deployed(&earlier), false).concat().contains("more than 512000 bytes"));
+    }
+
+    #[test]
+    fn the_secret_of_a_mount_is_removed_once_no_spec_needs_it() {
+        let top = files();
+        let mut earlier = load(&top, &service("./file"));
+        pack(&mut earlier, &[], false, &mut Warnings::default());
+        let annotations = earlier.data[0].spec.clone().unwrap().annotations;
+        let stored =
+            |id, annotations| StoredData { kind: Kind::Secret, id: ObjectId(id), annotations, is_current: false };
+        let data = vec![stored(0, annotations), stored(1, Annotations::default())];
+        let stack = load(&top, "a: {image: i}");
+        let mut existing = Existing { services: deployed(&stack), data, ..Existing::default() };
+        let removed = |existing: &Existing| {
+            let mut plan = DeployPlan::default();
+            remove_unused(&stack, existing, &mut plan);
+            Vec::from_iter(plan.steps.into_iter().map(|step| step.name))
+        };
+        assert_eq!(removed(&existing), [earlier.data[0].name.clone()]);
+        existing.services[0].previous_spec = Some(earlier.services[0].spec.clone().into());
+        assert_eq!(removed(&existing), [""; 0]);
+    }
+}
