@@ -17,6 +17,7 @@ use super::{
     Condition, DataDefinition, DataSpec, IMAGE_LABEL, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack,
     ports,
 };
+use crate::base::types::labels::STOPPED;
 use crate::base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec, UpdateState};
 use crate::base::types::workload::image;
 use crate::base::types::{Code, Kind, ObjectId, Status};
@@ -72,6 +73,8 @@ pub enum Change {
     Field(String),
     /// The last update was paused or rolled back, and writing the spec ends that state.
     UpdateStatus(UpdateState),
+    /// `stack stop` has stopped the service.
+    Start,
 }
 
 impl Change {
@@ -79,6 +82,7 @@ impl Change {
         match self {
             Self::Field(name) => name,
             Self::UpdateStatus(_) => "update_status",
+            Self::Start => "stopped",
         }
     }
 }
@@ -88,6 +92,7 @@ impl Borrow<str> for Change {
     fn borrow(&self) -> &str {
         match self {
             Self::Field(name) => name,
+            Self::Start => "starts it",
             Self::UpdateStatus(UpdateState::Paused) => "resumes the paused update",
             Self::UpdateStatus(UpdateState::RollbackPaused) => "replaces the paused rollback",
             Self::UpdateStatus(_) => "clears the status of the last rollback",
@@ -362,6 +367,9 @@ impl<'a> Planner<'a> {
         // As with `docker compose up`. What depends on it would never be deployed otherwise.
         new.spec.task.force_update += u64::from(definition.is_compose && self.existing.failed.contains(&old.id));
         let mut changes = changed_fields(&old.spec, &new.spec);
+        if STOPPED.of(&old.spec.annotations.labels) && !STOPPED.of(&new.spec.annotations.labels) {
+            changes.insert(0, Change::Start);
+        }
         // Writing the same spec resumes a paused update, and clears the failure of one that was rolled back.
         let state = old.update_status.as_ref().map(|status| status.state);
         if let Some(state @ (UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)) =
