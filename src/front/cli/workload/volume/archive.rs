@@ -16,7 +16,10 @@ use super::session::{Session, Upload, amount, check_writers};
 use crate::base::sys::error::describe;
 use crate::base::types::size::binary_size;
 use crate::base::types::workload::stream::{CHUNK_BYTES, Message};
-use crate::base::types::workload::volumes::transfer::{Action, Intent, Origin, Plan, Staging, Summary, contains};
+use crate::base::types::workload::volumes::Claim;
+use crate::base::types::workload::volumes::transfer::{
+    Action, Intent, Origin, Plan, Staging, Subject, Summary, contains,
+};
 use crate::base::types::{Code, Status};
 use crate::front::cli::workload::service::cannot;
 use crate::front::command::context::CommandContext;
@@ -155,10 +158,13 @@ fn read_archive(session: &mut Session<'_>, args: &ImportArgs) -> Result<(String,
     let mut plan = session.plan(&intent)?;
     session.stop_tasks(&intent, &plan)?;
     session.await_unused(&target, &subject)?;
-    let inside = plan.claims.iter().filter(|claim| claim.name == name || contains(&name, &claim.name));
+    let is_inside = |claim: &Claim| claim.name == name || contains(&name, &claim.name);
+    let inside = plan.claims.iter().filter(|claim| is_inside(claim));
     let rebound = BTreeMap::from_iter(inside.map(|claim| (claim.name.clone(), claim.exists || claim.name == name)));
     session.commit(&[upload], rebound)?;
-    replaced::retire(session, &subject, false);
+    for claim in plan.claims.iter().filter(|claim| is_inside(claim)) {
+        replaced::retire(session, &Subject { name: claim.name.clone(), ..subject.clone() }, claim.name != name);
+    }
     // Such services wait until their other volumes have followed.
     let whole = session.context.client.plan_transfer(&Intent { is_move: true, ..intent }, session.context.timeout);
     if home.id != target.id && !whole.is_ok_and(|it| it.claims.iter().all(|claim| claim.node == target.id)) {

@@ -115,6 +115,10 @@ impl Part {
             return Err(Failure::refused(Code::FailedPrecondition, why)
                 .with_hint(format!("`skep volume release {name} --node {hostname}` binds it to what {hostname} has")));
         }
+        if !stays && there.data().is_some_and(|(_, it)| it.is_in_use) {
+            let why = format!("a task on {} uses its own {name}", target.hostname);
+            return Err(Failure::refused(Code::FailedPrecondition, why).with_hint("stop it first"));
+        }
         let replaces = if stays { there.mounted.as_ref().is_some_and(|it| !it.is_empty) } else { there.has_data() };
         let is_target_outdated = claim.outdated_on.contains(&target.id);
         Ok(Some(Self { subject, source, origin: data, size_bytes: contents.size_bytes, replaces, is_target_outdated }))
