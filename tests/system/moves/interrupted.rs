@@ -29,9 +29,6 @@ fn a_move_of_a_gigabyte_survives_the_loss_of_the_client_the_source_the_target_an
         // The client of the last round outlives the leader.
         let (client, line) =
             (if victim == Victim::Leader { source } else { 0 }, format!("volume move data {}", to.name));
-        // The power takes the task with it, and only a restart policy brings that back.
-        let condition = if victim == Victim::Source { "any" } else { "none" };
-        h1.skep(&format!("service update -q --restart-condition {condition} db")).ok();
         h1.until("skep raft transfer h1");
         let written = from.sh(&format!("cat {DATA}/log")).ok();
         swarm.hosts[client].spawn("move", &format!("skep {line}"));

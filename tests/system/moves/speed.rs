@@ -16,6 +16,9 @@ fn of_a_move() {
     swarm.form("worker");
     let [h1, h2, h3] = &swarm.hosts;
     h2.sh("ssh-keygen -q -t ed25519 -N '' -f /run/key").ok();
+    for host in [h2, h3] {
+        host.sh("mkdir -p /run/root; sed -i '/^root:/s,:/root:,:/run/root:,' /etc/passwd").ok();
+    }
     serve_ssh(h3, h2);
     println!(
         "\n| | `volume move` | `tar \\| ssh tar` | ratio | with `sync` | ratio | most memory |\n|---|---|---|---|---|---|---|"

@@ -12,8 +12,8 @@ use tempfile::{TempDir, tempdir};
 use super::{assert_fails, entry, file, is_privileged, pax};
 use crate::worker::image::{pack_volume, unpack_volume};
 
-/// `user::rwx,user:7:r--,group::r-x,mask::r-x,other::---`
-const ACL: &[u8] = b"\x02\0\0\0\x01\0\x07\0\xff\xff\xff\xff\x02\0\x04\0\x07\0\0\0\x04\0\x05\0\xff\xff\xff\xff\
+/// `user::rwx,user:54321:r--,group::r-x,mask::r-x,other::---`
+const ACL: &[u8] = b"\x02\0\0\0\x01\0\x07\0\xff\xff\xff\xff\x02\0\x04\0\x31\xd4\0\0\x04\0\x05\0\xff\xff\xff\xff\
                      \x10\0\x05\0\xff\xff\xff\xff\x20\0\0\0\xff\xff\xff\xff";
 const NET_RAW: &[u8] = b"\x01\0\0\x02\0\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
 const END: [u8; 1024] = [0; 1024];
@@ -109,7 +109,7 @@ fn the_archives_of_gnu_tar_and_busybox_are_read() {
     for (line, is_exact) in [
         ("tar -c --xattrs --sparse .", true),
         ("tar -c --xattrs --sparse --sparse-version=0.1 .", true),
-        ("tar -c --acls --numeric-owner --xattrs --xattrs-exclude=system.* --sparse .", true),
+        ("tar -c --acls --xattrs --xattrs-exclude=system.* --sparse .", true),
         ("tar -c --sparse .", false),
         ("tar -c .", false),
         ("busybox tar -c .", false),
