@@ -15,6 +15,7 @@ mod builtin;
 mod chaos;
 mod client;
 mod command;
+mod compose;
 mod containers;
 mod crash;
 mod damage;
