@@ -1,7 +1,7 @@
 //! A service's `environment`, from that key, its `env_file`, and the caller's variables.
 //!
 //! `docker stack deploy` does this for each file, before the merge. Compose does it after the merge, and only for the services
-//! of active profiles.
+//! of active profiles. It then has only the variables of the top project, also for an included service.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,7 +109,7 @@ impl<'a> EnvFiles<'a> {
                 let lines = self.raw(&item, warnings)?.iter().filter_map(|line| line.split_once('='));
                 values.extend(lines.map(|(name, value)| (name.to_owned(), value.to_owned())));
             } else {
-                values = variables.at(item.at).read_env_file(self.text(&item)?, &written, values, warnings)?;
+                values = variables.read_env_file(self.text(&item)?, &written, values, warnings)?;
             }
         }
         Ok(values)
@@ -148,7 +148,7 @@ impl<'a> EnvFiles<'a> {
         if !(node.is_null() || self.dialect == Dialect::Stack && node.text().ok() == Some("")) {
             return Ok(());
         }
-        if let Some(value) = variables.at(node).get(name) {
+        if let Some(value) = variables.get(name) {
             self.budget.spend(&node.location, 0, value.len())?;
             *node = node.with_text(value);
         } else if node.is_null() {

@@ -67,6 +67,9 @@ impl Expander<'_, '_> {
     fn service(&mut self, service: &mut Node) -> Result<(), Status> {
         let pairs: [&[&str]; 5] =
             [&["environment"], &["labels"], &["sysctls"], &["deploy", "labels"], &["logging", "options"]];
+        if self.dialect == Dialect::Compose {
+            rewrite(service, &["environment"], |node| self.with_inherited(node))?;
+        }
         for path in pairs {
             rewrite(service, path, |node| self.pairs(node))?;
         }
@@ -174,6 +177,17 @@ impl Expander<'_, '_> {
             self.warnings.add(&node.location, "YAML reads a number here and changes its spelling; put it in quotes");
         }
         Ok(node.with_text(text))
+    }
+
+    /// In a list, a name alone takes its value from the file's own project, which may be an included one.
+    fn with_inherited(&self, environment: &Node) -> Result<Node, Status> {
+        if environment.list().is_err() {
+            return Ok(environment.clone());
+        }
+        each(environment, self.budget, |item| {
+            let name = item.text()?;
+            Ok(self.variables.get(name).map_or_else(|| item.clone(), |value| item.with_text(format!("{name}={value}"))))
+        })
     }
 
     fn env_file(&self, item: &Node) -> Result<Node, Status> {

@@ -156,8 +156,23 @@ fn parse(input: &Input, budget: &Budget, warnings: &mut Warnings) -> Result<(Vec
     Ok((documents, Dialect::Stack))
 }
 
-/// Those of `--env-file`, or else of `COMPOSE_ENV_FILES`, or else the project's `.env`. Without `naming`, only the first.
 fn read_env_files(
+    input: &Input,
+    naming: Option<Naming>,
+    variables: &mut Variables,
+    files: &dyn Files,
+    warnings: &mut Warnings,
+) -> Result<(), Status> {
+    if naming == Some(Naming::Compose) {
+        let mut first_reading = variables.clone();
+        read_each_env_file(input, naming, &mut first_reading, files, &mut Warnings::default())?;
+        variables.set_settings_of(first_reading);
+    }
+    read_each_env_file(input, naming, variables, files, warnings)
+}
+
+/// Those of `--env-file`, or else of `COMPOSE_ENV_FILES`, or else the project's `.env`. Without `naming`, only the first.
+fn read_each_env_file(
     input: &Input,
     naming: Option<Naming>,
     variables: &mut Variables,

@@ -23,7 +23,7 @@ pub struct Variables {
     /// The files that `include` and `extends` name, each with the variables of its project.
     pub of_files: Vec<(Rc<str>, Self)>,
     dialect: Dialect,
-    budget: Budget,
+    pub budget: Budget,
 }
 
 impl Variables {
@@ -47,6 +47,13 @@ impl Variables {
     /// Overrides the environment too.
     pub fn set(&mut self, name: &str, value: &str) {
         self.outer.insert(0, Values::from([(name.to_owned(), value.to_owned())]).into());
+    }
+
+    /// Compose takes its own settings from the files before it reads them, so a line may use one that a later line sets.
+    pub fn set_settings_of(&mut self, first_reading: Self) {
+        let mut settings = first_reading.into_file_values();
+        settings.retain(|name, _| name.starts_with("COMPOSE_"));
+        self.outer.push(settings.into());
     }
 
     pub fn get(&self, name: &str) -> Option<&str> {

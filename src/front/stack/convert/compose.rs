@@ -1,9 +1,11 @@
 //! The keys of a service that take effect only in Compose's dialect. Each edits the spec that the common keys have made.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::{Converter, deploy};
+use crate::base::codec::envelope;
 use crate::base::template;
 use crate::base::types::Status;
 use crate::base::types::object::{
@@ -94,6 +96,10 @@ impl Converter<'_> {
     }
 
     fn host_access(&mut self, fields: &mut Fields, spec: &mut ServiceSpec) -> Result<(), Status> {
+        // Each item is compared with the others.
+        for list in ["devices", "ports"].into_iter().filter_map(|key| fields.get(key)) {
+            self.project.variables.budget.spend(&list.location, list.children().count().pow(2) / 64, 0)?;
+        }
         let mut access = HostAccess::of(&spec.annotations.labels);
         let before = access.clone();
         fields.list("devices", device)?.into_iter().for_each(|device| access.add(device));
@@ -127,6 +133,7 @@ impl Converter<'_> {
             let other = other.filter(|_| ["ro", "rw"].contains(&mode));
             let other = other.ok_or_else(|| item.error("expected SERVICE or SERVICE:ro, of a service of this file"))?;
             for mount in fields::read_some(other, |fields| self.mounts(fields))? {
+                self.project.variables.budget.spend(&item.location, 4, envelope::encoded_len(&mount))?;
                 if matches!(mount.kind, MountKind::Volume(_)) && mount.source.is_empty() {
                     return Err(
                         item.error(format!("the volume at {} has no name, so it cannot be shared", mount.target))
@@ -137,10 +144,9 @@ impl Converter<'_> {
         }
         mounts.append(&mut container.mounts);
         mounts.extend(fields.list("tmpfs", |item| item.parse(tmpfs))?);
-        for mount in mounts {
-            container.mounts.retain(|earlier| Path::new(&earlier.target) != Path::new(&mount.target));
-            container.mounts.push(mount);
-        }
+        let mut targets = BTreeSet::new();
+        container.mounts.extend(mounts.into_iter().rev().filter(|mount| targets.insert(PathBuf::from(&mount.target))));
+        container.mounts.reverse();
         Ok(())
     }
 

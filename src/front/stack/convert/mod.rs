@@ -77,7 +77,7 @@ struct Converter<'a> {
     is_compose: bool,
     /// The keys of the services whose completion another waits for.
     awaited_to_complete: BTreeSet<&'a str>,
-    /// By the key of a service, the other names that `links` give it.
+    /// By the key of a service, the names that `links` give it.
     link_aliases: BTreeMap<&'a str, BTreeSet<&'a str>>,
 }
 
@@ -119,7 +119,7 @@ impl<'a> Converter<'a> {
         if !self.is_compose {
             return Ok(BTreeMap::new());
         }
-        for (_, key, alias) in order::links(service)?.into_iter().filter(|(_, key, alias)| key != alias) {
+        for (_, key, alias) in order::links(service)? {
             self.link_aliases.entry(key).or_default().insert(alias);
         }
         let all = order::dependencies(self.project, service, self.warnings)?;

@@ -89,6 +89,12 @@ impl Converter<'_> {
         };
         if let Some(files) = self.files {
             spec.data = Sensitive(self.read_data(kind, source_key, source, files)?);
+            // The swarm stores no empty data, and Compose mounts an empty file.
+            if self.is_compose && spec.data.0.is_empty() {
+                self.warnings.add(&location, format!("the {kind} is empty"));
+                spec.data = Sensitive(EMPTY_TEMPLATE.into());
+                spec.templating = Some(Driver { name: "golang".to_owned(), ..Driver::default() });
+            }
             self.data_bytes += spec.data.0.len();
             if self.data_bytes > MAX_DATA_BYTES {
                 let why = format!("the secrets and configs of a stack hold at most {} MiB", MAX_DATA_BYTES >> 20);
@@ -107,7 +113,7 @@ impl Converter<'_> {
                 let limit = if kind == Kind::Secret { MAX_SECRET_BYTES } else { MAX_CONFIG_BYTES };
                 files.data(Path::new(text), limit).map_err(|status| source.error(status.message).with_hint(status.hint))
             }
-            "environment" => self.project.variables.get(text).map(Vec::from).ok_or_else(|| {
+            "environment" => self.project.variables.at(source).get(text).map(Vec::from).ok_or_else(|| {
                 let hint = "export it, or name a file that sets it with --env-file";
                 source.error(format!("the variable {text:.80} is not set")).with_hint(hint)
             }),
@@ -158,4 +164,5 @@ fn ipam(fields: &mut Fields) -> Result<Ipam, Status> {
     })
 }
 
+const EMPTY_TEMPLATE: &str = r#"{{""}}"#;
 const MAX_DATA_BYTES: usize = 256 << 20;

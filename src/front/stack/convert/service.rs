@@ -133,11 +133,14 @@ impl Converter<'_> {
     }
 
     /// Declares the network that a `network_mode` stands for, and returns its key. For `none` that is `isolated`.
-    fn declare_mode<'k>(&mut self, mode: &Node, isolated: &'k str) -> Result<&'k str, Status> {
+    ///
+    /// No name resolves on a node's bridge, so the services there that have or get a link share a network of the stack.
+    fn declare_mode<'k>(&mut self, mode: &Node, isolated: &'k str, is_linked: bool) -> Result<&'k str, Status> {
         let external = |name| mode.with_map([("external", mode.with_plain(true)), ("name", mode.with_text(name))]);
         // No key of a file has a space.
         let (key, declaration) = match mode.text()? {
             HOST_NETWORK => (" host", external(HOST_NETWORK)),
+            BRIDGE_NETWORK | "default" if is_linked => ("bridge-links", mode.with(Value::Null)),
             BRIDGE_NETWORK | "default" => (" bridge", external(BRIDGE_NETWORK)),
             "none" => (isolated, mode.with_map([("internal", mode.with_plain(true))])),
             _ => {
@@ -164,7 +167,9 @@ impl Converter<'_> {
             if !entries.is_empty() {
                 return Err(mode.error("network_mode and networks are both given"));
             }
-            entries.push((self.declare_mode(mode, &isolated)?, &absent));
+            let has_links = node.get("links").is_some_and(|links| links.children().next().is_some());
+            let is_linked = has_links || self.link_aliases.contains_key(key);
+            entries.push((self.declare_mode(mode, &isolated, is_linked)?, &absent));
         } else if entries.is_empty() {
             entries.push((DEFAULT_NETWORK, &absent));
         }

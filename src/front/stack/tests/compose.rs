@@ -141,6 +141,64 @@ fn other_files_have_their_own_directories_and_variables() {
     assert_eq!(included.env, ["A=top", "B=lib"]);
 }
 
+/// The merged services of a file and its override, which have the keys of the service `a`, and the warnings.
+#[track_caller]
+fn overridden(first: &str, later: &str) -> (serde_json::Value, String) {
+    let first = format!("x-skep: {{compose: true}}\nservices: {{a: {{image: i, {first}}}}}");
+    let mut warnings = Warnings::default();
+    let project = project(&[&first, &format!("services: {{a: {{{later}}}}}")], &[], &mut warnings).unwrap();
+    (project.to_json()["services"]["a"].clone(), warnings.messages().concat())
+}
+
+#[test]
+fn an_override_is_merged_by_composes_rules_and_tags() {
+    use serde_json::json;
+    for (first, later, path, expected) in [
+        ("environment: [A=own]", "env_file: vars", "/environment", json!({ "A": "own", "B": "file" })),
+        ("environment: [A=1, B=2]", "environment: {A: !reset null}", "/environment", json!({ "B": "2" })),
+        ("environment: [A=1]", "environment: !override {B: !override 010}", "/environment", json!({ "B": "010" })),
+        ("env_file: gone, user: u", "env_file: !reset [], user: !reset", "", json!({ "image": "i" })),
+        ("dns: [9.9.9.9, 1.1.1.1]", "dns: [8.8.8.8, 9.9.9.9]", "/dns", json!(["9.9.9.9", "1.1.1.1", "8.8.8.8"])),
+        ("volumes: ['/x:/a/']", "volumes: ['/y:/a']", "/volumes/0/source", json!("/y")),
+        ("volumes: ['/x:/a/']", "volumes: ['/y:/a']", "/volumes/1", json!(null)),
+        ("ports: ['8000:81']", "ports: ['8000-8010:80']", "/ports/0/published", json!(8001)),
+        ("user: '${SET:-{\"a\":1}}'", "", "/user", json!("here")),
+        ("command: a", "command: 'b #c && d'", "/command", json!(["b", "#c"])),
+        ("env_file: gone", "profiles: [inactive]", "", json!(null)),
+    ] {
+        assert_eq!(
+            overridden(first, later).0.pointer(path).cloned().unwrap_or_default(),
+            expected,
+            "{first} and {later}"
+        );
+    }
+    assert!(overridden("dns: [1.1.1.1]", "dns: [!reset 1.1.1.1]").1.contains("put !override on the list"));
+    let refusal = load(&["services: {a: {image: i, ports: !reset []}}"]).map(drop).unwrap_err();
+    assert!(refusal.ends_with("the tag !reset is not supported (it works with --compose)"), "{refusal}");
+}
+
+#[test]
+fn a_file_amends_an_included_service_and_an_override_changes_a_secrets_source() {
+    let first = "x-skep: {compose: true}\ninclude: [lib/more.yml]\nsecrets: {s: {file: key}}\n\
+                 services: {more: {user: u, environment: {B: !reset }, secrets: [s]}}";
+    let (stack, _) = load(&[first, "secrets: {s: {environment: SET}}"]).unwrap();
+    let container = stack.services[0].spec.task.container().unwrap();
+    assert_eq!((&*container.image, &*container.user, &*container.env.concat()), ("m:latest", "u", "A=top"));
+    assert_eq!(stack.data[0].spec.as_ref().unwrap().data.0, b"here");
+}
+
+#[test]
+fn links_on_the_bridge_resolve_through_a_network_of_their_own() {
+    let on_bridge = "image: i, network_mode: bridge";
+    let services = format!("a: {{{on_bridge}}}, b: {{{on_bridge}}}, c: {{{on_bridge}, links: [a]}}");
+    let (stack, _) = composed(&services, "").unwrap();
+    assert_eq!(
+        Vec::from_iter(stack.services.iter().map(|it| it.networks.concat())),
+        ["s_bridge-links", "", "s_bridge-links"]
+    );
+    assert_eq!(stack.services[0].spec.task.networks[0].aliases, ["a"]);
+}
+
 #[test]
 fn the_printed_file_means_the_same() {
     let file = "x-skep: {compose: true}\nservices: {a: {build: ., ports: ['127.0.0.1:81:80'], volumes: ['./a:/a'], \
