@@ -254,7 +254,7 @@ fn knows_its_networks(state: &State, node: &SimNode) {
 }
 
 fn holds_no_more_than_it_has<'a>(node: &Node, tasks: impl Iterator<Item = &'a Task>) {
-    let (mut reserved, mut nano_cpus, mut ports) = (0, 0, BTreeSet::new());
+    let (mut reserved, mut nano_cpus, mut ports) = (0, 0, BTreeMap::new());
     let mut free = units(&node.description.generic_resources);
     for task in tasks {
         for wanted in task.spec.resources.iter().flat_map(|resources| &resources.reservations) {
@@ -273,12 +273,16 @@ fn holds_no_more_than_it_has<'a>(node: &Node, tasks: impl Iterator<Item = &'a Ta
         }
         for port in task.endpoint.iter().flat_map(|it| &it.spec.ports).filter(|it| it.publish_mode == PublishMode::Host)
         {
+            let addresses = crate::base::types::labels::PORT_ADDRESSES.of(&task.service_annotations.labels);
+            let own = BTreeSet::from_iter(addresses.iter().filter(|it| it.is_for(port)).map(|it| it.ip));
+            let others: &mut Vec<BTreeSet<_>> = ports.entry(port.published_port).or_default();
             assert!(
-                ports.insert(port.published_port),
+                others.iter().all(|other| !own.is_empty() && !other.is_empty() && own.is_disjoint(other)),
                 "promise 3: host port {} is used twice on {}",
                 port.published_port,
                 node.id
             );
+            others.push(own);
         }
     }
     assert!(reserved <= node.description.memory_bytes, "promise 3: {reserved} bytes are reserved on {}", node.id);

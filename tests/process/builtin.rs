@@ -377,7 +377,9 @@ fn a_compose_file_gives_devices_addresses_and_lasting_volumes_on_both_executors(
             "services:
                db: {{{placed}, command: httpd -f -h /www, volumes: ['data:/www'], ports: ['127.0.0.1:{port}:80'],
                     devices: [/dev/loop0], tmpfs: ['/t:mode=700'], security_opt: [no-new-privileges]}}
-               root: {{{placed}, command: sleep 1000, privileged: {is_privileged}, depends_on: [db]}}\nvolumes: {{data: }}"
+               root: {{{placed}, command: sleep 1000, privileged: {is_privileged}, depends_on: [db]}}
+               twin: {{{placed}, command: httpd -f -p 81 -h /run/secrets, secrets: [empty], ports: ['127.0.0.2:{port}:81']}}\n\
+             volumes: {{data: }}\nsecrets: {{empty: {{file: /dev/null}}}}"
         );
         std::fs::write(dir.join("compose.yaml"), file).unwrap();
         let deploy = || site.run(&format!("stack deploy --compose -c {}/compose.yaml {name}", dir.display()));
@@ -398,6 +400,15 @@ fn a_compose_file_gives_devices_addresses_and_lasting_volumes_on_both_executors(
         );
         let connects = |address| site.host.inside(|| TcpStream::connect((address, port)).is_ok());
         assert_eq!(["127.0.0.1", ADDRESS].map(connects), [true, false]);
+        let get = |address: &str, path: &str| {
+            let mut answer = String::new();
+            let mut stream = site.host.inside(|| TcpStream::connect((address, port))).ok()?;
+            std::io::Write::write_all(&mut stream, format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
+            std::io::Read::read_to_string(&mut stream, &mut answer).ok().filter(|length| *length > 0).map(|_| answer)
+        };
+        assert!(eventually("db answers", || get("127.0.0.1", "/")).ends_with("kept\n"));
+        let secret = eventually("twin answers", || get("127.0.0.2", "/empty"));
+        assert!(secret.contains("200 OK") && secret.ends_with("\r\n\r\n"), "{secret}");
         let listed = site.run("--json volume ls").json();
         assert!(listed[0]["node"] == name && listed[0]["size_bytes"].as_u64() > Some(0), "{listed}");
         remove();

@@ -197,7 +197,7 @@ impl<'a> Needs<'a> {
                 return Some(Obstacle::Generic { kind, free, needed });
             }
         }
-        if let Some(port) = host_ports(self.task).find(|port| load.uses_port(port)) {
+        if let Some(port) = host_ports(self.task).find(|port| load.uses_port(node, self.task, port)) {
             return Some(Obstacle::HostPort(port));
         }
         let most = self.task.spec.placement.as_ref().map_or(0, |placement| placement.max_replicas);

@@ -1,9 +1,11 @@
 //! What the tasks on each node hold. A function of the tasks in the store.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
 
 use rustc_hash::FxHashMap;
 
+use crate::base::types::labels::PORT_ADDRESSES;
 use crate::base::types::object::{
     GenericResource, Node, PortConfig, Protocol, PublishMode, ResourceReservations, Task, TaskState,
 };
@@ -33,10 +35,14 @@ pub struct NodeLoad {
     replicas: BTreeMap<ObjectId, i64>,
     /// By kind and name. A countable resource has no name.
     generic: BTreeMap<(String, Option<String>), i64>,
-    ports: BTreeMap<(Protocol, u32), i64>,
+    /// With each of their [`addresses`].
+    ports: BTreeMap<(Protocol, u32, Ipv4Addr), i64>,
     /// Failed tasks that the store still has, by service and time.
     failures: BTreeMap<(Option<ObjectId>, u64), i64>,
 }
+
+/// An older node could relay the clients of one address to the task of another.
+const SHARED_PORTS_LEVEL: u32 = 5;
 
 /// Whether a task's reservations and host ports are in use.
 pub fn holds_resources(task: &Task) -> bool {
@@ -58,6 +64,15 @@ pub(super) fn reservations(task: &Task) -> Option<&ResourceReservations> {
 pub(super) fn host_ports(task: &Task) -> impl Iterator<Item = &PortConfig> {
     let ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.spec.ports);
     ports.filter(|port| port.publish_mode == PublishMode::Host && port.published_port != 0)
+}
+
+/// The addresses at which a task holds one of its [`host_ports`]. The unspecified one stands for all. It also stands for an IPv6
+/// address, because a node relays the clients of those by the port's number alone.
+fn addresses(task: &Task, port: &PortConfig) -> Vec<Ipv4Addr> {
+    let own = PORT_ADDRESSES.of(&task.service_annotations.labels).into_iter().filter(|address| address.is_for(port));
+    let own =
+        Vec::from_iter(own.map(|address| if let IpAddr::V4(ip) = address.ip { ip } else { Ipv4Addr::UNSPECIFIED }));
+    if own.is_empty() { vec![Ipv4Addr::UNSPECIFIED] } else { own }
 }
 
 impl Loads {
@@ -150,7 +165,11 @@ impl NodeLoad {
                 }
             }
         }
-        host_ports(task).for_each(|port| add(&mut self.ports, (port.protocol, port.published_port), sign));
+        for port in host_ports(task) {
+            for address in addresses(task, port) {
+                add(&mut self.ports, (port.protocol, port.published_port, address), sign);
+            }
+        }
         if task.is_wanted() {
             self.count_replica(task, sign);
         }
@@ -172,8 +191,15 @@ impl NodeLoad {
         self.replicas.get(&service.unwrap_or_default()).copied().unwrap_or(0)
     }
 
-    pub(super) fn uses_port(&self, port: &PortConfig) -> bool {
-        self.ports.contains_key(&(port.protocol, port.published_port))
+    /// Whether `port` of `task` is in use on `node`. Tasks at different addresses share a number.
+    pub(super) fn uses_port(&self, node: &Node, task: &Task, port: &PortConfig) -> bool {
+        let key = |address| (port.protocol, port.published_port, address);
+        let mut held = self.ports.range(key(Ipv4Addr::UNSPECIFIED)..=key(Ipv4Addr::BROADCAST));
+        held.any(|((_, _, held), _)| {
+            held.is_unspecified()
+                || node.description.feature_level() < Some(SHARED_PORTS_LEVEL)
+                || addresses(task, port).iter().any(|wanted| wanted.is_unspecified() || wanted == held)
+        })
     }
 
     /// Whether tasks of the service have failed here repeatedly of late.

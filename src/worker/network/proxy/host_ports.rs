@@ -76,7 +76,10 @@ impl HostPorts {
                 proxy_protocol: None,
                 backends: [SocketAddr::from((*container, binding.target))].into(),
             });
-            target.sockets.push(socket.clone());
+            // Tasks at different IPv4 addresses share a number. The socket of a further one only holds its port.
+            if target.service == *task {
+                target.sockets.push(socket.clone());
+            }
         }
         if let Some(thread) = &self.thread {
             thread.send(table);
