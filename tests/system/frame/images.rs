@@ -98,6 +98,12 @@ impl Image {
         Some(image)
     }
 
+    /// Declares a `VOLUME`.
+    pub fn with_volume(mut self, path: &str) -> Self {
+        self.config["Volumes"][path] = json!({});
+        self
+    }
+
     /// Writes a file of the image, and its directory.
     pub fn write(&self, path: &str, contents: impl AsRef<[u8]>) {
         let path = self.path(path);
