@@ -61,6 +61,20 @@ fn why_counts_the_nodes_by_what_they_lack_and_the_task_starts_when_that_has_gone
 }
 
 #[test]
+fn tasks_share_a_host_port_only_at_different_addresses() {
+    let anywhere = |name| Spec::replicated(name, 1).in_container().publish(PublishMode::Host, 80);
+    let at = |name, address: &str| anywhere(name).label("skep.port-addresses", &format!("{address}:80:80"));
+    let mut world = settled(1, &at("a", "127.0.0.1"));
+    world.change_node(1, |node| node.description.state_feature_level());
+    world.settle();
+    for spec in [at("b", "127.0.0.2"), at("c", "127.0.0.1"), at("d", "[::1]"), anywhere("e")] {
+        world.create(&spec);
+        world.settle();
+    }
+    assert_eq!(["a", "b", "c", "d", "e"].map(|name| world.serving(name).len()), [1, 1, 0, 0, 0]);
+}
+
+#[test]
 fn each_filter_keeps_a_task_off_a_node_and_says_so() {
     let one = Spec::replicated("a", 2);
     let platform = Platform { architecture: "arm64".to_owned(), os: String::new() };
