@@ -1,6 +1,6 @@
 //! The reads and writes of stacks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::existing::{self, Surroundings};
@@ -78,6 +78,14 @@ impl Swarm<'_> {
     ) -> Result<(Facts, bool), ClientError> {
         let mut facts = Facts::read(self.client, stack, self.timeout)?;
         facts.ask(self.client, stack, services, self.timeout);
+        if let Some(project) = facts.of_project(stack, services).filter(|it| !it.image_digests.is_empty()) {
+            let mut pushed = BTreeSet::new();
+            for name in project.image_digests.keys() {
+                let found = self.client.find_images(vec![name.clone()], self.timeout)?;
+                pushed.extend(found.into_iter().flatten().map(|_| name.clone()));
+            }
+            storage::keep_images(stack, project, &pushed, warnings);
+        }
         let has_unknown_image = storage::name_image_volumes(stack, services, &facts, warnings);
         Ok((facts, has_unknown_image))
     }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::{local_api, reach};
 use crate::base::http::encode_path;
+use crate::base::types::workload::image::own_digests;
 use crate::base::types::workload::survey::{Query, Survey};
 use crate::base::types::workload::volumes::path_of;
 use crate::worker::executor::access::Helpers;
@@ -26,6 +27,9 @@ impl NodeVolumes<'_> {
             // An optional engine that is absent has no images, and an engine refuses a name that is none.
             let Some(Ok(Some(found))) = self.docker_socket.map(inspect) else { continue };
             let declared = found["Config"]["Volumes"].as_object().into_iter().flat_map(|paths| paths.keys());
+            let pulled = found["RepoDigests"].as_array().into_iter().flatten().filter_map(|it| it.as_str());
+            let digests = Vec::from_iter(own_digests(&image, pulled).into_iter().map(str::to_owned));
+            survey.image_digests.extend((!digests.is_empty()).then(|| (image.clone(), digests)));
             survey.image_volumes.insert(image, volume_targets(declared));
         }
         Ok(survey)

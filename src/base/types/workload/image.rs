@@ -33,9 +33,14 @@ pub fn added_digest<'a>(name: &str, pinned: &'a str) -> Option<&'a str> {
 
 /// The digests that a task of `image` reports, given the `NAME@DIGEST` that the node knows of its image.
 pub fn noted_digests<'a>(image: &str, repo_digests: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-    let own = repo_digests.into_iter().map(split).filter(|(name, _)| repository(name) == repository(image));
-    let digests = own.filter(|_| !is_pinned(image)).filter_map(|(_, digest)| digest?.get(..NOTED_CHARS));
+    let digests = own_digests(image, repo_digests).into_iter().filter_map(|digest| digest.get(..NOTED_CHARS));
     digests.take(MAX_NOTED).map(str::to_owned).collect()
+}
+
+/// The digests among these `NAME@DIGEST` that are of the repository of `image`, unless that names a digest itself.
+pub fn own_digests<'a>(image: &str, repo_digests: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
+    let own = repo_digests.into_iter().map(split).filter(|(name, _)| repository(name) == repository(image));
+    own.filter(|_| !is_pinned(image)).filter_map(|(_, digest)| digest).collect()
 }
 
 /// The warning of a task that starts although its pull has failed.

@@ -49,6 +49,8 @@ pub struct Survey {
     pub anonymous: Vec<AnonymousVolume>,
     /// The `VOLUME` paths of each image that the node has.
     pub image_volumes: BTreeMap<String, Vec<String>>,
+    /// The digests under which the node has pulled each of those images.
+    pub image_digests: BTreeMap<String, Vec<String>>,
 }
 
 impl Survey {

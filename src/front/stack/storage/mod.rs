@@ -11,6 +11,7 @@
 //! | `facts` | reads the claims, and asks the nodes; the only I/O |
 //! | `sources` | which mounts tie a service to a node, and which services must meet |
 //! | `unnamed` | names an image's volumes, and finds the anonymous volumes whose data must come along |
+//! | `versions` | keeps the images with which Compose has run the data |
 //! | `home` | the node of one such group |
 //! | `owners` | notices another stack's volume, a renamed volume, and another project of the same name |
 //! | `rows` | what each mount will find, for people |
@@ -21,11 +22,13 @@ mod owners;
 mod rows;
 mod sources;
 mod unnamed;
+mod versions;
 
 pub(super) use facts::Facts;
 pub(super) use owners::DIRECTORY_LABEL;
 pub use rows::MountRow;
 pub(super) use unnamed::{name_image_volumes, name_volume};
+pub(super) use versions::keep_images;
 
 use super::node::{Location, Warnings};
 use super::{ServiceDefinition, Stack};

@@ -307,6 +307,29 @@ fn a_deploy_from_another_directory_is_shown() {
 }
 
 #[test]
+fn a_project_moves_in_with_the_images_that_compose_has_run() {
+    let check = |mut swarm: Swarm, pushed: &[String]| {
+        swarm.survey(2).image_digests.insert("i".to_owned(), vec!["sha256:old".to_owned()]);
+        let mut stack = stack(DB);
+        let crate::base::types::object::Runtime::Container(container) = &mut stack.services[0].spec.task.runtime else {
+            panic!()
+        };
+        container.image = "i:latest@sha256:new".to_owned();
+        swarm.facts.asked = stack.sources(&swarm.facts.claims);
+        if let Some(project) = swarm.facts.of_project(&stack, &swarm.services) {
+            keep_images(&mut stack, project, &pushed.iter().cloned().collect(), &mut Warnings::default());
+        }
+        stack.services[0].spec.task.container().unwrap().image.clone()
+    };
+    assert_eq!(check(Swarm::new().has(2, "s_v"), &[]), "i:latest@sha256:old");
+    // A newer image may have opened the data of a claim.
+    for swarm in [Swarm::new(), Swarm::new().claimed(2, "s_v"), Swarm::new().has(2, "s_v").running(DB, &[])] {
+        assert_eq!(check(swarm, &[]), "i:latest@sha256:new");
+    }
+    assert_eq!(check(Swarm::new().has(2, "s_v"), &["i".to_owned()]), "i:latest@sha256:new");
+}
+
+#[test]
 fn a_renamed_volume_is_shown() {
     let mut swarm = Swarm::new().claimed(1, "s_v").running(DB, &[1]);
     assert!(!swarm.check(DB, &[]).is_notable);
