@@ -20,7 +20,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{CWD, FlockOperation, RenameFlags};
+use rustix::fs::{CWD, FlockOperation, RenameFlags, XattrFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
@@ -139,12 +139,21 @@ impl Staged<'_> {
         fs::rename(between, self.path())
     }
 
+    /// Gives the staged data the SELinux label of `model`, if that has one. Without it a container could not open its files.
+    pub fn label_as(&self, model: &Path) -> io::Result<()> {
+        let Some(label) = label_of(model).filter(|label| Some(label) != label_of(&self.path()).as_ref()) else {
+            return Ok(());
+        };
+        relabel(&self.path(), &label).and_then(|()| self.sync())
+    }
+
     pub fn sync(&self) -> io::Result<()> {
         Ok(rustix::fs::syncfs(File::open(&self.record.dir)?)?)
     }
 
     /// Puts the synced data at `contents`, in one step where the file system can. Returns where the former contents are kept.
     pub fn install(mut self, contents: &Path, generation: u64) -> io::Result<Option<PathBuf>> {
+        self.label_as(contents)?;
         let (new, old, Copies { dir, name, .. }) = (self.path(), self.record.dir.join(OLD), self.copies);
         replace(&RealDisk, &file_of(dir, name, GENERATION), generation.to_string().as_bytes())?;
         (self.record.installs, self.record.at_ms) = (Some(new.symlink_metadata()?.ino()), wall_ms());
@@ -243,6 +252,21 @@ fn file_of(dir: &Path, name: &str, extension: &str) -> PathBuf {
     dir.join(format!("{}.{extension}", record::id("copy", path_of(name).unwrap_or(name))))
 }
 
+fn label_of(path: &Path) -> Option<Vec<u8>> {
+    let mut label = [0; 4096];
+    rustix::fs::lgetxattr(path, SELINUX_LABEL, &mut label[..]).ok().map(|length| label[..length].to_vec())
+}
+
+fn relabel(path: &Path, label: &[u8]) -> io::Result<()> {
+    match rustix::fs::lsetxattr(path, SELINUX_LABEL, label, XattrFlags::empty()) {
+        // The file system has one label for all files, or the node has no root.
+        Err(Errno::OPNOTSUPP | Errno::PERM) => return Ok(()),
+        set => set?,
+    }
+    let entries = path.symlink_metadata()?.is_dir().then(|| fs::read_dir(path)).transpose()?;
+    entries.into_iter().flatten().try_for_each(|entry| relabel(&entry?.path(), label))
+}
+
 fn sync_parent(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), sync)
 }
@@ -251,6 +275,7 @@ fn sync(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
+const SELINUX_LABEL: &str = "security.selinux";
 const NEW: &str = "new";
 const OLD: &str = "old";
 const GENERATION: &str = "generation";

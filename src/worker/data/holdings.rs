@@ -14,11 +14,11 @@ use super::stores::{Contents, Store, StoreKind, Stores};
 use crate::base::http::encode_path;
 use crate::base::types::workload::survey::Writer;
 use crate::base::types::workload::volumes::path_of;
-use crate::base::types::workload::volumes::transfer::{self, Settings, Subject};
+use crate::base::types::workload::volumes::transfer::{self, COPIES_AS_VOLUME, Owners, Settings, Subject};
 use crate::worker::linux::procfs;
 use crate::worker::oci::bundle::VOLUMES_DIR;
 use crate::worker::oci::paths::cannot;
-use crate::worker::oci::volumes::{Volumes, disk_usage};
+use crate::worker::oci::volumes::{Volumes, usage};
 use crate::worker::shim;
 
 pub struct Holdings<'a> {
@@ -76,7 +76,8 @@ impl<'a> Holdings<'a> {
     }
 
     pub fn describe(&self, holding: &Holding<'_>, measures: bool) -> Result<transfer::Contents, String> {
-        let size = measures.then(|| disk_usage(&holding.path)).transpose();
+        let inner_mount = self.inner_mount(holding);
+        let size = measures.then(|| usage(&holding.path, inner_mount.is_none())).transpose();
         let is_own = holding.store.is_some_and(|store| matches!(store.kind, StoreKind::Own(_)));
         let has_process = is_own && !shim::processes_with_volume(&self.stores.data_dir, &self.subject.name).is_empty();
         Ok(transfer::Contents {
@@ -85,7 +86,24 @@ impl<'a> Holdings<'a> {
             is_in_use: has_process || !holding.writers.is_empty() || is_mounted_writable(&holding.path),
             writers: holding.writers.clone(),
             settings: holding.settings.clone(),
+            inner_mount,
+            owners: holding.store.map_or_else(|| self.owners(), owners_in)?,
         })
+    }
+
+    /// In the store of the tasks.
+    pub fn owners(&self) -> Result<Owners, String> {
+        owners_in(self.stores.of_tasks(self.subject.is_of_process))
+    }
+
+    /// A rename would carry the mount into the replaced copy.
+    pub fn check_no_inner_mount(&self) -> Result<(), String> {
+        let point = self.all().find_map(|holding| self.inner_mount(holding));
+        point.map_or(Ok(()), |point| Err(format!("a file system is mounted at {point}; unmount it first")))
+    }
+
+    fn inner_mount(&self, holding: &Holding<'_>) -> Option<String> {
+        Some(self.stores.mounts.point_below(&holding.path.canonicalize().ok()?)?.to_string_lossy().into_owned())
     }
 
     /// A container that has mounted a directory would go on writing to it after its rename.
@@ -107,14 +125,7 @@ impl<'a> Holdings<'a> {
             return beside(path);
         }
         let store = self.stores.of_tasks(self.subject.is_of_process);
-        let volumes = match &store.kind {
-            StoreKind::Own(data_dir) => data_dir.join(VOLUMES_DIR),
-            StoreKind::Directory(root) => root.join("volumes"),
-            StoreKind::Engine(engine) => {
-                let info = engine.call("GET", "/info", None).map_err(|error| error.to_string())?;
-                Path::new(&text(&info["DockerRootDir"])).join("volumes")
-            }
-        };
+        let volumes = root_of(store)?.join(VOLUMES_DIR);
         in_store(store, &volumes, &volumes)
     }
 
@@ -190,6 +201,29 @@ impl Holding<'_> {
     }
 }
 
+/// The directory that has the store's `volumes`.
+fn root_of(store: &Store) -> Result<PathBuf, String> {
+    match &store.kind {
+        StoreKind::Own(root) | StoreKind::Directory(root) => Ok(root.clone()),
+        StoreKind::Engine(engine) => {
+            let info = engine.call("GET", "/info", None).map_err(|error| error.to_string())?;
+            Ok(text(&info["DockerRootDir"]).into())
+        }
+    }
+}
+
+/// With `userns-remap` Docker keeps everything in a directory such as `100000.100000`.
+fn owners_in(store: &Store) -> Result<Owners, String> {
+    if let StoreKind::Own(_) = store.kind {
+        return Ok(if rustix::process::geteuid().is_root() { Owners::Same } else { Owners::NodeUser });
+    }
+    let remapped = |root: PathBuf| {
+        let (uid, gid) = root.file_name()?.to_str()?.split_once('.')?;
+        Some(Owners::Remapped(uid.parse().ok()?, gid.parse().ok()?))
+    };
+    Ok(remapped(root_of(store)?).unwrap_or_default())
+}
+
 fn beside(path: &Path) -> Result<Area, String> {
     let (dir, name) = path.parent().zip(path.file_name()).ok_or_else(|| format!("{} has no name", path.display()))?;
     Ok(Area { dir: dir.to_owned(), prefix: format!(".{:.50}.skep-", name.to_string_lossy()) })
@@ -199,7 +233,7 @@ fn beside(path: &Path) -> Result<Area, String> {
 fn in_store(store: &Store, volumes: &Path, contents: &Path) -> Result<Area, String> {
     let dirs = match &store.kind {
         StoreKind::Own(data_dir) => vec![records_dir(data_dir)],
-        _ => vec![volumes.with_file_name("skep-copies"), volumes.join(".skep-copies")],
+        _ => vec![volumes.with_file_name("skep-copies"), volumes.join(COPIES_AS_VOLUME)],
     };
     let dir = dirs.into_iter().find(|dir| dir.is_absolute() && mount_of(dir) == mount_of(contents));
     let dir = dir.ok_or_else(|| format!("{} is on another file system than its store", contents.display()))?;

@@ -44,6 +44,11 @@ impl MountTable {
         }
     }
 
+    /// A mount point strictly below `path`, which has no symbolic link.
+    pub fn point_below(&self, path: &Path) -> Option<&Path> {
+        self.0.iter().map(|(point, _)| point.as_path()).find(|point| point.starts_with(path) && *point != path)
+    }
+
     fn walk(&self, mut rest: PathBuf) -> io::Result<Place> {
         let (mut done, mut links) = (PathBuf::new(), 0);
         while !self.is_remote(&done.join(&rest)) {

@@ -63,6 +63,7 @@ impl Node<'_> {
                 mounted: found.mounted.as_ref().map(|it| found.describe(it, measures)).transpose()?,
                 other_store: found.others.first().map(|it| found.describe(it, measures)).transpose()?,
                 generation: copies::generation(self.data_dir, &subject.name),
+                owners: found.owners()?,
             }))
         })
     }
@@ -87,7 +88,7 @@ impl Node<'_> {
         copies.delete_unfinished().map_err(failed("delete what an earlier attempt has staged"))?;
         let prepare = |found: &Holdings<'_>| {
             check_replaceable(found, staging)?;
-            Ok((found.area()?, found.mounted.as_ref().and_then(|it| fs::metadata(&it.path).ok())))
+            Ok((found.area()?, found.mounted.as_ref().map(|it| it.path.clone())))
         };
         let (area, existing) = self.look(subject, prepare).map_err(refused)?;
         let disk = area.dir.ancestors().find(|dir| dir.exists()).unwrap_or(&area.dir);
@@ -100,6 +101,9 @@ impl Node<'_> {
         let created = if area.prefix.is_empty() { Ok(()) } else { fs::create_dir_all(&area.dir) };
         umask(own_mask);
         let staged = created.and_then(|()| copies.stage(&area)).map_err(failed("stage it"))?;
+        // New files inherit the label, so that none has to be changed while the tasks are stopped.
+        existing.as_deref().map_or(Ok(()), |it| staged.label_as(it)).map_err(failed("label it"))?;
+        let existing = existing.and_then(|path| fs::metadata(path).ok());
         self.stream.send(&Message::Accepted)?;
         let summary = self.receive(subject, staging, existing.as_ref(), &staged).map_err(|error| {
             let is_malformed = error.kind() == io::ErrorKind::InvalidData;
@@ -153,7 +157,7 @@ impl Node<'_> {
         self.look(subject, |found| {
             let mut retired = Retired::default();
             if !found.all().all(|holding| holding.is_users()) {
-                found.check_unused()?;
+                found.check_unused().and_then(|()| found.check_no_inner_mount())?;
             }
             for holding in found.all() {
                 let shown = |path: &Path| path.to_string_lossy().into_owned();
@@ -168,6 +172,7 @@ impl Node<'_> {
 }
 
 fn check_replaceable(found: &Holdings<'_>, staging: &Staging) -> Result<(), String> {
+    found.check_no_inner_mount()?;
     match found.all().find(|holding| !staging.may_replace && !is_empty(&holding.path)) {
         Some(holding) => Err(format!("{} has data, which is replaced only with --yes", holding.path.display())),
         None => Ok(()),

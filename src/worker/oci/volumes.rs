@@ -135,13 +135,20 @@ impl Volumes {
 
 /// As `du -x` counts it. Files may come and go meanwhile.
 pub fn disk_usage(dir: &Path) -> io::Result<u64> {
+    usage(dir, false)
+}
+
+/// With `crosses_devices` it also counts subvolumes of btrfs, and whatever is mounted below `dir`.
+pub fn usage(dir: &Path, crosses_devices: bool) -> io::Result<u64> {
     let (root, mut linked) = (fs::metadata(dir)?, BTreeSet::new());
     let (mut blocks, mut dirs) = (root.blocks(), vec![dir.to_owned()]);
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-            let Some(file) = entry.metadata().ok().filter(|file| file.dev() == root.dev()) else { continue };
+            let Some(file) = entry.metadata().ok().filter(|file| crosses_devices || file.dev() == root.dev()) else {
+                continue;
+            };
             dirs.extend(file.is_dir().then(|| entry.path()));
-            if file.is_dir() || file.nlink() == 1 || linked.insert(file.ino()) {
+            if file.is_dir() || file.nlink() == 1 || linked.insert((file.dev(), file.ino())) {
                 blocks += file.blocks();
             }
         }

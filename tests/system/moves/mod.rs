@@ -19,6 +19,11 @@ fn a_volume_and_a_path_move_with_their_service_and_an_import_keeps_what_it_repla
     let before = in_task(&m, DESCRIBE);
     w.join(&m, "worker", "--containers builtin");
 
+    m.sh("mkdir /run/app/uploads/nas; mount -t tmpfs tmpfs /run/app/uploads/nas").ok();
+    m.skep("volume move data w").refused_with_hint(3, &["mounted at /run/app/uploads/nas on m"]);
+    m.sh("tar -cT /dev/null | skep volume import --yes /run/app/uploads").refused(3, &["unmount it first"]);
+    m.sh("umount /run/app/uploads/nas").ok();
+
     let moved = m.skep("volume move /run/app/uploads w");
     assert!(moved.stderr.contains("moving app:/run/app/state, app:/run/app/uploads, data"), "{moved:?}");
     moved.ok();
@@ -36,7 +41,11 @@ fn a_volume_and_a_path_move_with_their_service_and_an_import_keeps_what_it_repla
         assert!(ended.code != Some(0) && ended.stderr.contains("nothing was replaced"), "{ended:?}");
     }
     assert_eq!(in_task(&m, "cat /data/file"), "newer");
+    let (contents, mut label) = (w.path().join("data/volumes/data/_data"), [0; 100]);
+    rustix::fs::setxattr(&contents, "security.selinux", LABEL, rustix::fs::XattrFlags::empty()).unwrap();
     m.skep("volume import --yes data <data.tar.gz").ok();
+    let length = rustix::fs::getxattr(&contents, "security.selinux", &mut label[..]).unwrap();
+    assert_eq!(&label[..length], LABEL);
     assert_eq!(in_task(&m, DESCRIBE), before);
     assert_eq!(m.sh("skep volume export --replaced data | tar -xO ./file ./twin").ok(), "newer");
 
@@ -64,6 +73,7 @@ fn homes(manager: &Host) -> String {
     Vec::from_iter(manager.rows("volume ls").iter().map(|row| row["node"].as_str().unwrap())).join(" ")
 }
 
+const LABEL: &[u8] = b"system_u:object_r:container_file_t:s0\0";
 const FILL: &str = "cd /data; echo rows >file; ln file twin; ln -s /nowhere link; mkdir dir; truncate -s 1G holes
                     chown 70:71 . file; chmod 2750 dir; chmod 700 .";
 const DESCRIBE: &str = "cd /data; stat -c '%N %a %u %g %h %Y %b' . file twin link dir holes; cat file";

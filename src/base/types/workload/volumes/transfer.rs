@@ -25,6 +25,9 @@ pub const LEASE_MS: u64 = 15_000;
 /// The most volumes in one move. Each has a stream until the end.
 pub const MAX_VOLUMES: usize = 64;
 
+/// Where an engine's copies lie if its `volumes` is a file system of its own. The engine takes it for an unused volume.
+pub const COPIES_AS_VOLUME: &str = ".skep-copies";
+
 /// Keeps all tasks off a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -159,6 +162,20 @@ pub struct Inspection {
     pub other_store: Option<Contents>,
     /// That of the last copy that was installed, or 0.
     pub generation: u64,
+    /// In the store of the node's tasks.
+    pub owners: Owners,
+}
+
+/// How the ids of a task's files relate to those in the task.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Owners {
+    #[default]
+    Same,
+    /// Docker's `userns-remap`, with the uid and the gid of a container's root.
+    Remapped(u32, u32),
+    /// The node has no root, and its user owns all files.
+    NodeUser,
 }
 
 /// One store's copy.
@@ -172,6 +189,9 @@ pub struct Contents {
     pub is_in_use: bool,
     /// The running containers that are no tasks, and that can write to it.
     pub writers: Vec<Writer>,
+    /// A mount point below it.
+    pub inner_mount: Option<String>,
+    pub owners: Owners,
     pub settings: Settings,
 }
 

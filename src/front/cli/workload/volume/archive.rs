@@ -96,6 +96,9 @@ fn write_archive(session: &mut Session<'_>, args: &ExportArgs) -> Result<(), Fai
         let lacking = || Failure::refused(Code::NotFound, format!("node {} does not have it", source.hostname));
         let (store, contents) = found.data().ok_or_else(lacking)?;
         (origin, expected_bytes, is_in_use) = (store, contents.size_bytes, contents.is_in_use);
+        if let Some(point) = &contents.inner_mount {
+            session.warn(&format!("the archive also has the file system that is mounted at {point}"));
+        }
     }
     if is_in_use {
         session

@@ -11,7 +11,7 @@ use super::replaced;
 use super::session::{Session, Upload, check_writers, listed};
 use crate::base::types::workload::stream::Message;
 use crate::base::types::workload::volumes::transfer::{
-    Action, Inspection, Intent, Origin, Plan, Staging, Subject, Summary, contains,
+    Action, Contents, Inspection, Intent, Origin, Owners, Plan, Staging, Subject, Summary, contains,
 };
 use crate::base::types::workload::volumes::{Claim, path_of};
 use crate::base::types::{Code, Status};
@@ -107,8 +107,9 @@ impl Part {
         }
         check_writers(&source, name, &found)?;
         let contents = data.and_then(|origin| found.of(origin)).cloned().unwrap_or_default();
-        subject.settings = contents.settings;
+        subject.settings = contents.settings.clone();
         let there = target.inspect(&subject, false)?;
+        check_portable(&contents, &source, there.owners, target)?;
         check_writers(target, name, &there)?;
         if data.is_none() && (claim.exists && path_of(name).is_none() || there.has_data()) {
             let (why, hostname) = (format!("{} has no {name}", source.hostname), &target.hostname);
@@ -123,6 +124,27 @@ impl Part {
         let is_target_outdated = claim.outdated_on.contains(&target.id);
         Ok(Some(Self { subject, source, origin: data, size_bytes: contents.size_bytes, replaces, is_target_outdated }))
     }
+}
+
+/// Refuses data that the target's tasks would not get as the source's have it.
+fn check_portable(contents: &Contents, source: &Peer, owners: Owners, target: &Peer) -> Result<(), Failure> {
+    if let Some(point) = &contents.inner_mount {
+        let why = format!("a file system is mounted at {point} on {}", source.hostname);
+        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint("unmount it for the move"));
+    }
+    let described = |owners| match owners {
+        Owners::Same => "the ids of their tasks".to_owned(),
+        Owners::Remapped(uid, gid) => format!("ids that userns-remap shifts by {uid}:{gid}"),
+        Owners::NodeUser => "the user of a node without root".to_owned(),
+    };
+    // Data that no task has created yet has no owners.
+    if contents.owners == owners || *contents == Contents::default() {
+        return Ok(());
+    }
+    let (here, there) = (described(contents.owners), described(owners));
+    let why = format!("files belong to {here} on {}, and to {there} on {}", source.hostname, target.hostname);
+    Err(Failure::refused(Code::FailedPrecondition, why)
+        .with_hint("export the volume, change the owners in the archive, and import it with --node"))
 }
 
 /// What to read. On the same node that is the other store, if it has anything that the tasks lack.

@@ -15,7 +15,7 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::size::binary_size;
 use crate::base::types::workload::stream::Message;
 use crate::base::types::workload::volumes::transfer::{
-    Contents, Inspection, Intent, LEASE_MS, Plan, Step, Subject, Summary,
+    COPIES_AS_VOLUME, Contents, Inspection, Intent, LEASE_MS, Plan, Step, Subject, Summary,
 };
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, Status};
@@ -212,6 +212,9 @@ impl<'a> Session<'a> {
         self.note(&format!(
             "{hostname} keeps its former copy in {path}; `skep volume rm --replaced {name}` deletes it"
         ));
+        if std::path::Path::new(path).iter().any(|part| part == COPIES_AS_VOLUME) {
+            self.warn("Docker takes that directory for an unused volume, so `docker volume prune` may delete the copy");
+        }
     }
 
     /// Waits until the services that the hold has stopped run again.
