@@ -72,7 +72,7 @@ fn check(lan: &Lan, worker: &Host) {
 
     manager.skep("stack rm --detach=false shop").ok();
     assert_eq!(secrets(), 0);
-    worker.until("! ls -d /run/skep-*/0");
+    worker.until("! ls -d /run/skep-task-*");
 }
 
 const FILES: &str = r#"

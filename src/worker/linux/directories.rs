@@ -6,8 +6,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::Access;
-use rustix::mount::UnmountFlags;
+use rustix::fs::{Access, StatVfsMountFlags};
+use rustix::mount::{MountFlags, UnmountFlags};
 use serde::{Deserialize, Serialize};
 
 use super::user::Credentials;
@@ -97,6 +97,22 @@ pub fn choose_on_tmpfs() -> Result<PathBuf, String> {
     let is_tmpfs = |dir: &str| rustix::fs::statfs(dir).is_ok_and(|found| found.f_type == TMPFS_MAGIC);
     let tmpfs = ["/run", SHARED_MEMORY].into_iter().find(|dir| is_writable(dir) && is_tmpfs(dir));
     Ok(random_name(tmpfs.ok_or("cannot write secrets and configs: neither /run nor /dev/shm is a writable tmpfs")?))
+}
+
+/// Lets a container execute the files of a new, empty directory. Most systems mount `/run` with `noexec`, and some engines keep
+/// that flag on a bind mount. A mount of its own reaches an engine in another mount namespace, which a remount would not.
+pub fn allow_execution(dir: &Path) {
+    if rustix::fs::statvfs(dir).is_ok_and(|found| found.f_flag.contains(StatVfsMountFlags::NOEXEC)) {
+        // Without root the files can still be read.
+        let _ = rustix::mount::mount("tmpfs", dir, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, c"mode=700");
+    }
+}
+
+/// Deletes a container's directory of secrets and configs, also after [`allow_execution`].
+pub fn remove_files(dir: &Path) {
+    // Most are no mount points.
+    let _ = rustix::mount::unmount(dir, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
+    remove_tree(dir);
 }
 
 fn is_writable(dir: &str) -> bool {

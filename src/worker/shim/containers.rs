@@ -166,7 +166,7 @@ impl Containers {
         self.drains.remove(&id);
         let Some(reservation) = self.reservations.remove(&id) else { return };
         ports.release(&reservation.ports, monotonic());
-        reservation.files.iter().for_each(|dir| directories::remove_tree(dir));
+        reservation.files.iter().for_each(|dir| directories::remove_files(dir));
         // A file that stays is released again by the next shim.
         let _ = fs::remove_file(self.layout.container(id));
         let mut others = self.reservations.values().filter_map(|other| other.api.as_ref());
@@ -209,6 +209,9 @@ fn is_in_container(process: &ContainerProcess) -> bool {
 fn write_files(dir: &Path, files: &[FileSpec]) -> Result<(), String> {
     let created = DirBuilder::new().mode(0o700).create(dir);
     created.map_err(|error| format!("cannot create {}: {}", dir.display(), describe(&error)))?;
+    if files.iter().any(|file| file.is_archive || file.target.mode & 0o111 != 0) {
+        directories::allow_execution(dir);
+    }
     files.iter().enumerate().try_for_each(|(index, file)| {
         let write = if file.is_archive { archive::unpack } else { write_file };
         write(&dir.join(index.to_string()), file)
