@@ -84,6 +84,32 @@ fn the_volumes_of_an_image_that_no_node_has_are_read_from_its_registry_or_the_ma
     assert_eq!([has_volume("own:1", ""), has_volume(&remote, ""), has_volume(&remote, never)], [true, true, false]);
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_node_finds_a_writer_of_an_engine_that_it_does_not_ask_and_the_volumes_of_one_that_has_stopped() {
+    let Some(lan) = Lan::start().filter(|_| needs::tool("dockerd")) else { return };
+    let host = host(&lan, true);
+    let run = format!("run -d --name old --network none -v $PWD/app/up:/up -v app_data:/data {IMAGE} sleep 1d");
+    let id = host.docker(&run).ok();
+    host.docker("exec old touch /up/file /data/file").ok();
+    let plan = |volume: &str| {
+        let service = format!("{{image: {IMAGE}, {IDLE}, volumes: ['{volume}:/data']}}");
+        host.write("app/compose.yaml", format!("{{services: {{db: {service}}}, volumes: {{data: {{}}}}}}"));
+        host.sh(&format!("{DEPLOY} --dry-run"))
+    };
+    host.start_node("--containers builtin");
+    plan("./up").refused(3, &[&format!("the container {id:.12} ")]);
+    host.docker("stop -t 0 old").ok();
+    plan("./up").ok();
+
+    host.kill("node", "TERM");
+    start_node(&host, "builtin");
+    plan("data").refused(3, &["skep volume move app_data m"]);
+    // Only a flag names its directory.
+    host.kill("engine", "TERM");
+    plan("data").refused(3, &["skep volume move app_data m"]);
+}
+
 fn host(lan: &Lan, has_engine: bool) -> Host {
     let host = lan.host_with("m", Runtime::Runc);
     if has_engine {

@@ -48,6 +48,7 @@ use crate::base::types::{ChangeId, ClusterId, Lineage, NodeId, RaftId, Revision}
 use crate::consensus::wal;
 use crate::worker::agent;
 use crate::worker::executor::choice::CHOICE_FILE;
+use crate::worker::executor::stores::ENGINE_ROOT_FILE;
 use crate::worker::oci::bundle::{IMAGES_DIR, VOLUMES_DIR};
 
 pub(in crate::node) use retired::RETIRED_WITHIN;
@@ -164,10 +165,11 @@ impl NodeFile {
 /// Entries that a data directory may hold and still count as empty. A stopping node may write some of them after the
 /// operator has moved the other files away. A task shim with its own systemd unit creates its folder before the daemon
 /// starts.
-const HARMLESS: [&str; 14] = [
+const HARMLESS: [&str; 15] = [
     DEFAULTS_FILE,
     SERVED_FILE,
     CHOICE_FILE,
+    ENGINE_ROOT_FILE,
     ".defaults.new",
     NOTES_FILE,
     "shim",

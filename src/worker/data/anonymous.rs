@@ -197,7 +197,9 @@ fn of_compose(container: &Container) -> Option<(String, AnonymousVolume)> {
     Some((container.label(PROJECT_LABEL)?.to_owned(), volume))
 }
 
-fn is_made_up(name: &str) -> bool {
+/// podman-compose puts the project and the service in front, with underscores.
+pub fn is_made_up(name: &str) -> bool {
+    let name = name.rsplit('_').next().unwrap_or(name);
     name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 

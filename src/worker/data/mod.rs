@@ -17,6 +17,7 @@
 //! | `containers` | an engine's containers, with their mounts |
 //! | `stores` | **locates a volume**, and knows which store the tasks use |
 //! | `anonymous` | lists volumes without a name, and gives their data to a named one |
+//! | `unlisted` | the writers that no engine of the node lists |
 //! | `copies` | stages a volume's new contents, puts them in place, and keeps what they replace |
 //! | `holdings` | what the node has under one name, who uses it, and where a copy can be made |
 //! | `transfer` | serves an export, an import or a move |
@@ -33,6 +34,7 @@ mod survey;
 #[allow(clippy::unwrap_used)]
 mod tests;
 mod transfer;
+mod unlisted;
 
 pub use anonymous::adopt;
 pub use stores::Stores;

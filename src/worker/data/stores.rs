@@ -18,7 +18,7 @@ use crate::transport::client::connect_unix;
 use crate::worker::docker::{Engine, Records, if_found};
 use crate::worker::executor::choice::ContainerKind;
 use crate::worker::executor::container::{DATA_DIR_LABEL, TASK_ID_LABEL};
-use crate::worker::executor::stores::{Containers, StoreSetup, docker_roots, podman_root};
+use crate::worker::executor::stores::{Containers, StoreSetup, docker_roots, podman_root, remember_root};
 use crate::worker::executor::volumes::{STACK_LABEL, is_bind};
 use crate::worker::linux::procfs;
 use crate::worker::oci::paths::cannot;
@@ -80,7 +80,9 @@ impl Stores {
         let mut all = vec![Store { kind: StoreKind::Own(data_dir.clone()), containers: Vec::new() }];
         let engine = engine_of_tasks(&data_dir, setup)?;
         let of_containers = usize::from(engine.is_some());
-        for kind in engine.map_or_else(|| other_engines(setup), |engine| Ok(vec![StoreKind::Engine(engine)]))? {
+        for kind in
+            engine.map_or_else(|| other_engines(&data_dir, setup), |engine| Ok(vec![StoreKind::Engine(engine)]))?
+        {
             all.push(Store::open(kind)?);
         }
         Ok(Self { data_dir, all, of_containers, mounts: MountTable::load() })
@@ -105,6 +107,9 @@ impl Stores {
     /// What a survey says of the copy that counts.
     pub fn survey_volume(&self, name: &str, is_process: bool) -> Result<Option<Found>, String> {
         let Some(copy) = self.locate(name, is_process)? else { return Ok(None) };
+        if let (StoreKind::Engine(_), Contents::Directory(dir)) = (&copy.store.kind, &copy.contents) {
+            remember_root(&self.data_dir, dir);
+        }
         Ok(Some(Found {
             is_in_other_store: !std::ptr::eq(copy.store, self.of_tasks(is_process)),
             writers: self.writers_of_volume(&copy),
@@ -297,7 +302,7 @@ fn engine_of_tasks(data_dir: &Path, setup: &StoreSetup) -> Result<Option<Engine>
 }
 
 /// Each engine that runs, and the directories of those that do not.
-fn other_engines(setup: &StoreSetup) -> Result<Vec<StoreKind>, String> {
+fn other_engines(data_dir: &Path, setup: &StoreSetup) -> Result<Vec<StoreKind>, String> {
     // A connection would make systemd start a Docker that was stopped, and with it the containers of Compose.
     let would_start = |socket: &Path| socket == Path::new("/run/docker.sock") && !is_dockerd_running();
     let sockets = setup.sockets.iter().filter(|socket| !would_start(socket) && listens(socket));
@@ -305,7 +310,11 @@ fn other_engines(setup: &StoreSetup) -> Result<Vec<StoreKind>, String> {
     sockets.dedup();
     let engines = sockets.iter().map(|socket| connect(socket)).collect::<Result<Vec<_>, _>>()?;
     let is_stopped = |is_podman| !engines.iter().any(|engine| engine.is_podman == is_podman);
-    let roots = is_stopped(false).then(docker_roots).into_iter().flatten().chain(is_stopped(true).then(podman_root));
+    let roots = is_stopped(false)
+        .then(|| docker_roots(data_dir))
+        .into_iter()
+        .flatten()
+        .chain(is_stopped(true).then(podman_root));
     Ok(engines.into_iter().map(StoreKind::Engine).chain(roots.map(StoreKind::Directory)).collect())
 }
 

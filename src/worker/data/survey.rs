@@ -1,11 +1,11 @@
 //! Answers a [`Query`], except for its images, which the daemon knows.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::containers::PROJECT_LABEL;
-use super::stores::Stores;
-use super::{anonymous, copies};
+use super::stores::{Contents, Stores};
+use super::{anonymous, copies, unlisted};
 use crate::base::sys::metrics::Gauge;
 use crate::base::sys::queue::{Received, bounded};
 use crate::base::sys::thread;
@@ -31,11 +31,18 @@ pub fn survey(data_dir: &Path, setup: StoreSetup, query: Query) -> Result<Survey
 
 pub(super) fn answer(stores: &Stores, query: &Query) -> Result<Survey, String> {
     let mut survey = Survey::default();
+    let unlisted = if query.sources.is_empty() { Vec::new() } else { unlisted::scan(stores) };
     for source in &query.sources {
-        let found = match path_of(source) {
+        let is_process = query.process_volumes.contains(source);
+        let mut found = match path_of(source) {
             Some(path) => stores.survey_path(Path::new(path))?,
-            None => stores.survey_volume(source, query.process_volumes.contains(source))?,
+            None => stores.survey_volume(source, is_process)?,
         };
+        if let Some(found) = found.as_mut().filter(|_| !unlisted.is_empty())
+            && let Some(path) = local_path(stores, source, is_process)?
+        {
+            found.writers.extend(unlisted.iter().filter(|it| it.writes_to(&path)).map(|it| it.as_writer()));
+        }
         let generation = copies::generation(&stores.data_dir, source);
         survey.found.extend(found.map(|found| (source.clone(), Found { generation, ..found })));
     }
@@ -50,6 +57,17 @@ pub(super) fn answer(stores: &Stores, query: &Query) -> Result<Survey, String> {
         survey.anonymous.extend(anonymous::list(stores).into_iter().filter(is_asked).map(|it| it.volume));
     }
     Ok(survey)
+}
+
+fn local_path(stores: &Stores, source: &str, is_process: bool) -> Result<Option<PathBuf>, String> {
+    let path = match path_of(source) {
+        Some(path) => PathBuf::from(path),
+        None => match stores.locate(source, is_process)?.map(|copy| copy.contents) {
+            Some(Contents::Directory(path) | Contents::Bound(path)) => path,
+            _ => return Ok(None),
+        },
+    };
+    Ok(stores.mounts.follow(&path)?.path().map(Path::to_owned))
 }
 
 /// Less than the daemon waits for the helper.

@@ -131,7 +131,7 @@ fn an_engine_that_should_run_and_does_not_is_an_error() {
 
 #[test]
 fn an_anonymous_volume_of_compose_is_copied_once_and_replaces_no_data() {
-    let made_up = "ab".repeat(32);
+    let made_up = format!("app_db_{}", "ab".repeat(32));
     let old = format!("docker/volumes/{made_up}/_data");
     let node = Node::new(&[&format!("{old}/dir/file"), "skep/volumes/taken/_data/f"]);
     let (old, new) = (node.path(&old), node.path("skep/volumes/new/_data"));

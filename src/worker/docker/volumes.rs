@@ -3,6 +3,7 @@
 //! An engine ignores the options in a mount if the volume exists, and Podman always does. Nothing here deletes a volume.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde_json::{Value, json};
 
@@ -13,7 +14,7 @@ use crate::base::types::object::{ContainerSpec, Driver, MountKind, Task, VolumeO
 use crate::base::types::workload::volumes::check_not_vanished;
 use crate::worker::executor::NodeInfo;
 use crate::worker::executor::container::DATA_DIR_LABEL;
-use crate::worker::executor::stores::check_other_store;
+use crate::worker::executor::stores::{check_other_store, remember_root};
 use crate::worker::executor::volumes::{STACK_LABEL, difference};
 use crate::worker::oci::volumes::Volumes;
 
@@ -32,6 +33,7 @@ pub fn prepare(engine: &Engine, task: &Task, spec: &ContainerSpec, node: &NodeIn
             labels.insert(DATA_DIR_LABEL.to_owned(), node.data_dir.to_string_lossy().into_owned());
         }
         let found = find_or_create(engine, &mount.source, &driver, &labels)?;
+        remember_root(&node.data_dir, Path::new(&text(&found["Mountpoint"])));
         warnings.extend(compare(engine, &mount.source, volume, &found).map_err(Obstacle::Reject)?);
     }
     Ok(warnings)

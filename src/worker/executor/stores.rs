@@ -52,8 +52,18 @@ impl std::fmt::Debug for StoreSlot {
     }
 }
 
+/// Notes the directory of an engine by the `Mountpoint` of one of its volumes. Only a flag of the engine may name it.
+pub fn remember_root(data_dir: &Path, mountpoint: &Path) {
+    let (link, is_usual) = (data_dir.join(ENGINE_ROOT_FILE), mountpoint.is_absolute() && mountpoint.ends_with("_data"));
+    let root = mountpoint.ancestors().nth(2).filter(|dir| is_usual && dir.ends_with("volumes")).and_then(Path::parent);
+    if let Some(root) = root.filter(|root| fs::read_link(&link).ok().as_deref() != Some(*root)) {
+        // After a failure the next volume tries again.
+        let _ = (fs::remove_file(&link), std::os::unix::fs::symlink(root, &link));
+    }
+}
+
 /// The data directories that a Docker which does not run may have. One that is configured hides the default.
-pub fn docker_roots() -> Vec<PathBuf> {
+pub fn docker_roots(data_dir: &Path) -> Vec<PathBuf> {
     let root = |(settings, default): &(&str, &str)| {
         let settings: serde_json::Value =
             fs::read(settings).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
@@ -61,7 +71,12 @@ pub fn docker_roots() -> Vec<PathBuf> {
             ["data-root", "graph"].iter().find_map(|key| settings[key].as_str().filter(|it| it.starts_with('/')));
         PathBuf::from(named.unwrap_or(default))
     };
-    DOCKER.iter().map(root).flat_map(|root| remapped(&root).into_iter().chain([root])).collect()
+    let mut roots = Vec::from_iter(DOCKER.iter().map(root).flat_map(|root| remapped(&root).into_iter().chain([root])));
+    let remembered = fs::read_link(data_dir.join(ENGINE_ROOT_FILE)).ok();
+    if let Some(root) = remembered.filter(|root| !roots.contains(root) && *root != podman_root()) {
+        roots.insert(0, root);
+    }
+    roots
 }
 
 /// The same for Podman.
@@ -106,6 +121,8 @@ fn graph_root(settings: &str) -> Option<&str> {
     value.split(['"', '\'']).nth(1).filter(|path| path.starts_with('/'))
 }
 
+/// In the data directory. It is a symbolic link, which no loss of power leaves empty.
+pub const ENGINE_ROOT_FILE: &str = "engine-directory";
 /// The settings and the default directory of a package, and of the snap.
 const DOCKER: [(&str, &str); 2] = [
     ("/etc/docker/daemon.json", "/var/lib/docker"),

@@ -89,7 +89,10 @@ impl ProcessSpec {
         let own = Volumes::of(&node.data_dir);
         // The caller must not wait for an engine, so only the directories that engines are known to have count.
         let on_engine = |name: &str| {
-            docker_roots().into_iter().chain([podman_root()]).any(|root| root.join("volumes").join(name).is_dir())
+            docker_roots(&node.data_dir)
+                .into_iter()
+                .chain([podman_root()])
+                .any(|root| root.join("volumes").join(name).is_dir())
         };
         let is_only_there = |name: &str| Ok::<_, String>(!own.is_whole(name)? && on_engine(name));
         let warnings = check_other_store(task, &node.hostname, is_only_there)?;
