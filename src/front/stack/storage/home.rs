@@ -126,6 +126,10 @@ impl Situation<'_> {
         for node in facts.too_old_to_ask() {
             warnings.push(format!("node {} is too old to be asked which volumes it has", node.description.hostname));
         }
+        let has_told_less = |node: &&NodeId| source.path.is_some() && !is_certain && !facts.knows_paths(**node);
+        for node in facts.surveys.keys().filter(has_told_less) {
+            warnings.push(format!("node {} is too old to be asked which paths it has", facts.hostname(*node)));
+        }
         let is_external = self.stack.volumes.get(name).is_some_and(|volume| volume.is_external);
         match whereabouts {
             Whereabouts::On(node) => clues.anchors.push((node, source)),
