@@ -19,6 +19,7 @@ pub fn condition(met: bool, what: &str) -> bool {
 }
 
 /// As [`condition`], for a program that Debian lacks. Only `scripts/check --all` insists on those.
+#[allow(dead_code, reason = "not every suite that includes this file needs such a program")]
 pub fn unpackaged(met: bool, what: &str) -> bool {
     demand(met, what, "SKEP_TEST_REQUIRE_UNPACKAGED")
 }

@@ -157,9 +157,11 @@ impl Stores {
     pub(super) fn foreign(&self) -> impl Iterator<Item = (&Store, &Container)> {
         let running = self.containers().filter(|(_, container)| container.is_running);
         running.filter(|(store, container)| {
-            let is_task = self.is_own_task(container);
-            let is_of_other_node = !is_task && container.label(DATA_DIR_LABEL).is_some();
-            !is_of_other_node && !(is_task && std::ptr::eq(*store, self.of_tasks(false)))
+            match self.is_own_task(container) {
+                true => !std::ptr::eq(*store, self.of_tasks(false)),
+                // With the label, it is the task of another node on this machine.
+                false => container.label(DATA_DIR_LABEL).is_none(),
+            }
         })
     }
 

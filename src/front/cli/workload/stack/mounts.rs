@@ -9,7 +9,8 @@ use crate::front::stack::{MountRow, StoragePlan};
 /// Shows the mounts if the user may not expect them, and fails if the plan has refusals. A dry run prints them as its result.
 pub fn review(json: bool, storage: &mut StoragePlan, is_dry_run: bool) -> Result<(), Status> {
     let refusals = &mut storage.refusals;
-    if !json && storage.is_notable && !storage.rows.is_empty() && !(is_dry_run && refusals.is_empty()) {
+    let is_printed_later = json || is_dry_run && refusals.is_empty();
+    if storage.is_notable && !storage.rows.is_empty() && !is_printed_later {
         tell(&table(&storage.rows));
     }
     let Some(last) = refusals.pop() else { return Ok(()) };
