@@ -16,6 +16,7 @@ pub enum Package {
     Runc,
     Iproute,
     Nftables,
+    Catatonit,
 }
 
 /// Returns whether the packages were installed. If not, a warning has the command.
@@ -48,6 +49,7 @@ impl Package {
             Self::Crun => "crun",
             Self::Runc => "runc",
             Self::Iproute => manager.map_or("iproute2", |manager| manager.iproute),
+            Self::Catatonit => "catatonit",
             Self::Nftables => "nftables",
         }
     }

@@ -40,6 +40,9 @@ pub fn missing(flags: &Flags, root: &Path) -> Missing {
     }
     let tools = [("ip", Package::Iproute), ("nft", Package::Nftables)].into_iter();
     missing.packages.extend(tools.filter(|(program, _)| !machine.has(program)).map(|(_, package)| package));
+    // Only `--init` needs it, so it is not offered alone. Each distribution whose crun will do has it.
+    let lacks_init = missing.packages.contains(&Package::Crun) && !machine.has("catatonit");
+    missing.packages.extend(lacks_init.then_some(Package::Catatonit));
     missing
 }
 
@@ -152,10 +155,10 @@ mod tests {
 
     #[test]
     fn an_engine_or_the_flags_decide_which_packages_are_missing() {
-        assert_eq!(check("", &[]), "[Crun, Iproute, Nftables]");
+        assert_eq!(check("", &[]), "[Crun, Iproute, Nftables, Catatonit]");
         assert_eq!(check("", &["bin/runc", "bin/ip"]), "[Nftables]");
         assert_eq!(check("", &["run/docker.sock", "bin/ip"]), "[Nftables]");
-        assert_eq!(check("--containers builtin", &["run/docker.sock", "bin/ip", "bin/nft"]), "[Crun]");
+        assert_eq!(check("--containers builtin", &["run/docker.sock", "bin/ip", "bin/nft"]), "[Crun, Catatonit]");
         assert_eq!(check("", &["etc/os-release:VERSION_CODENAME=jammy", "bin/ip", "bin/nft"]), "[Runc]");
         assert_eq!([check("--executor process", &[]), check("--containers none", &[])], ["[]", "[]"]);
     }

@@ -52,6 +52,7 @@ pub enum Obstacle<'a> {
     /// A service that shares a volume with the task cannot run on the node.
     OtherService(&'a str),
     Device(&'a str),
+    NoInit,
     /// With the reason.
     NoTunnel(&'a str),
     Down {
@@ -130,6 +131,7 @@ impl<'a> Needs<'a> {
             .or_else(|| self.unavailability(node))
             .or_else(|| self.outdated(node))
             .or_else(|| self.missing_device(node))
+            .or_else(|| self.missing_init(node))
             .or_else(|| self.needs_tunnel.then(|| node.description.tunnel_obstacle()).flatten().map(Obstacle::NoTunnel))
             .or_else(|| self.busy_volume.as_deref().map(Obstacle::VolumeInUse))
             .or_else(|| self.shortage(node, load))
@@ -158,6 +160,11 @@ impl<'a> Needs<'a> {
     fn missing_device(&self, node: &Node) -> Option<Obstacle<'_>> {
         let mut sources = self.devices.iter().map(|device| device.source.as_str());
         sources.find(|source| node.description.has_device(source) != Some(true)).map(Obstacle::Device)
+    }
+
+    fn missing_init(&self, node: &Node) -> Option<Obstacle<'_>> {
+        let wants_init = self.task.spec.container().is_some_and(|it| !it.is_host() && it.init == Some(true));
+        (wants_init && node.description.lacks_init()).then_some(Obstacle::NoInit)
     }
 
     fn unavailability<'o>(&'o self, node: &'o Node) -> Option<Obstacle<'o>> {
@@ -228,6 +235,7 @@ impl Obstacle<'_> {
             Self::OutdatedCopy(_) => "outdated copy of its volume",
             Self::OtherService(_) => "constraints of a service that shares its volume not satisfied",
             Self::Device(_) => "missing device",
+            Self::NoInit => "missing init program",
             Self::NoTunnel(_) => "cannot encrypt traffic",
             Self::Down { .. } | Self::NotReady | Self::Paused | Self::Drained => "node not available for new tasks",
             Self::NoExecutor(_) | Self::ExecutorUnavailable(_) => "missing executor",
@@ -278,6 +286,7 @@ impl Obstacle<'_> {
             Self::OutdatedCopy(name) => format!("{has} a copy of {name} that was replaced"),
             Self::OtherService(name) => format!("{is} ruled out by the constraints of {name}, which shares a volume"),
             Self::Device(path) => format!("{lacks} the device {path}"),
+            Self::NoInit => format!("{lacks} the package catatonit or tini, which init needs"),
             Self::NoTunnel(reason) => format!("cannot encrypt traffic ({reason})"),
             // A time that lies ahead is of another clock, and gives no age.
             Self::Down { since_ms } => match now_ms.checked_sub(*since_ms) {

@@ -186,3 +186,21 @@ fn a_task_goes_only_to_a_node_that_has_its_devices() {
     world.settle();
     assert!(world.serving("a").is_disjoint(&before));
 }
+
+#[test]
+fn a_task_with_init_goes_only_to_a_node_that_has_the_program() {
+    let mut spec = Spec::replicated("a", 2).in_container();
+    let crate::base::types::object::Runtime::Container(container) = &mut spec.0.task.runtime else { panic!() };
+    container.init = Some(true);
+    let mut world = World::new(1, 2);
+    let set = |world: &mut World, number, lacks| {
+        world.change_node(number, |node| node.description.update_facts(|facts| facts.lacks_init = lacks));
+    };
+    [1, 2].into_iter().for_each(|number| set(&mut world, number, true));
+    world.create(&spec);
+    world.settle();
+    assert_eq!(world.why("a"), ["0 of 2 nodes: 2 lack the package catatonit or tini, which init needs"]);
+    set(&mut world, 2, false);
+    world.settle();
+    assert_eq!(world.spread("a"), [0, 2]);
+}

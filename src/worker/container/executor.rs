@@ -58,6 +58,7 @@ impl Executor for ContainerExecutor {
     }
 
     fn attach(&self, node: &NodeInfo, reporter: Reporter) -> io::Result<()> {
+        reporter.needs_init_program();
         let shared = Arc::new(Shared::new(node, self.api_socket.clone(), self.shim.clone(), reporter.clone())?);
         self.shared.set(shared.clone()).map_err(|_| io::Error::other("a container executor serves one node, once"))?;
         self.shim.observe_containers(Arc::<Shared>::downgrade(&shared));

@@ -188,6 +188,7 @@ pub(crate) struct Reports {
     pub proxy: Option<ProxyCounts>,
     pub engine_labels: Option<BTreeMap<String, String>>,
     pub engine_version: Option<String>,
+    pub needs_init_program: bool,
 }
 
 impl Reporter {
@@ -284,6 +285,11 @@ impl Reporter {
     /// The version of the node's container engine. It is announced with the next readiness.
     pub(crate) fn engine_version(&self, version: &str) {
         self.lock().engine_version = Some(version.to_owned());
+    }
+
+    /// The executor can honour `--init` only with a program of the node. It is announced with the next readiness.
+    pub(crate) fn needs_init_program(&self) {
+        self.lock().needs_init_program = true;
     }
 
     pub(crate) fn take(&self) -> Reports {

@@ -33,6 +33,7 @@ use crate::transport::client::{AssignmentStream, Client, ClientError};
 use crate::worker::executor::access::Helpers;
 use crate::worker::executor::permits::uptime;
 use crate::worker::executor::{Detach, Executor, NodeInfo, Reporter};
+use crate::worker::oci::runtime;
 
 /// The way to the manager that serves this node now.
 pub trait Connector: Send {
@@ -68,6 +69,7 @@ struct SharedState {
     port_errors: BTreeMap<String, String>,
     engine_labels: BTreeMap<String, String>,
     engine_version: Option<String>,
+    needs_init_program: bool,
     devices: Devices,
     stop: Option<Detach>,
     shutdown: ShutdownState,
@@ -134,6 +136,7 @@ impl TaskManager {
             }
             facts.is_shutting_down = state.shutdown != ShutdownState::NotBegun;
             facts.container_engine_version.clone_from(&state.engine_version);
+            facts.lacks_init = state.needs_init_program && runtime::init_program().is_err();
             facts.devices = state.devices.found();
             facts.tunnel = lock(&self.shared.tunnel).report();
             facts.port_errors.clone_from(&state.port_errors);
@@ -293,6 +296,7 @@ impl Runner {
             if let Some(version) = reports.engine_version.take() {
                 state.engine_version = Some(version);
             }
+            state.needs_init_program |= reports.needs_init_program;
             if let Some(errors) = reports.port_errors.take() {
                 state.port_errors = errors;
             }

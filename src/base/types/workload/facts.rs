@@ -25,6 +25,8 @@ pub(crate) struct NodeFacts {
     pub instance: Option<Instance>,
     /// The node has announced a shutdown, and has not started since. All its executors are then unavailable.
     pub is_shutting_down: bool,
+    /// The node runs built-in containers, and has no program for `--init`.
+    pub lacks_init: bool,
 
     // The facts of 0.3.0. `NodeDescription` also has a method that reads each one alone, for loops over nodes or tasks.
     /// Of the node's build. Releases below level 3 do not state it.
@@ -102,6 +104,11 @@ impl NodeDescription {
     /// [`NodeFacts::is_shutting_down`] alone. Routes ask for each task, so the usual answer decodes nothing.
     pub(crate) fn is_shutting_down(&self) -> bool {
         !plugins::has_ready_executor(self) && self.json_facts().is_shutting_down
+    }
+
+    /// [`NodeFacts::lacks_init`] alone.
+    pub(crate) fn lacks_init(&self) -> bool {
+        self.json_facts().lacks_init
     }
 
     pub(super) fn entries(&self, wanted: &'static str) -> impl Iterator<Item = &str> {
