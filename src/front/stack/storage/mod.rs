@@ -93,6 +93,9 @@ impl StoragePlan {
             plan.refusals.extend(home.refusal);
             let Some(node) = home.node else { continue };
             homes.extend(group.sources.keys().map(|name| (name.clone(), node)));
+            for source in group.sources.values().filter(|it| adoptions.iter().all(|(_, own)| own.name != it.name)) {
+                situation.warn_of_unused_copies(source, node, warnings);
+            }
             plan.adoptions.extend(adoptions);
             let unclaimed = group.sources.values().filter(|source| facts.claim(&source.name).is_none());
             if facts.level >= survey::LEVEL {

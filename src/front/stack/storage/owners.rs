@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::Situation;
+use super::sources::Source;
 use crate::base::types::object::{Mount, MountKind, ServiceSpec};
+use crate::base::types::workload::survey::AnonymousVolume;
 use crate::base::types::workload::volumes::{STACK_LABEL, path_name};
 use crate::base::types::{Code, NodeId, Status};
 use crate::front::stack::node::Warnings;
@@ -49,6 +51,34 @@ impl Situation<'_> {
             let is_there = self.facts.claim(&path_name(stack, path)).is_none_or(|claim| claim.node == node);
             is_there && mounts(spec).any(|mount| !mount.read_only && Path::new(&mount.source) == Path::new(path))
         })
+    }
+
+    /// Names data that the user may take for the source's: a path that has moved away from this machine, or what Compose has
+    /// written while the stack was removed.
+    pub(super) fn warn_of_unused_copies(&self, source: &Source, home: NodeId, warnings: &mut Warnings) {
+        let (facts, name, hostname) = (self.facts, &source.name, self.facts.hostname(home));
+        if let Some(path) = &source.path {
+            let has_left = facts.claim(name).is_some_and(|claim| claim.outdated_on.contains(&facts.here));
+            if has_left && facts.own_paths.contains(path) {
+                warnings
+                    .push(format!("{path} has moved to {hostname}, so a change of this machine's copy has no effect"));
+            }
+            return;
+        }
+        if source.mounts.iter().any(|(index, ..)| self.old(&self.stack.services[*index]).is_some()) {
+            return;
+        }
+        for (node, _) in facts.copies(name).filter(|(node, it)| *node != home && !it.is_empty) {
+            let other = facts.hostname(node);
+            warnings.push(format!("{other} has other data in a volume {name}, and the stack uses that of {hostname}"));
+        }
+        if let Some((node, AnonymousVolume { service, target, .. })) = self.predecessor(source) {
+            warnings.push(format!(
+                "Compose's container of {service:.80} on {} has an anonymous volume at {target:.200}, and the stack uses what \
+                 {name} has on {hostname} instead",
+                facts.hostname(node)
+            ));
+        }
     }
 
     /// Returns whether the user should see the mounts: at a first deploy, with a new source, or from another project.

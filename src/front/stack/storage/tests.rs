@@ -330,6 +330,21 @@ fn a_project_moves_in_with_the_images_that_compose_has_run() {
 }
 
 #[test]
+fn a_copy_that_the_stack_does_not_use_is_named() {
+    let mut swarm = Swarm::new().claimed(2, "s_v").has(1, "s_v").claimed(2, DATA);
+    let (service, target) = ("db".to_owned(), "/v".to_owned());
+    swarm.survey(1).anonymous.push(AnonymousVolume { service, slot: 1, target, ..AnonymousVolume::default() });
+    swarm.facts.own_paths.insert("/srv/app/data".to_owned());
+    swarm.facts.claims.get_mut(DATA).unwrap().outdated_on.insert(NodeId(1));
+    swarm.check(&format!("{DB}, {FILES}"), &[]);
+    for text in
+        ["n1 has other data in a volume s_v", "on n1 has an anonymous volume at /v", "/srv/app/data has moved to n2"]
+    {
+        assert!(swarm.warnings.contains(text), "{}", swarm.warnings);
+    }
+}
+
+#[test]
 fn a_renamed_volume_is_shown() {
     let mut swarm = Swarm::new().claimed(1, "s_v").running(DB, &[1]);
     assert!(!swarm.check(DB, &[]).is_notable);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::sources::Group;
+use super::sources::{Group, Source};
 use super::{Facts, Situation, old_spec};
 use crate::base::types::NodeId;
 use crate::base::types::object::{
@@ -63,25 +63,29 @@ impl Situation<'_> {
             self.facts.claim(name).is_none_or(|claim| !claim.exists)
                 && self.facts.copies(name).all(|(_, it)| it.is_empty)
         };
-        let anonymous = self.facts.surveys.iter().flat_map(|(node, it)| it.anonymous.iter().map(move |it| (*node, it)));
         let mut adoptions = Vec::new();
         for source in group.sources.values().filter(|it| it.path.is_none() && is_new(&it.name)) {
-            let precedes = |volume: &AnonymousVolume| {
-                source.mounts.iter().any(|(index, slot, target)| {
-                    let service = &self.stack.services[*index];
-                    let name = if volume.is_task { &service.spec.annotations.name } else { &service.key };
-                    volume.service == *name
-                        && volume.slot == (*slot).max(1)
-                        && Path::new(&volume.target) == Path::new(target)
-                })
-            };
-            let best = anonymous.clone().filter(|(_, it)| precedes(it)).max_by_key(|(_, it)| it.is_task);
-            adoptions.extend(best.map(|(node, volume)| {
+            adoptions.extend(self.predecessor(source).map(|(node, volume)| {
                 let labels = [(STACK_LABEL.to_owned(), self.stack.name.clone())].into();
                 (node, Adoption { volume: volume.clone(), name: source.name.clone(), labels })
             }));
         }
         adoptions
+    }
+
+    /// The anonymous volume that a container has at the target of this source.
+    pub(super) fn predecessor(&self, source: &Source) -> Option<(NodeId, &AnonymousVolume)> {
+        let precedes = |volume: &AnonymousVolume| {
+            source.mounts.iter().any(|(index, slot, target)| {
+                let service = &self.stack.services[*index];
+                let name = if volume.is_task { &service.spec.annotations.name } else { &service.key };
+                volume.service == *name
+                    && volume.slot == (*slot).max(1)
+                    && Path::new(&volume.target) == Path::new(target)
+            })
+        };
+        let all = self.facts.surveys.iter().flat_map(|(node, it)| it.anonymous.iter().map(move |it| (*node, it)));
+        all.filter(|(_, it)| precedes(it)).max_by_key(|(_, it)| it.is_task)
     }
 }
 
