@@ -154,7 +154,7 @@ impl Node<'_> {
         if copies::generation(self.data_dir, &subject.name) != generation {
             return Err("the node was given a new copy meanwhile".to_owned());
         }
-        self.look(subject, |found| {
+        let retired = self.look(subject, |found| {
             let mut retired = Retired::default();
             if !found.all().all(|holding| holding.is_users()) {
                 found.check_unused().and_then(|()| found.check_no_inner_mount())?;
@@ -166,8 +166,10 @@ impl Node<'_> {
                 }
                 retired.kept_at = found.set_aside(holding, &copies)?.as_deref().map(shown).or(retired.kept_at);
             }
-            Ok(json!(retired))
-        })
+            Ok(retired)
+        })?;
+        let remains = self.look(subject, |found| Ok(found.all().any(|holding| !holding.is_users())));
+        Ok(json!(Retired { is_left_empty: remains.unwrap_or(false), ..retired }))
     }
 }
 

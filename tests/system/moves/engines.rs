@@ -12,6 +12,12 @@ fn a_volume_leaves_docker_returns_and_follows_a_change_of_the_executor() {
     swarm.form("worker");
 
     // It has no claim yet, and a container that is no task writes to it.
+    h2.docker(&format!("run --name stopped -v idle:/data {IMAGE} touch /data/file")).ok();
+    let moved = h1.skep("volume move idle h3");
+    assert!(moved.stderr.contains("a stopped container on h2 still mounts idle"), "{moved:?}");
+    h2.sh("docker rm stopped; docker volume rm idle").ok();
+    h1.sh("skep volume rm --yes --replaced idle; skep volume rm --yes idle").ok();
+
     h2.docker(&format!("run -d --name own -v data:/data {IMAGE} sleep 1000")).ok();
     let before = h2.docker(&format!("exec own sh -ec {}", quote(&format!("{FILL}; {DESCRIBE}")))).ok();
     assert_eq!(h1.sh("skep volume export data | tar -xO ./file ./twin").ok(), "rows");

@@ -242,6 +242,8 @@ pub struct Retired {
     pub kept_at: Option<String>,
     /// A user's path that still has the data. skep neither renames nor deletes it.
     pub left_at: Option<String>,
+    /// The engine keeps the emptied volume for a stopped container.
+    pub is_left_empty: bool,
 }
 
 /// A copy that a move or an import has replaced.

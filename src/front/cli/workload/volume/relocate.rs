@@ -121,7 +121,8 @@ impl Part {
             return Err(Failure::refused(Code::FailedPrecondition, why).with_hint("stop it first"));
         }
         let replaces = if stays { there.mounted.as_ref().is_some_and(|it| !it.is_empty) } else { there.has_data() };
-        let is_target_outdated = claim.outdated_on.contains(&target.id);
+        // A user may have edited a path since, such as a project's configuration.
+        let is_target_outdated = claim.outdated_on.contains(&target.id) && path_of(name).is_none();
         Ok(Some(Self { subject, source, origin: data, size_bytes: contents.size_bytes, replaces, is_target_outdated }))
     }
 }

@@ -13,7 +13,7 @@ use crate::front::cli::workload::service::cannot;
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
+use crate::front::command::output::{warn, word};
 use crate::front::command::question;
 
 /// Has each node with an outdated copy set it aside. That copy is out of use already, so a failure is only a warning.
@@ -43,9 +43,17 @@ fn retire_on(session: &mut Session<'_>, peer: &Peer, subject: &Subject, is_neste
     let (name, generation) = (&subject.name, peer.inspect(subject, false)?.generation);
     let record = history(session.context, name)?.filter(|it| it.hold.is_none() && it.outdated_on.contains(&peer.id));
     let Some(record) = record else { return Ok(()) };
-    let Retired { kept_at, left_at } = peer.ask(Action::Retire { subject: subject.clone(), generation })?;
+    let Retired { kept_at, left_at, is_left_empty } =
+        peer.ask(Action::Retire { subject: subject.clone(), generation })?;
     if let Some(path) = kept_at {
         session.note_kept(name, peer, &path);
+    }
+    if is_left_empty {
+        session.warn(&format!(
+            "a stopped container on {} still mounts {name}, and would start on an empty volume; remove that container, as \
+             with `docker compose down`",
+            peer.hostname
+        ));
     }
     match left_at {
         Some(_) if is_nested => {}
@@ -96,7 +104,12 @@ pub fn remove(context: &mut CommandContext, names: &[String], is_confirmed: bool
     let mut copies = copies(context, peers);
     copies.retain(|(_, copy)| names.contains(&copy.name));
     let line = |(peer, copy): &(Peer, Replaced)| {
-        clean(&format!("This DELETES a former copy of {} on {}, {}.", copy.name, peer.hostname, copy.path))
+        let (Replaced { name, path, .. }, size) = (copy, binary_size(copy.size_bytes));
+        let since = word(&json!(Timestamp(copy.replaced_ms)));
+        clean(&format!(
+            "This DELETES the copy of {name} that {} has kept since {since}: {size} in {path}.",
+            peer.hostname
+        ))
     };
     let text = Vec::from_iter(copies.iter().map(line)).join("\n");
     question::ask(&text, is_confirmed || copies.is_empty(), context.out.json, std::io::stdin().lock())?;

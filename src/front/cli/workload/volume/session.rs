@@ -131,7 +131,10 @@ impl<'a> Session<'a> {
         let deadline = monotonic() + UNMOUNT_WAIT;
         loop {
             let (asked, about) = (peer.clone(), subject.clone());
-            let found = self.during(|| format!("asking {}", peer.hostname), move || asked.inspect(&about, false))?;
+            let found = self.during(
+                || format!("checking that nothing on {} uses {}", peer.hostname, subject.name),
+                move || asked.inspect(&about, false),
+            )?;
             check_writers(peer, &subject.name, &found)?;
             if !stores(&found).any(|it| it.is_in_use) {
                 return Ok(found);
@@ -210,7 +213,7 @@ impl<'a> Session<'a> {
     pub fn note_kept(&mut self, name: &str, peer: &Peer, path: &str) {
         let hostname = &peer.hostname;
         self.note(&format!(
-            "{hostname} keeps its former copy in {path}; `skep volume rm --replaced {name}` deletes it"
+            "{hostname} keeps its former copy in {path}; `skep volume rm --replaced {name}` deletes all such copies"
         ));
         if std::path::Path::new(path).iter().any(|part| part == COPIES_AS_VOLUME) {
             self.warn("Docker takes that directory for an unused volume, so `docker volume prune` may delete the copy");
