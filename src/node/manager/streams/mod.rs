@@ -132,7 +132,9 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         open: metrics.gauge("skep_manager_streams"),
         is_stopped: Arc::default(),
     });
-    surveys::serve(&server, &surveys, move || controllers.wake());
+    // The controllers stop when their last handle is dropped, and they hold `surveys`. So only the thread `streams` owns this one.
+    let controllers = Arc::new(controllers);
+    surveys::serve(&server, &surveys, Arc::downgrade(&controllers));
     let (for_upkeep, missing) = (server.clone(), metrics.gauge("skep_image_blobs_missing"));
     thread::spawn_background("blobs", move || for_upkeep.keep_blobs(&orders, &missing))?;
     scrapes.map(|scrapes| scrapes::spawn(server.clone(), scrapes)).transpose()?;
@@ -140,6 +142,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         while let Some(handover) = handovers.recv() {
             server.accept(handover).unwrap_or_else(|error| debug!("closing a new stream: {error}"));
         }
+        drop(controllers);
         server.is_stopped.store(true, Relaxed);
         server.wake_upkeep(false);
     };

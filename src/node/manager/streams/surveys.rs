@@ -1,6 +1,6 @@
 //! The threads `survey`, which ask nodes for the scheduler which volumes they have. They run only while it has questions.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::{Admitted, DAEMON, Requester, Server};
 use crate::base::sys::thread;
@@ -8,20 +8,20 @@ use crate::base::types::workload::stream::{Message, Request};
 use crate::base::types::workload::survey::{Query, Survey};
 use crate::base::types::{Code, NodeId, Status};
 use crate::manager::volumes::Surveys;
+use crate::node::manager::leader::LeaderHandle;
 use crate::transport::stream::unexpected;
 
-/// `wake` tells the scheduler of a reply.
-pub(super) fn serve(server: &Arc<Server>, surveys: &Surveys, wake: impl Fn() + Clone + Send + Sync + 'static) {
+pub(super) fn serve(server: &Arc<Server>, surveys: &Surveys, controllers: Weak<LeaderHandle>) {
     let server = Arc::downgrade(server);
     surveys.serve_with(move |surveys| {
-        let (Some(server), wake) = (server.upgrade(), wake.clone()) else { return false };
+        let (Some(server), controllers) = (server.upgrade(), controllers.clone()) else { return false };
         let run = move || {
             while let Some((node, request)) = surveys.take_request() {
                 let (sources, process_volumes) = (request.sources.clone(), request.process_volumes.clone());
                 let survey = server.survey(node, &Query { sources, process_volumes, ..Query::default() });
                 let survey = survey.inspect_err(|status| debug!("node {node} does not tell its volumes: {status}"));
                 surveys.reply(node, request, survey.ok());
-                wake();
+                controllers.upgrade().inspect(|controllers| controllers.wake());
             }
         };
         thread::spawn("survey", run).is_ok()
