@@ -107,6 +107,7 @@
 //! | `manager/constraint` | placement constraints |
 //! | `manager/settings` | what a service's spec means: defaults, `skep.` labels, equality in effect |
 //! | `manager/records` | typed state in hidden resources: the registry of kinds, and their reads, writes and delivery |
+//! | `manager/https` | entry nodes, the routes of services, and certificates |
 //! | `manager/images` | the images that were pushed: their names in the store, and their blobs on disk |
 //! | `manager/volumes` | the claims that keep tasks with their named volumes |
 //! | `manager/allocator` | gives out published ports, subnets and addresses |
@@ -121,6 +122,7 @@
 //! | `worker/executor` | the `Executor` trait, and what all executors share: health, status, files, draining |
 //! | `worker/linux` | processes, cgroups, users, `/proc`, the directories of tasks; runs `ip`, `nft` and other programs |
 //! | `worker/network` | the data path: the proxy of published ports, overlays, DNS |
+//! | `worker/https` | an entry node's HAProxy and keepalived, as children of the shim |
 //! | `worker/image` | the registry client, and the store of unpacked images |
 //! | `worker/oci` | builds a container from an image, and starts it with crun or runc |
 //! | `worker/shim` | the parent process of tasks, which outlives the daemon |

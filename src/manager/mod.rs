@@ -7,6 +7,7 @@ pub mod control;
 pub(crate) mod controller;
 pub mod dispatcher;
 pub(crate) mod encryption;
+pub(crate) mod https;
 pub(crate) mod images;
 pub(crate) mod logbroker;
 pub(crate) mod orchestrator;

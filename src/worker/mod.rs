@@ -6,6 +6,7 @@ pub(crate) mod data;
 pub mod docker;
 pub mod executor;
 pub(crate) mod helper;
+pub(crate) mod https;
 pub(crate) mod image;
 pub(crate) mod linux;
 pub(crate) mod network;

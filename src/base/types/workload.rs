@@ -21,6 +21,7 @@ pub(crate) mod devices;
 pub(crate) mod docker_socket;
 mod extensible;
 pub(crate) mod facts;
+pub(crate) mod https;
 pub(crate) mod image;
 pub(crate) mod instance;
 pub(crate) mod legacy;

@@ -510,6 +510,9 @@ impl Machine {
             | Assignment::ReadLogs { .. }
             | Assignment::Devices(_)
             | Assignment::OpenStream { .. }
+            | Assignment::Entry(_)
+            | Assignment::HttpRoutes { .. }
+            | Assignment::HttpRoutesAsOf(_)
             | Assignment::ReadUsage { .. } => {}
         }
     }

@@ -405,6 +405,18 @@ pub(crate) enum Assignment {
     EncryptedOverlay(Box<Overlay>),
     /// A stored record is new to the node, has changed or is withdrawn. Sent only to nodes of feature level 5.
     Record(AssignedRecord),
+    /// The JSON of the node's [`EntryConfig`](super::https::entry::EntryConfig), or `None` if it is no entry node any more.
+    /// Sent only to nodes of feature level 5.
+    Entry(Option<String>),
+    /// The JSON of a service's [`ServiceRoutes`](super::https::route::ServiceRoutes), or `None` if the node needs them no more.
+    /// Sent only to nodes of feature level 5.
+    HttpRoutes {
+        service: ObjectId,
+        json: Option<Sensitive>,
+    },
+    /// An entry node now has all [`Self::Entry`] and [`Self::HttpRoutes`] of this revision. It applies them only then, and
+    /// reports the revision. Sent only to nodes of feature level 5.
+    HttpRoutesAsOf(Revision),
 }
 
 /// What the store says of a task.

@@ -1,0 +1,136 @@
+//! The certificates of sites, and the state of getting them.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::types::Timestamp;
+use crate::base::types::object::Sensitive;
+use crate::base::types::record::Record;
+
+/// Entry nodes receive these whole. Clients see no `private_key`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Certificate {
+    /// The key of the record.
+    pub name: String,
+    /// The DNS names that it is valid for, in lower case. One may be a wildcard.
+    pub hosts: Vec<String>,
+    pub source: Source,
+    /// PEM that skep has encoded itself, with the site's own certificate first.
+    pub chain: String,
+    /// PEM that skep has encoded itself.
+    pub private_key: Sensitive,
+    pub issuer: String,
+    pub not_before: Timestamp,
+    pub not_after: Timestamp,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Source {
+    #[default]
+    Acme,
+    /// The swarm's root for private names.
+    Private,
+    /// `skep cert add`.
+    Own,
+}
+
+impl Record for Certificate {
+    const KIND: &'static str = " skep.certificate";
+
+    fn key(&self) -> String {
+        self.name.clone()
+    }
+}
+
+impl Certificate {
+    /// `host` is that of a route, so it may be a wildcard itself.
+    pub fn covers(&self, host: &str) -> bool {
+        let parent = host.split_once('.').map(|(_, parent)| parent);
+        self.hosts.iter().any(|own| own == host || parent.is_some() && own.strip_prefix("*.") == parent)
+    }
+
+    /// The one that is served for a host: one that is valid, then the user's own, then the one that lasts longest.
+    pub fn best_for<'a>(all: impl IntoIterator<Item = &'a Self>, host: &str, now: Timestamp) -> Option<&'a Self> {
+        let rank = |it: &&Self| ((it.not_before..it.not_after).contains(&now), it.source == Source::Own, it.not_after);
+        all.into_iter().filter(|it| it.covers(host)).max_by_key(rank)
+    }
+}
+
+/// The swarm's account with an ACME server.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AcmeAccount {
+    /// Of the account's key (RFC 7638). Entry nodes answer HTTP-01 challenges with it.
+    pub thumbprint: String,
+}
+
+impl AcmeAccount {
+    pub const KEY: &'static str = "swarm";
+}
+
+impl Record for AcmeAccount {
+    const KIND: &'static str = " skep.acme-account";
+
+    fn key(&self) -> String {
+        Self::KEY.to_owned()
+    }
+}
+
+/// Exists while a host's certificate is being ordered, or its last order has failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Order {
+    pub host: String,
+    /// In a row.
+    pub failures: u32,
+    pub failure: Option<OrderFailure>,
+    /// No new attempt begins before this time.
+    pub retry_at: Option<Timestamp>,
+}
+
+impl Record for Order {
+    const KIND: &'static str = " skep.acme-order";
+
+    fn key(&self) -> String {
+        self.host.clone()
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OrderFailure {
+    pub cause: OrderCause,
+    /// For people: what was observed, or the authority's words.
+    pub detail: String,
+    pub at: Timestamp,
+}
+
+/// One variant for each thing that an operator does about it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OrderCause {
+    /// The name has no address.
+    NoAddress,
+    /// The name leads to a server that is not an entry node.
+    PointsElsewhere,
+    /// Port 80 of the name's address refuses connections, or does not answer.
+    PortClosed,
+    RateLimited,
+    /// The authority will not sign this name, because of its policy or a CAA record.
+    NameRefused,
+    /// The leader cannot reach the ACME server, or does not trust its certificate.
+    AuthorityUnreachable,
+    /// The authority does not accept the account or its contact.
+    AccountRefused,
+    #[serde(other)]
+    Other,
+}
+
+/// Whether no public authority signs this name, so that the swarm's own root does.
+pub fn is_private(host: &str) -> bool {
+    PRIVATE_DOMAINS
+        .iter()
+        .any(|domain| host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.')))
+}
+
+pub const PRIVATE_DOMAINS: [&str; 5] = ["internal", "lan", "local", "home.arpa", "localhost"];

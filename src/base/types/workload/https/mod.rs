@@ -1,0 +1,104 @@
+//! HTTPS on the entry nodes: routes, certificates, and what managers and nodes tell each other of them.
+//!
+//! ```text
+//! labels of a service -> dispatcher -> ServiceRoutes, EntryConfig -> task manager -> shim -> HAProxy
+//! leader (ACME)       -> Certificate records ----------------------^       |
+//! why, doctor, status <- EntryReport records <-----------------------------+
+//! ```
+//!
+//! Everything here travels as JSON, so each type can gain fields.
+
+pub mod certificate;
+pub mod entry;
+pub mod route;
+
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use crate::base::types::record::Record;
+
+/// The feature level of managers and nodes that know routes.
+pub const LEVEL: u32 = 5;
+pub const HTTP_PORT: u16 = 80;
+pub const HTTPS_PORT: u16 = 443;
+/// Each entry node answers it on port 80, for any host: 200, or 503 while the node should get no new clients.
+pub const HEALTH_PATH: &str = "/.well-known/skep/health";
+pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+
+/// What `skep https enable` has set. HTTPS is on while this record exists.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HttpsSettings {
+    /// The contact of the ACME account. Without one, no certificate is ordered from an authority.
+    pub email: Option<String>,
+    /// The directory of the ACME server. `None` is [`LETS_ENCRYPT`].
+    pub acme_url: Option<String>,
+    /// PEM: the roots of the ACME server's own TLS certificate, besides those of the machine.
+    pub acme_ca: Option<String>,
+    /// Placement constraints that select the entry nodes. Without any, they are the managers.
+    pub entry_constraints: Vec<String>,
+    /// The clients whose `X-Forwarded-For` is believed.
+    pub trusted_proxies: Vec<Cidr>,
+    /// Connections from the trusted proxies begin with a header of the PROXY protocol.
+    pub proxy_protocol: bool,
+    pub floating_ip: Option<FloatingIp>,
+}
+
+impl HttpsSettings {
+    pub const KEY: &'static str = "swarm";
+}
+
+impl Record for HttpsSettings {
+    const KIND: &'static str = " skep.https";
+
+    fn key(&self) -> String {
+        Self::KEY.to_owned()
+    }
+}
+
+/// An address that one healthy entry node holds at a time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FloatingIp {
+    pub address: IpAddr,
+    /// The absolute path of a program that a node runs when it takes the address.
+    #[serde(default)]
+    pub hook: Option<String>,
+}
+
+/// A network or a single address, without host bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Cidr(pub IpNet);
+
+impl FromStr for Cidr {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let network = text.parse::<IpNet>().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
+        let malformed = || format!("{text:.60?} is not an address or a network such as 192.0.2.0/24");
+        network.map(|network| Self(network.trunc())).ok_or_else(malformed)
+    }
+}
+
+impl TryFrom<String> for Cidr {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Cidr> for String {
+    fn from(cidr: Cidr) -> Self {
+        cidr.to_string()
+    }
+}
+
+impl std::fmt::Display for Cidr {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}

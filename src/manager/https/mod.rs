@@ -1,0 +1,30 @@
+//! What the managers decide about HTTPS: the entry nodes, the routes of services, and certificates.
+//!
+//! Not here: the proxy (`worker::https`), and the syntax of a route (`base::types`).
+
+use crate::base::types::Role;
+use crate::base::types::object::{MembershipState, Node};
+use crate::base::types::workload::https::HttpsSettings;
+use crate::consensus::store::State;
+use crate::manager::constraint::Constraint;
+use crate::manager::records;
+
+/// `None` while HTTPS is off.
+pub fn settings(state: &State) -> Option<HttpsSettings> {
+    records::may_exist(state).then(|| records::get(state, HttpsSettings::KEY))?
+}
+
+/// Whether the settings select a node. It may be down, or too old to serve.
+pub fn is_entry(settings: &HttpsSettings, node: &Node) -> bool {
+    let holds = |text: &String| Constraint::parse(text).is_ok_and(|constraint| constraint.holds(node));
+    match settings.entry_constraints.as_slice() {
+        _ if node.spec.membership == MembershipState::Pending => false,
+        [] => node.role == Role::Manager,
+        constraints => constraints.iter().all(holds),
+    }
+}
+
+/// The entry nodes, in any state. None while HTTPS is off.
+pub fn entry_nodes(state: &State) -> Vec<&Node> {
+    settings(state).map_or_else(Vec::new, |settings| state.nodes().filter(|node| is_entry(&settings, node)).collect())
+}

@@ -1,0 +1,3 @@
+//! An entry node's proxy.
+
+pub mod protocol;
