@@ -1,3 +1,4 @@
 //! An entry node's proxy.
 
+pub mod client;
 pub mod protocol;
