@@ -20,6 +20,7 @@
 //! | `overlay` | builds overlays in the kernel: VXLAN, virtual addresses, the firewall of the VXLAN port |
 //! | `tunnel` | the WireGuard device that carries encrypted traffic, in a namespace of its own |
 //! | `dns` | the DNS server of containers |
+//! | `resolver` | the addresses of the nodes that tasks run on |
 //! | `proxy` | serves the published ports |
 //! | `firewall` | keeps the task ports of containers to the swarm's nodes |
 //! | `sandbox` | the network namespaces of built-in containers, their way out and their ports |
@@ -39,6 +40,7 @@ pub mod peers;
 pub mod ports;
 pub mod proxy;
 pub mod resolv_conf;
+pub mod resolver;
 pub mod routes;
 pub mod sandbox;
 pub mod state;

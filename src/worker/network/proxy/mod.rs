@@ -8,7 +8,8 @@
 //! Each service has a share of the connections and of the flows, so a service that hangs holds up no other. The tasks
 //! of a node that does not answer are left out (`probes`), unless that leaves none.
 //!
-//! While the swarm encrypts its traffic, the hop to another node leads through the tunnel, to that node's `inlet`.
+//! While the swarm encrypts its traffic, the hop to another node leads through the tunnel, to that node's `inlet`. So does the
+//! hop from an entry node's HAProxy, for which the daemon sends each task as a route without a published port.
 //!
 //! Not here: which tasks a route has (the managers), and the wait before a task is stopped (`task`).
 
@@ -26,7 +27,6 @@ use socket2::Socket;
 
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Protocol;
-use crate::base::types::workload::addresses::is_relative;
 use crate::base::types::workload::tunnel::{self, Encryption};
 use crate::base::types::workload::{Backend, ProxyCounts, Route};
 use crate::base::types::{NodeId, ObjectId};
@@ -37,6 +37,7 @@ use crate::worker::network::files;
 use crate::worker::network::overlay::TUNNEL_VXLAN_PORT;
 use crate::worker::network::overlay::names::tunnel_path;
 use crate::worker::network::peers::{self, Silence};
+use crate::worker::network::resolver::Resolver;
 
 mod balancer;
 mod dialer;
@@ -48,7 +49,6 @@ mod overload;
 mod pktinfo;
 mod probes;
 mod relay;
-mod resolver;
 mod run;
 mod tcp;
 #[cfg(test)]
@@ -59,7 +59,6 @@ use dialer::Dialer;
 use inlet::{Backends, Inlet};
 use overload::Overloads;
 pub use probes::{is_local, withhold_handshake};
-use resolver::Resolver;
 use run::{Handle, Meters, Target};
 
 /// A published port.
@@ -101,6 +100,14 @@ struct State {
 }
 
 impl State {
+    fn published(&self) -> impl Iterator<Item = &Route> {
+        self.routes.iter().filter(|route| is_published(route))
+    }
+
+    fn backends(&self) -> impl Iterator<Item = &Backend> {
+        self.routes.iter().flat_map(|route| &route.backends)
+    }
+
     /// `None` without routes.
     fn encryption(&self) -> Option<Encryption> {
         self.routes.iter().map(|route| route.encryption).max()
@@ -221,7 +228,7 @@ impl Proxy {
         }
         let has_errors = !self.errors.is_empty() || !refusals.is_empty();
         let is_inlet_outdated = self.inlet.is_outdated(&self.state.dialer(Encryption::Preparing));
-        if self.resolver.refresh(&self.state.routes) || has_errors || self.thread.is_none() || is_inlet_outdated {
+        if self.resolver.refresh(self.state.backends()) || has_errors || self.thread.is_none() || is_inlet_outdated {
             self.apply();
         }
         if !self.is_saved {
@@ -266,12 +273,9 @@ impl Proxy {
 
     /// The hosts of tasks that do not answer.
     pub fn silences(&self) -> BTreeSet<Silence> {
-        let silence = |ip: &IpAddr| {
-            let mut backends = self.state.routes.iter().flat_map(|route| &route.backends);
-            match backends.find(|backend| *ip == tunnel::address(backend.node)) {
-                Some(backend) => Silence { host: backend.host.clone(), path: peers::Path::Tunnel },
-                None => Silence { host: ip.to_string(), path: peers::Path::TaskPorts },
-            }
+        let silence = |ip: &IpAddr| match self.state.backends().find(|backend| *ip == tunnel::address(backend.node)) {
+            Some(backend) => Silence { host: backend.host.clone(), path: peers::Path::Tunnel },
+            None => Silence { host: ip.to_string(), path: peers::Path::TaskPorts },
         };
         self.meters.unreachable().iter().map(silence).collect()
     }
@@ -285,7 +289,7 @@ impl Proxy {
         self.errors.clear();
         let ips = self.state.exposure.ingress_ips(self.state.listen_ip);
         let mut wanted = BTreeSet::new();
-        for (port, ip) in self.state.routes.iter().flat_map(|route| ips.iter().map(|ip| (port(route), *ip))) {
+        for (port, ip) in self.state.published().flat_map(|route| ips.iter().map(|ip| (port(route), *ip))) {
             match self.state.exposure.daemon_flag((ip, port.1).into()).filter(|_| port.0 == Protocol::Tcp) {
                 Some(flag) => drop(self.errors.insert(name(port), format!("it is the port of the node's {flag}"))),
                 None if port == RESERVED_PORT && self.state.encryption() > Some(Encryption::Off) => {
@@ -306,7 +310,7 @@ impl Proxy {
         let overloaded: Vec<Port> = self.overloads.ports().filter(|port| !self.sockets_of(*port).is_empty()).collect();
         self.errors
             .extend(overloaded.iter().map(|port| (name(*port), format!("clients are turned away: {OVERLOADED}"))));
-        self.resolver.refresh(&self.state.routes);
+        self.resolver.refresh(self.state.backends());
         self.send_table();
     }
 
@@ -343,14 +347,6 @@ impl Proxy {
         later.take_while(|((other, _), _)| *other == port).map(|(_, socket)| socket.clone()).collect()
     }
 
-    /// The managers refuse a loopback or link-local address of a node elsewhere, but cannot know what its name means here.
-    fn address_of(&self, backend: &Backend) -> Option<SocketAddr> {
-        let ip = self.resolver.get(&backend.host)?;
-        let is_elsewhere = self.state.exposure.only_local_node.is_some_and(|own| own != backend.node);
-        let is_refused = is_elsewhere && is_relative(ip) && backend.host.parse::<IpAddr>().is_err();
-        (!is_refused).then_some(SocketAddr::new(ip, backend.port))
-    }
-
     /// For encrypted traffic. A node's own address may be that of a NAT, which is reached only in the clear.
     fn split_backends(&self, route: &Route) -> Backends {
         let backends = route.backends.iter().filter(|backend| !self.excluded.contains(&backend.task));
@@ -372,7 +368,7 @@ impl Proxy {
             return [local, remote].concat();
         }
         let backends = route.backends.iter().filter(|backend| !self.excluded.contains(&backend.task));
-        backends.filter_map(|backend| self.address_of(backend)).collect()
+        backends.filter_map(|backend| self.resolver.address_of(backend, &self.state.exposure)).collect()
     }
 
     fn start_thread(&mut self) -> io::Result<()> {
@@ -391,7 +387,8 @@ impl Proxy {
 
     fn serve_inlet(&mut self) {
         let routes = self.state.routes.iter().filter(|it| it.encryption > Encryption::Off && port(it) != RESERVED_PORT);
-        let ports = routes.map(|route| (port(route), self.split_backends(route))).collect();
+        // A task's port is taken on its node, so no published port there has that number.
+        let ports = routes.map(|route| (inlet_port(route), self.split_backends(route))).collect();
         if let Err(error) = self.inlet.serve(&self.state.dialer(Encryption::Preparing), &self.budget, ports) {
             warn!("cannot take published ports' connections from the tunnel, and will retry: {error}");
         }
@@ -412,7 +409,7 @@ impl Proxy {
                 },
             ))
         };
-        thread.send(self.state.routes.iter().filter_map(target).collect());
+        thread.send(self.state.published().filter_map(target).collect());
     }
 
     fn save(&mut self) {
@@ -442,7 +439,10 @@ impl Proxy {
 /// The TCP ports that the proxy with this file publishes.
 pub fn saved_tcp_ports(path: &Path) -> BTreeSet<u16> {
     let routes = State::load(path).into_iter().flat_map(|state| state.routes);
-    routes.filter(|route| route.protocol == Protocol::Tcp).map(|route| route.published_port).collect()
+    routes
+        .filter(|route| route.protocol == Protocol::Tcp && is_published(route))
+        .map(|route| route.published_port)
+        .collect()
 }
 
 /// The tasks on other nodes that the proxy with this file reaches over TCP in the clear.
@@ -454,6 +454,15 @@ pub fn saved_tcp_backends(path: &Path) -> Vec<Backend> {
 
 const fn port(route: &Route) -> Port {
     (route.protocol, route.published_port)
+}
+
+const fn is_published(route: &Route) -> bool {
+    route.published_port != 0
+}
+
+/// A routed task is reached in the tunnel at the port that it has on its node.
+fn inlet_port(route: &Route) -> Port {
+    route.backends.first().filter(|_| !is_published(route)).map_or(port(route), |task| (route.protocol, task.port))
 }
 
 fn name((protocol, number): Port) -> String {

@@ -1,7 +1,7 @@
 //! Resolves the host names of nodes on a thread of its own, because a name server may take seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,9 @@ use crate::base::sys::lookup;
 use crate::base::sys::queue::Latest;
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::Route;
+use crate::base::types::workload::Backend;
+use crate::base::types::workload::addresses::is_relative;
+use crate::worker::executor::Exposure;
 
 /// `None` for a name that did not resolve.
 type Addresses = BTreeMap<String, Option<IpAddr>>;
@@ -31,8 +33,21 @@ impl Resolver {
         host.parse().ok().or_else(|| *self.addresses.get(host)?)
     }
 
+    /// The managers refuse a loopback or link-local address of a node elsewhere, but cannot know what its name means here.
+    pub fn address_of(&self, backend: &Backend, exposure: &Exposure) -> Option<SocketAddr> {
+        let ip = self.get(&backend.host)?;
+        let is_elsewhere = exposure.only_local_node.is_some_and(|own| own != backend.node);
+        let is_refused = is_elsewhere && is_relative(ip) && backend.host.parse::<IpAddr>().is_err();
+        (!is_refused).then_some(SocketAddr::new(ip, backend.port))
+    }
+
+    /// Whether each name has been looked up, with or without success.
+    pub fn has_looked_up<'a>(&self, mut backends: impl Iterator<Item = &'a Backend>) -> bool {
+        backends.all(|backend| self.addresses.contains_key(&backend.host) || backend.host.parse::<IpAddr>().is_ok())
+    }
+
     /// Takes the result of a lookup, and starts another if one is due. Returns whether an address has changed.
-    pub fn refresh(&mut self, routes: &[Route]) -> bool {
+    pub fn refresh<'a>(&mut self, backends: impl Iterator<Item = &'a Backend>) -> bool {
         let mut has_changed = false;
         if let Some(mut found) = self.lookup.as_ref().and_then(Latest::take) {
             self.expires = monotonic() + if found.values().all(Option::is_some) { LIFETIME } else { RETRY_PAUSE };
@@ -41,7 +56,7 @@ impl Resolver {
             has_changed = found != self.addresses;
             (self.addresses, self.lookup) = (found, None);
         }
-        let hosts = routes.iter().flat_map(|route| &route.backends).map(|backend| &backend.host);
+        let hosts = backends.map(|backend| &backend.host);
         let names: BTreeSet<&String> = hosts.filter(|host| host.parse::<IpAddr>().is_err()).collect();
         let is_due = |name: &&String| monotonic() >= self.expires || !self.addresses.contains_key(*name);
         if self.lookup.is_none() && names.iter().any(is_due) {
