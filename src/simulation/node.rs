@@ -34,6 +34,7 @@ pub struct SimNode {
     pub overlays: Vec<Overlay>,
     pub peers: Option<Vec<String>>,
     pub tunnel: Option<Box<TunnelState>>,
+    pub entry: Option<Box<crate::worker::tasks::EntryView>>,
     /// Its stream of assignments, and the beginning of a record.
     pub stream: Option<(u64, Vec<u8>)>,
     /// Its stream has something to send.
@@ -87,6 +88,7 @@ impl SimNode {
             overlays: Vec::new(),
             peers: None,
             tunnel: None,
+            entry: None,
             stream: None,
             is_woken: false,
             unread: Vec::new(),
@@ -235,6 +237,7 @@ impl SimNode {
                 Effect::Permit(..) => unreachable!("these executors start a task at once"),
                 Effect::Publish(routes) => self.routes = routes,
                 Effect::Peers(hosts) => self.peers = hosts,
+                Effect::Entry(view) => self.entry = view,
                 Effect::Tunnel(state) => self.tunnel = state,
                 Effect::Networks(overlays) => self.overlays = overlays,
                 Effect::Pull(_, key, task) => {

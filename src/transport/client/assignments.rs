@@ -9,11 +9,13 @@ use std::time::Duration;
 use super::{Client, ClientError, Connection};
 use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
 use crate::base::codec::{envelope, request};
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::api::Call;
+use crate::base::types::record::{Record, ReportedRecord};
 use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::{Assignment, NodeCall, NodeReport, StatusBatch};
-use crate::base::types::{Code, Status};
+use crate::base::types::{ChangeId, Code, Status};
 
 #[derive(Debug)]
 pub struct AssignmentStream {
@@ -33,6 +35,10 @@ pub struct AssignmentStream {
     lease_request: Option<(u32, u64)>,
     /// The caller's number of the answered lease request, and whether the lease was granted.
     lease_answer: Option<(u64, bool)>,
+    /// The stream of the unanswered report of a record.
+    record_report: Option<u32>,
+    /// When a record that was refused may be reported again.
+    record_retry_at: Option<Instant>,
 }
 
 impl AssignmentStream {
@@ -55,6 +61,8 @@ impl AssignmentStream {
             can_confirm: client.hello().feature_level >= CONFIRM_LEVEL,
             lease_request: None,
             lease_answer: None,
+            record_report: None,
+            record_retry_at: None,
         })
     }
 
@@ -76,6 +84,9 @@ impl AssignmentStream {
                 && let Some((_, request)) = self.lease_request.take_if(|(stream, _)| *stream == header.stream)
             {
                 self.lease_answer = Some((request, header.kind == FrameKind::Answer));
+            }
+            if self.record_report.take_if(|stream| *stream == header.stream).is_some() {
+                self.record_retry_at = (header.kind == FrameKind::Error).then(|| monotonic() + RECORD_RETRY_PAUSE);
             }
             match header.kind {
                 FrameKind::Error if header.stream == self.stream => return Err(ClientError::refusal(&body)),
@@ -129,6 +140,29 @@ impl AssignmentStream {
         Ok(())
     }
 
+    /// One record is under way at a time, so that an older one cannot overtake a newer one.
+    pub(crate) const fn can_report_record(&self) -> bool {
+        self.record_report.is_none() && self.record_retry_at.is_none()
+    }
+
+    /// As [`Client::report_record`], without waiting. Only for a manager that has sent something of feature level 5.
+    pub(crate) fn report_record<R: Record>(&mut self, record: &R) -> Result<(), ClientError> {
+        let record = ReportedRecord { kind: R::KIND.to_owned(), json: record.to_json() };
+        let report = NodeReport::Record { change: ChangeId(OsEntropy.next_u128()), record };
+        self.record_report = Some(self.send(Call::Report, &envelope::encode_v2(&report))?);
+        Ok(())
+    }
+
+    /// When [`Self::take_record_refusal`] becomes true.
+    pub(crate) const fn record_retry_at(&self) -> Option<Instant> {
+        self.record_retry_at
+    }
+
+    /// Whether the last record was not stored, and it is time to report it again.
+    pub(crate) fn take_record_refusal(&mut self) -> bool {
+        self.record_retry_at.take_if(|at| monotonic() >= *at).is_some()
+    }
+
     fn send(&mut self, call: Call, body: &[u8]) -> Result<u32, ClientError> {
         self.connection.open(&request::encode(call, CALL_DEADLINE_MS, None, body), monotonic() + SEND_TIMEOUT)
     }
@@ -164,6 +198,7 @@ impl AssignmentStream {
 /// The connection is given up if a send blocks for this long.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 const CALL_DEADLINE_MS: u32 = 2000;
+const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(500);
 const CONFIRM_LEVEL: u32 = 4;
 const INSTANCE_LEVEL: u32 = 5;
 const MAX_OPEN_REPORTS: usize = 8;

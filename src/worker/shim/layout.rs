@@ -43,6 +43,15 @@ impl Layout {
         self.root.join("jobs.socket")
     }
 
+    pub fn https_socket(&self) -> PathBuf {
+        self.root.join("https.socket")
+    }
+
+    /// Exists while the shim may run an entry node's proxy.
+    pub fn entry_mark(&self) -> PathBuf {
+        self.root.join("entry")
+    }
+
     pub fn trash(&self) -> PathBuf {
         self.root.join("trash")
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::followers::Followers;
+use super::https_view::{EntryView, HttpsView};
 use super::launch::{self, File};
 use super::lease::{Lease, LeaseRequest};
 use super::records::Records;
@@ -43,6 +44,7 @@ pub struct Machine {
     peers_changed: bool,
     tunnel: TunnelView,
     tunnel_changed: bool,
+    https: HttpsView,
     /// Tasks that cannot start before their networks list them.
     awaiting_overlays: BTreeSet<ObjectId>,
     /// Tasks that can start once the assignments are confirmed.
@@ -77,7 +79,7 @@ pub enum Effect {
     Permit(usize, ObjectId, Instant),
     Stop(usize, ObjectId),
     Remove(usize, ObjectId),
-    /// To every executor.
+    /// To every executor. Only the shim is told of routes without a published port.
     Publish(Vec<Route>),
     /// To every executor.
     Networks(Vec<Overlay>),
@@ -85,6 +87,8 @@ pub enum Effect {
     Peers(Option<Vec<String>>),
     /// To the shim. `None` if the swarm encrypts nothing.
     Tunnel(Option<Box<TunnelState>>),
+    /// To the shim. `None` if the node is no entry node.
+    Entry(Option<Box<EntryView>>),
     /// Its states are for [`Machine::pull_state`].
     Pull(usize, PullKey, Box<Task>),
     CancelPull(PullKey),
@@ -145,6 +149,10 @@ impl Entry {
         self.has_reported_start() || self.assigned.as_ref().is_some_and(|assigned| assigned.state >= first_doubtful)
     }
 
+    fn has_ended(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.state.is_terminal())
+    }
+
     fn has_reported_start(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.state >= TaskState::Starting)
     }
@@ -187,6 +195,7 @@ impl Machine {
             peers_changed: false,
             tunnel: TunnelView::default(),
             tunnel_changed: false,
+            https: HttpsView::default(),
             awaiting_overlays: BTreeSet::new(),
             awaiting_lease: BTreeSet::new(),
             lease: Lease::default(),
@@ -289,14 +298,21 @@ impl Machine {
         if self.synced.is_none() {
             return effects;
         }
+        let encryption = self.tunnel.encryption();
+        let is_alive = |id| self.tasks.get(&id).is_some_and(|it| !it.has_ended());
+        self.routes_changed |= self.https.forget_ended(is_alive) && encryption > Encryption::Off;
         let may_have_other_peers = self.tunnel.settings.is_some() && (self.routes_changed || self.overlays_changed);
         if std::mem::take(&mut self.tunnel_changed) || may_have_other_peers {
-            let state = self.tunnel.state(self.node.id, self.overlays.values(), self.routes.values().flatten());
+            let published = self.routes.values().flatten().flat_map(|route| &route.backends);
+            let backends = published.chain(self.https.backends().map(|(_, backend)| backend));
+            let state = self.tunnel.state(self.node.id, self.overlays.values(), backends);
             effects.push(Effect::Tunnel(state.map(Box::new)));
         }
         if std::mem::take(&mut self.routes_changed) {
-            effects.push(Effect::Publish(self.tunnel.routes(self.routes.values().flatten())));
+            let published = self.tunnel.routes(self.routes.values().flatten());
+            effects.push(Effect::Publish([published, self.https.inlets(self.node.id, encryption)].concat()));
         }
+        effects.extend(self.https.take_entry(encryption).map(|entry| Effect::Entry(entry.map(Box::new))));
         if std::mem::take(&mut self.peers_changed) {
             let hosts = || Vec::from_iter(self.peers.values().flatten().cloned().collect::<BTreeSet<_>>());
             effects.push(Effect::Peers(self.peers.contains_key(&self.node.id).then(hosts)));
@@ -431,6 +447,7 @@ impl Machine {
         self.records.reset();
         self.files.clear();
         self.routes.clear();
+        self.https.reset(self.node.id);
         self.overlays.clear();
         self.peers.clear();
         (self.tunnel, self.tunnel_changed) = (TunnelView::default(), true);
@@ -486,6 +503,7 @@ impl Machine {
             }
             Assignment::Tunnel { settings, host } => {
                 (self.tunnel.settings, self.tunnel.host) = (settings, host);
+                self.https.mark_changed();
                 (self.tunnel_changed, self.routes_changed, self.overlays_changed) = (true, true, true);
             }
             Assignment::TunnelPeer { node, peer } => {
@@ -503,6 +521,12 @@ impl Machine {
                     self.peers.insert(node, hosts)
                 };
             }
+            Assignment::Entry(json) => self.https.set_config(json.as_deref()),
+            Assignment::HttpRoutes { service, json } => {
+                self.https.set_routes(self.node.id, service, json.as_ref());
+                self.routes_changed |= self.tunnel.encryption() > Encryption::Off;
+            }
+            Assignment::HttpRoutesAsOf(revision) => self.https.set_revision(revision),
             Assignment::Record(record) => self.records.apply(record),
             Assignment::Confirmed { request } => self.lease.confirmed(request),
             Assignment::Synced { .. }
@@ -510,9 +534,6 @@ impl Machine {
             | Assignment::ReadLogs { .. }
             | Assignment::Devices(_)
             | Assignment::OpenStream { .. }
-            | Assignment::Entry(_)
-            | Assignment::HttpRoutes { .. }
-            | Assignment::HttpRoutesAsOf(_)
             | Assignment::ReadUsage { .. } => {}
         }
     }
@@ -527,7 +548,7 @@ impl Machine {
         if executor_state.is_some_and(|executor| !executor.is_ready() && !executor.never_started(id, entry)) {
             return None;
         }
-        let has_ended = entry.status.as_ref().is_some_and(|status| status.state.is_terminal());
+        let has_ended = entry.has_ended();
         let Some(assigned) = &entry.assigned else {
             self.schedule_report(id, None);
             if has_ended && self.followers.keeps(now, id) {

@@ -20,7 +20,9 @@
 
 mod announced;
 mod devices;
+mod entry;
 mod followers;
+mod https_view;
 mod launch;
 mod lease;
 mod local_api;
@@ -36,6 +38,8 @@ mod tunnel;
 mod tunnel_view;
 mod volumes;
 
+#[cfg(test)]
+pub use https_view::EntryView;
 pub use lease::LeaseRequest;
 #[cfg(test)]
 pub use machine::PullKey;

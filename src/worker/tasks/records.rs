@@ -17,7 +17,6 @@ pub struct Records {
 impl Records {
     /// All records of a kind, if they may have changed since the last call. Returns nothing until a manager has named
     /// them all, so that a restarted daemon withdraws none from the programs that use them.
-    #[cfg_attr(not(test), allow(dead_code, reason = "neither claims nor pushed images are sent to nodes"))]
     pub fn take_changed<R: Record>(&mut self) -> Option<Vec<R>> {
         let all = self.held.as_ref()?.get(R::KIND).into_iter().flat_map(BTreeMap::values);
         self.taken.insert(R::KIND).then(|| all.filter_map(|json| R::from_json(&json.0)).collect())

@@ -9,6 +9,7 @@ use rustix::event::PollFlags;
 
 use super::announced::Announced;
 use super::devices::Devices;
+use super::entry::Entry;
 use super::lease::LeaseRequest;
 use super::machine::{Effect, Machine};
 use super::meters::Meters;
@@ -25,6 +26,7 @@ use crate::base::sys::wake::Wake;
 use crate::base::template::NodeFields;
 use crate::base::types::object::NodeDescription;
 use crate::base::types::workload::details::TaskCause;
+use crate::base::types::workload::https::entry::EntryReport;
 use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
 use crate::base::types::workload::{LogPage, LogPosition, log_details};
@@ -58,6 +60,7 @@ struct Shared {
     wake: Wake,
     state: Mutex<SharedState>,
     tunnel: Mutex<Tunnel>,
+    entry: Mutex<Entry>,
     /// An executor has said whether it is ready.
     readiness_known: Condvar,
 }
@@ -94,7 +97,9 @@ impl TaskManager {
             ..SharedState::default()
         };
         let (state, tunnel) = (Mutex::new(state), Mutex::new(Tunnel::new(&node.data_dir, tunnel_port, metrics)));
-        let shared = Arc::new(Shared { wake: Wake::new()?, state, tunnel, readiness_known: Condvar::new() });
+        let wake = Wake::new()?;
+        let entry = Mutex::new(Entry::new(node, wake.clone()));
+        let shared = Arc::new(Shared { wake, state, tunnel, entry, readiness_known: Condvar::new() });
         let attach = |executor: Arc<dyn Executor>| {
             let reporter = Reporter::new(shared.wake.clone());
             executor.attach(node, reporter.clone()).unwrap_or_else(|error| reporter.unavailable(error.to_string()));
@@ -139,6 +144,7 @@ impl TaskManager {
             facts.lacks_init = state.needs_init_program && runtime::init_program().is_err();
             facts.devices = state.devices.found();
             facts.tunnel = lock(&self.shared.tunnel).report();
+            facts.tunnel.follows.take_if(|(encryption, _)| !lock(&self.shared.entry).follows(*encryption));
             facts.port_errors.clone_from(&state.port_errors);
         });
     }
@@ -155,6 +161,7 @@ impl TaskManager {
         if begins && state.shutdown == ShutdownState::NotBegun {
             info!("shutting down: telling the managers, and then stopping all tasks");
             state.shutdown = ShutdownState::UnderWay;
+            lock(&self.shared.entry).begin_shutdown();
             self.shared.wake.wake();
         }
         state.shutdown
@@ -209,6 +216,8 @@ struct Link {
     stream: AssignmentStream,
     target: String,
     heartbeat_at: Instant,
+    /// The last one that was sent, unless the leader has refused it.
+    entry_report: Option<EntryReport>,
 }
 
 struct LogRead {
@@ -229,12 +238,17 @@ impl Runner {
             let stop = self.shared.lock().stop;
             if let Some(detach) = stop {
                 lock(&self.shared.tunnel).stop();
+                lock(&self.shared.entry).stop();
                 return self.executors.iter().for_each(|(executor, _)| executor.detach(detach));
             }
             self.take_reports();
             self.pulls.take_states().for_each(|(key, state)| self.machine.pull_state(key, state));
             self.follow_shutdown();
             let received = if is_readable { self.receive() } else { Ok(()) };
+            // Before the routes, so that a restarted daemon withdraws no certificate from its proxy.
+            if let Some(certificates) = self.machine.records.take_changed() {
+                lock(&self.shared.entry).set_certificates(certificates);
+            }
             self.machine.decide(uptime(), wall_ms()).into_iter().for_each(|effect| self.carry_out(effect));
             self.machine.take_announced().into_iter().for_each(|tasks| self.announced.save(&tasks));
             if let Err(status) = received.and_then(|()| self.send()) {
@@ -251,6 +265,7 @@ impl Runner {
 
     fn next_deadline(&self) -> Instant {
         let deadline = self.link.as_ref().map_or(self.connect_at, |link| link.heartbeat_at);
+        let deadline = self.link.iter().filter_map(|link| link.stream.record_retry_at()).fold(deadline, Instant::min);
         let is_shutting_down = self.shared.lock().shutdown == ShutdownState::UnderWay;
         if is_shutting_down { deadline.min(monotonic() + SHUTDOWN_TICK) } else { deadline }
     }
@@ -326,7 +341,13 @@ impl Runner {
             Effect::Permit(executor, task, until) => self.executors[executor].1.permit(task, until),
             Effect::Stop(executor, task) => self.executors[executor].0.stop(task),
             Effect::Remove(executor, task) => self.executors[executor].0.remove(task),
-            Effect::Publish(routes) => self.executors.iter().for_each(|(executor, _)| executor.publish(&routes)),
+            Effect::Publish(routes) => {
+                let published = Vec::from_iter(routes.iter().filter(|route| route.published_port != 0).cloned());
+                for (executor, _) in &self.executors {
+                    executor.publish(if executor.helpers().is_some() { &routes } else { &published });
+                }
+            }
+            Effect::Entry(view) => lock(&self.shared.entry).set(view.map(|view| *view), self.helpers()),
             Effect::Peers(hosts) => self.executors.iter().for_each(|(executor, _)| executor.peers(hosts.as_deref())),
             Effect::Networks(overlays) => self.executors.iter().for_each(|(executor, _)| executor.networks(&overlays)),
             Effect::Tunnel(state) => lock(&self.shared.tunnel).set(state.map(|state| *state), self.helpers()),
@@ -411,6 +432,14 @@ impl Runner {
         {
             link.stream.report(statuses).map_err(ClientError::into_status)?;
         }
+        if link.stream.take_record_refusal() {
+            link.entry_report = None;
+        }
+        let report = lock(&self.shared.entry).report();
+        if link.stream.can_report_record() && report != link.entry_report {
+            report.iter().try_for_each(|report| link.stream.report_record(report)).map_err(ClientError::into_status)?;
+            link.entry_report = report;
+        }
         while let Some((asked_on, answer)) = self.log_answers.try_recv().or_else(|| self.streams.take_answer()) {
             if let NodeCall::Logs { result: Ok(pages), .. } = &answer {
                 pages
@@ -441,7 +470,8 @@ impl Runner {
             Ok(stream) => {
                 self.machine.connected();
                 self.links += 1;
-                self.link = Some(Link { stream, target, heartbeat_at: monotonic() + self.period / 2 });
+                self.link =
+                    Some(Link { stream, target, heartbeat_at: monotonic() + self.period / 2, entry_report: None });
             }
             Err(status) => self.disconnect(&status),
         }

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::types::NodeId;
-use crate::base::types::workload::Route;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::tunnel::{Encryption, OVERHEAD_BYTES, PATH_MTUS, Peer, TunnelSettings};
+use crate::base::types::workload::{Backend, Route};
 use crate::worker::network::state::TunnelState;
 
 #[derive(Debug, Default)]
@@ -37,12 +37,11 @@ impl TunnelView {
         &self,
         node: NodeId,
         overlays: impl Iterator<Item = &'a Overlay>,
-        routes: impl Iterator<Item = &'a Route>,
+        backends: impl Iterator<Item = &'a Backend>,
     ) -> Option<TunnelState> {
         let (settings, is_all) = (self.settings?, self.encryption() > Encryption::Off);
         let overlays = overlays.filter(|overlay| is_all || overlay.encryption == Encryption::On);
-        let backends = routes.filter(|_| is_all).flat_map(|route| &route.backends);
-        let mut partners: BTreeSet<NodeId> = backends.map(|backend| backend.node).collect();
+        let mut partners: BTreeSet<NodeId> = backends.filter(|_| is_all).map(|backend| backend.node).collect();
         // Every node's proxy may connect to a task of this one.
         if partners.contains(&node) {
             partners.extend(self.peers.keys());
@@ -67,7 +66,7 @@ impl TunnelView {
         limits.fold(*PATH_MTUS.end(), u32::min).max(*PATH_MTUS.start()) - OVERHEAD_BYTES
     }
 
-    fn encryption(&self) -> Encryption {
+    pub fn encryption(&self) -> Encryption {
         self.settings.unwrap_or_default().encryption
     }
 }

@@ -145,6 +145,7 @@ impl SimulatedNode {
             | Effect::Networks(_)
             | Effect::Peers(_)
             | Effect::Tunnel(_)
+            | Effect::Entry(_)
             | Effect::CancelPull(_) => {}
         }
     }

@@ -1,0 +1,300 @@
+//! The daemon's thread `entry`: tells the shim what an entry node serves, and asks how that goes.
+//!
+//! The thread starts when the node first is an entry node. Keys pass through it in memory only.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use super::https_view::EntryView;
+use super::reach;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::error::describe;
+use crate::base::sys::mutex::lock;
+use crate::base::sys::thread;
+use crate::base::sys::wake::Wake;
+use crate::base::types::workload::Backend;
+use crate::base::types::workload::https::certificate::Certificate;
+use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
+use crate::base::types::workload::https::route::{HttpRoute, ServiceRoutes};
+use crate::base::types::workload::tunnel::{self, Encryption};
+use crate::worker::executor::NodeInfo;
+use crate::worker::executor::access::Helpers;
+use crate::worker::https::client::ShimClient;
+use crate::worker::https::protocol::{Plan, Request, Response, Server, Site, Status};
+use crate::worker::network::overlay::names::tunnel_path;
+use crate::worker::network::resolver::Resolver;
+use crate::worker::shim::layout::Layout;
+
+#[derive(Debug)]
+pub struct Entry {
+    shared: Arc<Shared>,
+    /// Of the thread, once it runs.
+    wake: Option<Wake>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    node: NodeInfo,
+    /// Wakes the task manager, for a new report.
+    on_report: Wake,
+    wanted: Mutex<Wanted>,
+    found: Mutex<Found>,
+    must_stop: AtomicBool,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Wanted {
+    view: Option<Arc<EntryView>>,
+    certificates: Arc<Vec<Certificate>>,
+    is_shutting_down: bool,
+}
+
+#[derive(Debug, Default)]
+struct Found {
+    report: Option<EntryReport>,
+    /// Whether the proxy dials through the tunnel. `None` while that is not known.
+    is_encrypted: Option<bool>,
+}
+
+impl Entry {
+    pub fn new(node: &NodeInfo, on_report: Wake) -> Self {
+        let (wanted, found, must_stop) = Default::default();
+        Self { shared: Arc::new(Shared { node: node.clone(), on_report, wanted, found, must_stop }), wake: None }
+    }
+
+    /// `None` if the node is no entry node. A node without `helpers` has no shim.
+    pub fn set(&mut self, view: Option<EntryView>, helpers: Option<Helpers>) {
+        let is_needed = view.is_some() || self.shared.layout().entry_mark().exists();
+        lock(&self.shared.wanted).view = view.map(Arc::new);
+        if is_needed && self.wake.is_none() {
+            let shared = self.shared.clone();
+            let start = |wake: Wake| {
+                let runner = Runner::new(shared, helpers, wake.clone());
+                thread::spawn("entry", move || runner.run()).map(|_| wake)
+            };
+            self.wake = Wake::new().and_then(start).inspect_err(|error| warn!("cannot serve HTTPS: {error}")).ok();
+        }
+        self.wake_thread();
+    }
+
+    pub fn set_certificates(&self, certificates: Vec<Certificate>) {
+        let mut wanted = lock(&self.shared.wanted);
+        if *wanted.certificates != certificates {
+            wanted.certificates = Arc::new(certificates);
+            self.wake_thread();
+        }
+    }
+
+    /// The health path fails from now on, also if no manager hears of the shutdown.
+    pub fn begin_shutdown(&self) {
+        if !std::mem::replace(&mut lock(&self.shared.wanted).is_shutting_down, true) {
+            self.wake_thread();
+        }
+    }
+
+    /// Ends the thread, and leaves the proxy as it is.
+    pub fn stop(&self) {
+        self.shared.must_stop.store(true, Ordering::SeqCst);
+        self.wake_thread();
+    }
+
+    /// `None` for a node that is no entry node.
+    pub fn report(&self) -> Option<EntryReport> {
+        lock(&self.shared.found).report.clone()
+    }
+
+    /// Whether the proxy, if the node has one, sends its requests as this setting wants.
+    pub fn follows(&self, encryption: Encryption) -> bool {
+        let is_entry = lock(&self.shared.wanted).view.is_some();
+        !is_entry || lock(&self.shared.found).is_encrypted == Some(encryption == Encryption::On)
+    }
+
+    fn wake_thread(&self) {
+        self.wake.iter().for_each(Wake::wake);
+    }
+}
+
+impl Shared {
+    fn layout(&self) -> Layout {
+        Layout::of(&self.node.data_dir)
+    }
+}
+
+struct Runner {
+    shared: Arc<Shared>,
+    helpers: Option<Helpers>,
+    wake: Wake,
+    client: ShimClient,
+    resolver: Resolver,
+    /// The plan, and what it was made from.
+    plan: Option<(u64, Plan, Arc<EntryView>)>,
+    certificates: (u64, Arc<Vec<Certificate>>),
+    /// The shim's last answer.
+    status: Status,
+    /// The shim may run a proxy.
+    may_serve: bool,
+}
+
+impl Runner {
+    fn new(shared: Arc<Shared>, helpers: Option<Helpers>, wake: Wake) -> Self {
+        let (layout, resolved) = (shared.layout(), wake.clone());
+        Self {
+            client: ShimClient::new(layout.https_socket()),
+            resolver: Resolver::new(Arc::new(move || resolved.wake())),
+            plan: None,
+            certificates: (OsEntropy.next_u64(), Arc::default()),
+            status: Status::default(),
+            may_serve: layout.entry_mark().exists(),
+            shared,
+            helpers,
+            wake,
+        }
+    }
+
+    fn run(mut self) {
+        while !self.shared.must_stop.load(Ordering::SeqCst) {
+            let Wanted { view, certificates, is_shutting_down } = lock(&self.shared.wanted).clone();
+            if !Arc::ptr_eq(&certificates, &self.certificates.1) {
+                self.certificates = (OsEntropy.next_u64(), certificates);
+            }
+            let pause = match view {
+                Some(view) => self.serve(view, is_shutting_down),
+                None => self.withdraw(),
+            };
+            self.wake.wait(None, pause);
+        }
+    }
+
+    /// Returns the time until the next look.
+    fn serve(&mut self, view: Arc<EntryView>, is_shutting_down: bool) -> Duration {
+        self.update_plan(view, is_shutting_down);
+        let Some((plan_id, plan, _)) = &self.plan else { return INTERVAL };
+        if !std::mem::replace(&mut self.may_serve, true) {
+            // On a full disk only this daemon knows that there is a proxy to stop.
+            let layout = self.shared.layout();
+            let _ = layout.create().and_then(|()| fs::write(layout.entry_mark(), ""));
+        }
+        let (certificates_id, certificates) = &self.certificates;
+        let lacks =
+            |status: &Status| (status.plan_id != Some(*plan_id), status.certificates_id != Some(*certificates_id));
+        let request = match lacks(&self.status) {
+            (false, false) => Request::Status,
+            (lacks_plan, lacks_certificates) => Request::Apply {
+                plan: lacks_plan.then(|| (*plan_id, Box::new(plan.clone()))),
+                certificates: lacks_certificates.then(|| (*certificates_id, certificates.to_vec())),
+            },
+        };
+        let mut report = match self.call(&request) {
+            Ok(status) => {
+                self.status = status;
+                // A new shim knows nothing yet.
+                if lacks(&self.status) != (false, false) {
+                    return BUSY_INTERVAL;
+                }
+                self.status.report.clone()
+            }
+            // HAProxy outlives its shim, with the backends that it has.
+            Err(detail) => {
+                let fault = Some(EntryFault { cause: EntryCause::NoShim, detail });
+                EntryReport { fault, ..self.status.report.clone() }
+            }
+        };
+        let may_be_outdated = match report.fault.as_ref().map(|fault| fault.cause) {
+            None => report.applied != plan.revision,
+            Some(EntryCause::NoShim) => self.helpers.is_some(),
+            Some(EntryCause::Failed) => true,
+            // Without a proxy there is nothing that the stop of a task must wait for.
+            Some(_) => false,
+        };
+        report.node = self.shared.node.id;
+        if !may_be_outdated {
+            report.applied = plan.revision;
+        }
+        let is_settled = report.fault.is_some() || !may_be_outdated && report.busy.is_empty();
+        self.note(Some(report), (!may_be_outdated).then_some(plan.namespace.is_some()));
+        if is_settled { INTERVAL } else { BUSY_INTERVAL }
+    }
+
+    fn withdraw(&mut self) -> Duration {
+        (self.plan, self.status) = (None, Status::default());
+        self.note(None, None);
+        if self.may_serve && self.helpers.is_some() && self.call(&Request::Stop).is_err() {
+            return INTERVAL;
+        }
+        self.may_serve = false;
+        // A mark that stays costs the next daemon one request.
+        let _ = fs::remove_file(self.shared.layout().entry_mark());
+        IDLE
+    }
+
+    /// Until the names of all nodes have been looked up once, the proxy keeps the servers that it has.
+    fn update_plan(&mut self, view: Arc<EntryView>, is_shutting_down: bool) {
+        let backends = || view.services.iter().flat_map(|it| it.backends.values().flatten());
+        let dialled = || backends().filter(|_| !view.is_encrypted);
+        let has_new_addresses = self.resolver.refresh(dialled());
+        let is_leaving = view.config.is_leaving || is_shutting_down;
+        let is_same = |(_, plan, from): &(u64, Plan, Arc<EntryView>)| {
+            Arc::ptr_eq(from, &view) && plan.config.is_leaving == is_leaving
+        };
+        if !has_new_addresses && self.plan.as_ref().is_some_and(is_same) || !self.resolver.has_looked_up(dialled()) {
+            return;
+        }
+        let node = &self.shared.node;
+        let address = |backend: &Backend| match view.is_encrypted {
+            true => Some(SocketAddr::from((tunnel::address(backend.node), backend.port))),
+            false => self.resolver.address_of(backend, &node.exposure),
+        };
+        let sites = view.services.iter().flat_map(|it| it.routes.iter().map(|route| site(it, route, &address)));
+        let mut plan = Plan {
+            node: node.id,
+            revision: view.revision,
+            config: view.config.clone(),
+            listen_ips: node.exposure.ingress_ips(node.listen_ip),
+            namespace: view.is_encrypted.then(|| tunnel_path(node.id)),
+            sites: sites.collect(),
+        };
+        plan.config.is_leaving = is_leaving;
+        self.plan = Some((OsEntropy.next_u64(), plan, view));
+    }
+
+    fn call(&self, request: &Request) -> Result<Status, String> {
+        let helpers = self.helpers.as_ref().ok_or("the node has none of skep's own executors, and so no shim")?;
+        let response = self.client.call(request).or_else(|_| {
+            // Any job for a helper starts a shim.
+            reach::devices(helpers, Default::default())?;
+            self.client.call(request).map_err(|error| format!("its shim does not answer: {}", describe(&error)))
+        });
+        match response? {
+            Response::Status(status) => Ok(*status),
+            _ => Err("its shim has answered another request".to_owned()),
+        }
+    }
+
+    fn note(&self, report: Option<EntryReport>, is_encrypted: Option<bool>) {
+        let mut found = lock(&self.shared.found);
+        found.is_encrypted = is_encrypted.or(found.is_encrypted).filter(|_| report.is_some());
+        if found.report != report {
+            found.report = report;
+            self.shared.on_report.wake();
+        }
+    }
+}
+
+fn site(service: &ServiceRoutes, route: &HttpRoute, address: &impl Fn(&Backend) -> Option<SocketAddr>) -> Site {
+    let backends = route.port().and_then(|port| service.backends.get(&port)).into_iter().flatten();
+    Site {
+        route: route.clone(),
+        service: service.service,
+        service_name: service.service_name.clone(),
+        users: route.auth_secret.as_ref().and_then(|name| service.users.get(name)).cloned().unwrap_or_default(),
+        servers: backends.filter_map(|it| Some(Server { task: it.task, address: address(it)? })).collect(),
+    }
+}
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// While the stop of a task may wait for this node.
+const BUSY_INTERVAL: Duration = Duration::from_millis(25);
+const IDLE: Duration = Duration::from_secs(3600);

@@ -1,0 +1,174 @@
+//! What the assignments say of routes, and what follows for this node. No I/O.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::base::types::object::{Protocol, Sensitive};
+use crate::base::types::workload::https::entry::EntryConfig;
+use crate::base::types::workload::https::route::ServiceRoutes;
+use crate::base::types::workload::tunnel::Encryption;
+use crate::base::types::workload::{Backend, Route};
+use crate::base::types::{NodeId, ObjectId, Revision};
+
+#[derive(Debug, Default)]
+pub struct HttpsView {
+    config: Option<EntryConfig>,
+    services: BTreeMap<ObjectId, Arc<ServiceRoutes>>,
+    /// `None` while the records of a revision are arriving.
+    revision: Option<Revision>,
+    /// Tasks that were backends, each with its service. Entry nodes learn of that later, and use the task until they do.
+    former: Vec<(ObjectId, Backend)>,
+    /// Since the last [`Self::take_entry`].
+    has_changed: bool,
+}
+
+/// All that an entry node serves, but for its certificates.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EntryView {
+    pub revision: Revision,
+    pub config: EntryConfig,
+    pub services: Vec<Arc<ServiceRoutes>>,
+    pub is_encrypted: bool,
+}
+
+impl HttpsView {
+    /// A complete set is about to be applied.
+    pub fn reset(&mut self, node: NodeId) {
+        self.set_config(None);
+        Vec::from_iter(self.services.keys().copied()).into_iter().for_each(|id| self.set_routes(node, id, None));
+    }
+
+    pub fn set_config(&mut self, json: Option<&str>) {
+        // A configuration that cannot be read does not take the sites down.
+        self.config = json.and_then(|json| serde_json::from_str(json).ok().or_else(|| self.config.take()));
+        (self.revision, self.has_changed) = (None, true);
+    }
+
+    pub fn set_routes(&mut self, node: NodeId, service: ObjectId, json: Option<&Sensitive>) {
+        let before = match json.and_then(|json| serde_json::from_slice(&json.0).ok()) {
+            Some(routes) => self.services.insert(service, Arc::new(routes)),
+            None => self.services.remove(&service),
+        };
+        let own = before.iter().flat_map(|it| backends(it)).filter(|backend| backend.node == node);
+        self.former.extend(own.map(|backend| (service, backend.clone())));
+        if let Some(now) = self.services.get(&service) {
+            self.former.retain(|(of, former)| *of != service || backends(now).all(|backend| backend != former));
+        }
+        self.revision = None;
+        self.has_changed |= self.config.is_some();
+    }
+
+    pub const fn set_revision(&mut self, revision: Revision) {
+        (self.revision, self.has_changed) = (Some(revision), true);
+    }
+
+    pub const fn mark_changed(&mut self) {
+        self.has_changed = true;
+    }
+
+    /// What the node serves now, if that may have changed and is complete. The inner `None` is a node that is no entry node.
+    pub fn take_entry(&mut self, encryption: Encryption) -> Option<Option<EntryView>> {
+        if !self.has_changed {
+            return None;
+        }
+        let entry = match &self.config {
+            None => None,
+            Some(config) => Some(EntryView {
+                revision: self.revision?,
+                config: config.clone(),
+                services: self.services.values().cloned().collect(),
+                is_encrypted: encryption == Encryption::On,
+            }),
+        };
+        self.has_changed = false;
+        Some(entry)
+    }
+
+    /// Forgets the former backends that have ended. Returns whether there were any.
+    pub fn forget_ended(&mut self, is_alive: impl Fn(ObjectId) -> bool) -> bool {
+        let count = self.former.len();
+        self.former.retain(|(_, backend)| is_alive(backend.task));
+        self.former.len() < count
+    }
+
+    /// The backends that this node dials or runs.
+    pub fn backends(&self) -> impl Iterator<Item = (ObjectId, &Backend)> {
+        let present = self.services.iter().flat_map(|(id, routes)| backends(routes).map(|backend| (*id, backend)));
+        present.chain(self.former.iter().map(|(id, backend)| (*id, backend)))
+    }
+
+    /// The tasks of this node that entry nodes reach through the tunnel, as routes without a published port.
+    pub fn inlets(&self, node: NodeId, encryption: Encryption) -> Vec<Route> {
+        let inlet = |(service, backend): (ObjectId, &Backend)| Route {
+            service,
+            protocol: Protocol::Tcp,
+            published_port: 0,
+            proxy_protocol: None,
+            backends: vec![backend.clone()],
+            encryption,
+        };
+        if encryption == Encryption::Off {
+            return Vec::new();
+        }
+        self.backends().filter(|(_, backend)| backend.node == node).map(inlet).collect()
+    }
+}
+
+fn backends(routes: &ServiceRoutes) -> impl Iterator<Item = &Backend> {
+    routes.backends.values().flatten()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    const OWN: NodeId = NodeId(1);
+    const SERVICE: ObjectId = ObjectId(7);
+
+    /// Each task is given with its node, and listens on the port of its own number.
+    fn set_tasks(view: &mut HttpsView, tasks: &[(u16, u128)]) {
+        let backend = |&(port, node): &(u16, u128)| Backend {
+            task: ObjectId(port.into()),
+            node: NodeId(node),
+            host: "192.0.2.1".to_owned(),
+            port,
+        };
+        let routes =
+            ServiceRoutes { backends: [(80, tasks.iter().map(backend).collect())].into(), ..Default::default() };
+        view.set_routes(OWN, SERVICE, Some(&Sensitive(serde_json::to_vec(&routes).unwrap())));
+    }
+
+    fn inlet_ports(view: &HttpsView) -> Vec<u16> {
+        view.inlets(OWN, Encryption::On).iter().map(|route| route.backends[0].port).collect()
+    }
+
+    #[test]
+    fn an_entry_node_applies_only_whole_revisions() {
+        let mut view = HttpsView::default();
+        view.set_config(Some("{}"));
+        set_tasks(&mut view, &[(10, 2)]);
+        assert_eq!(view.take_entry(Encryption::Off), None);
+        view.set_revision(Revision(5));
+        let entry = view.take_entry(Encryption::Off).unwrap().unwrap();
+        assert_eq!((entry.revision, entry.services.len()), (Revision(5), 1));
+        assert_eq!(view.take_entry(Encryption::Off), None);
+        view.reset(OWN);
+        assert_eq!(view.take_entry(Encryption::Off), Some(None));
+    }
+
+    #[test]
+    fn a_task_keeps_its_inlet_until_it_has_ended() {
+        let mut view = HttpsView::default();
+        set_tasks(&mut view, &[(10, 1), (11, 2)]);
+        set_tasks(&mut view, &[(10, 1), (12, 1)]);
+        assert_eq!(inlet_ports(&view), [10, 12]);
+        view.reset(OWN);
+        set_tasks(&mut view, &[(12, 1)]);
+        assert!(!view.forget_ended(|_| true));
+        assert_eq!(inlet_ports(&view), [12, 10]);
+        assert!(view.forget_ended(|_| false));
+        assert_eq!(inlet_ports(&view), [12]);
+        assert!(view.inlets(OWN, Encryption::Off).is_empty());
+    }
+}
