@@ -34,6 +34,7 @@ fn facts(label: &Label) -> impl Iterator<Item = String> {
     let node = label.node.map(|(level, _)| format!(", {level} on the task's node")).unwrap_or_default();
     let facts = [
         Some(format!("Syntax: `{}`", label.syntax)),
+        label.reader.is_family().then(|| format!("Further ones: `{}.NAME`", label.key)),
         Some(format!("Example: `{}={}`", label.key, label.example)),
         Some(format!("Default: {}", label.default)),
         Some(format!("A change {change}")),

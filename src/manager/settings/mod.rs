@@ -64,7 +64,7 @@ impl Settings {
 pub fn check_level(labels: &BTreeMap<String, String>, feature_level: u32) -> Result<(), Status> {
     // Below the level of services, the write as a whole is refused.
     let mut too_new = labels::ALL.iter().filter(|label| label.level > feature_level.max(WORKLOAD_LEVEL));
-    if let Some(label) = too_new.find(|label| labels.contains_key(label.key)) {
+    if let Some(label) = too_new.find(|label| labels.keys().any(|key| label.has_key(key))) {
         let message = format!("label {} needs feature level {}", label.key, label.level);
         return Err(Status::new(Code::FailedPrecondition, message).with_hint("upgrade every manager"));
     }

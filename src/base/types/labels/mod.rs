@@ -52,6 +52,7 @@ pub struct Reader<T> {
     absent: fn() -> T,
     /// For stored text that another version accepted and this one cannot parse.
     unreadable: fn() -> T,
+    is_family: bool,
 }
 
 /// A [`Reader`] of any type.
@@ -60,6 +61,8 @@ pub trait AnyReader: Sync {
     fn check(&self, text: &str) -> Result<(), String>;
     /// Whether two texts have the same value. `None` is an absent label.
     fn is_same(&self, left: Option<&str>, right: Option<&str>) -> bool;
+    /// Whether a service may also have any number of labels `KEY.NAME`.
+    fn is_family(&self) -> bool;
 }
 
 impl<T> Label<Reader<T>> {
@@ -70,6 +73,12 @@ impl<T> Label<Reader<T>> {
 }
 
 impl Label {
+    /// Whether a label with this key belongs to the row.
+    pub fn has_key(&self, key: &str) -> bool {
+        key.strip_prefix(self.key)
+            .is_some_and(|rest| rest.is_empty() || self.reader.is_family() && rest.starts_with('.'))
+    }
+
     /// The text among the labels of a service, unless it means the same as no label.
     pub fn text_in_effect<'a>(&self, labels: &'a BTreeMap<String, String>) -> Option<&'a str> {
         labels.get(self.key).map(String::as_str).filter(|text| !self.reader.is_same(Some(text), None))
@@ -78,7 +87,11 @@ impl Label {
 
 impl<T> Reader<T> {
     const fn new(parse: fn(&str) -> Result<T, String>, default: fn() -> T) -> Self {
-        Self { parse, absent: default, unreadable: default }
+        Self { parse, absent: default, unreadable: default, is_family: false }
+    }
+
+    const fn family(parse: fn(&str) -> Result<T, String>, default: fn() -> T) -> Self {
+        Self { parse, absent: default, unreadable: default, is_family: true }
     }
 
     fn read(&self, text: Option<&str>) -> T {
@@ -89,7 +102,7 @@ impl<T> Reader<T> {
 impl Reader<bool> {
     /// Any stored text turns the setting on, so that a value of a later version never removes a protection.
     const fn protection(parse: fn(&str) -> Result<bool, String>) -> Self {
-        Self { parse, absent: || false, unreadable: || true }
+        Self { parse, absent: || false, unreadable: || true, is_family: false }
     }
 }
 
@@ -101,18 +114,29 @@ impl<T: PartialEq> AnyReader for Reader<T> {
     fn is_same(&self, left: Option<&str>, right: Option<&str>) -> bool {
         left == right || self.read(left) == self.read(right)
     }
+
+    fn is_family(&self) -> bool {
+        self.is_family
+    }
 }
 
 /// Refuses an unknown or malformed label under `skep.`.
 pub fn check(labels: &BTreeMap<String, String>) -> Result<(), Status> {
     for (key, text) in labels.iter().filter(|(key, _)| key.starts_with(PREFIX)) {
         let refusal = |why: &str| Status::new(Code::InvalidArgument, format!("label {key:.80}: {why}"));
-        let Some(label) = ALL.iter().find(|label| label.key == key) else {
+        let Some(label) = ALL.iter().find(|label| label.has_key(key)) else {
             let guess = most_similar(key).map(|known| format!("did you mean {known}? ")).unwrap_or_default();
             let hint = format!("{guess}`skep help labels` lists the settings");
             return Err(refusal("skep has no such setting").with_hint(hint));
         };
         let hint = || format!("the syntax is {key}={}; see `skep help labels`", label.syntax);
+        let is_name = |name: &str| {
+            (1..=63).contains(&name.len()) && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+        };
+        if !key[label.key.len()..].strip_prefix('.').is_none_or(is_name) {
+            let hint = format!("one label holds all options: {}.NAME={}", label.key, label.syntax);
+            return Err(refusal("its name must be 1 to 63 letters, digits, hyphens and underscores").with_hint(hint));
+        }
         label.reader.check(text).map_err(|why| refusal(&why).with_hint(hint()))?;
     }
     Ok(())

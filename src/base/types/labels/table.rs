@@ -11,6 +11,7 @@ use super::{Label, OnChange, Reader, duration};
 use crate::base::types::duration::any_duration;
 use crate::base::types::size;
 use crate::base::types::workload::devices::{self, Device, PortAddress};
+use crate::base::types::workload::https::{self, route};
 use crate::base::types::workload::{WORKLOAD_LEVEL, docker_socket, volumes};
 
 /// Declares a constant for each row, and lists them, so that no row can be left out.
@@ -22,6 +23,20 @@ macro_rules! table {
 }
 
 table! {
+    ROUTE: Vec<route::HttpRoute> = Label {
+        key: route::LABEL,
+        reader: Reader::family(route::syntax::parse, Vec::new),
+        level: https::LEVEL,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "HOST:PORT|host=HOST,port=PORT[,path=PATH][,OPTION=VALUE]...",
+        example: "shop.example.com:80",
+        default: "no route",
+        help: "Entry nodes pass HTTPS requests for the host to this port of the tasks. A port that is new replaces the tasks.",
+        set_by: Some("`--route`"),
+        page: Some("https.md#routes"),
+    };
+
     DISCONNECT_WAIT: u64 = Label {
         key: "skep.disconnect.wait",
         reader: Reader::new(duration::label_ms, || 0),

@@ -1,6 +1,8 @@
 //! A route: which requests an entry node sends to a service, and how.
 
-use std::collections::BTreeMap;
+pub mod syntax;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +10,50 @@ use super::Cidr;
 use crate::base::types::ObjectId;
 use crate::base::types::object::Sensitive;
 use crate::base::types::workload::Backend;
+
+/// The key of a service's label, alone or before `.NAME`.
+pub const LABEL: &str = "skep.route";
+pub const MAX_PER_SERVICE: usize = 100;
+pub const MAX_PER_SWARM: usize = 2000;
+
+/// The routes among the labels of a service, in the order of their names and hosts.
+///
+/// None if this version cannot read one of them: the route for `/` would else serve what a route for `/admin` protects.
+pub fn of(labels: &BTreeMap<String, String>) -> Vec<HttpRoute> {
+    let mut all = Vec::new();
+    for (name, text) in texts(labels) {
+        let Ok(routes) = syntax::parse(text.trim()) else { return Vec::new() };
+        all.extend(routes.into_iter().map(|route| HttpRoute { name: name.to_owned(), ..route }));
+    }
+    all
+}
+
+/// Whether there is a route's label. It parses nothing.
+pub fn is_routed(labels: &BTreeMap<String, String>) -> bool {
+    texts(labels).next().is_some()
+}
+
+/// The ports of the tasks that routes lead to.
+pub fn ports(labels: &BTreeMap<String, String>) -> BTreeSet<u16> {
+    of(labels).iter().filter_map(HttpRoute::port).collect()
+}
+
+/// The name and the text of each route's label.
+pub fn texts(labels: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
+    let from = (std::ops::Bound::Included(LABEL), std::ops::Bound::Unbounded);
+    let near = labels.range::<str, _>(from).take_while(|(key, _)| key.starts_with(LABEL));
+    near.filter_map(|(key, text)| Some((name_in(key)?, text.as_str())))
+}
+
+/// The name of the route that a label with this key holds. It is empty for [`LABEL`] itself.
+pub fn name_in(key: &str) -> Option<&str> {
+    key.strip_prefix(LABEL).and_then(|rest| if rest.is_empty() { Some(rest) } else { rest.strip_prefix('.') })
+}
+
+/// The key of the label of the route with this name.
+pub fn key(name: &str) -> String {
+    if name.is_empty() { LABEL.to_owned() } else { format!("{LABEL}.{name}") }
+}
 
 /// A request takes the exact host if that has any route, and else the wildcard. Within a host the longest path wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,0 +1,308 @@
+//! The text of a route's label: `HOST:PORT`, or fields with commas between them.
+//!
+//! Every value that passes is printable ASCII within a limit. Only the value of a header may hold a space or a quote.
+
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use super::{HttpRoute, Scheme, Target};
+use crate::base::types::duration::any_duration;
+use crate::base::types::workload::https::HEALTH_PATH;
+
+/// A route for each host of one label. The routes have no `name`.
+pub fn parse(text: &str) -> Result<Vec<HttpRoute>, String> {
+    if text.is_empty() {
+        return Err("it is empty; write HOST:PORT, such as shop.example.com:80".into());
+    }
+    let fields = if text.contains('=') { fields(text)? } else { short_form(text)? };
+    let all = |key: &'static str| fields.iter().filter(move |it| it.0 == key).map(|it| it.1.as_str());
+    let one = |key: &'static str| all(key).next();
+    for (key, most) in KEYS {
+        match all(key).count() {
+            count if count <= most => {}
+            _ if most == 1 => return Err(format!("{key}= is given twice; another route needs a label of its own")),
+            count => return Err(format!("{key}= is given {count} times, and the limit is {most}")),
+        }
+    }
+    let flag = |key: &'static str| match one(key).map(str::to_ascii_lowercase) {
+        Some(text) => text.parse::<bool>().map_err(|_| format!("{key}= must be true or false")),
+        None => Ok(false),
+    };
+    let mut hosts = all("host").map(host).collect::<Result<Vec<_>, _>>()?;
+    if hosts.is_empty() {
+        return Err("host= is missing".into());
+    }
+    hosts.sort();
+    hosts.dedup();
+    let path = path(one("path").unwrap_or("/"))?;
+    let target = match (one("redirect"), one("port")) {
+        (None, None) => return Err("port= is missing: the port on which the tasks listen".into()),
+        (None, Some(_)) if one("status").is_some() => return Err("status= is only for a redirect".into()),
+        (None, Some(_)) if flag("strip")? && path.is_empty() => return Err("strip=true needs a path=".into()),
+        (None, Some(number)) => {
+            Target::Port { port: port(number)?, scheme: scheme(one("scheme"))?, strips_path: flag("strip")? }
+        }
+        (Some(text), _) => {
+            if let Some(key) = ["port", "scheme", "strip", "timeout"].into_iter().find(|key| one(key).is_some()) {
+                return Err(format!("a redirect reaches no task, so it takes no {key}="));
+            }
+            let url = redirect(text)?;
+            if hosts.iter().any(|host| url.split_once("://").is_some_and(|it| it.1 == format!("{host}{path}"))) {
+                return Err("the route redirects to itself; port 80 always redirects to HTTPS".into());
+            }
+            Target::Redirect { url, status: status(one("status"))? }
+        }
+    };
+    let route = HttpRoute {
+        path,
+        target,
+        auth_secret: one("auth").map(secret_name).transpose()?,
+        headers: headers(all("header"))?,
+        allowed: all("allow").map(str::parse).collect::<Result<_, _>>()?,
+        timeout_ms: one("timeout").map(timeout_ms).transpose()?,
+        is_shared: flag("shared")?,
+        ..HttpRoute::default()
+    };
+    Ok(hosts.into_iter().map(|host| HttpRoute { host, ..route.clone() }).collect())
+}
+
+/// The text of a valid label with another secret after `auth=`.
+pub fn with_auth_secret(text: &str, secret: &str) -> String {
+    let Ok(fields) = fields(text) else { return text.to_owned() };
+    let field = |(key, value): (&str, String)| match key {
+        "auth" => format!("auth={secret}"),
+        _ if value.contains([',', '"']) => format!("\"{key}={}\"", value.replace('"', "\"\"")),
+        _ => format!("{key}={value}"),
+    };
+    fields.into_iter().map(field).collect::<Vec<_>>().join(",")
+}
+
+/// A host as routes have it: in lower case, and without a final dot.
+pub fn host(text: &str) -> Result<String, String> {
+    let refuse = |why: &str| Err(format!("host {text:.80?} {why}"));
+    let host = text.strip_suffix('/').unwrap_or(text);
+    let host = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
+    let name = host.strip_prefix("*.").unwrap_or(&host);
+    let is_label =
+        |label: &str| (1..=63).contains(&label.len()) && label.trim_matches('-') == label && consists_of(label, "-");
+    let is_numeric = name.rsplit('.').next().is_some_and(|last| last.parse::<u64>().is_ok());
+    if host.contains("://") {
+        refuse("is a URL; write the name alone, without http:// or https://")
+    } else if is_numeric || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() {
+        refuse("is an address; a route needs a DNS name, such as shop.example.com or shop.internal")
+    } else if host.contains('/') {
+        refuse("has a path; write host=NAME,path=/PATH,port=PORT")
+    } else if host.contains(':') {
+        refuse("has a port; clients always use 443, and port= is the port of the tasks")
+    } else if !host.is_ascii() {
+        refuse("is not ASCII; write its xn-- form, which `idn2 NAME` prints")
+    } else if name.contains('*') {
+        refuse("has a star that is not its whole first label, as in *.example.com")
+    } else if host.len() > 253 || !name.split('.').all(is_label) {
+        refuse("is not a DNS name: letters, digits and inner hyphens, at most 63 between dots and 253 in all")
+    } else if !name.contains('.') && name != host {
+        refuse("covers a whole top-level domain, which no client accepts; write *.example.com")
+    } else if !name.contains('.') && name != "localhost" {
+        refuse(&format!("has no domain; for a private name write {name}.internal"))
+    } else {
+        Ok(host)
+    }
+}
+
+type Fields = Vec<(&'static str, String)>;
+
+fn short_form(text: &str) -> Result<Fields, String> {
+    if text.contains(',') {
+        return Err("for several hosts write host=NAME,host=NAME,port=PORT".into());
+    }
+    match text.rsplit_once(':').filter(|_| !text.contains("://") && text.parse::<IpAddr>().is_err()) {
+        Some((name, port)) => Ok(vec![("host", name.to_owned()), ("port", port.to_owned())]),
+        None => Err(format!("the port on which the tasks listen is missing, as in {}:80", host(text)?)),
+    }
+}
+
+/// As in CSV, a field with a comma stands in quotes, and doubles its own. The quotes may also begin after the `=`.
+/// Any other quote is a part of the value, because headers have them.
+fn fields(text: &str) -> Result<Fields, String> {
+    let (mut fields, mut rest) = (Vec::new(), text.trim());
+    while !rest.is_empty() {
+        let plain = rest.split(',').next().unwrap_or_default();
+        let opening = plain.find('"').filter(|at| *at == 0 || plain.find('=') == Some(at - 1));
+        let (field, after) = match opening {
+            Some(at) => unquoted(&rest[at + 1..]).map(|(inner, after)| (format!("{}{inner}", &rest[..at]), after))?,
+            None => (plain.to_owned(), &rest[plain.len()..]),
+        };
+        rest = match after.trim_start() {
+            "" => "",
+            after => after.strip_prefix(',').ok_or("a comma must follow a closing quote")?.trim_start(),
+        };
+        let (key, value) = field.split_once('=').unwrap_or((&field, ""));
+        match KEYS.iter().find(|known| known.0.eq_ignore_ascii_case(key.trim()) && field.contains('=')) {
+            Some((key, _)) => fields.push((*key, value.trim().to_owned())),
+            None if field.is_empty() => {}
+            None => return Err(unknown_field(key, field.contains('='), fields.last().map(|it| it.0))),
+        }
+    }
+    Ok(fields)
+}
+
+/// The text up to the closing quote, and the text after it.
+fn unquoted(mut text: &str) -> Result<(String, &str), String> {
+    let mut inner = String::new();
+    loop {
+        let (part, after) = text.split_once('"').ok_or("a quote is not closed")?;
+        inner += part;
+        let Some(after) = after.strip_prefix('"') else { return Ok((inner, after)) };
+        inner.push('"');
+        text = after;
+    }
+}
+
+fn unknown_field(key: &str, has_value: bool, previous: Option<&str>) -> String {
+    let keys = KEYS.map(|it| it.0).join(", ");
+    match previous {
+        // The text may be a password's hash.
+        Some("auth") if !has_value => AUTH_ADVICE.to_owned(),
+        Some("header") => format!(
+            "{key:.40?} is not one of {keys}; a header with a comma stands in quotes: \"header=Vary: Origin, Cookie\""
+        ),
+        Some(list @ ("host" | "allow")) if !has_value => format!("{key:.40?} has no key; repeat {list}= for each"),
+        None if !has_value => "with options, write the host and the port as host=NAME,port=PORT".to_owned(),
+        _ if !has_value => format!("{key:.40?} is not KEY=VALUE"),
+        _ => format!("{key:.40?} is not one of {keys}"),
+    }
+}
+
+fn port(text: &str) -> Result<u16, String> {
+    let port = text.parse().ok().filter(|port| *port > 0 && !text.starts_with('+'));
+    port.ok_or_else(|| match text.split_once('/') {
+        Some((_, "tcp" | "udp" | "")) | None => format!("port {text:.40?} is not a number from 1 to 65535"),
+        Some(_) => "for a path write host=NAME,path=/PATH,port=PORT".to_owned(),
+    })
+}
+
+fn path(text: &str) -> Result<String, String> {
+    let refuse = |why: &str| Err(format!("path {text:.80?} {why}"));
+    let path = text.strip_suffix('/').unwrap_or(text);
+    let is_below = |own: &&str| path.strip_prefix(*own).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    if !text.starts_with('/') {
+        refuse("must begin with a slash")
+    } else if path.contains('*') {
+        refuse("has a star; a path matches all below it without one")
+    } else if path.len() > MAX_PATH_BYTES || !consists_of(path, "/-._~@:+") {
+        refuse(&format!("must be at most {MAX_PATH_BYTES} letters, digits and characters of /-._~@:+"))
+    } else if path.split('/').skip(1).any(|segment| ["", ".", ".."].contains(&segment)) {
+        refuse("has a segment that is empty or only dots, which no request keeps")
+    } else if [CHALLENGE_PATH, HEALTH_PATH].iter().any(is_below) {
+        refuse("is answered by the entry nodes themselves")
+    } else {
+        Ok(path.to_owned())
+    }
+}
+
+fn scheme(text: Option<&str>) -> Result<Scheme, String> {
+    match text.map(str::to_ascii_lowercase).as_deref() {
+        None | Some("http") => Ok(Scheme::Http),
+        Some("https") => Ok(Scheme::Https),
+        Some("h2c") => Ok(Scheme::H2c),
+        Some(_) => Err("scheme= must be http, https or h2c; gRPC is h2c, and WebSockets need none".into()),
+    }
+}
+
+/// Without a final slash, because the rest of a request's path begins with one.
+fn redirect(text: &str) -> Result<String, String> {
+    let refuse = |why: &str| Err(format!("redirect {text:.80?} {why}"));
+    let Some((scheme @ ("http" | "https"), rest)) = text.split_once("://") else {
+        return refuse("must begin with https:// or http://");
+    };
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let (name, number) = authority.split_once(':').unwrap_or((authority, "443"));
+    if text.contains(['?', '#', '$', '{']) {
+        refuse("has a query, a fragment or a variable; the rest of the request's path and its query are appended")
+    } else if name.is_empty() || !consists_of(name, "-.") || port(number).is_err() {
+        refuse("has no valid host and port")
+    } else if text.len() > MAX_URL_BYTES || !consists_of(path, "/-._~@:+=%") {
+        refuse(&format!("must be at most {MAX_URL_BYTES} letters, digits and characters of /-._~@:+=%"))
+    } else {
+        Ok(format!("{scheme}://{}{}", authority.to_ascii_lowercase(), path.trim_end_matches('/')))
+    }
+}
+
+/// The default is temporary, because browsers remember a permanent redirect after its route is gone.
+fn status(text: Option<&str>) -> Result<u16, String> {
+    let status = text.unwrap_or("302").parse().ok().filter(|status| [301, 302, 307, 308].contains(status));
+    status.ok_or_else(|| "status= must be 301, 302, 307 or 308".into())
+}
+
+fn secret_name(text: &str) -> Result<String, String> {
+    let is_name = (1..=64).contains(&text.len()) && consists_of(text, "-_.");
+    is_name.then(|| text.to_owned()).ok_or_else(|| AUTH_ADVICE.into())
+}
+
+fn headers<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<(String, String)>, String> {
+    let mut headers = Vec::<(String, String)>::new();
+    for text in texts {
+        let parts = text.split_once(':').map(|(name, value)| (name.trim(), value.trim()));
+        let Some((name, value)) = parts.filter(|it| (1..=64).contains(&it.0.len()) && consists_of(it.0, "-_")) else {
+            return Err(format!("header {text:.60?} is not NAME: VALUE"));
+        };
+        if FRAMING_HEADERS.iter().any(|known| known.eq_ignore_ascii_case(name)) {
+            return Err(format!("header {name} describes the connection or the body, so a route cannot set it"));
+        }
+        if !value.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
+            return Err(format!("header {name} must be printable ASCII on one line"));
+        }
+        if headers.iter().any(|other| other.0.eq_ignore_ascii_case(name)) {
+            return Err(format!("header {name} is given twice"));
+        }
+        headers.push((name.to_owned(), value.to_owned()));
+    }
+    match headers.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() {
+        0..=MAX_HEADER_BYTES => Ok(headers),
+        bytes => Err(format!("the headers have {bytes} bytes, and the limit is {MAX_HEADER_BYTES}")),
+    }
+}
+
+fn timeout_ms(text: &str) -> Result<u64, String> {
+    let ms = any_duration(text).and_then(|limit| u64::try_from(limit.as_millis()).ok());
+    ms.filter(|ms| TIMEOUTS_MS.contains(ms)).ok_or_else(|| "timeout= must be from 1s to 24h, such as 5m".into())
+}
+
+/// Whether the text has only ASCII letters, digits and `others`.
+fn consists_of(text: &str, others: &str) -> bool {
+    text.chars().all(|it| it.is_ascii_alphanumeric() || others.contains(it))
+}
+
+/// Each key, and how often a label may have it.
+const KEYS: [(&str, usize); 12] = [
+    ("host", 20),
+    ("port", 1),
+    ("path", 1),
+    ("strip", 1),
+    ("scheme", 1),
+    ("redirect", 1),
+    ("status", 1),
+    ("auth", 1),
+    ("header", 16),
+    ("allow", 64),
+    ("timeout", 1),
+    ("shared", 1),
+];
+const FRAMING_HEADERS: [&str; 9] = [
+    "connection",
+    "content-encoding",
+    "content-length",
+    "keep-alive",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+const AUTH_ADVICE: &str = "auth= takes the name of a secret that holds the lines of an htpasswd file";
+const CHALLENGE_PATH: &str = "/.well-known/acme-challenge";
+const MAX_PATH_BYTES: usize = 200;
+const MAX_URL_BYTES: usize = 500;
+/// Of the names and values of one route. The proxy reserves room for them in each response.
+const MAX_HEADER_BYTES: usize = 4096;
+const TIMEOUTS_MS: RangeInclusive<u64> = 1000..=86_400_000;
