@@ -2,6 +2,8 @@
 //!
 //! Not here: the proxy (`worker::https`), and the syntax of a route (`base::types`).
 
+mod reports;
+
 use crate::base::types::Role;
 use crate::base::types::object::{MembershipState, Node};
 use crate::base::types::workload::https::HttpsSettings;

@@ -4,6 +4,7 @@ use super::rules::{Entry, Limit, Rules, Series};
 use crate::base::types::Status;
 use crate::base::types::access::Permission;
 use crate::base::types::workload::defaults::ServiceDefaults;
+use crate::base::types::workload::https::entry::EntryReport;
 use crate::base::types::workload::pushed::PushedImage;
 use crate::base::types::workload::stream;
 use crate::base::types::workload::volumes::{self, Claim};
@@ -11,6 +12,7 @@ use crate::consensus::store::State;
 
 pub(super) static KINDS: &[Entry] = &[
     Entry::of::<Claim>(),
+    Entry::of::<EntryReport>(),
     Entry::of::<PushedImage>(),
     Entry::of::<ServiceDefaults>(),
     #[cfg(test)]
