@@ -14,7 +14,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{Lan, REGISTRY};
+use super::{Lan, REGISTRY, WebApp};
 use crate::needs;
 
 /// The files and the configuration of an image with one layer. A constructor returns `None` if the machine lacks the program.
@@ -95,6 +95,14 @@ impl Image {
         let image = Self::of_programs(&["traefik"], json!({"Entrypoint": ["traefik"]}))?;
         // This brings the dynamic loader, which Traefik needs and ldd does not list for it.
         image.add(Path::new("/usr/bin/true"));
+        Some(image)
+    }
+
+    /// Runs a [`WebApp`] on port 80.
+    pub fn webapp() -> Option<Self> {
+        let image = Self::of_programs(&[], json!({"Cmd": ["webapp"]}))?;
+        image.add(WebApp::program());
+        fs::rename(image.path(WebApp::program().to_str().unwrap()), image.path("/bin/webapp")).unwrap();
         Some(image)
     }
 

@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::{Network, eventually};
+use super::{Https, Network, eventually};
 
-/// One client, with a new connection for each request. It ends when it is dropped.
+/// It ends when it is dropped.
 pub struct Load {
     pub url: String,
     tally: Arc<Mutex<Tally>>,
@@ -19,7 +19,8 @@ pub struct Failure {
 }
 
 impl Load {
-    /// Requests `ADDRESS:PORT[/PATH]`. Returns once the answers come steadily, and forgets the failures until then.
+    /// Requests `ADDRESS:PORT[/PATH]`, each time on a new connection. Returns once the answers come steadily, and forgets the failures
+    /// until then.
     #[track_caller]
     pub fn start(from: Network, url: &str) -> Self {
         Self::with_timeout(from, url, Duration::from_secs(10))
@@ -27,18 +28,28 @@ impl Load {
 
     #[track_caller]
     pub fn with_timeout(from: Network, url: &str, timeout: Duration) -> Self {
-        let load = Self { url: url.to_owned(), tally: Arc::default() };
-        let (url, tally) = (url.to_owned(), Arc::downgrade(&load.tally));
-        std::thread::spawn(move || {
-            loop {
-                let (began, answer) = (Instant::now(), from.get(&url, timeout));
-                let Some(tally) = tally.upgrade() else { return };
-                tally.lock().unwrap().add(answer.err().map(|error| Failure { began, error }));
-                std::thread::sleep(PAUSE);
-            }
-        });
+        let (load, url) = (Self { url: url.to_owned(), tally: Arc::default() }, url.to_owned());
+        load.add_client(move || from.get(&url, timeout));
         load.failures();
         load
+    }
+
+    /// Sends POSTs to `NAME[/PATH]`, and repeats none. Three clients keep their connections. A fourth makes one for each request, and
+    /// so checks the certificate. Returns as [`Self::start`] does.
+    #[track_caller]
+    pub fn posts(client: &Https, url: &str) -> Self {
+        let load = Self { url: url.to_owned(), tally: Arc::default() };
+        for keeps in [true, true, true, false] {
+            let (client, url, mut kept) = (client.clone(), url.to_owned(), None);
+            load.add_client(move || if keeps { client.post_on(&mut kept, &url) } else { client.post(&url) });
+        }
+        load.failures();
+        load
+    }
+
+    /// How many requests have been answered.
+    pub fn answers(&self) -> usize {
+        self.tally.lock().unwrap().answers
     }
 
     /// Waits for a further run of answers, and takes the failures since the last call.
@@ -57,10 +68,23 @@ impl Load {
         let failures = self.failures();
         assert!(failures.is_empty(), "requests to {} failed during {during}: {failures:?}", self.url);
     }
+
+    fn add_client(&self, mut request: impl FnMut() -> std::io::Result<String> + Send + 'static) {
+        let tally = Arc::downgrade(&self.tally);
+        std::thread::spawn(move || {
+            loop {
+                let (began, answer) = (Instant::now(), request());
+                let Some(tally) = tally.upgrade() else { return };
+                tally.lock().unwrap().add(answer.err().map(|error| Failure { began, error }));
+                std::thread::sleep(PAUSE);
+            }
+        });
+    }
 }
 
 #[derive(Default)]
 struct Tally {
+    answers: usize,
     answers_in_a_row: usize,
     failures: Vec<Failure>,
 }
@@ -68,6 +92,7 @@ struct Tally {
 impl Tally {
     fn add(&mut self, failure: Option<Failure>) {
         self.answers_in_a_row = if failure.is_some() { 0 } else { self.answers_in_a_row + 1 };
+        self.answers += usize::from(failure.is_none());
         self.failures.extend(failure);
     }
 }

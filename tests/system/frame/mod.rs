@@ -9,6 +9,7 @@
 //! ```
 //!
 //! A [`Swarm`] is three such hosts, with or without dockerd. What needs systemd, a firewall or AppArmor runs in a [`Guest`].
+//! A test of routes takes [`Pebble`], a [`WebApp`] and an [`Https`] client.
 //!
 //! Dropping a host kills all that runs in it, also when a test has failed. The end of its logs is printed then.
 
@@ -18,12 +19,15 @@
 mod docker;
 mod guest;
 mod host;
+mod https;
 mod hub;
 mod images;
 mod load;
 mod mirror;
 mod network;
+mod pebble;
 mod swarm;
+mod webapp;
 
 use std::cell::Cell;
 use std::net::Ipv4Addr;
@@ -31,11 +35,14 @@ use std::net::Ipv4Addr;
 pub use self::docker::Container;
 pub use self::guest::Guest;
 pub use self::host::{Host, binary, quote};
+pub use self::https::Https;
 pub use self::images::Image;
 pub use self::load::Load;
 pub use self::mirror::Mirror;
 pub use self::network::Network;
+pub use self::pebble::Pebble;
 pub use self::swarm::{Containers, Swarm};
+pub use self::webapp::WebApp;
 pub use crate::command::eventually;
 use crate::needs;
 
