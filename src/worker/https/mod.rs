@@ -1,4 +1,5 @@
 //! An entry node's proxy.
 
+pub mod child;
 pub mod client;
 pub mod protocol;

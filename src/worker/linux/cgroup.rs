@@ -98,6 +98,16 @@ impl Cgroup {
         (cgroup, notes)
     }
 
+    /// For a program that must outlive a crash of the shim.
+    pub fn of_helpers() -> Self {
+        let mut cgroup = Self::default();
+        for (version, parent) in outside_unit() {
+            // Without it the program runs too, but would end with the unit.
+            let _ = cgroup.add_dir(version, parent.join(HELPERS));
+        }
+        cgroup
+    }
+
     /// Chooses the cgroups of a container without creating them. Also returns their path for the runtime.
     ///
     /// They are beside those of processes if the shim may create any there. Else they are at the top, and so always in

@@ -17,7 +17,7 @@ use std::process::{Command, Stdio};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Gid, Resource, Rlimit, Uid, getrlimit, setrlimit};
-use rustix::thread::{CapabilitySet, CapabilitySets};
+use rustix::thread::{CapabilitySet, CapabilitySets, LinkNameSpaceType};
 use serde::{Deserialize, Serialize};
 
 use super::cgroup::Cgroup;
@@ -109,6 +109,32 @@ pub fn spawn_attached(
     let setup = Setup { has_terminal: rustix::termios::isatty(&stdio[0]), ..Setup::new(environment, cgroup, None)? };
     start(argv, environment, setup, stdio.map(Stdio::from))
 }
+
+/// As [`spawn`], for a server of the shim's own. It gets `passed` as its descriptors from [`FIRST_PASSED`] on, and runs in the
+/// network namespace of that file.
+pub fn spawn_server(
+    argv: &[String],
+    environment: &Environment,
+    cgroup: &Cgroup,
+    output: [OwnedFd; 2],
+    passed: &[BorrowedFd<'_>],
+    namespace: Option<BorrowedFd<'_>>,
+) -> Result<i32, String> {
+    let failed = |error: io::Error| format!("cannot pass a descriptor: {}", describe(&error));
+    // The copies lie above the numbers that they get, so that none is overwritten before its turn.
+    let above = FIRST_PASSED + passed.len() as RawFd;
+    let copies =
+        passed.iter().map(|it| rustix::io::fcntl_dupfd_cloexec(it, above).map_err(|errno| failed(errno.into())));
+    let setup = Setup {
+        passed: copies.collect::<Result<_, _>>()?,
+        namespace: namespace.map(|it| it.try_clone_to_owned()).transpose().map_err(failed)?,
+        ..Setup::new(environment, cgroup, None)?
+    };
+    let [stdout, stderr] = output.map(Stdio::from);
+    start(argv, environment, setup, [Stdio::null(), stdout, stderr])
+}
+
+pub const FIRST_PASSED: RawFd = 3;
 
 fn start(argv: &[String], environment: &Environment, setup: Setup, stdio: [Stdio; 3]) -> Result<i32, String> {
     let (program, args) = argv.split_first().ok_or("the command is empty")?;
@@ -216,6 +242,8 @@ pub fn unblock_signals() {
 struct Setup {
     detached: Option<Detached>,
     has_terminal: bool,
+    passed: Vec<OwnedFd>,
+    namespace: Option<OwnedFd>,
     slot: Option<Slot>,
     cgroup_files: Vec<File>,
     limits: Vec<(Resource, Rlimit)>,
@@ -302,6 +330,7 @@ enum Step {
     Limits,
     User,
     Directory,
+    Namespace,
 }
 
 const STEP_SHIFT: u32 = 16;
@@ -314,6 +343,8 @@ impl Setup {
         Ok(Self {
             detached: None,
             has_terminal: false,
+            passed: Vec::new(),
+            namespace: None,
             slot,
             cgroup_files: cgroup.open().map_err(|error| format!("cannot open the cgroup: {}", describe(&error)))?,
             limits: limits(&environment.ulimits)?,
@@ -356,6 +387,10 @@ impl Setup {
         for file in &self.cgroup_files {
             rustix::io::write(file, b"0").map_err(failed(Step::Cgroup))?;
         }
+        if let Some(namespace) = &self.namespace {
+            rustix::thread::move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
+                .map_err(failed(Step::Namespace))?;
+        }
         let adjusted = rustix::fs::open(c"/proc/self/oom_score_adj", OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())
             .and_then(|file| rustix::io::write(file, self.oom_score_adj.as_bytes()));
         if self.needs_oom_score_adj {
@@ -383,7 +418,14 @@ impl Setup {
         if self.no_new_privileges {
             rustix::thread::set_no_new_privs(true).map_err(failed(Step::User))?;
         }
-        rustix::process::chdir(self.dir.as_c_str()).map_err(failed(Step::Directory))
+        rustix::process::chdir(self.dir.as_c_str()).map_err(failed(Step::Directory))?;
+        for (number, descriptor) in (FIRST_PASSED..).zip(&self.passed) {
+            // SAFETY: this is the child's last step before `exec`, which would close whatever had that number.
+            if unsafe { libc::dup2(descriptor.as_raw_fd(), number) } == -1 {
+                return Err(io::Error::last_os_error());
+            }
+        }
+        Ok(())
     }
 }
 
@@ -399,6 +441,7 @@ fn explain(error: &io::Error, program: &str, environment: &Environment) -> Strin
         (Step::Session, "start a session".to_owned()),
         (Step::Record, "write its pid to the data directory".to_owned()),
         (Step::Cgroup, "enter the cgroup".to_owned()),
+        (Step::Namespace, "enter the network namespace".to_owned()),
         (Step::OomScore, format!("set oom_score_adj to {}", environment.oom_score_adj)),
         (Step::Limits, "set the ulimits".to_owned()),
         (Step::User, format!("change to uid {uid}")),

@@ -83,6 +83,11 @@ impl Accounts {
             }
             return Ok(Credentials { uid, gid: self.own_gid, groups: None });
         }
+        if uid == PROXY && !self.is_image {
+            return Err(format!(
+                "cannot run as user {spec:?}: uid {PROXY} is kept for the proxy, which holds the keys of sites"
+            ));
+        }
         // Two names may share a uid, and differ in their groups.
         let entry = rows(&self.passwd, 6)
             .find(|row| row[0] == user && number(row[2]) == Some(uid))
@@ -200,6 +205,8 @@ fn number(text: &str) -> Option<u32> {
 }
 
 pub const NOBODY: u32 = 65_534;
+/// The user and group of HAProxy. Neither Debian nor systemd assigns the number, and a user namespace of the usual size has it.
+pub const PROXY: u32 = 65_529;
 
 #[cfg(test)]
 mod tests {
@@ -226,7 +233,7 @@ mod tests {
         assert_eq!(check(0, "web", &["disk"]), Ok((33, 34, Some(vec![4, 6, 34]))));
         assert_eq!(check(0, "33:disk", &[]), Ok((33, 6, Some(vec![6]))));
         assert_eq!(check(0, "1234", &[]), Ok((1234, NOBODY, Some(vec![NOBODY]))));
-        for user in ["ghost", "web:ghost", "4294967295", "-1"] {
+        for user in ["ghost", "web:ghost", "4294967295", "-1", "65529"] {
             assert!(check(0, user, &[]).is_err(), "{user}");
         }
     }

@@ -17,6 +17,7 @@ use super::task::{Context, Task};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::worker::executor::status::Status;
+use crate::worker::https::child;
 use crate::worker::linux::budget::Pool;
 use crate::worker::linux::{directories, procfs, spawn};
 use crate::worker::network::connections::ConnectionScanner;
@@ -312,7 +313,7 @@ impl Supervisor {
         // After the listing: a runtime writes its container's pid before the container becomes a child of the shim.
         let spared: BTreeSet<i32> = self.tasks.values().flat_map(|entry| entry.task.spared_processes()).collect();
         found.retain(|pid| !self.context.children.contains_key(pid) && !spared.contains(pid));
-        found.retain(|pid| !tunnel::is_own_process(*pid));
+        found.retain(|pid| !tunnel::is_own_process(*pid) && !child::is_kept(*pid));
         found.iter().for_each(|pid| kill_group_of(*pid));
         found.extend(self.orphans().into_iter().filter(|pid| !spared.contains(pid)));
         // The program of an exec descends from a helper, and would keep the task's cgroup from being deleted.
