@@ -239,7 +239,9 @@ impl Serialize for Timestamp {
 impl<'de> Deserialize<'de> for Timestamp {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
-            return Err(serde::de::Error::custom("times are read from the binary form only"));
+            let time =
+                humantime::parse_rfc3339(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)?;
+            return Ok(Self(time.duration_since(std::time::UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)));
         }
         u64::deserialize(deserializer).map(Self)
     }

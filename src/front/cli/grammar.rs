@@ -20,6 +20,7 @@ use super::swarm::resources::{DataCommand, ExtensionCommand, ResourceCommand};
 use super::swarm::tokens::TokenCommand;
 use super::swarm::unlock::UnlockKeyCommand;
 use super::swarm::watch::WatchArgs;
+use super::workload::https::{HttpsCommand, RouteCommand};
 use super::workload::image::ImageCommand;
 use super::workload::network::NetworkCommand;
 use super::workload::reach::exec::ExecArgs;
@@ -115,6 +116,12 @@ pub enum Command {
     /// Manage the volumes that are pinned to nodes
     #[command(subcommand)]
     Volume(VolumeCommand),
+    /// Turn HTTPS on the entry nodes on or off, and show its state
+    #[command(subcommand)]
+    Https(HttpsCommand),
+    /// Show the routes of services, and their requests
+    #[command(subcommand)]
+    Route(RouteCommand),
     /// Manage overlay networks
     #[command(subcommand)]
     Network(NetworkCommand),

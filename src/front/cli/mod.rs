@@ -26,7 +26,7 @@
 //!
 //! | part | charter |
 //! |---|---|
-//! | `workload` | `service`, `task`, `network`, `stack`, `image`, `volume`, `exec`, `port-forward`, `top` |
+//! | `workload` | `service`, `task`, `network`, `stack`, `image`, `volume`, `https`, `route`, `exec`, `port-forward`, `top` |
 //! | `recovery` | `backup`, `recover`, `wal`, `snapshot`, `doctor`, `debug` |
 //! | `swarm` | `status`, `node`, `cluster`, `token`, `ca`, `raft`, `secret` and the other stored objects |
 //! | `bench` | `bench` |
@@ -129,6 +129,8 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         Command::Top(args) => connected(&|context| workload::reach::top::run(context, args)),
         Command::Image(command) => workload::image::image(common, command, output()),
         Command::Volume(command) => connected(&|context| workload::volume::volume(context, command)),
+        Command::Https(command) => connected(&|context| workload::https::https(context, command)),
+        Command::Route(command) => connected(&|context| workload::https::route(context, command)),
         Command::DialStdio => daemon::dial_stdio::run(common),
         Command::Run(args) => daemon::start::run_node(common, args),
         Command::Shim(args) => daemon::shim::run(common, args),

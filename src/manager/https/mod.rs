@@ -4,6 +4,9 @@
 
 mod reports;
 
+pub mod judge;
+mod settings;
+
 use crate::base::types::Role;
 use crate::base::types::object::{MembershipState, Node};
 use crate::base::types::workload::https::HttpsSettings;

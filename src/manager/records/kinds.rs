@@ -4,6 +4,7 @@ use super::rules::{Entry, Limit, Rules, Series};
 use crate::base::types::Status;
 use crate::base::types::access::Permission;
 use crate::base::types::workload::defaults::ServiceDefaults;
+use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::entry::EntryReport;
 use crate::base::types::workload::pushed::PushedImage;
 use crate::base::types::workload::stream;
@@ -15,6 +16,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<EntryReport>(),
     Entry::of::<PushedImage>(),
     Entry::of::<ServiceDefaults>(),
+    Entry::of::<HttpsSettings>(),
     #[cfg(test)]
     Entry::of::<super::testing::Note>(),
 ];

@@ -46,6 +46,7 @@ mod backup;
 mod connection;
 mod departure;
 mod error;
+mod https;
 mod images;
 mod local;
 mod logs;
@@ -75,7 +76,7 @@ pub use root::{given_root, own_root};
 pub use session::Session;
 pub(crate) use ssh::SshTarget;
 pub(crate) use ssh_user::{SSH_FAILED, SshStage, SshUser};
-pub(crate) use streams::{Dialer, of_manager};
+pub(crate) use streams::{Dialer, ask_nodes, of_manager};
 pub(crate) use usage::{Figures, GroupFigures, UsageReport, UsageSampler};
 pub use watch::Watch;
 

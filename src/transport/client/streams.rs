@@ -90,32 +90,11 @@ impl Dialer {
         levels: &BTreeMap<NodeId, u32>,
         timeout: Duration,
     ) -> BTreeMap<NodeId, Result<Survey, String>> {
-        let (deadline, waiting) = (monotonic() + timeout, Arc::new(Mutex::new(levels.clone())));
-        let (sender, answers) = bounded(levels.len().max(1), Gauge::default());
-        for _ in 0..levels.len().min(SURVEYS_AT_ONCE) {
-            let (dialer, query, waiting, sender) = (self.clone(), query.clone(), waiting.clone(), sender.clone());
-            let ask = move || {
-                let next = || lock(&waiting).pop_first().filter(|_| monotonic() < deadline);
-                while let Some((node, level)) = next() {
-                    let json = dialer.ask_for_volumes::<serde_json::Value>(node, query.action(level), timeout);
-                    let survey = json.and_then(|json| Survey::decode(level, &json.to_string()).ok_or_else(unexpected));
-                    // The queue has a place for each node.
-                    let _ = sender.try_send((node, survey.map_err(|status| status.message)));
-                }
-            };
-            // Without any thread, the nodes are silent.
-            let _ = thread::spawn("survey", ask);
-        }
-        let mut all = BTreeMap::new();
-        while all.len() < levels.len()
-            && let Received::Item((node, answer)) = answers.recv_until(deadline)
-        {
-            all.insert(node, answer);
-        }
-        levels
-            .keys()
-            .for_each(|node| _ = all.entry(*node).or_insert_with(|| Err("it has not answered in time".to_owned())));
-        all
+        let (dialer, query, levels) = (self.clone(), query.clone(), levels.clone());
+        ask_nodes("survey", levels.keys().copied().collect(), timeout, move |node| {
+            let json = dialer.ask_for_volumes::<serde_json::Value>(node, query.action(levels[&node]), timeout)?;
+            Survey::decode(levels[&node], &json.to_string()).ok_or_else(unexpected)
+        })
     }
 
     /// Asks nodes what their tasks use, and waits at most `timeout` for them.
@@ -152,7 +131,40 @@ impl Dialer {
     }
 }
 
-fn receive_json<T: serde::de::DeserializeOwned>(stream: &Stream) -> Result<T, Status> {
+/// Calls `ask` for many nodes at once, on threads with this name. Returns an answer or a reason for each node after at most `timeout`.
+pub(crate) fn ask_nodes<T: Send + 'static>(
+    name: &str,
+    nodes: Vec<NodeId>,
+    timeout: Duration,
+    ask: impl Fn(NodeId) -> Result<T, Status> + Clone + Send + 'static,
+) -> BTreeMap<NodeId, Result<T, String>> {
+    let (deadline, waiting) = (monotonic() + timeout, Arc::new(Mutex::new(nodes.clone().into_iter())));
+    let (sender, answers) = bounded(nodes.len().max(1), Gauge::default());
+    for _ in 0..nodes.len().min(ASKED_AT_ONCE) {
+        let (ask, waiting, sender) = (ask.clone(), waiting.clone(), sender.clone());
+        let run = move || {
+            let next = || lock(&waiting).next().filter(|_| monotonic() < deadline);
+            while let Some(node) = next() {
+                // The queue has a place for each node.
+                let _ = sender.try_send((node, ask(node).map_err(|status| status.message)));
+            }
+        };
+        // Without any thread, the nodes are silent.
+        let _ = thread::spawn(name, run);
+    }
+    let mut all = BTreeMap::new();
+    while all.len() < nodes.len()
+        && let Received::Item((node, answer)) = answers.recv_until(deadline)
+    {
+        all.insert(node, answer);
+    }
+    for node in nodes {
+        all.entry(node).or_insert_with(|| Err("it has not answered in time".to_owned()));
+    }
+    all
+}
+
+pub(super) fn receive_json<T: serde::de::DeserializeOwned>(stream: &Stream) -> Result<T, Status> {
     match stream.receive().map_err(of_manager)? {
         Message::Json(text) => serde_json::from_str(&text).map_err(|_| unexpected()),
         _ => Err(unexpected()),
@@ -165,4 +177,4 @@ pub(crate) fn of_manager(status: Status) -> Status {
 }
 
 /// A quarter of the streams that a manager serves.
-const SURVEYS_AT_ONCE: usize = 64;
+const ASKED_AT_ONCE: usize = 64;

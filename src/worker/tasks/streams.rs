@@ -13,7 +13,10 @@ use crate::base::sys::queue::{Receiver, Sender, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::sys::wake::Wake;
-use crate::base::types::workload::stream::{Message, Request, TaskAction, TaskUsage, VolumeAction};
+use crate::base::types::workload::https::entry::AccessPage;
+use crate::base::types::workload::stream::{
+    AccessQuery, EntryAction, MAX_ACCESS_LINES, Message, Request, TaskAction, TaskUsage, VolumeAction,
+};
 use crate::base::types::workload::survey::{Adoption, Survey};
 use crate::base::types::workload::wire::NodeCall;
 use crate::base::types::{Code, ObjectId, Status};
@@ -22,7 +25,10 @@ use crate::transport::client::Dialer;
 use crate::transport::stream::{Stream, join_socket, relay, unexpected};
 use crate::worker::executor::NodeInfo;
 use crate::worker::executor::access::{CONNECT_TIMEOUT, Helpers, ManagerSlot};
+use crate::worker::https::client::ShimClient;
+use crate::worker::https::protocol;
 use crate::worker::linux::budget::Pool;
+use crate::worker::shim::layout::Layout;
 
 #[derive(Clone, Debug, Default)]
 pub struct StreamOptions {
@@ -151,6 +157,7 @@ fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, da
             let volumes = NodeVolumes { data_dir, docker_socket: options.docker_socket.as_deref(), helpers };
             return stream.send(&Message::Json(on_volumes(&volumes, action, &who).map_err(refused)?.to_string()));
         }
+        Request::Entry { action, .. } => return on_entry(stream, action, data_dir),
         _ => return Err(unexpected()),
     };
     let json = match action {
@@ -184,6 +191,27 @@ fn inspect(docker_socket: Option<&Path>, task: ObjectId) -> Result<String, Strin
     let listed = local_api::call(socket, "GET", &format!("/containers/json?{query}"))?.unwrap_or_default();
     let found = listed[0]["Id"].as_str().map(|id| local_api::call(socket, "GET", &format!("/containers/{id}/json")));
     Ok(found.transpose()?.flatten().unwrap_or_default().to_string())
+}
+
+fn on_entry(stream: &Stream, action: EntryAction, data_dir: &Path) -> Result<(), Status> {
+    let request = match action {
+        EntryAction::Traffic => protocol::Request::Traffic,
+        EntryAction::AccessLog(AccessQuery { from, limit, routes }) => {
+            protocol::Request::AccessLog { from, limit: limit.min(MAX_ACCESS_LINES) as usize, routes }
+        }
+    };
+    let response = ShimClient::new(Layout::of(data_dir).https_socket()).call(&request);
+    match response.map_err(|error| Status::new(Code::Unavailable, format!("its shim does not answer: {error}")))? {
+        protocol::Response::Traffic(traffic) => stream.send(&Message::Json(serde_json::json!(traffic).to_string())),
+        protocol::Response::AccessLog(AccessPage { lines, next, missed }) => {
+            for part in lines.chunks(ACCESS_LINES_AT_ONCE).chain([&[][..]]) {
+                let page = AccessPage { lines: part.to_vec(), next, missed };
+                stream.send(&Message::Json(serde_json::json!(page).to_string()))?;
+            }
+            stream.send(&Message::Done)
+        }
+        protocol::Response::Status(_) => Err(unexpected()),
+    }
 }
 
 fn on_volumes(volumes: &NodeVolumes<'_>, action: VolumeAction, who: &str) -> Result<serde_json::Value, String> {
@@ -220,6 +248,8 @@ fn busy() -> Status {
 /// Half of the helpers that a shim runs at a time.
 const MAX_STREAMS: usize = 128;
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
+/// So many fit into one message.
+const ACCESS_LINES_AT_ONCE: usize = 100;
 const MAX_USAGE_READS: usize = 8;
 /// So many fit into one call.
 const MAX_USAGE_TASKS: usize = 12_000;

@@ -16,6 +16,7 @@ use crate::base::types::{NodeId, ObjectId, Status};
 pub const LEVEL: u32 = 4;
 /// The most data in one message.
 pub const CHUNK_BYTES: usize = 128 << 10;
+pub const MAX_ACCESS_LINES: u32 = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Message {
@@ -102,6 +103,29 @@ pub enum Request {
         node: NodeId,
         action: VolumeAction,
     },
+    /// Asks an entry node. Sent only at feature level 5.
+    Entry {
+        node: NodeId,
+        action: EntryAction,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum EntryAction {
+    /// Answered with the `Json` of its [`Traffic`](super::https::entry::Traffic).
+    Traffic,
+    /// Answered with the `Json` of an [`AccessPage`](super::https::entry::AccessPage) for each part of the lines, and `Done`.
+    AccessLog(AccessQuery),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AccessQuery {
+    /// The number of the first line. Without one, the last lines are read.
+    pub from: Option<u64>,
+    /// At most [`MAX_ACCESS_LINES`].
+    pub limit: u32,
+    /// By address. Empty selects all requests.
+    pub routes: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

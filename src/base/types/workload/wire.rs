@@ -194,6 +194,14 @@ pub(crate) enum WorkloadRead {
     Reasons(String),
     /// Needs a manager of feature level 5.
     PlanTransfer(Intent),
+    /// Answered with one [`HttpsStatus`](super::https::status::HttpsStatus). Needs a manager of feature level 5.
+    HttpsStatus,
+    /// Answered with a list of [`RouteStatus`](super::https::status::RouteStatus) for each matching service that has routes.
+    /// Needs a manager of feature level 5.
+    HttpRoutes {
+        filter: Filter,
+        after: Option<ObjectId>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -216,6 +224,8 @@ pub(crate) enum WorkloadAnswer {
     Reasons(Vec<(ReasonKind, Reason)>),
     /// The JSON of a [`Plan`](super::volumes::transfer::Plan).
     TransferPlan(String),
+    /// In JSON.
+    Https(Page<String>),
 }
 
 /// What `skep top` and the metrics show of a task besides its usage.

@@ -9,8 +9,10 @@
 //! | `stack` | `skep stack` |
 //! | `image` | `skep image` |
 //! | `volume` | `skep volume` |
+//! | `https` | `skep https` and `skep route` |
 //! | `reach` | `skep exec`, `skep port-forward` and `skep top` |
 
+pub mod https;
 pub mod image;
 pub mod network;
 pub mod reach;

@@ -1,18 +1,20 @@
 //! The explanations of `service why` and `task why`. Counts and ages are computed at read time.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::read::{node_name, short_name};
 use crate::base::types::duration::short_duration;
 use crate::base::types::labels::STOPPED;
 use crate::base::types::object::{NodeState, PublishMode, Service, Task, TaskState};
 use crate::base::types::workload::facts::ExecutorState;
+use crate::base::types::workload::https::status::Problem;
 use crate::base::types::workload::volumes::Claim;
 use crate::base::types::workload::{Convergence, DOCKER_EXECUTOR, Explanation, Reason, ReasonKind};
 use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
 use crate::manager::allocator::{TaskPorts, fixed_address, links, networks, port_name};
+use crate::manager::https::judge;
 use crate::manager::orchestrator::progress::{self, CrashLoop, Holdup};
 use crate::manager::scheduler::{self, Loads, Needs, Obstacle};
 use crate::manager::{encryption, volumes};
@@ -21,6 +23,18 @@ use crate::manager::{encryption, volumes};
 pub(super) struct Findings {
     summary: String,
     pub reasons: Vec<(ReasonKind, Reason)>,
+}
+
+impl Findings {
+    /// Adds what keeps the service's routes from working. A command that waits for tasks does not ask for that.
+    pub fn with_routes(self, state: &State, now_ms: u64, service: &Service) -> Explanation {
+        let (mut explanation, routes) = (Explanation::from(self), judge::routes(state, now_ms)(service));
+        let mut seen = BTreeSet::new();
+        let texts = routes.iter().flat_map(|route| &route.problems).map(Problem::sentence);
+        let texts = texts.filter(|text| seen.insert(text.clone())).take(REASONS);
+        explanation.reasons.extend(texts.map(|text| Reason { text, ..Reason::default() }));
+        explanation
+    }
 }
 
 impl From<Findings> for Explanation {

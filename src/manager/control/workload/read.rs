@@ -11,6 +11,7 @@ use crate::base::types::workload::wire::{Page, RunningTask, WorkloadAnswer, Work
 use crate::base::types::workload::{ServiceSummary, TaskFilter, TaskMove, TaskSummary};
 use crate::base::types::{Code, Kind, NodeId, Object, ObjectId, Selector, Status};
 use crate::consensus::store::{ResolveError, State, Stored};
+use crate::manager::https::judge;
 use crate::manager::images::names;
 use crate::manager::orchestrator::progress;
 use crate::manager::orchestrator::record::Record;
@@ -31,7 +32,8 @@ pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Wo
             WorkloadAnswer::Tasks(Page { items: vec![task_summary(state, find_task(state, reference)?)], after: None })
         }
         WorkloadRead::ExplainService(reference) => {
-            WorkloadAnswer::Explanation(explain::service(state, now_ms, find_service(state, reference)?).into())
+            let service = find_service(state, reference)?;
+            WorkloadAnswer::Explanation(explain::service(state, now_ms, service).with_routes(state, now_ms, service))
         }
         WorkloadRead::Reasons(reference) => {
             WorkloadAnswer::Reasons(explain::service(state, now_ms, find_service(state, reference)?).reasons)
@@ -60,6 +62,13 @@ pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Wo
         WorkloadRead::Volumes { after } => WorkloadAnswer::Volumes(volumes::list(state, after)),
         WorkloadRead::PlanTransfer(intent) => {
             WorkloadAnswer::TransferPlan(serde_json::json!(transfers::plan(state, intent)?).to_string())
+        }
+        WorkloadRead::HttpsStatus => {
+            let items = vec![serde_json::json!(judge::status(state, now_ms)).to_string()];
+            WorkloadAnswer::Https(Page { items, after: None })
+        }
+        WorkloadRead::HttpRoutes { filter, after } => {
+            WorkloadAnswer::Https(http_routes(state, now_ms, filter, *after)?)
         }
         WorkloadRead::Records(read) => WorkloadAnswer::Records(records::requests::read(state, read)?),
         WorkloadRead::SecretEquals { secret, digest } => {
@@ -90,6 +99,21 @@ fn services(
         }
         _ => None,
     }))
+}
+
+fn http_routes(state: &State, now_ms: u64, wanted: &Filter, after: Option<ObjectId>) -> Result<Page<String>, Status> {
+    filter::check(Kind::Service, wanted)?;
+    let (mut routes_of, mut bytes, mut last) = (judge::routes(state, now_ms), 0, None);
+    let page = page(state, Kind::Service, &filter::selectors(wanted), after, |stored| match &stored.object {
+        Object::Service(service) if bytes < PAGE_BYTES && filter::matches(wanted, &stored.object) => {
+            let json = serde_json::json!(Some(routes_of(service)).filter(|routes| !routes.is_empty())?).to_string();
+            (bytes, last) = (bytes + json.len(), Some(service.id));
+            Some(json)
+        }
+        _ => None,
+    });
+    // The judgement of a service may be larger than the service.
+    Ok(if bytes < PAGE_BYTES { page } else { Page { after: last, ..page } })
 }
 
 fn tasks(state: &State, wanted: &TaskFilter, after: Option<ObjectId>) -> Result<Page<TaskSummary>, Status> {

@@ -16,8 +16,9 @@ use crate::base::types::access::Permission::{
     self, Administer, Attach, Deploy, Exec, Manager, Node, Operate, Push, Read, ReadKeys, View,
 };
 use crate::base::types::api::{Admin, Call, LeaveRequest, Query, QueryKind, WatchRequest, Write, WriteRequest};
-use crate::base::types::record::{Edit, RecordRead, RecordWrite};
-use crate::base::types::workload::stream::{Request, TaskAction, VolumeAction};
+use crate::base::types::record::{Edit, Record as _, RecordRead, RecordWrite};
+use crate::base::types::workload::https::HttpsSettings;
+use crate::base::types::workload::stream::{EntryAction, Request, TaskAction, VolumeAction};
 use crate::base::types::workload::survey::Adoption;
 use crate::base::types::workload::volumes::transfer::{self, Step};
 use crate::base::types::workload::wire::{
@@ -62,6 +63,8 @@ pub fn of_stream(request: &Request) -> Operation {
             let name = serde_json::from_str::<Adoption>(json).unwrap_or_default().name;
             ("naming a volume", named(Administer, "gives an anonymous volume's data to", "the volume", name))
         }
+        Request::Entry { action: EntryAction::Traffic, .. } => ("reading the traffic of routes", (View, None)),
+        Request::Entry { action: EntryAction::AccessLog(_), .. } => ("reading the access log", (Read, None)),
     };
     Operation { name: name.into(), permission, action }
 }
@@ -127,6 +130,8 @@ fn workload_query(query: &WorkloadQuery) -> Rule {
         | WorkloadRead::TaskOfContainer(_)
         | WorkloadRead::RunningTasks { .. }
         | WorkloadRead::PlanTransfer(_)
+        | WorkloadRead::HttpsStatus
+        | WorkloadRead::HttpRoutes { .. }
         | WorkloadRead::Volumes { .. } => (Read, None),
         WorkloadRead::Records(RecordRead { kind, .. }) => {
             let permission = read_permission(kind);
@@ -189,6 +194,11 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::ClaimVolume { name, .. } => named(Deploy, "claims", "volume", name),
         WorkloadWrite::ReleaseVolume { name, .. } => object("releases", Kind::Volume, name),
         WorkloadWrite::Transfer { step, .. } => transfer_step(step),
+        WorkloadWrite::Record(RecordWrite { kind, edit, .. }) if kind == HttpsSettings::KIND => match edit {
+            Edit::Put(_) => does(write_permission(&kind), "enables", "HTTPS"),
+            Edit::Update { .. } => does(write_permission(&kind), "updates", "the settings of HTTPS"),
+            Edit::Remove => does(write_permission(&kind), "disables", "HTTPS"),
+        },
         WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) => {
             let verb = match edit {
                 Edit::Put(_) => "stores",

@@ -188,7 +188,9 @@ impl Server {
         match request {
             Request::DialBack { .. } => Err(by.deny("the ticket is not this node's, was used, or has expired")),
             Request::Blob { digest, offset } => self.send_blob(stream, &digest, offset, &by),
-            Request::Task { node, .. } | Request::Volumes { node, .. } => self.reach_node(stream, node, &request, by),
+            Request::Task { node, .. } | Request::Volumes { node, .. } | Request::Entry { node, .. } => {
+                self.reach_node(stream, node, &request, by)
+            }
             Request::Usage { nodes, timeout_ms } => {
                 let (_session, timeout) = (self.claim_session()?, Duration::from_millis(timeout_ms.into()));
                 self.gather_usage(&nodes, timeout, by.relays(), by.principal, |node, usage| {

@@ -9,9 +9,11 @@ use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::access::Principal;
 use crate::base::types::object::NodeState;
-use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskUsage, VolumeAction};
+use crate::base::types::workload::https;
+use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskUsage};
 use crate::base::types::workload::wire::Assignment;
 use crate::base::types::{Code, NodeId, Status};
+use crate::manager::https::entry_nodes;
 use crate::transport::access::audit::{self, Action};
 use crate::transport::stream::{Stream, naming, relay};
 
@@ -28,11 +30,11 @@ impl Server {
         let mut entry = audit::Entry::begin(module_path!(), by.principal, action);
         let mut reach = || {
             let _session = self.claim_session()?;
-            if matches!(request, Request::Volumes { action, .. } if self.is_too_old_for(node, action)) {
+            if self.is_too_old_for(node, request) {
                 return Err(Status::new(Code::Unimplemented, format!("{node_name}: its version of skep is too old"))
                     .with_hint("upgrade that node"));
             }
-            if let Some(why) = self.obstacle(node) {
+            if let Some(why) = self.obstacle(node).or_else(|| self.entry_obstacle(node, request)) {
                 return Err(Status::new(Code::FailedPrecondition, format!("{node_name}: {why}")));
             }
             match self.open(Some(stream), node, request, &by).map_err(|it| naming(&node_name, it))? {
@@ -104,10 +106,21 @@ impl Server {
         })
     }
 
-    /// For an action that came after streams.
-    fn is_too_old_for(&self, node: NodeId, action: &VolumeAction) -> bool {
+    /// The question would start a thread in the shim of a node that has no use for it.
+    fn entry_obstacle(&self, node: NodeId, request: &Request) -> Option<&'static str> {
+        let is_entry = || self.store.view(|state| entry_nodes(state).iter().any(|entry| entry.id == node));
+        (matches!(request, Request::Entry { .. }) && !is_entry()).then_some("it is no entry node")
+    }
+
+    /// For a request that came after streams.
+    fn is_too_old_for(&self, node: NodeId, request: &Request) -> bool {
+        let needed = match request {
+            Request::Volumes { action, .. } => action.level(),
+            Request::Entry { .. } => https::LEVEL,
+            _ => LEVEL,
+        };
         let level = self.store.view(|state| state.node(node)?.description.feature_level());
-        action.level() > LEVEL && level.is_some_and(|level| level < action.level())
+        needed > LEVEL && level.is_some_and(|level| level < needed)
     }
 
     fn with_place(&self, mut action: Action, request: &Request, node_name: &str) -> Action {

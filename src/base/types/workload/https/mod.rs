@@ -11,6 +11,7 @@
 pub mod certificate;
 pub mod entry;
 pub mod route;
+pub mod status;
 
 use std::net::IpAddr;
 use std::str::FromStr;

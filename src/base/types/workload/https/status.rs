@@ -1,0 +1,162 @@
+//! What the managers make of the entry nodes and the routes. `manager::https::judge` computes these values.
+
+use serde::{Deserialize, Serialize};
+
+use super::HttpsSettings;
+use super::certificate::Source;
+use super::route::Scheme;
+use crate::base::types::{NodeId, ObjectId, Revision, Timestamp};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HttpsStatus {
+    /// `None` while HTTPS is off.
+    pub settings: Option<HttpsSettings>,
+    /// In order of name.
+    pub entry_nodes: Vec<EntryStatus>,
+    /// Those of no single node.
+    pub problems: Vec<Problem>,
+}
+
+impl HttpsStatus {
+    pub fn all_problems(&self) -> impl Iterator<Item = &Problem> {
+        self.entry_nodes.iter().flat_map(|node| &node.problems).chain(&self.problems)
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EntryStatus {
+    pub id: NodeId,
+    pub name: String,
+    /// Where clients may reach it, public addresses first.
+    pub addresses: Vec<String>,
+    /// Of HAProxy.
+    pub version: Option<String>,
+    /// It has the routes of this revision of the store.
+    pub applied: Revision,
+    pub is_serving: bool,
+    pub holds_floating_ip: bool,
+    /// The gravest first.
+    pub problems: Vec<Problem>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouteStatus {
+    /// [`HttpRoute::address`](super::route::HttpRoute::address).
+    pub address: String,
+    pub url: String,
+    pub service: String,
+    pub service_id: ObjectId,
+    /// `None` for a redirect, like `scheme` and `ready_tasks`.
+    pub port: Option<u16>,
+    pub scheme: Option<Scheme>,
+    pub ready_tasks: Option<u64>,
+    pub redirect: Option<String>,
+    /// The one that is served.
+    pub certificate: Option<ServedCertificate>,
+    /// The gravest first.
+    pub problems: Vec<Problem>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServedCertificate {
+    pub name: String,
+    pub source: Source,
+    pub not_after: Timestamp,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    pub cause: Cause,
+    pub scope: Scope,
+    pub severity: Severity,
+    /// For people. It names its node, host or service, and may quote a program or an authority.
+    pub text: String,
+    /// What to do, or empty.
+    pub hint: String,
+}
+
+impl Problem {
+    /// The text and the hint in one line.
+    pub fn sentence(&self) -> String {
+        if self.hint.is_empty() { self.text.clone() } else { format!("{}; {}", self.text, self.hint) }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Requests are served, but some may fail now or later.
+    Warning,
+    /// Requests fail until something ends that is under way.
+    Pending,
+    /// Requests fail until somebody acts.
+    Error,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    /// All routes share such a problem.
+    Entry,
+    Certificate,
+    Backend,
+}
+
+/// One variant for each thing that an operator does about it. Scripts read the names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    HttpsOff,
+    NoEntryNode,
+    NodeDown,
+    NodeTooOld,
+    NoExecutors,
+    NodeLeaving,
+    NoReport,
+    ProgramMissing,
+    ProgramUnfit,
+    PortInUse,
+    NotPermitted,
+    NoShim,
+    ProgramFailed,
+    LossyReloads,
+    FloatingIpUnheld,
+    FloatingIpSplit,
+    HookFailed,
+
+    CertificatePending,
+    NoEmail,
+    WildcardUncovered,
+    NoAddress,
+    PointsElsewhere,
+    #[serde(rename = "port_80_closed")]
+    PortClosed,
+    RateLimited,
+    NameRefused,
+    AuthorityUnreachable,
+    AccountRefused,
+    OrderFailed,
+    NotRenewed,
+    ExpiresSoon,
+    CertificateInvalid,
+    CertificateRefused,
+
+    NoReadyTask,
+    WrongPort,
+    WrongScheme,
+    BackendUnreachable,
+
+    /// Only a later version knows it.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The name of the gravest problem's cause, or `ready`.
+pub fn state(problems: &[Problem]) -> String {
+    let name = |problem: &Problem| Some(serde_json::json!(problem.cause).as_str()?.to_owned());
+    problems.first().and_then(name).unwrap_or_else(|| "ready".to_owned())
+}

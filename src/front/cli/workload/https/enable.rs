@@ -1,0 +1,221 @@
+//! `skep https enable`: writes the settings, and waits until the entry nodes follow them.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+
+use super::super::service::cannot;
+use super::status;
+use crate::base::sys::time::monotonic;
+use crate::base::types::workload::https::certificate::PRIVATE_DOMAINS;
+use crate::base::types::workload::https::status::{Cause, HttpsStatus, Problem, Severity};
+use crate::base::types::workload::https::{Cidr, FloatingIp, HttpsSettings};
+use crate::base::types::{Code, Expect};
+use crate::front::command::args::boolean;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::{tell, warn};
+use crate::front::command::text::TextFile;
+
+#[derive(Clone, Debug, Args)]
+pub struct EnableArgs {
+    /// The contact for the certificate authority, whose terms of service you accept with it; without one, only private names and your own certificates work
+    #[arg(long, value_name = "ADDRESS")]
+    email: Option<String>,
+    /// The directory of an ACME server [default: Let's Encrypt]
+    #[arg(long, value_name = "URL")]
+    acme_url: Option<String>,
+    /// A PEM file with the root of the ACME server's own certificate
+    #[arg(long, value_name = "FILE")]
+    acme_ca: Option<PathBuf>,
+    /// The entry nodes are those that match, like node.labels.entry==true; may be repeated, and replaces the list [default: the managers]
+    #[arg(long, value_name = "CONSTRAINT")]
+    constraint: Vec<String>,
+    /// An address or a network whose X-Forwarded-For is believed; may be repeated, and replaces the list
+    #[arg(long, value_name = "CIDR")]
+    trusted_proxy: Vec<Cidr>,
+    /// Expect the PROXY protocol from the trusted proxies; `--proxy-protocol=false` turns this off
+    #[arg(long, value_name = "BOOL", value_parser = boolean(), ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    proxy_protocol: Option<bool>,
+    /// An address that one healthy entry node holds at a time; needs keepalived on each
+    #[arg(long, value_name = "ADDRESS")]
+    floating_ip: Option<IpAddr>,
+    /// A program on each entry node, which runs as root when the node takes the floating address
+    #[arg(long, value_name = "PATH")]
+    floating_ip_hook: Option<String>,
+    /// Return a setting to its default; may be repeated
+    #[arg(long, value_name = "SETTING", value_delimiter = ',')]
+    unset: Vec<Setting>,
+    /// Return at once; else the command waits for the entry nodes, for 30s unless --timeout is given
+    #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    detach: Option<bool>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Setting {
+    Email,
+    AcmeUrl,
+    AcmeCa,
+    Constraint,
+    TrustedProxy,
+    ProxyProtocol,
+    FloatingIp,
+    FloatingIpHook,
+}
+
+pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
+    let is_json = context.out.json;
+    let settings = write(context, args).map_err(cannot("enable", "HTTPS"))?;
+    if settings.email.is_none() {
+        let private = PRIVATE_DOMAINS.join(", .");
+        warn(
+            is_json,
+            &format!("without --email, only names under .{private} and those of `skep cert add` get a certificate"),
+        );
+    }
+    let waits = args.detach != Some(true);
+    let status =
+        await_nodes(context, waits).map_err(|it| it.with_hint("the settings are stored; see `skep https status`"))?;
+    if is_json {
+        context.out.document(&status::document(&status, &[]))?;
+    } else {
+        context.out.text(&status::table(&status))?;
+    }
+    context.out.flush()?;
+    let failed = blocker(&status).filter(|_| waits);
+    let others = status.all_problems().filter(|it| Some(*it) != failed && (waits || !is_awaited(it)));
+    others.for_each(|problem| warn(is_json, &problem.sentence()));
+    if let Some(problem) = failed {
+        let code = if is_awaited(problem) { Code::DeadlineExceeded } else { Code::FailedPrecondition };
+        let then = "the settings are stored, and `skep https status` shows when the nodes serve";
+        let hint = if problem.hint.is_empty() { then.to_owned() } else { format!("{}; {then}", problem.hint) };
+        return Err(Failure::refused(code, &problem.text).with_hint(hint));
+    }
+    match settings.floating_ip {
+        _ if is_json => {}
+        Some(FloatingIp { address, .. }) => tell(&format!("Point the DNS records of your sites to {address}.")),
+        None => tell(
+            "Point the DNS records of your sites to these addresses, or to what forwards ports 80 and 443 to them.",
+        ),
+    }
+    DONE
+}
+
+/// Writes also if nothing changes, so that each entry node tries again and answers anew.
+fn write(context: &mut CommandContext, args: &EnableArgs) -> Result<HttpsSettings, Failure> {
+    let acme_ca = args.acme_ca.as_deref().map(|path| TextFile::read(path, MAX_CA_BYTES)).transpose()?;
+    let stored = context.client.record::<HttpsSettings>(HttpsSettings::KEY, false, context.timeout)?;
+    let before = stored.as_ref().map(|stored| stored.value.clone()).unwrap_or_default();
+    let settings = args.apply(before, acme_ca.map(|file| file.pem()))?;
+    match stored {
+        Some(stored) => context.client.update_record(stored, |it| it.clone_from(&settings), context.timeout)?,
+        None => context.client.put_record(&settings, Some(Expect::Absent), context.timeout)?,
+    };
+    Ok(settings)
+}
+
+impl EnableArgs {
+    fn apply(&self, mut settings: HttpsSettings, acme_ca: Option<String>) -> Result<HttpsSettings, Failure> {
+        let (mut address, mut hook) =
+            settings.floating_ip.take().map_or((None, None), |it| (Some(it.address), it.hook));
+        for setting in &self.unset {
+            match setting {
+                Setting::Email => settings.email = None,
+                Setting::AcmeUrl => settings.acme_url = None,
+                Setting::AcmeCa => settings.acme_ca = None,
+                Setting::Constraint => settings.entry_constraints.clear(),
+                Setting::TrustedProxy => settings.trusted_proxies.clear(),
+                Setting::ProxyProtocol => settings.proxy_protocol = false,
+                Setting::FloatingIp => (address, hook) = (None, None),
+                Setting::FloatingIpHook => hook = None,
+            }
+        }
+        let floating_ip = match (self.floating_ip.or(address), self.floating_ip_hook.clone().or(hook)) {
+            (None, Some(_)) => return Err(Failure::usage("--floating-ip-hook needs --floating-ip")),
+            (address, hook) => address.map(|address| FloatingIp { address, hook }),
+        };
+        Ok(HttpsSettings {
+            email: self.email.clone().or(settings.email),
+            acme_url: self.acme_url.clone().or(settings.acme_url),
+            acme_ca: acme_ca.or(settings.acme_ca),
+            entry_constraints: given_or(&self.constraint, settings.entry_constraints),
+            trusted_proxies: given_or(&self.trusted_proxy, settings.trusted_proxies),
+            proxy_protocol: self.proxy_protocol.unwrap_or(settings.proxy_protocol),
+            floating_ip,
+        })
+    }
+}
+
+fn given_or<T: Clone>(given: &[T], stored: Vec<T>) -> Vec<T> {
+    if given.is_empty() { stored } else { given.to_vec() }
+}
+
+fn await_nodes(context: &mut CommandContext, waits: bool) -> Result<HttpsStatus, Failure> {
+    let deadline = monotonic() + if context.is_limited { context.timeout } else { PATIENCE };
+    loop {
+        let status = context.client.https_status(false, context.timeout)?;
+        let is_reported = status.all_problems().all(|it| it.severity != Severity::Pending);
+        if !waits || is_reported && !blocker(&status).is_some_and(is_awaited) || monotonic() >= deadline {
+            return Ok(status);
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+/// What fails the command. A node that cannot take part must not keep the operator from changing the others.
+fn blocker(status: &HttpsStatus) -> Option<&Problem> {
+    let is_served = status.entry_nodes.iter().any(|node| node.is_serving);
+    let is_absent = |it: &Problem| matches!(it.cause, Cause::NodeDown | Cause::NodeTooOld | Cause::NoExecutors);
+    let grave = status.all_problems().filter(|it| it.severity > Severity::Warning && !(is_served && is_absent(it)));
+    grave.min_by_key(|it| is_awaited(it))
+}
+
+/// keepalived takes seconds to elect the holder of the floating address.
+fn is_awaited(problem: &Problem) -> bool {
+    problem.severity == Severity::Pending || matches!(problem.cause, Cause::FloatingIpUnheld | Cause::FloatingIpSplit)
+}
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(100);
+const MAX_CA_BYTES: usize = 48 << 10;
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: EnableArgs,
+    }
+
+    /// Runs the command lines in turn, and returns the settings that are not at their defaults.
+    fn check(lines: &[&str]) -> Result<Value, String> {
+        let run = |settings, line: &&str| {
+            Line::parse_from(format!("enable {line}").split_whitespace()).args.apply(settings, None)
+        };
+        let mut all = json!(lines.iter().try_fold(HttpsSettings::default(), run).map_err(|failure| failure.message)?);
+        let defaults = json!(HttpsSettings::default());
+        all.as_object_mut().expect("a struct").retain(|key, value| defaults[key] != *value);
+        Ok(all)
+    }
+
+    #[test]
+    fn enabling_again_changes_only_what_is_given_and_each_setting_can_be_unset() {
+        let all = "--email a@b.c --acme-url https://d --constraint e==f --trusted-proxy 10.0.0.1 --proxy-protocol \
+                   --floating-ip 10.0.0.9 --floating-ip-hook /g";
+        let mut expected = check(&[all]).expect("settings");
+        assert_eq!(check(&[all, ""]), Ok(expected.clone()));
+        expected["floating_ip"] = json!({ "address": "10.0.0.8", "hook": "/g" });
+        expected["entry_constraints"] = json!(["h==i", "j==k"]);
+        assert_eq!(check(&[all, "--floating-ip 10.0.0.8 --constraint h==i --constraint j==k"]), Ok(expected));
+        let unset = "--unset email,acme-url,constraint,trusted-proxy --proxy-protocol=false --unset floating-ip";
+        assert_eq!(check(&[all, unset]), Ok(json!({})));
+        assert_eq!(check(&["--floating-ip-hook /g"]), Err("--floating-ip-hook needs --floating-ip".to_owned()));
+    }
+}

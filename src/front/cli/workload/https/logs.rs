@@ -1,0 +1,223 @@
+//! `skep route logs`: merges the access logs of the entry nodes, which are rings in the memory of their shims.
+//!
+//! Following is polling, so it finds new entry nodes and survives the loss of one. Each round is sorted by the nodes' clocks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::base::sys::time::monotonic;
+use crate::base::types::api::Filter;
+use crate::base::types::workload::https::entry::{AccessLine, AccessPage};
+use crate::base::types::workload::https::status::RouteStatus;
+use crate::base::types::workload::stream::{AccessQuery, MAX_ACCESS_LINES};
+use crate::base::types::{Code, NodeId, Timestamp};
+use crate::front::cli::workload::service::wait::is_transient;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::objects::SHORT_ID;
+use crate::front::command::output::{Written, is_read, warn};
+use crate::transport::client::ask_nodes;
+
+#[derive(Clone, Debug, Args)]
+pub struct LogsArgs {
+    /// A host, a host with a path, or a service [default: all requests, also those that match no route]
+    #[arg(value_name = "ROUTE|SERVICE")]
+    subjects: Vec<String>,
+    /// Keep printing new requests
+    #[arg(short, long)]
+    follow: bool,
+    /// Begin with the last N requests, or with `all` that the nodes still have
+    #[arg(short = 'n', long, value_name = "N", default_value = "100", value_parser = tail)]
+    tail: u32,
+}
+
+/// How far each node's log was read.
+#[derive(Default)]
+struct Reader {
+    next: BTreeMap<NodeId, u64>,
+    /// The nodes whose silence was told.
+    silent: BTreeSet<NodeId>,
+}
+
+/// What one round of questions has brought.
+#[derive(Debug, Default, PartialEq)]
+struct Round {
+    /// Each with the name of its node, oldest first.
+    lines: Vec<(String, AccessLine)>,
+    warnings: Vec<String>,
+}
+
+pub fn run(context: &mut CommandContext, args: &LogsArgs) -> Ended {
+    let routes = match args.subjects.as_slice() {
+        [] => Vec::new(),
+        subjects => select(&context.client.http_routes(&Filter::default(), context.stale, context.timeout)?, subjects)?,
+    };
+    let (mut reader, mut nodes) = (Reader::default(), entry_nodes(context, context.stale)?.unwrap_or_default());
+    let mut tail = Some(args.tail);
+    loop {
+        let (dialer, next, routes, began) = (context.client.dialer(), reader.next.clone(), routes.clone(), monotonic());
+        let timeout = if args.follow { FOLLOW_PATIENCE.min(context.timeout) } else { context.timeout };
+        let ask = move |node: NodeId| {
+            let from = next.get(&node).copied();
+            let limit = if from.is_some() { MAX_ACCESS_LINES } else { tail.unwrap_or(0) };
+            dialer.access_log(node, AccessQuery { from, limit, routes: routes.clone() }, timeout)
+        };
+        let round = reader.take(&nodes, ask_nodes("access-log", nodes.keys().copied().collect(), timeout, ask));
+        round.warnings.iter().for_each(|warning| warn(context.out.json, warning));
+        let skipped = tail.take().map_or(0, |tail| round.lines.len().saturating_sub(tail as usize));
+        for (node, line) in &round.lines[skipped..] {
+            print(context, node, line)?;
+        }
+        if !args.follow && reader.next.is_empty() {
+            return Err(
+                Failure::refused(Code::Unavailable, "no entry node has answered").with_hint("see `skep https status`")
+            );
+        }
+        if matches!(context.out.flush()?, Written::Closed) || !args.follow || !is_read(&std::io::stdout()) {
+            return DONE;
+        }
+        std::thread::sleep(PAUSE.saturating_sub(monotonic().since(began)));
+        nodes = entry_nodes(context, true)?.unwrap_or(nodes);
+    }
+}
+
+/// `None` while the manager is away.
+fn entry_nodes(context: &mut CommandContext, stale: bool) -> Result<Option<BTreeMap<NodeId, String>>, Failure> {
+    match context.client.https_status(stale, context.timeout) {
+        Ok(status) if status.settings.is_none() => {
+            Err(Failure::refused(Code::FailedPrecondition, "HTTPS is off").with_hint("see `skep https enable --help`"))
+        }
+        Ok(status) => Ok(Some(status.entry_nodes.into_iter().map(|node| (node.id, node.name)).collect())),
+        Err(error) if stale && is_transient(&error) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+impl Reader {
+    fn take(
+        &mut self,
+        names: &BTreeMap<NodeId, String>,
+        answers: BTreeMap<NodeId, Result<AccessPage, String>>,
+    ) -> Round {
+        let mut round = Round::default();
+        for (node, answer) in answers {
+            let name = &names[&node];
+            let page = match answer {
+                Ok(page) => page,
+                Err(why) => {
+                    round
+                        .warnings
+                        .extend(self.silent.insert(node).then(|| format!("no requests from node {name}: {why}")));
+                    continue;
+                }
+            };
+            round.warnings.extend(self.silent.remove(&node).then(|| format!("node {name} answers again")));
+            match self.next.insert(node, page.next) {
+                Some(before) if page.next < before => {
+                    round.warnings.push(format!("the log of node {name} has begun anew, so requests may be missing"));
+                    self.next.insert(node, 0);
+                    continue;
+                }
+                Some(_) if page.missed > 0 => {
+                    round.warnings.push(format!(
+                        "node {name} dropped {} requests from its log before they were read",
+                        page.missed
+                    ));
+                }
+                _ => {}
+            }
+            round.lines.extend(page.lines.into_iter().map(|line| (name.clone(), line)));
+        }
+        round.lines.sort_by_key(|(_, line)| line.at_ms);
+        round
+    }
+}
+
+/// The addresses of the routes that the user means. A host means all its paths.
+fn select(routes: &[RouteStatus], subjects: &[String]) -> Result<Vec<String>, Failure> {
+    let mut selected = BTreeSet::new();
+    for subject in subjects {
+        let address = subject.trim_start_matches("https://").trim_start_matches("http://").trim_end_matches('/');
+        let is_meant = |route: &&RouteStatus| {
+            let host = route.address.split('/').next().unwrap_or_default();
+            route.address == address || host.eq_ignore_ascii_case(address) || route.service == *subject
+        };
+        let found = Vec::from_iter(routes.iter().filter(is_meant).map(|route| route.address.clone()));
+        if found.is_empty() {
+            let message = format!("{subject:.200} is neither a route nor a service with one");
+            return Err(Failure::refused(Code::NotFound, message).with_hint("`skep route ls` lists them"));
+        }
+        selected.extend(found);
+    }
+    Ok(selected.into_iter().collect())
+}
+
+fn print(context: &mut CommandContext, node: &str, line: &AccessLine) -> Result<Written, Failure> {
+    let AccessLine { at_ms, client, method, host, path, status, bytes, duration_ms, route, task, error } = line;
+    let time = Timestamp(*at_ms);
+    if context.out.json {
+        return context.out.record(&json!({
+            "time": time, "node": node, "client": client, "method": method, "host": host, "path": path, "status": status,
+            "bytes": bytes, "duration_ms": duration_ms, "route": route, "task": task, "error": error,
+        }));
+    }
+    let task = task.map_or_else(|| "-".to_owned(), |task| task.to_string()[..SHORT_ID].to_owned());
+    let error = error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
+    let text = format!("{time} {node} {client} {method} {host}{path} {status} {bytes}B {duration_ms}ms {task}{error}");
+    context.out.line(&clean(&text))
+}
+
+fn tail(text: &str) -> Result<u32, String> {
+    let number = if text == "all" { Ok(u64::MAX) } else { text.parse::<u64>() };
+    number.map(|it| it.min(MAX_ACCESS_LINES.into()) as u32).map_err(|_| "expected a number, or `all`".to_owned())
+}
+
+const PAUSE: Duration = Duration::from_millis(500);
+/// A silent node holds back the lines of the others for so long.
+const FOLLOW_PATIENCE: Duration = Duration::from_secs(3);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_logs_are_merged_by_time_and_each_gap_is_told_once() {
+        let names = BTreeMap::from([(NodeId(1), "a".to_owned()), (NodeId(2), "b".to_owned())]);
+        let page = |times: &[u64], next, missed| {
+            let lines = times.iter().map(|&at_ms| AccessLine { at_ms, ..AccessLine::default() }).collect();
+            Ok::<_, String>(AccessPage { lines, next, missed })
+        };
+        let mut reader = Reader::default();
+        let mut check = |a, b| {
+            let round = reader.take(&names, [(NodeId(1), a), (NodeId(2), b)].into());
+            let lines = round.lines.iter().map(|(node, line)| format!("{node}{}", line.at_ms));
+            Vec::from_iter(lines.chain(round.warnings)).join("; ")
+        };
+        let lost = || Err("it is down".to_owned());
+        assert_eq!(check(page(&[1, 4], 2, 0), page(&[2], 9, 8)), "a1; b2; a4");
+        assert_eq!(check(page(&[], 2, 0), lost()), "no requests from node b: it is down");
+        assert_eq!(check(page(&[7], 9, 6), lost()), "a7; node a dropped 6 requests from its log before they were read");
+        let again = "node b answers again; the log of node b has begun anew, so requests may be missing";
+        assert_eq!(check(page(&[], 9, 0), page(&[], 1, 0)), again);
+        assert_eq!(reader.next[&NodeId(2)], 0);
+    }
+
+    #[test]
+    fn a_subject_is_a_url_a_host_or_a_service() {
+        let route = |address: &str, service: &str| RouteStatus {
+            address: address.into(),
+            service: service.into(),
+            ..RouteStatus::default()
+        };
+        let routes = [route("a.lan", "web"), route("a.lan/api", "api"), route("b.lan", "web")];
+        let check = |subject: &str| select(&routes, &[subject.to_owned()]).map(|it| it.join(" ")).map_err(|it| it.code);
+        assert_eq!(check("A.lan"), Ok("a.lan a.lan/api".to_owned()));
+        assert_eq!(check("https://a.lan/api/"), Ok("a.lan/api".to_owned()));
+        assert_eq!(check("web"), Ok("a.lan b.lan".to_owned()));
+        assert_eq!(check("db"), Err("NotFound"));
+    }
+}

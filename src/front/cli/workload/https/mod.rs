@@ -1,0 +1,98 @@
+//! `skep https` and `skep route`. They show the managers' judgement (`manager::https::judge`), and judge nothing themselves.
+
+mod enable;
+mod logs;
+mod routes;
+mod status;
+
+use clap::Subcommand;
+
+use super::service::cannot;
+use crate::base::types::api::Filter;
+use crate::base::types::workload::https::HttpsSettings;
+use crate::base::types::workload::https::status::{Problem, Severity};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended};
+use crate::front::command::output::tell;
+use crate::front::command::question;
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum HttpsCommand {
+    /// Serve the routes of services on the entry nodes; run it again to change only the settings that you give
+    Enable(Box<enable::EnableArgs>),
+    /// Stop serving all routes, and forget the settings; the certificates are kept
+    Disable {
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Show the settings, the entry nodes and all problems; exits 4 while a node or a route does not work
+    Status,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum RouteCommand {
+    /// List the routes, each with its certificate and its state
+    #[command(visible_alias = "list")]
+    Ls(routes::LsArgs),
+    /// Print the last requests that the entry nodes have served
+    Logs(logs::LogsArgs),
+}
+
+pub fn https(context: &mut CommandContext, command: &HttpsCommand) -> Ended {
+    match command {
+        HttpsCommand::Enable(args) => enable::run(context, args),
+        HttpsCommand::Disable { yes } => disable(context, *yes).map_err(cannot("disable", "HTTPS")),
+        HttpsCommand::Status => status::run(context),
+    }
+}
+
+pub fn route(context: &mut CommandContext, command: &RouteCommand) -> Ended {
+    match command {
+        RouteCommand::Ls(args) => routes::list(context, args).map_err(cannot("list", "routes")),
+        RouteCommand::Logs(args) => logs::run(context, args).map_err(cannot("read", "the access log")),
+    }
+}
+
+fn disable(context: &mut CommandContext, is_confirmed: bool) -> Ended {
+    let is_json = context.out.json;
+    let stored = context.client.record::<HttpsSettings>(HttpsSettings::KEY, false, context.timeout)?;
+    if let Some(stored) = &stored {
+        let routes = context.client.http_routes(&Filter::default(), false, context.timeout)?;
+        let mut lines = vec!["These sites go down:".to_owned()];
+        lines.extend(routes.iter().take(NAMED_SITES).map(|it| clean(&format!("  {} ({})", it.url, it.service))));
+        lines.extend((routes.len() > NAMED_SITES).then(|| format!("  and {} more", routes.len() - NAMED_SITES)));
+        question::ask(&lines.join("\n"), is_confirmed || routes.is_empty(), is_json, std::io::stdin().lock())?;
+        context.client.remove_record::<HttpsSettings>(HttpsSettings::KEY, Some(stored.version), context.timeout)?;
+    }
+    match stored {
+        _ if is_json => drop(context.out.document(&serde_json::json!({ "enabled": false }))?),
+        Some(_) => tell("HTTPS is off; the services keep their routes, and the swarm its certificates"),
+        None => tell("HTTPS is off already"),
+    }
+    DONE
+}
+
+/// A problem's line, and one with its hint.
+fn describe(problem: &Problem) -> String {
+    let word = match problem.severity {
+        Severity::Warning => "warning",
+        Severity::Pending => "pending",
+        Severity::Error => "error",
+    };
+    match problem.hint.as_str() {
+        "" => format!("{word}: {}", clean(&problem.text)),
+        hint => format!("{word}: {}\n  hint: {}", clean(&problem.text), clean(hint)),
+    }
+}
+
+/// Routes of one host or one service share problems, which are told once.
+fn distinct<'a>(problems: impl Iterator<Item = &'a Problem>) -> Vec<&'a Problem> {
+    let mut seen = std::collections::BTreeSet::new();
+    let mut problems = Vec::from_iter(problems.filter(|problem| seen.insert(problem.text.clone())));
+    problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
+    problems
+}
+
+const NAMED_SITES: usize = 20;

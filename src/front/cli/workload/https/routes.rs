@@ -1,0 +1,121 @@
+//! `skep route ls`.
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::{describe, distinct};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::duration::short_duration;
+use crate::base::types::workload::https::route::Scheme;
+use crate::base::types::workload::https::status::{RouteStatus, state};
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{DONE, Ended};
+use crate::front::command::format::FormatArg;
+use crate::front::command::output::{tell, word};
+use crate::front::command::parse::{self, FilterTerm};
+
+#[derive(Clone, Debug, Args)]
+pub struct LsArgs {
+    /// Print URLs only
+    #[arg(short, long)]
+    quiet: bool,
+    /// host=HOST, state=STATE, service=NAME, or the service's name=PREFIX, id=PREFIX or label=K[=V]; may be repeated
+    #[arg(short, long, value_name = "FILTER", value_parser = term)]
+    filter: Vec<Term>,
+    #[command(flatten)]
+    format: FormatArg,
+}
+
+#[derive(Clone, Debug)]
+enum Term {
+    /// A key of the row, and its value.
+    Field(&'static str, String),
+    Service(FilterTerm),
+}
+
+pub fn list(context: &mut CommandContext, args: &LsArgs) -> Ended {
+    let of_services =
+        args.filter.iter().filter_map(|it| if let Term::Service(it) = it { Some(it.clone()) } else { None });
+    let filter = parse::filters(&Vec::from_iter(of_services))?;
+    let mut routes = context.client.http_routes(&filter, context.stale, context.timeout)?;
+    routes.retain(|route| matches(&args.filter, &row(route)));
+    if let Some(format) = args.format.get(args.quiet) {
+        return format.print_own(&mut context.out, &COLUMNS, &Vec::from_iter(routes.iter().map(row)));
+    }
+    if context.out.json {
+        context.out.rows(&COLUMNS, &Vec::from_iter(routes.iter().map(row)))?;
+    } else if args.quiet {
+        routes.iter().try_for_each(|route| context.out.line(&route.url).map(drop))?;
+    } else {
+        context.out.rows(&COLUMNS, &Vec::from_iter(routes.iter().map(row_for_people)))?;
+        context.out.flush()?;
+        let problems = distinct(routes.iter().flat_map(|route| &route.problems));
+        problems.iter().take(TOLD_PROBLEMS).for_each(|problem| tell(&describe(problem)));
+        if problems.len() > TOLD_PROBLEMS {
+            tell(&format!("`skep https status` has {} more", problems.len() - TOLD_PROBLEMS));
+        }
+    }
+    DONE
+}
+
+fn term(text: &str) -> Result<Term, String> {
+    let (key, value) = text.split_once('=').unwrap_or_default();
+    match FIELDS.into_iter().find(|field| field.eq_ignore_ascii_case(key) && !value.is_empty()) {
+        Some(field) => Ok(Term::Field(field, value.to_owned())),
+        None => match parse::filter(text) {
+            Ok(FilterTerm::Kind(_)) | Err(_) => {
+                Err("expected host=H, state=S, service=N, name=P, id=P or label=K[=V]".to_owned())
+            }
+            Ok(term) => Ok(Term::Service(term)),
+        },
+    }
+}
+
+/// Several values of one field mean any of them.
+fn matches(terms: &[Term], row: &Value) -> bool {
+    let fields =
+        || terms.iter().filter_map(|it| if let Term::Field(key, value) = it { Some((*key, value)) } else { None });
+    fields().all(|(key, _)| fields().any(|(other, value)| other == key && value.eq_ignore_ascii_case(&word(&row[key]))))
+}
+
+fn row(route: &RouteStatus) -> Value {
+    let certificate = route.certificate.as_ref();
+    json!({
+        "url": route.url,
+        "host": route.address.split('/').next(),
+        "service": route.service,
+        "port": route.port,
+        "scheme": route.scheme,
+        "redirect": route.redirect,
+        "ready_tasks": route.ready_tasks,
+        "certificate": certificate.map(|it| it.source),
+        "expires_at": certificate.map(|it| it.not_after),
+        "state": state(&route.problems),
+        "problems": route.problems,
+    })
+}
+
+fn row_for_people(route: &RouteStatus) -> Value {
+    let mut row = row(route);
+    row["port"] = match (route.port, route.scheme) {
+        (Some(port), Some(Scheme::Http)) => port.into(),
+        (Some(port), _) => format!("{port} ({})", word(&row["scheme"])).into(),
+        (None, _) => "redirect".into(),
+    };
+    if let Some(certificate) = &route.certificate {
+        let left = certificate.not_after.0.checked_sub(wall_ms()).map(|ms| short_duration(ms) + " left");
+        row["certificate"] = format!("{}, {}", word(&row["certificate"]), left.as_deref().unwrap_or("expired")).into();
+    }
+    row
+}
+
+const FIELDS: [&str; 3] = ["host", "state", "service"];
+const COLUMNS: [(&str, &str); 6] = [
+    ("URL", "url"),
+    ("SERVICE", "service"),
+    ("PORT", "port"),
+    ("READY", "ready_tasks"),
+    ("CERTIFICATE", "certificate"),
+    ("STATE", "state"),
+];
+const TOLD_PROBLEMS: usize = 10;

@@ -1,0 +1,96 @@
+//! `skep https status`.
+
+use serde_json::{Value, json};
+
+use super::{describe, distinct};
+use crate::base::types::api::Filter;
+use crate::base::types::workload::https::status::{
+    EntryStatus, HttpsStatus, Problem, RouteStatus, Scope, Severity, state,
+};
+use crate::base::types::workload::https::{HttpsSettings, LETS_ENCRYPT};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended, Exit};
+use crate::front::command::output;
+
+pub fn run(context: &mut CommandContext) -> Ended {
+    let status = context.client.https_status(context.stale, context.timeout)?;
+    let routes = context.client.http_routes(&Filter::default(), context.stale, context.timeout)?;
+    let problems = problems(&status, &routes);
+    if context.out.json {
+        context.out.document(&document(&status, &routes))?;
+    } else {
+        let mut parts = Vec::new();
+        if let Some(settings) = &status.settings {
+            parts.extend([summary(settings, &routes), table(&status)]);
+        }
+        parts.extend((!problems.is_empty()).then(|| problems.iter().map(|it| describe(it) + "\n").collect::<String>()));
+        context.out.text(&parts.join("\n"))?;
+    }
+    if problems.iter().any(|problem| problem.severity > Severity::Warning) { Ok(Exit::Unavailable) } else { DONE }
+}
+
+pub fn document(status: &HttpsStatus, routes: &[RouteStatus]) -> Value {
+    json!({
+        "enabled": status.settings.is_some(),
+        "settings": status.settings,
+        "entry_nodes": Vec::from_iter(status.entry_nodes.iter().map(row)),
+        "problems": problems(status, routes),
+    })
+}
+
+pub fn table(status: &HttpsStatus) -> String {
+    let mut columns =
+        vec![("ENTRY NODE", "name"), ("ADDRESSES", "addresses"), ("HAPROXY", "haproxy"), ("STATE", "state")];
+    if status.settings.as_ref().is_some_and(|settings| settings.floating_ip.is_some()) {
+        columns.insert(2, ("FLOATING IP", "holds_floating_ip"));
+    }
+    let for_people = |node: &EntryStatus| {
+        let mut row = row(node);
+        row["addresses"] = node.addresses.join(", ").into();
+        row
+    };
+    output::table(&columns, &Vec::from_iter(status.entry_nodes.iter().map(for_people)))
+}
+
+fn row(node: &EntryStatus) -> Value {
+    json!({
+        "id": node.id,
+        "name": node.name,
+        "addresses": node.addresses,
+        "haproxy": node.version,
+        "serving": node.is_serving,
+        "holds_floating_ip": node.holds_floating_ip,
+        "state": state(&node.problems),
+    })
+}
+
+fn problems<'a>(status: &'a HttpsStatus, routes: &'a [RouteStatus]) -> Vec<&'a Problem> {
+    let of_routes = routes.iter().flat_map(|route| &route.problems).filter(|problem| problem.scope != Scope::Entry);
+    distinct(status.all_problems().chain(of_routes))
+}
+
+fn summary(settings: &HttpsSettings, routes: &[RouteStatus]) -> String {
+    let authority = settings.email.as_ref().map_or_else(
+        || "none, because there is no --email".to_owned(),
+        |email| format!("{}, for {email}", settings.acme_url.as_deref().unwrap_or(LETS_ENCRYPT)),
+    );
+    let own_root = if settings.acme_ca.is_some() { ", with the root of --acme-ca" } else { "" };
+    let constraints = settings.entry_constraints.join(" and ");
+    let proxies = Vec::from_iter(settings.trusted_proxies.iter().map(ToString::to_string)).join(", ");
+    let floating_ip = settings.floating_ip.as_ref().map(|it| match &it.hook {
+        Some(hook) => format!("{}, with the hook {hook}", it.address),
+        None => it.address.to_string(),
+    });
+    let working =
+        routes.iter().filter(|route| route.problems.iter().all(|it| it.severity == Severity::Warning)).count();
+    let lines = [
+        ("Authority:", authority + own_root),
+        ("Entry nodes:", if constraints.is_empty() { "the managers".to_owned() } else { constraints }),
+        ("Trusted proxies:", proxies + if settings.proxy_protocol { ", with the PROXY protocol" } else { "" }),
+        ("Floating IP:", floating_ip.unwrap_or_default()),
+        ("Routes:", format!("{working} of {} work", routes.len())),
+    ];
+    let filled = lines.iter().filter(|(_, value)| !value.is_empty());
+    filled.map(|(name, value)| format!("{name:17}{}\n", clean(value))).collect()
+}

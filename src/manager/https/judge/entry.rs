@@ -1,0 +1,181 @@
+//! The judgement of the entry nodes and of the floating address.
+
+use std::net::IpAddr;
+
+use super::{Facts, is_down, sort};
+use crate::base::types::object::{Availability, Node};
+use crate::base::types::workload::addresses::is_relative;
+use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport, FloatingState};
+use crate::base::types::workload::https::status::{Cause, EntryStatus, HttpsStatus, Problem, Scope, Severity};
+use crate::base::types::workload::https::{FloatingIp, LEVEL};
+use crate::manager::constraint::host;
+
+pub(super) fn status(facts: &Facts<'_>) -> HttpsStatus {
+    let Some(settings) = &facts.settings else {
+        let hint = "turn it on with `skep https enable --email ADDRESS`";
+        let problems = vec![error(Cause::HttpsOff, "HTTPS is off, so no route is served".to_owned(), hint)];
+        return HttpsStatus { problems, ..HttpsStatus::default() };
+    };
+    let floating_ip = settings.floating_ip.as_ref();
+    let mut entry_nodes = Vec::from_iter(facts.entry_nodes.iter().map(|node| of_node(facts, node, floating_ip)));
+    entry_nodes.sort_by(|one, other| one.name.cmp(&other.name));
+    let problem = match floating_ip {
+        _ if entry_nodes.is_empty() => Some(error(
+            Cause::NoEntryNode,
+            format!("no node matches {}, so there is no entry node", settings.entry_constraints.join(" and ")),
+            "label a node with `skep node update`, or run `skep https enable --unset constraint`",
+        )),
+        Some(floating_ip) => of_holders(&entry_nodes, floating_ip.address),
+        None => None,
+    };
+    HttpsStatus { settings: Some(settings.clone()), entry_nodes, problems: Vec::from_iter(problem) }
+}
+
+/// The problems that each route has. While one entry node serves, the fault of another is only a warning.
+pub(super) fn shared_problems(status: &HttpsStatus) -> Vec<Problem> {
+    let is_served = status.entry_nodes.iter().any(|node| node.is_serving);
+    let of_nodes = status.entry_nodes.iter().filter_map(|node| node.problems.first());
+    let felt = of_nodes.filter(|it| it.severity == Severity::Error || it.severity == Severity::Pending && !is_served);
+    let weigh = |problem: &Problem| match is_served && problem.cause != Cause::HookFailed {
+        true => Problem { severity: Severity::Warning, ..problem.clone() },
+        false => problem.clone(),
+    };
+    status.problems.iter().cloned().chain(felt.take(NAMED_NODES).map(weigh)).collect()
+}
+
+fn of_node(facts: &Facts<'_>, node: &Node, floating_ip: Option<&FloatingIp>) -> EntryStatus {
+    let name = &node.description.hostname;
+    let mut status = EntryStatus {
+        id: node.id,
+        name: name.clone(),
+        addresses: addresses(node, floating_ip.map(|it| it.address)),
+        ..EntryStatus::default()
+    };
+    let report = match obstacle(node).map_or_else(|| current_report(facts, node), Err) {
+        Ok(report) => report,
+        Err(problem) => return EntryStatus { problems: vec![problem], ..status },
+    };
+    (status.version, status.applied) = (report.version.clone(), report.applied);
+    status.is_serving = report.fault.is_none();
+    status.problems.extend(report.fault.as_ref().map(|fault| of_fault(name, "haproxy", fault)));
+    match report.floating.as_ref().zip(floating_ip) {
+        Some((FloatingState::Holding { hook_error }, FloatingIp { address, .. })) => {
+            status.holds_floating_ip = true;
+            status.problems.extend(hook_error.as_ref().map(|why| {
+                let text = format!("entry node {name} holds {address}, but the hook has failed: {why}");
+                error(Cause::HookFailed, text, "run the hook by hand on that node, and mend it")
+            }));
+        }
+        Some((FloatingState::Failed(fault), _)) => status.problems.push(of_fault(name, "keepalived", fault)),
+        Some((FloatingState::Standby, _)) | None => {}
+    }
+    if node.spec.availability == Availability::Drain || node.description.is_shutting_down() {
+        let text = format!("entry node {name} is drained or shuts down, so it fails the health path");
+        let hint = format!("to end a drain, run `skep node update --availability active {name}`");
+        status.problems.push(Problem { severity: Severity::Warning, ..error(Cause::NodeLeaving, text, &hint) });
+    }
+    if report.has_lossy_reloads {
+        let text = format!("HAProxy on {name} lacks idle-close-on-response, so a change of routes can fail a request");
+        let problem = error(Cause::LossyReloads, text, "install HAProxy 2.6 or later there");
+        status.problems.push(Problem { severity: Severity::Warning, ..problem });
+    }
+    sort(&mut status.problems);
+    status
+}
+
+/// Why waiting for the node's report is of no use.
+fn obstacle(node: &Node) -> Option<Problem> {
+    let (name, level) = (&node.description.hostname, node.description.feature_level());
+    let (cause, what, remedy) = match level {
+        _ if is_down(node) => (Cause::NodeDown, "is down", "start it"),
+        // It has not described itself yet.
+        None if node.description.engine_version.is_empty() => return None,
+        _ if level < Some(LEVEL) => (Cause::NodeTooOld, "runs a version of skep without HTTPS", "upgrade it"),
+        _ if node.description.facts().executors.is_empty() => {
+            (Cause::NoExecutors, "runs no executors, and so no HAProxy", "start it with an executor")
+        }
+        _ => return None,
+    };
+    let hint =
+        format!("{remedy}, or take its address out of DNS and choose others with `skep https enable --constraint`");
+    Some(error(cause, format!("entry node {name} {what}"), &hint))
+}
+
+/// A report from before the last change of the settings may be that of an earlier enabling. Only its fault counts, and only
+/// once the node has had its time: a node that cannot follow the settings goes on reporting the revision that it serves.
+fn current_report<'a>(facts: &'a Facts<'_>, node: &Node) -> Result<&'a EntryReport, Problem> {
+    let is_late = facts.now.0 >= facts.settings_written_at.0 + REPORT_PATIENCE_MS;
+    let counts = |report: &&EntryReport| report.applied >= facts.settings_version || is_late && report.fault.is_some();
+    facts.reports.get(&node.id).filter(counts).ok_or_else(|| {
+        let name = &node.description.hostname;
+        let text = format!("entry node {name} has not reported that it follows the settings");
+        match is_late {
+            true => error(Cause::NoReport, text, &format!("see `skep doctor` and the daemon's log on {name}")),
+            false => Problem { severity: Severity::Pending, ..error(Cause::NoReport, text, "") },
+        }
+    })
+}
+
+/// `program` is also the name of its package.
+fn of_fault(node: &str, program: &str, fault: &EntryFault) -> Problem {
+    let (cause, hint) = match fault.cause {
+        EntryCause::ProgramMissing => (Cause::ProgramMissing, format!("on {node}, {}", install_hint(program))),
+        EntryCause::ProgramUnfit => (Cause::ProgramUnfit, format!("install a current package {program} on {node}")),
+        EntryCause::PortInUse => (Cause::PortInUse, format!("stop that program on {node}, or give it another port")),
+        EntryCause::NotPermitted => (Cause::NotPermitted, format!("run skep as root on {node}")),
+        EntryCause::NoShim => (Cause::NoShim, format!("see `skep doctor` on {node}")),
+        EntryCause::Failed => (Cause::ProgramFailed, format!("see the shim's log on {node}")),
+    };
+    error(cause, format!("entry node {node}: {}", fault.detail), &hint)
+}
+
+pub fn install_hint(package: &str) -> String {
+    format!("run `apt-get install {package}` or `dnf install {package}`")
+}
+
+fn of_holders(nodes: &[EntryStatus], address: IpAddr) -> Option<Problem> {
+    let holders = Vec::from_iter(nodes.iter().filter(|node| node.holds_floating_ip).map(|node| node.name.as_str()));
+    match holders[..] {
+        // Without a node that serves, its faults say why.
+        [] if nodes.iter().any(|node| node.is_serving) => Some(error(
+            Cause::FloatingIpUnheld,
+            format!("no entry node holds the floating address {address}"),
+            "a node takes it within seconds if it serves, is not drained, and runs keepalived",
+        )),
+        [] | [_] => None,
+        _ => Some(error(
+            Cause::FloatingIpSplit,
+            format!("several entry nodes hold the floating address {address}: {}", holders.join(", ")),
+            "they do not hear each other: let VRRP (IP protocol 112) through the firewalls between them",
+        )),
+    }
+}
+
+/// The public addresses of the node's links, and the one at which the swarm knows it.
+fn addresses(node: &Node, floating_ip: Option<IpAddr>) -> Vec<String> {
+    let links = || node.description.link_addresses().map(|it| it.addr()).filter(|ip| Some(*ip) != floating_ip);
+    let mut all = Vec::from_iter(links().filter(|ip| is_public(*ip)).take(MAX_ADDRESSES).map(|ip| ip.to_string()));
+    let of_link = links().find(|ip| !is_relative(*ip)).filter(|_| host(node).parse().is_ok_and(is_relative));
+    let known = of_link.map_or_else(|| host(node).to_owned(), |ip| ip.to_string());
+    if !known.is_empty() && !all.contains(&known) {
+        all.push(known);
+    }
+    all
+}
+
+fn is_public(ip: IpAddr) -> bool {
+    match ip {
+        _ if is_relative(ip) => false,
+        IpAddr::V4(ip) => !ip.is_private() && !matches!(ip.octets(), [100, 64..128, ..]),
+        IpAddr::V6(ip) => !ip.is_unique_local(),
+    }
+}
+
+fn error(cause: Cause, text: String, hint: &str) -> Problem {
+    Problem { cause, scope: Scope::Entry, severity: Severity::Error, text, hint: hint.to_owned() }
+}
+
+/// How long after a change of the settings a node may be silent.
+const REPORT_PATIENCE_MS: u64 = 20_000;
+const NAMED_NODES: usize = 3;
+const MAX_ADDRESSES: usize = 4;

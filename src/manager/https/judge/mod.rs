@@ -1,0 +1,179 @@
+//! Says whether each entry node and each route works, and what to do if not.
+//!
+//! `https status`, `route ls`, `service why`, `doctor`, a deploy and the status page all show this one judgement. It is a pure
+//! function of [`Facts`], and probes nothing: the entry nodes and the leader have stored what they saw.
+
+mod certificates;
+mod entry;
+#[cfg(test)]
+pub(super) mod tests;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use crate::base::types::object::{Node, NodeState, Service, Task};
+use crate::base::types::record::{Record as _, StoredRecord};
+use crate::base::types::workload::https::HttpsSettings;
+use crate::base::types::workload::https::certificate::{Certificate, Order};
+use crate::base::types::workload::https::entry::{BackendFault, EntryReport};
+use crate::base::types::workload::https::route::{self, HttpRoute, Scheme, Target};
+use crate::base::types::workload::https::status::{
+    Cause, HttpsStatus, Problem, RouteStatus, Scope, ServedCertificate, Severity,
+};
+use crate::base::types::{NodeId, Revision, Selector, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::records;
+
+#[derive(Default)]
+pub struct Facts<'a> {
+    pub now: Timestamp,
+    pub settings: Option<HttpsSettings>,
+    /// Of the last write of the settings.
+    pub settings_version: Revision,
+    pub settings_written_at: Timestamp,
+    pub entry_nodes: Vec<&'a Node>,
+    pub reports: BTreeMap<NodeId, EntryReport>,
+    /// By host.
+    pub orders: BTreeMap<String, Order>,
+    pub certificates: Vec<Certificate>,
+}
+
+pub struct Judge<'a> {
+    facts: Facts<'a>,
+    pub status: HttpsStatus,
+    /// What each route says of the entry nodes.
+    shared: Vec<Problem>,
+}
+
+impl<'a> Facts<'a> {
+    /// Without orders and certificates, which only routes need.
+    fn of_entry_nodes(state: &'a State, now_ms: u64) -> Self {
+        let stored = records::of_kind(state, HttpsSettings::KIND).next();
+        let meta = stored.map(StoredRecord::meta).unwrap_or_default();
+        Self {
+            now: Timestamp(now_ms),
+            settings: stored.and_then(StoredRecord::decode),
+            settings_version: meta.version,
+            settings_written_at: meta.updated_at,
+            entry_nodes: super::entry_nodes(state),
+            reports: records::list::<EntryReport>(state).map(|report| (report.node, report)).collect(),
+            ..Self::default()
+        }
+    }
+}
+
+pub fn status(state: &State, now_ms: u64) -> HttpsStatus {
+    entry::status(&Facts::of_entry_nodes(state, now_ms))
+}
+
+/// Returns a function that judges the routes of a service. It decodes the certificates once, and only for a service with routes.
+pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteStatus> {
+    let mut judge = None;
+    move |service: &Service| {
+        let routes = route::of(&service.spec.annotations.labels);
+        if routes.is_empty() {
+            return Vec::new();
+        }
+        let judge = judge.get_or_insert_with(|| {
+            Judge::new(Facts {
+                orders: records::list::<Order>(state).map(|order| (order.host.clone(), order)).collect(),
+                certificates: records::list(state).collect(),
+                ..Facts::of_entry_nodes(state, now_ms)
+            })
+        });
+        let is_up = |task: &Task| task.node_id.and_then(|id| state.node(id)).is_some_and(|it| !is_down(it));
+        let tasks = state.tasks(Selector::Service(service.id));
+        let ready = tasks.filter(|task| task.is_wanted() && task.is_serving() && is_up(task)).count() as u64;
+        routes.iter().map(|route| judge.route(service, route, ready)).collect()
+    }
+}
+
+impl<'a> Judge<'a> {
+    pub fn new(facts: Facts<'a>) -> Self {
+        let status = entry::status(&facts);
+        Self { shared: entry::shared_problems(&status), status, facts }
+    }
+
+    pub fn route(&self, service: &Service, route: &HttpRoute, ready_tasks: u64) -> RouteStatus {
+        let served = Certificate::best_for(&self.facts.certificates, &route.host, self.facts.now);
+        let mut status = RouteStatus {
+            address: route.address(),
+            url: route.url(),
+            service: service.spec.annotations.name.clone(),
+            service_id: service.id,
+            certificate: served.map(|it| ServedCertificate {
+                name: it.name.clone(),
+                source: it.source,
+                not_after: it.not_after,
+            }),
+            problems: self.shared.clone(),
+            ..RouteStatus::default()
+        };
+        status.problems.extend(certificates::problem(self, &route.host, served));
+        match &route.target {
+            Target::Redirect { url, .. } => status.redirect = Some(url.clone()),
+            &Target::Port { port, scheme, .. } => {
+                (status.port, status.scheme, status.ready_tasks) = (Some(port), Some(scheme), Some(ready_tasks));
+                status.problems.extend(self.backend_problem(service, port, scheme, ready_tasks));
+            }
+        }
+        sort(&mut status.problems);
+        status
+    }
+
+    fn backend_problem(&self, service: &Service, port: u16, scheme: Scheme, ready_tasks: u64) -> Option<Problem> {
+        let name = &service.spec.annotations.name;
+        let problem = |cause, severity, text, hint| Problem { cause, scope: Scope::Backend, severity, text, hint };
+        if ready_tasks == 0 {
+            let text = format!("{name} has no ready task, so requests get 503");
+            return Some(problem(Cause::NoReadyTask, Severity::Error, text, format!("see `skep service ps {name}`")));
+        }
+        let fault_of = |report: &EntryReport| {
+            report.backend_faults.iter().find(|it| (it.0, it.1) == (service.id, port)).map(|it| it.2)
+        };
+        let faults = Vec::from_iter(self.serving().filter_map(|(node, report)| Some((node, fault_of(report)?))));
+        let (node, fault) = *faults.first()?;
+        // Only a path can fail for some entry nodes alone. The others have had no request that would show a wrong port.
+        let is_partial = fault == BackendFault::Unreachable && faults.len() < self.serving().count();
+        let (cause, text, hint) = match fault {
+            BackendFault::Refused => (
+                Cause::WrongPort,
+                format!("the tasks of {name} refuse connections to port {port}"),
+                "give the route the port that they listen on, and let them listen on 0.0.0.0".to_owned(),
+            ),
+            BackendFault::BadResponse => (
+                Cause::WrongScheme,
+                format!("the tasks of {name} do not answer in {} on port {port}", scheme_name(scheme)),
+                "set the route's scheme to what they speak: http, https or h2c".to_owned(),
+            ),
+            BackendFault::Unreachable => (
+                Cause::BackendUnreachable,
+                format!("entry node {node} gets no answer from the tasks of {name}"),
+                format!("let it through the firewalls to the task ports of their nodes; see `skep doctor` on {node}"),
+            ),
+        };
+        Some(problem(cause, if is_partial { Severity::Warning } else { Severity::Error }, text, hint))
+    }
+
+    /// The names and reports of the entry nodes that serve.
+    fn serving(&self) -> impl Iterator<Item = (&str, &EntryReport)> {
+        let nodes = self.status.entry_nodes.iter().filter(|node| node.is_serving);
+        nodes.filter_map(|node| Some((node.name.as_str(), self.facts.reports.get(&node.id)?)))
+    }
+}
+
+fn is_down(node: &Node) -> bool {
+    node.status.state == NodeState::Down
+}
+
+fn sort(problems: &mut [Problem]) {
+    problems.sort_by_key(|problem| Reverse(problem.severity));
+}
+
+const fn scheme_name(scheme: Scheme) -> &'static str {
+    match scheme {
+        Scheme::Http => "http",
+        Scheme::Https => "https",
+        Scheme::H2c => "h2c",
+    }
+}

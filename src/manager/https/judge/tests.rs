@@ -1,0 +1,235 @@
+use super::*;
+use crate::base::types::Role;
+use crate::base::types::object::Availability;
+use crate::base::types::workload::https::FloatingIp;
+use crate::base::types::workload::https::certificate::{OrderCause, OrderFailure, Source};
+use crate::base::types::workload::https::entry::{EntryCause, EntryFault, FloatingState};
+use crate::base::types::workload::https::status::state;
+
+const DAY_MS: u64 = 86_400_000;
+const NOW_MS: u64 = 1000 * DAY_MS;
+const HOST: &str = "shop.example.com";
+
+/// The manager `nN` at 10.0.0.N, which can serve.
+pub(in crate::manager::https) fn node(number: u8) -> Node {
+    let mut node = Node::new(NodeId(number.into()), Role::Manager);
+    (node.status.state, node.status.addr) = (NodeState::Ready, format!("10.0.0.{number}:4242"));
+    node.description.hostname = format!("n{number}");
+    node.description.state_feature_level();
+    node.description.update_facts(|facts| facts.executors = [("process".to_owned(), Ok(()))].into());
+    node
+}
+
+/// Two entry nodes and one route. Everything works until a test changes it.
+struct Swarm {
+    settings: Option<HttpsSettings>,
+    settings_age_ms: u64,
+    nodes: Vec<Node>,
+    reports: Vec<EntryReport>,
+    order: Option<Order>,
+    certificate: Option<Certificate>,
+    host: &'static str,
+    ready_tasks: u64,
+}
+
+impl Swarm {
+    fn judge(change: impl FnOnce(&mut Self)) -> (HttpsStatus, RouteStatus) {
+        let report = |number| EntryReport { node: NodeId(number), applied: Revision(7), ..EntryReport::default() };
+        let mut swarm = Self {
+            settings: Some(HttpsSettings { email: Some("op@example.com".to_owned()), ..HttpsSettings::default() }),
+            settings_age_ms: 0,
+            nodes: vec![node(1), node(2)],
+            reports: vec![report(1), report(2)],
+            order: None,
+            certificate: None,
+            host: HOST,
+            ready_tasks: 2,
+        };
+        swarm.certify(Source::Acme, 80);
+        change(&mut swarm);
+        let judge = Judge::new(Facts {
+            now: Timestamp(NOW_MS),
+            settings: swarm.settings,
+            settings_version: Revision(7),
+            settings_written_at: Timestamp(NOW_MS - swarm.settings_age_ms),
+            entry_nodes: swarm.nodes.iter().collect(),
+            reports: swarm.reports.into_iter().map(|it| (it.node, it)).collect(),
+            orders: swarm.order.into_iter().map(|it| (it.host.clone(), it)).collect(),
+            certificates: swarm.certificate.into_iter().collect(),
+        });
+        let mut service = Service::default();
+        "web".clone_into(&mut service.spec.annotations.name);
+        let route = HttpRoute { host: swarm.host.to_owned(), ..HttpRoute::default() };
+        (judge.status.clone(), judge.route(&service, &route, swarm.ready_tasks))
+    }
+
+    /// With a lifetime of 90 days.
+    fn certify(&mut self, source: Source, days_left: u64) {
+        let not_after = Timestamp(NOW_MS + days_left * DAY_MS);
+        let (name, hosts, not_before) = (HOST.to_owned(), vec![HOST.to_owned()], Timestamp(not_after.0 - 90 * DAY_MS));
+        self.certificate = Some(Certificate { name, hosts, source, not_before, not_after, ..Certificate::default() });
+    }
+
+    fn fail_order(&mut self, cause: OrderCause) {
+        let failure = Some(OrderFailure { cause, detail: "so it said".to_owned(), at: Timestamp(NOW_MS) });
+        self.order = Some(Order {
+            host: HOST.to_owned(),
+            failure,
+            retry_at: Some(Timestamp(NOW_MS + 600_000)),
+            ..Order::default()
+        });
+    }
+
+    fn fail_backend(&mut self, nodes: usize, port: u16, fault: BackendFault) {
+        self.reports[..nodes].iter_mut().for_each(|it| it.backend_faults = vec![(Service::default().id, port, fault)]);
+    }
+
+    fn float(&mut self, states: [FloatingState; 2]) {
+        let floating_ip = Some(FloatingIp { address: [10, 0, 0, 9].into(), hook: None });
+        self.settings = Some(HttpsSettings { floating_ip, ..self.settings.clone().unwrap_or_default() });
+        self.reports.iter_mut().zip(states).for_each(|(report, state)| report.floating = Some(state));
+    }
+}
+
+fn fault(cause: EntryCause) -> EntryFault {
+    EntryFault { cause, detail: "nginx holds port 80".to_owned() }
+}
+
+/// `expected` is the severity and the state of the route, and `words` are a part of what it says.
+#[track_caller]
+fn check(expected: &str, words: &str, change: impl FnOnce(&mut Swarm)) {
+    let problems = Swarm::judge(change).1.problems;
+    let found = problems.first().map(|it| format!("{:?} ", it.severity)).unwrap_or_default() + &state(&problems);
+    let sentence = problems.first().map(Problem::sentence).unwrap_or_default();
+    assert!(found == expected && sentence.contains(words) && problems.len() <= 2, "{found}: {problems:#?}");
+}
+
+#[test]
+fn each_reason_for_a_missing_certificate_is_told_apart() {
+    for (cause, expected, words) in [
+        (OrderCause::NoAddress, "no_address", "points to the entry nodes (10.0.0.1, 10.0.0.2)"),
+        (OrderCause::PointsElsewhere, "points_elsewhere", "another server (so it said)"),
+        (OrderCause::PortClosed, "port_80_closed", "open TCP port 80"),
+        (OrderCause::RateLimited, "rate_limited", "the next attempt is at 1972-09-27T00:10:00Z, in 10m"),
+        (OrderCause::NameRefused, "name_refused", "CAA"),
+        (OrderCause::AuthorityUnreachable, "authority_unreachable", "--acme-ca"),
+        (OrderCause::AccountRefused, "account_refused", "--email"),
+        (OrderCause::Other, "order_failed", "so it said"),
+    ] {
+        check(&format!("Error {expected}"), words, |it| {
+            it.certificate = None;
+            it.fail_order(cause);
+        });
+    }
+    check("Pending certificate_pending", "is being ordered", |it| it.certificate = None);
+    check("Error wildcard_uncovered", "skep cert add", |it| it.host = "*.example.com");
+    check("Error no_email", "--email", |it| (it.certificate, it.settings) = (None, Some(HttpsSettings::default())));
+    check("Pending certificate_pending", "is being made", |it| {
+        (it.host, it.settings) = ("*.a.lan", Some(HttpsSettings::default()))
+    });
+}
+
+#[test]
+fn a_certificate_is_a_problem_only_near_its_end() {
+    for (source, days_left, is_failing, expected, words) in [
+        (Source::Acme, 31, true, "ready", ""),
+        (Source::Acme, 29, false, "ready", ""),
+        (Source::Acme, 29, true, "Warning port_80_closed", "expires in 29d, and is not renewed"),
+        (Source::Acme, 14, false, "Warning not_renewed", "overdue"),
+        (Source::Acme, 0, true, "Error port_80_closed", "expired at"),
+        (Source::Own, 22, true, "ready", ""),
+        (Source::Own, 20, false, "Warning expires_soon", "skep does not renew it"),
+        (Source::Own, 0, false, "Error certificate_invalid", "expired at"),
+        (Source::Own, 91, false, "Error certificate_invalid", "not valid before"),
+    ] {
+        check(expected, words, |it| {
+            it.certify(source, days_left);
+            if is_failing {
+                it.fail_order(OrderCause::PortClosed);
+            }
+        });
+    }
+    check("Error certificate_refused", "on n2", |it| {
+        it.reports[1].refused_certificates = [(HOST.into(), String::new())].into()
+    });
+}
+
+#[test]
+fn each_fault_of_a_backend_is_told_apart() {
+    check("Error no_ready_task", "503", |it| it.ready_tasks = 0);
+    check("Error wrong_port", "refuse connections to port 80", |it| it.fail_backend(1, 80, BackendFault::Refused));
+    check("Error wrong_scheme", "do not answer in http", |it| it.fail_backend(1, 80, BackendFault::BadResponse));
+    check("Warning backend_unreachable", "entry node n1", |it| it.fail_backend(1, 80, BackendFault::Unreachable));
+    check("Error backend_unreachable", "firewalls", |it| it.fail_backend(2, 80, BackendFault::Unreachable));
+    check("ready", "", |it| it.fail_backend(2, 81, BackendFault::Refused));
+}
+
+#[test]
+fn a_route_fails_only_with_its_last_entry_node() {
+    check("Error https_off", "skep https enable", |it| (it.settings, it.certificate) = (None, None));
+    check("Error no_entry_node", "no node matches", |it| it.nodes.clear());
+    let changes: [(&str, &str, fn(&mut Swarm)); 5] = [
+        ("node_down", "n1 is down", |it| it.nodes[0].status.state = NodeState::Down),
+        ("node_too_old", "upgrade it", |it| it.nodes[0].description.update_facts(|it| it.feature_level = Some(4))),
+        ("no_executors", "runs no executors", |it| it.nodes[0].description.update_facts(|it| it.executors.clear())),
+        ("port_in_use", "nginx holds port 80", |it| it.reports[0].fault = Some(fault(EntryCause::PortInUse))),
+        ("program_missing", "apt-get install haproxy", |it| {
+            it.reports[0].fault = Some(fault(EntryCause::ProgramMissing))
+        }),
+    ];
+    for (state, words, change) in changes {
+        check(&format!("Warning {state}"), words, change);
+        check(&format!("Error {state}"), words, |it| {
+            it.nodes.truncate(1);
+            change(it);
+        });
+    }
+}
+
+#[test]
+fn a_report_from_before_the_settings_does_not_count() {
+    let outdate = |swarm: &mut Swarm, age_ms, fault: Option<EntryFault>| {
+        swarm.nodes.truncate(1);
+        (swarm.settings_age_ms, swarm.reports[0].applied, swarm.reports[0].fault) = (age_ms, Revision(6), fault);
+    };
+    check("Pending no_report", "n1", |it| outdate(it, 0, None));
+    check("Pending no_report", "n1", |it| outdate(it, 0, Some(fault(EntryCause::PortInUse))));
+    check("Error no_report", "skep doctor", |it| outdate(it, 60_000, None));
+    check("Error no_shim", "skep doctor", |it| outdate(it, 60_000, Some(fault(EntryCause::NoShim))));
+}
+
+#[test]
+fn exactly_one_node_must_hold_the_floating_address() {
+    use FloatingState::{Failed, Holding, Standby};
+    let holding = || Holding { hook_error: None };
+    check("ready", "", |it| it.float([holding(), Standby]));
+    check("Error floating_ip_unheld", "10.0.0.9", |it| it.float([Standby, Standby]));
+    check("Error floating_ip_split", "n1, n2", |it| it.float([holding(), holding()]));
+    check("Error hook_failed", "exit code 3", |it| {
+        it.float([Holding { hook_error: Some("exit code 3".into()) }, Standby])
+    });
+    check("Warning program_missing", "install keepalived", |it| {
+        it.float([holding(), Failed(fault(EntryCause::ProgramMissing))])
+    });
+    check("Warning node_down", "n1", |it| {
+        it.float([holding(), holding()]);
+        it.nodes[0].status.state = NodeState::Down;
+    });
+}
+
+#[test]
+fn a_node_shows_its_public_addresses_first_and_its_warnings_spare_the_routes() {
+    let (status, route) = Swarm::judge(|it| {
+        let links = ["10.0.0.1/24", "172.17.0.1/16", "203.0.113.5/24"].map(|it| it.parse().expect("an address"));
+        it.nodes[0].description.update_facts(|facts| facts.link_addresses = links.to_vec());
+        it.reports[0].has_lossy_reloads = true;
+        it.nodes[1].spec.availability = Availability::Drain;
+    });
+    assert_eq!(status.entry_nodes[0].addresses, ["203.0.113.5", "10.0.0.1"]);
+    assert_eq!(
+        Vec::from_iter(status.entry_nodes.iter().map(|it| state(&it.problems))),
+        ["lossy_reloads", "node_leaving"]
+    );
+    assert_eq!(route.problems, []);
+    assert_eq!(serde_json::from_value::<RouteStatus>(serde_json::json!(route)).ok(), Some(route));
+}

@@ -1,0 +1,203 @@
+//! The rules of what `skep https enable` stores.
+
+use std::net::IpAddr;
+
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use ureq::http::Uri;
+
+use super::is_entry;
+use crate::base::types::access::Permission;
+use crate::base::types::object::Node;
+use crate::base::types::workload::addresses::is_relative;
+use crate::base::types::workload::https::{FloatingIp, HttpsSettings, LEVEL};
+use crate::base::types::{Code, Status};
+use crate::consensus::store::State;
+use crate::manager::constraint::{Constraint, host};
+use crate::manager::records::{Limit, Rules};
+
+impl Rules for HttpsSettings {
+    const NOUN: &'static str = "HTTPS setting";
+    const LEVEL: u32 = LEVEL;
+    const LIMIT: Limit =
+        Limit { count: 1, bytes: 64 << 10, hint: "give --acme-ca only the roots of the ACME server's own certificate" };
+    const READ: Permission = Permission::Read;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self {
+            email: _,
+            acme_url: _,
+            acme_ca: _,
+            entry_constraints: _,
+            trusted_proxies: _,
+            proxy_protocol: _,
+            floating_ip: _,
+        } = &self;
+        self
+    }
+
+    fn check_write(state: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        let Some(new) = new else { return Ok(()) };
+        check_values(new)?;
+        check_nodes(&Vec::from_iter(state.nodes()), old, new)
+    }
+}
+
+fn check_values(settings: &HttpsSettings) -> Result<(), Status> {
+    if let Some(email) = settings.email.as_ref().filter(|email| !is_email(email)) {
+        return Err(invalid(format!("--email: {email:.80?} is not one email address"), "write it like op@example.com"));
+    }
+    if settings.acme_url.as_ref().is_some_and(|url| !is_https_url(url)) {
+        let hint = "name the server's directory, like https://acme-staging-v02.api.letsencrypt.org/directory";
+        return Err(invalid("--acme-url must be an https:// URL without a login".to_owned(), hint));
+    }
+    settings.acme_ca.as_deref().map_or(Ok(()), check_roots)?;
+    if settings.entry_constraints.len().max(settings.trusted_proxies.len()) > MAX_ITEMS {
+        return Err(invalid(format!("--constraint and --trusted-proxy take at most {MAX_ITEMS} values each"), ""));
+    }
+    for text in &settings.entry_constraints {
+        let hint = "write it like node.labels.entry==true";
+        Constraint::parse(text).map_err(|why| invalid(format!("--constraint {text:.80?}: {why:.200}"), hint))?;
+    }
+    if settings.proxy_protocol && settings.trusted_proxies.is_empty() {
+        let hint = "name the load balancer with --trusted-proxy, or add --proxy-protocol=false";
+        return Err(invalid(
+            "the PROXY protocol is taken only from trusted proxies, and there is none".to_owned(),
+            hint,
+        ));
+    }
+    let Some(FloatingIp { address, hook }) = &settings.floating_ip else { return Ok(()) };
+    if is_relative(*address) || address.to_canonical() != *address {
+        let hint = "give a free address of the entry nodes' network, or one that the provider can move";
+        return Err(invalid(format!("--floating-ip: {address} cannot move between nodes"), hint));
+    }
+    match hook.as_ref().filter(|path| !is_plain_path(path)) {
+        Some(path) => Err(invalid(
+            format!("--floating-ip-hook: {path:.80?} is not an absolute path of letters, digits and ._+-"),
+            "name a program that each entry node has; put arguments into a script",
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Only what changes is compared with the nodes, so that a change of the swarm does not block other settings.
+fn check_nodes(nodes: &[&Node], old: Option<&HttpsSettings>, new: &HttpsSettings) -> Result<(), Status> {
+    let refused = |message: String, hint: &str| Err(Status::new(Code::FailedPrecondition, message).with_hint(hint));
+    let constraints = &new.entry_constraints;
+    let are_new = !constraints.is_empty() && old.is_none_or(|old| old.entry_constraints != *constraints);
+    if are_new && !nodes.iter().any(|node| is_entry(new, node)) {
+        let message = format!("no node matches {:.300}, so there would be no entry node", constraints.join(" and "));
+        return refused(message, "label the nodes first, with `skep node update`; `skep node ls` lists them");
+    }
+    let address_of = |settings: &HttpsSettings| settings.floating_ip.as_ref().map(|it| it.address);
+    let Some(address) = address_of(new).filter(|it| old.and_then(address_of) != Some(*it)) else { return Ok(()) };
+    match nodes.iter().find(|node| is_own_address(node, address)) {
+        Some(node) => refused(
+            format!("--floating-ip: {address} is an address of node {}", node.description.hostname),
+            "give an address that no machine has; the entry nodes add and remove it",
+        ),
+        None => Ok(()),
+    }
+}
+
+/// A link's address without a network may be the floating address of an earlier enabling.
+fn is_own_address(node: &Node, address: IpAddr) -> bool {
+    let mut links = node.description.link_addresses();
+    host(node).parse() == Ok(address) || links.any(|it| it.addr() == address && it.prefix_len() < it.max_prefix_len())
+}
+
+/// Whoever may read the settings reads this text, so a key must not slip in with the certificates.
+fn check_roots(pem: &str) -> Result<(), Status> {
+    let hint = "give a PEM file with only the root certificate of the ACME server";
+    if pem.contains("PRIVATE KEY") {
+        return Err(invalid("--acme-ca: the file holds a private key".to_owned(), hint));
+    }
+    let roots = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>().unwrap_or_default();
+    match RootCertStore::empty().add_parsable_certificates(roots) {
+        (1.., 0) => Ok(()),
+        _ => Err(invalid("--acme-ca: the file holds no certificate, or a damaged one".to_owned(), hint)),
+    }
+}
+
+/// It becomes a `mailto:` URL, in which a comma or a question mark would mean more.
+fn is_email(text: &str) -> bool {
+    let is_of = |part: &str, more: &str| part.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c));
+    let Some((user, domain)) = text.split_once('@').filter(|_| text.len() <= 254) else { return false };
+    let is_domain = domain.contains('.') && domain.split('.').all(|label| !label.is_empty() && is_of(label, "-"));
+    !user.is_empty() && is_of(user, "._+-'=") && is_domain
+}
+
+fn is_https_url(text: &str) -> bool {
+    let has_host = |uri: &Uri| uri.authority().is_some_and(|it| !it.host().is_empty() && !it.as_str().contains('@'));
+    text.len() <= 1000 && text.parse::<Uri>().is_ok_and(|uri| uri.scheme_str() == Some("https") && has_host(&uri))
+}
+
+fn is_plain_path(path: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._+-".contains(c);
+    path.starts_with('/') && !path.ends_with('/') && path.len() <= 255 && path.chars().all(is_plain)
+}
+
+fn invalid(message: String, hint: &str) -> Status {
+    Status::new(Code::InvalidArgument, message).with_hint(hint)
+}
+
+const MAX_ITEMS: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::base::pki::testing;
+
+    /// Returns the message of the refusal, or nothing.
+    fn check(old: Option<Value>, new: &Value) -> String {
+        let read = |json: Value| serde_json::from_value::<HttpsSettings>(json).expect("settings");
+        let mut node = super::super::judge::tests::node(1);
+        let links = ["192.0.2.7/24", "192.0.2.9/32"].map(|it| it.parse().expect("an address"));
+        node.description.update_facts(|facts| facts.link_addresses = links.to_vec());
+        let (old, new) = (old.map(read), read(new.clone()));
+        let checked = check_values(&new).and_then(|()| check_nodes(&[&node], old.as_ref(), &new));
+        checked.err().map(|status| status.message).unwrap_or_default()
+    }
+
+    #[test]
+    fn the_leader_refuses_each_bad_value() {
+        let root = testing::root(1).certificate_pem().to_owned();
+        let floating =
+            |address: &str, hook: Option<&str>| json!({ "floating_ip": { "address": address, "hook": hook } });
+        for (settings, refusal) in [
+            (json!({}), ""),
+            (json!({ "email": "o.p+x@example.com", "acme_url": "https://[::1]:14000/dir", "acme_ca": root }), ""),
+            (json!({ "email": "op" }), "not one email address"),
+            (json!({ "email": "a@example.com,b@example.com" }), "not one email address"),
+            (json!({ "acme_url": "http://example.com/dir" }), "must be an https:// URL"),
+            (json!({ "acme_url": "https://a:b@example.com/dir" }), "without a login"),
+            (json!({ "acme_ca": "hello" }), "holds no certificate"),
+            (json!({ "acme_ca": root.clone() + "-----BEGIN PRIVATE KEY-----" }), "holds a private key"),
+            (json!({ "entry_constraints": ["node.hostname==n1"] }), ""),
+            (json!({ "entry_constraints": ["node.hostname"] }), "needs the operator"),
+            (json!({ "entry_constraints": ["node.hostname==n2"] }), "no node matches node.hostname==n2"),
+            (json!({ "proxy_protocol": true }), "only from trusted proxies"),
+            (json!({ "proxy_protocol": true, "trusted_proxies": ["10.0.0.0/8"] }), ""),
+            (floating("192.0.2.9", Some("/usr/local/bin/move-ip.sh")), ""),
+            (floating("127.0.0.2", None), "cannot move"),
+            (floating("10.0.0.1", None), "an address of node n1"),
+            (floating("192.0.2.7", None), "an address of node n1"),
+            (floating("192.0.2.9", Some("move-ip")), "not an absolute path"),
+            (floating("192.0.2.9", Some("/bin/a\"\nb")), "not an absolute path"),
+        ] {
+            let message = check(None, &settings);
+            assert!(message.contains(refusal) && message.is_empty() == refusal.is_empty(), "{settings}: {message}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_has_lost_its_label_blocks_no_other_change() {
+        let old = json!({ "entry_constraints": ["node.labels.entry==true"] });
+        let new = json!({ "entry_constraints": ["node.labels.entry==true"], "email": "op@example.com" });
+        assert_eq!(check(Some(old), &new), "");
+    }
+}
