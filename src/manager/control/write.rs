@@ -362,7 +362,10 @@ fn remove(state: &State, kind: Kind, reference: &str, if_version: Option<Revisio
 /// The kind of object that can refer to `object`, and the selectors that find such references.
 fn users(object: &Object) -> Option<(Kind, Vec<Selector>)> {
     match object {
-        Object::Secret(secret) => Some((Kind::Service, vec![Selector::ReferencedSecret(secret.id)])),
+        Object::Secret(secret) => {
+            let of_routes = crate::manager::https::claims::users_of_secret(&secret.spec.annotations.name);
+            Some((Kind::Service, vec![Selector::ReferencedSecret(secret.id), of_routes]))
+        }
         Object::Config(config) => Some((Kind::Service, vec![Selector::ReferencedConfig(config.id)])),
         Object::Extension(extension) => {
             Some((Kind::Resource, vec![Selector::Kind(extension.annotations.name.clone())]))

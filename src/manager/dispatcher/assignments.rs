@@ -1,5 +1,5 @@
-//! Streams each node its tasks, their secrets, configs and networks, the routes of published ports, and the stored
-//! records that are for it.
+//! Streams each node its tasks, their secrets, configs and networks, the routes of published ports and of HTTPS, and the
+//! stored records that are for it.
 //!
 //! Any manager serves a stream from its own store, after a linearizable read. Store events only mark what is dirty for each
 //! stream. The records are made from the present state when the receiver has credit, so a slow node costs one set of ids
@@ -15,6 +15,8 @@ use super::overlays::Overlays;
 use super::pacer::Pacer;
 use super::peers::{self, PeerFeed};
 use super::routes::routes_of;
+use super::sites::{SiteFeed, Sites};
+use super::stops::Stops;
 use super::tunnels::{TunnelFeed, Tunnels};
 use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
@@ -42,6 +44,8 @@ pub struct Assignments<K> {
     /// The routes of each service that has any, as the streams send them.
     routes: BTreeMap<ObjectId, Arc<Vec<Route>>>,
     overlays: Overlays,
+    sites: Sites,
+    stops: Stops,
     /// The devices that services ask for. `None` if that must be computed again.
     devices: Option<Arc<BTreeSet<String>>>,
     /// `None` if that must be computed again.
@@ -71,6 +75,7 @@ struct Stream {
     devices: Option<Arc<BTreeSet<String>>>,
     tunnels: TunnelFeed,
     records: records::Feed,
+    sites: SiteFeed,
     heartbeat_ms: Option<u64>,
     is_synced: bool,
     /// The node's request for [`Assignment::Confirmed`], until nothing is dirty.
@@ -96,6 +101,8 @@ impl<K> Default for Assignments<K> {
             by_node: BTreeMap::new(),
             routes: BTreeMap::new(),
             overlays: Overlays::default(),
+            sites: Sites::default(),
+            stops: Stops::default(),
             devices: None,
             tunnels: None,
             woken: BTreeSet::new(),
@@ -117,6 +124,8 @@ impl<K: Copy + Ord> Assignments<K> {
         if self.cursor.is_none() {
             self.cursor = Some(cursor);
             self.refresh_routes(&state, state.services().map(|service| service.id).collect());
+            self.sites.mark_everything();
+            self.refresh_sites(cursor, store);
         }
         let stream = Stream {
             node,
@@ -131,6 +140,7 @@ impl<K: Copy + Ord> Assignments<K> {
             devices: None,
             tunnels: TunnelFeed::default(),
             records: records::Feed::default(),
+            sites: SiteFeed::default(),
             heartbeat_ms: None,
             is_synced: false,
             to_confirm: None,
@@ -174,12 +184,15 @@ impl<K: Copy + Ord> Assignments<K> {
                     for change in batches.iter().flat_map(|batch| &*batch.events).filter_map(Changed::of) {
                         self.route(change, &mut services);
                         self.overlays.concerned(change, &mut networks);
+                        self.sites.mark(change);
+                        self.stops.mark(change);
                     }
                 }
                 Err(_) => return self.mark_everything(store),
             }
         }
         self.cursor = Some(cursor);
+        self.refresh_sites(cursor, store);
         if !services.is_empty() {
             self.refresh_routes(&store.snapshot(), services);
         }
@@ -190,7 +203,8 @@ impl<K: Copy + Ord> Assignments<K> {
 
     /// When [`Self::take_woken`] has something.
     pub fn next_deadline(&self) -> Option<Instant> {
-        if self.woken.is_empty() { self.starts.next_deadline() } else { Some(Instant::default()) }
+        let at_once = (!self.woken.is_empty()).then(Instant::default);
+        [at_once, self.starts.next_deadline(), self.stops.next_deadline()].into_iter().flatten().min()
     }
 
     /// The streams that have something new since the last call.
@@ -198,6 +212,12 @@ impl<K: Copy + Ord> Assignments<K> {
         while let Some(key) = self.starts.pop(now) {
             self.streams.entry(key).and_modify(|it| it.dirty_tasks.extend(std::mem::take(&mut it.deferred_tasks)));
             self.woken.insert(key);
+        }
+        for (node, task) in self.stops.take_due(now) {
+            for key in self.by_node.get(&node).into_iter().flatten() {
+                self.streams.entry(*key).and_modify(|stream| stream.dirty_tasks.extend([task]));
+                self.woken.insert(*key);
+            }
         }
         std::mem::take(&mut self.woken)
     }
@@ -218,7 +238,7 @@ impl<K: Copy + Ord> Assignments<K> {
         let stream = self.streams.get_mut(&key)?;
         stream.sync_devices(state, self.devices.get_or_insert_with(|| wanted_devices(state).into()));
         stream.sync_tunnels(state, self.tunnels.get_or_insert_with(|| Tunnels::of(state).into()), &self.routes);
-        stream.fill(state, &self.routes, &mut self.overlays);
+        stream.fill(state, &self.routes, &mut self.overlays, &self.sites, &mut self.stops);
         self.with_peers.extend(stream.peers.is_started().then_some(key));
         let part = stream.outbox.split_to(stream.outbox.len().min(room).min(PART_BYTES)).freeze();
         if stream.outbox.is_empty() {
@@ -271,6 +291,7 @@ impl<K: Copy + Ord> Assignments<K> {
                 // It may have been upgraded, or have become a receiver of records.
                 for key in new.or(old).and_then(|node| self.by_node.get(&node.id)).into_iter().flatten() {
                     self.streams.entry(*key).and_modify(|stream| stream.records.mark_all());
+                    self.streams.entry(*key).and_modify(|stream| stream.sites.mark_all());
                     self.woken.insert(*key);
                 }
                 let Some(node) = new.or(old).filter(|_| peers::is_changed(old, new)) else { return };
@@ -300,14 +321,25 @@ impl<K: Copy + Ord> Assignments<K> {
             let stored = state.tasks(Selector::Node(stream.node.into())).map(|task| task.id);
             stream.dirty_tasks.extend(stored.chain(stream.sent.keys().copied()));
             stream.records.mark_all();
+            stream.sites.mark_all();
             stream.peers.mark_all(&state);
             self.woken.insert(*key);
         }
+        self.sites.mark_everything();
+        self.stops.forget_ended(&state);
+        self.refresh_sites(cursor, store);
         self.mark_overlays(&state, self.overlays.ids().collect());
         self.refresh_routes(
             &state,
             state.services().map(|service| service.id).chain(self.routes.keys().copied()).collect(),
         );
+    }
+
+    fn refresh_sites(&mut self, cursor: Cursor, store: &Store) {
+        let Some(services) = self.sites.refresh(cursor.seen(), || store.snapshot()) else { return };
+        self.stops.mark_all();
+        self.streams.values_mut().for_each(|stream| stream.sites.mark(&services));
+        self.woken.extend(self.streams.keys());
     }
 
     fn mark_overlays(&mut self, state: &State, mut networks: BTreeSet<ObjectId>) {
@@ -337,7 +369,14 @@ impl<K: Copy + Ord> Assignments<K> {
 impl Stream {
     /// Makes records until there is a part's worth. Routes and overlays come first: a node drops a backend before
     /// anything stops it.
-    fn fill(&mut self, state: &State, routes: &BTreeMap<ObjectId, Arc<Vec<Route>>>, overlays: &mut Overlays) {
+    fn fill(
+        &mut self,
+        state: &State,
+        routes: &BTreeMap<ObjectId, Arc<Vec<Route>>>,
+        overlays: &mut Overlays,
+        sites: &Sites,
+        stops: &mut Stops,
+    ) {
         let period_ms = super::presence::heartbeat(state).as_millis() as u64;
         if self.heartbeat_ms.replace(period_ms) != Some(period_ms) {
             self.push(&Assignment::HeartbeatPeriod { period_ms });
@@ -353,8 +392,10 @@ impl Stream {
                 self.sync_overlay(id, overlays.get(state, id));
             } else if let Some(record) = self.records.next(state, self.node) {
                 self.push(&Assignment::Record(record));
+            } else if let Some(record) = self.sites.next(sites, state, self.node) {
+                self.push(&record);
             } else if let Some(id) = self.dirty_tasks.pop_first() {
-                self.sync_task(state, id);
+                self.sync_task(state, id, state.task(id).is_some_and(|task| stops.holds(sites, state, task)));
             } else {
                 if !std::mem::replace(&mut self.is_synced, true) {
                     self.push(&Assignment::Synced { lineage: state.lineage(), revision: state.revision() });
@@ -412,7 +453,7 @@ impl Stream {
         }
     }
 
-    fn sync_task(&mut self, state: &State, id: ObjectId) {
+    fn sync_task(&mut self, state: &State, id: ObjectId, is_stop_held: bool) {
         let before = self.sent.remove(&id);
         let is_held_back = |task: &Task| task.is_wanted() && !task.status.state.is_terminal() && lacks_addresses(task);
         let task = state.task(id).filter(|task| task.status.state >= TaskState::Assigned && !is_held_back(task));
@@ -427,7 +468,8 @@ impl Stream {
             }
             return;
         };
-        let progress = (task.desired_state, task.status.state, task.status.timestamp);
+        let desired_state = if is_stop_held { TaskState::Running } else { task.desired_state };
+        let progress = (desired_state, task.status.state, task.status.timestamp);
         let may_start = task.is_wanted() && task.status.state < TaskState::Starting;
         let (is_new, is_changed) = (before.is_none(), before.as_ref().is_none_or(|before| before.progress != progress));
         let pull_before = before.as_ref().and_then(|before| before.pull);

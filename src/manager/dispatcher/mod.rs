@@ -48,7 +48,9 @@ mod pacer;
 mod peers;
 pub mod presence;
 mod routes;
+mod sites;
 pub(crate) mod status;
+pub(crate) mod stops;
 pub(crate) mod takeover;
 mod tunnels;
 

@@ -122,7 +122,8 @@ pub fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Status> {
 
 /// What `service why` says of the tunnels that the service's traffic takes.
 pub fn explain(state: &State, service: &Service) -> Vec<String> {
-    let has_port = settings::ports(&service.spec).iter().any(|port| port.publish_mode == PublishMode::Ingress);
+    let endpoint = settings::routes::task_endpoint(&service.spec);
+    let has_port = endpoint.iter().flat_map(|it| &it.spec.ports).any(|port| port.publish_mode == PublishMode::Ingress);
     let (task, is_all_encrypted) = (&service.spec.task, settings(state).encryption == Encryption::On);
     let mut texts = Vec::new();
     if is_all_encrypted

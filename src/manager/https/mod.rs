@@ -2,7 +2,10 @@
 //!
 //! Not here: the proxy (`worker::https`), and the syntax of a route (`base::types`).
 
-mod reports;
+pub mod backends;
+pub mod claims;
+pub mod reports;
+pub mod users;
 
 pub mod judge;
 mod settings;

@@ -1,11 +1,13 @@
-//! What entry nodes may report of themselves.
+//! What entry nodes may report of themselves, and the removal of the reports of other nodes.
 
 use crate::base::types::access::Permission;
-use crate::base::types::workload::https::LEVEL;
+use crate::base::types::record::Record as _;
 use crate::base::types::workload::https::entry::EntryReport;
+use crate::base::types::workload::https::{HttpsSettings, LEVEL};
 use crate::base::types::{Code, NodeId, Status};
 use crate::consensus::store::State;
-use crate::manager::records::{Limit, Rules};
+use crate::manager::controller::{Batch, Changed, Clock, Controller};
+use crate::manager::records::{self, Limit, Rules};
 
 impl Rules for EntryReport {
     const NOUN: &'static str = "entry report";
@@ -34,9 +36,52 @@ impl Rules for EntryReport {
         if new.node != node {
             return Err(Status::new(Code::PermissionDenied, "a node can report only of itself"));
         }
-        match super::settings(state).zip(state.node(node)) {
-            Some((settings, node)) if super::is_entry(&settings, node) => Ok(()),
-            _ => Err(Status::new(Code::FailedPrecondition, "this node is no entry node")),
+        if !is_entry(state, node) {
+            return Err(Status::new(Code::FailedPrecondition, "this node is no entry node"));
+        }
+        Ok(())
+    }
+}
+
+/// Removes the report of a node that is gone, or is no entry node any more.
+#[derive(Debug, Default)]
+pub struct ReportReaper {
+    is_dirty: bool,
+}
+
+impl Controller for ReportReaper {
+    fn rebuild(&mut self, state: &State) {
+        self.is_dirty = records::of_kind(state, EntryReport::KIND).next().is_some();
+    }
+
+    fn changed(&mut self, state: &State, change: Changed<'_>) {
+        self.is_dirty |= match change {
+            Changed::Node { old: Some(node), .. } => {
+                records::may_exist(state) && records::get::<EntryReport>(state, &node.id.to_string()).is_some()
+            }
+            Changed::Record { old: Some(old), .. } => old.is::<HttpsSettings>(),
+            // It may have been under way when its node was removed.
+            Changed::Record { old: None, new: Some(new) } => new.is::<EntryReport>(),
+            _ => false,
+        };
+    }
+
+    fn reconcile(&mut self, _: &Clock, state: &State, batch: &mut Batch) {
+        if std::mem::take(&mut self.is_dirty) {
+            let stale = records::list::<EntryReport>(state).filter(|report| !is_entry(state, report.node));
+            stale.filter_map(|it| records::remove::<EntryReport>(state, &it.key())).for_each(|it| batch.push(it));
         }
     }
+
+    fn retry(&mut self) {
+        self.is_dirty = true;
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.is_dirty.then_some(0)
+    }
+}
+
+fn is_entry(state: &State, node: NodeId) -> bool {
+    super::settings(state).zip(state.node(node)).is_some_and(|(settings, node)| super::is_entry(&settings, node))
 }

@@ -73,6 +73,7 @@ pub fn controllers(surveys: volumes::Surveys) -> Vec<Box<dyn Controller>> {
         Box::new(reaper::Reaper::default()),
         Box::new(volumes::Keeper::default()),
         Box::new(volumes::holds::Leases::default()),
+        Box::new(crate::manager::https::reports::ReportReaper::default()),
     ]
 }
 

@@ -5,13 +5,13 @@ use super::restart;
 use super::view::{Entry, Slot, SlotKey, View};
 use crate::base::types::labels;
 use crate::base::types::object::{
-    Annotations, ContainerSpec, Endpoint, NetworkAttachment, NetworkAttachmentConfig, Service, Task, TaskState,
-    TaskStatus, UpdateState, UpdateStatus,
+    Annotations, ContainerSpec, NetworkAttachment, NetworkAttachmentConfig, Service, Task, TaskState, TaskStatus,
+    UpdateState, UpdateStatus,
 };
 use crate::base::types::workload::change::TaskEdit;
 use crate::base::types::{Expect, Kind, NodeId, Operation, Timestamp};
 use crate::manager::controller::Batch;
-use crate::manager::settings::proxy_protocol;
+use crate::manager::settings::{proxy_protocol, routes};
 use crate::manager::volumes;
 
 /// The operations of one pass over one service. They are committed only if the service has not changed meanwhile.
@@ -70,7 +70,7 @@ impl<'p, 'a> Plan<'p, 'a> {
         record.sequence = slot.next_sequence();
         record.is_global_job = node_id.is_some() && service.spec.mode.is_job();
         let must_wait = must_wait || record.delay_ms > 0 || self.has_stopping_task(slot);
-        let endpoint = service.spec.endpoint.clone().map(|spec| Box::new(Endpoint { spec, ..Endpoint::default() }));
+        let endpoint = routes::task_endpoint(&service.spec);
         let spec = model.map_or(&service.spec.task, |model| &model.spec);
         if node_id.is_none() && spec.container().is_some_and(ContainerSpec::has_local_volume) {
             record.data_node = data_node(slot);

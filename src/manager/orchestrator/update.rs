@@ -22,6 +22,7 @@ use crate::base::types::workload::image;
 use crate::base::types::{Code, Expect, Kind, Object, Operation, Selector, Status, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::allocator::{allocate_ports, networks};
+use crate::manager::https::claims;
 use crate::manager::settings::{self, Settings, TaskTemplate};
 use crate::manager::volumes;
 
@@ -372,6 +373,7 @@ pub fn begin(
     let old = pinned.as_ref().unwrap_or(old);
     let mut service = Service { spec, ..old.clone() };
     let mut demands = allocate_ports(state, &mut service)?;
+    demands.extend(claims::claim(state, Some(old), &mut service)?);
     settings::proxy_protocol::keep_for_older_tasks(state, old, &mut service);
     demands.extend(require_references(state, &service)?);
     demands.extend(volumes::writes::pin(state, &service)?);

@@ -12,10 +12,12 @@ use crate::base::types::object::{
 };
 use crate::base::types::workload::devices::{Device, HostAccess};
 use crate::base::types::workload::facts::ExecutorState;
+use crate::base::types::workload::https::route;
 use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
 use crate::manager::constraint::{Constraint, has_platform};
 use crate::manager::controller::Clock;
+use crate::manager::dispatcher::stops;
 use crate::manager::scheduler::{holds_resources, slot_tasks};
 use crate::manager::settings::{self, Settings, TaskTemplate};
 use crate::manager::volumes;
@@ -140,7 +142,12 @@ impl<'a> View<'a> {
         self.has_passed(began_ms, deadline_ms) && {
             let awaited = slot_tasks(self.state, task).filter(|it| !self.drains_beside_successor(it));
             let drain_ms = awaited.filter_map(|it| DRAIN.of(&it.service_annotations.labels)).max();
-            self.has_passed(began_ms, deadline_ms.saturating_add(drain_ms.unwrap_or(0)))
+            let drain_ms = drain_ms.unwrap_or(0);
+            // The dispatcher holds back the stop of a routed task, and the node's drain follows.
+            let is_held = route::is_routed(&self.service.spec.annotations.labels)
+                && self.update_config().order == UpdateOrder::StopFirst;
+            let hold_ms = if is_held { drain_ms.max(stops::LIMIT_MS) } else { 0 };
+            self.has_passed(began_ms, deadline_ms.saturating_add(hold_ms + drain_ms))
         }
     }
 
@@ -277,7 +284,7 @@ impl<'a> View<'a> {
                 .same_template
                 .borrow_mut()
                 .entry(task.spec_version)
-                .or_insert_with(|| TaskTemplate::of_task(task, self.service) == self.template)
+                .or_insert_with(|| self.template.is_met_by(&TaskTemplate::of_task(task, self.service)))
     }
 
     /// Whether an update has no reason to replace the task. A changed placement is one only where the task breaks it, or

@@ -11,7 +11,9 @@ use crate::base::types::object::{
 };
 use crate::base::types::workload::devices::Device;
 use crate::base::types::workload::facts::ExecutorState;
+use crate::base::types::workload::https::{self, route};
 use crate::base::types::workload::stream;
+use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::volumes::{self as volume_types, Claim};
 use crate::consensus::store::State;
 use crate::manager::allocator::port_name;
@@ -315,7 +317,12 @@ fn levels(state: &State, task: &Task) -> Vec<(u32, &'static str)> {
     let image = names::digest_of(state, &task.spec).map(|_| (stream::LEVEL, "pushed images"));
     let has_process_volume = task.spec.container().is_some_and(|it| it.is_host() && !it.mounts.is_empty());
     let volume = has_process_volume.then_some((volume_types::LEVEL, "the volumes of a process"));
-    image.into_iter().chain(labels::node_levels(&task.service_annotations.labels)).chain(volume).collect()
+    let labels = &task.service_annotations.labels;
+    let needs_inlet = route::is_routed(labels)
+        && encryption::settings(state).encryption == Encryption::On
+        && !route::ports(labels).is_empty();
+    let inlet = needs_inlet.then_some((https::LEVEL, "routes with encrypted traffic"));
+    image.into_iter().chain(labels::node_levels(labels)).chain(volume).chain(inlet).collect()
 }
 
 const MIB: i64 = 1 << 20;

@@ -4,9 +4,10 @@
 
 pub mod limits;
 pub mod proxy_protocol;
+pub mod routes;
 pub mod warnings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use jiff::tz::TimeZone;
@@ -127,6 +128,8 @@ pub fn has_same_effect(left: &ServiceSpec, right: &ServiceSpec) -> bool {
 pub struct TaskTemplate {
     spec: TaskSpec,
     ports: Vec<PortConfig>,
+    /// Those that it has only for routes.
+    route_ports: BTreeSet<u32>,
     labels: Vec<TaskLabel>,
     /// Not among `labels`, because a task's copy of that label may be stale.
     proxy_protocol: Option<u8>,
@@ -175,23 +178,38 @@ impl TaskTemplate {
             published_port: if port.publish_mode == PublishMode::Host { port.published_port } else { 0 },
             ..port.clone()
         };
-        let mut ports: Vec<PortConfig> = ports.iter().map(seen_by_task).collect();
+        let route_ports = ports.iter().filter(|it| routes::is_for_route(it)).map(|it| it.target_port).collect();
+        let mut ports = Vec::from_iter(ports.iter().filter(|it| !routes::is_for_route(it)).map(seen_by_task));
         ports.sort();
         ports.dedup();
         let in_effect =
             |label: &'static Label| Some(TaskLabel(label, label.text_in_effect(service_labels)?.to_owned()));
-        Self { spec, ports, labels: labels::of_tasks().filter_map(in_effect).collect(), proxy_protocol: None }
+        Self {
+            spec,
+            ports,
+            route_ports,
+            labels: labels::of_tasks().filter_map(in_effect).collect(),
+            proxy_protocol: None,
+        }
     }
 
     pub fn of(spec: &ServiceSpec) -> Self {
         let proxy_protocol = proxy_protocol::of_spec(spec);
-        Self { proxy_protocol, ..Self::new(&spec.task, ports(spec), &spec.annotations.labels) }
+        let route_ports = routes::unpublished_ports(spec);
+        Self { proxy_protocol, route_ports, ..Self::new(&spec.task, ports(spec), &spec.annotations.labels) }
     }
 
     pub fn of_task(task: &Task, service: &Service) -> Self {
         let ports = task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.spec.ports);
         let proxy_protocol = proxy_protocol::of_task(task, service);
         Self { proxy_protocol, ..Self::new(&task.spec, ports, &task.service_annotations.labels) }
+    }
+
+    /// Whether a task with the template `own` need not be replaced. It may keep the port of a route that was removed.
+    pub fn is_met_by(&self, own: &Self) -> bool {
+        let Self { spec, ports, route_ports, labels, proxy_protocol } = self;
+        (spec, ports, labels, proxy_protocol) == (&own.spec, &own.ports, &own.labels, &own.proxy_protocol)
+            && route_ports.is_subset(&own.route_ports)
     }
 
     /// If this template pins the tag of a task's image: whether the task runs that digest, and the rest of the template.
@@ -202,7 +220,7 @@ impl TaskTemplate {
         if let Runtime::Container(container) = &mut own.spec.runtime {
             container.image.clone_from(pinned);
         }
-        Some(image::runs(task, digest) == Some(true) && own == *self)
+        Some(image::runs(task, digest) == Some(true) && self.is_met_by(&own))
     }
 }
 

@@ -11,6 +11,7 @@ use crate::base::types::object::{
     ContainerSpec, FailureAction, GenericResource, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol,
     PublishMode, RestartCondition, RestartPolicy, ServiceMode, ServiceSpec, UpdateOrder,
 };
+use crate::base::types::workload::https::route;
 use crate::base::types::workload::network::{HOST_NETWORK_ID, MTU_OPTION};
 use crate::base::types::workload::tunnel;
 use crate::base::types::workload::{docker_socket, volumes};
@@ -94,8 +95,10 @@ impl Warnings {
         let has_overlay = spec.task.networks.iter().chain(&spec.networks).any(|it| it.target != HOST_NETWORK_ID);
         let why = "the service is on no overlay network";
         self.ignored_if(DNS_UNREADY.of(labels) && !has_overlay, "label skep.dns.unready", why);
-        let is_balanced = is_proxied || has_overlay && spec.task.container().is_some_and(|it| !it.is_host());
-        let why = "the service has neither a TCP port in ingress mode nor containers on an overlay network";
+        let is_routed = !route::ports(labels).is_empty();
+        let is_balanced =
+            is_proxied || is_routed || has_overlay && spec.task.container().is_some_and(|it| !it.is_host());
+        let why = "the service has no TCP port in ingress mode, no route, and no containers on an overlay network";
         self.ignored_if(labels.contains_key(DRAIN.key) && !is_balanced, "label skep.drain", why);
         for (what, config) in [("update", Some(super::update_config(spec.update))), ("rollback", spec.rollback)] {
             let stops_first = config.is_some_and(|config| config.order == UpdateOrder::StopFirst);
@@ -225,13 +228,15 @@ impl Warnings {
             container.labels.keys().any(|key| !key.starts_with("com.docker.") && !key.starts_with("skep."));
         self.ignored_if(has_labels, "container-label", "a process has no container; label the service");
         let has_files = !container.secrets.is_empty() || !container.configs.is_empty();
+        let published = ports(spec).iter().map(|port| port.target_port);
+        let targets = Vec::from_iter(published.chain(super::routes::unpublished_ports(spec)));
         for (name, _) in container.env.iter().filter_map(|entry| entry.split_once('=')) {
             let is_overridden = match name {
-                "PORT" => !ports(spec).is_empty(),
+                "PORT" => !targets.is_empty(),
                 "SKEP_SECRETS_DIR" | "SKEP_CONFIGS_DIR" => has_files,
                 "SKEP_VOLUMES_DIR" => !container.mounts.is_empty(),
                 _ => match name.strip_prefix("SKEP_PORT_") {
-                    Some(target) => ports(spec).iter().any(|port| port.target_port.to_string() == target),
+                    Some(target) => targets.iter().any(|port| port.to_string() == target),
                     None => PROCESS_VARIABLES.contains(&name),
                 },
             };

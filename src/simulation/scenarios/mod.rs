@@ -27,6 +27,7 @@ mod pulls;
 mod reboots;
 mod records;
 mod restarts;
+mod routes;
 mod scale;
 mod shutdowns;
 mod tools;

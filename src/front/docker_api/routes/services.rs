@@ -11,6 +11,7 @@ use super::{bridge, host_cidr, sequence};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{self as stored, PublishMode, Runtime, Sensitive, VirtualIp};
+use crate::base::types::workload::https::{HttpsSettings, route};
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::workload::{DOCKER_EXECUTOR, ServiceSummary};
 use crate::front::stack::keep_digest;
@@ -152,6 +153,12 @@ fn read_spec(call: &mut Call<'_>) -> Result<(stored::ServiceSpec, Option<Vec<Str
     let mut spec = spec.into_stored(&mut resolve)?;
     let names_bridge = spec.task.networks.extract_if(.., |network| network.target == bridge::ID).count() > 0;
     let mut warnings = settings::warnings::of_service(&spec);
+    // An older manager refuses the label itself.
+    if route::is_routed(&spec.annotations.labels)
+        && matches!(call.manager()?.record::<HttpsSettings>(HttpsSettings::KEY, true, TIMEOUT), Ok(None))
+    {
+        warnings.push("the service has a route, but HTTPS is off; `skep https enable` turns it on".to_owned());
+    }
     if names_bridge && !spec.task.networks.is_empty() {
         warnings.push(settings::warnings::BRIDGE_WITH_OTHERS.to_owned());
     }

@@ -73,7 +73,7 @@ impl CurrentSpec {
         task.spec_version == service.spec_version
             || template
                 .is_pinning_of(task, service)
-                .unwrap_or_else(|| TaskTemplate::of_task(task, service) == *template)
+                .unwrap_or_else(|| template.is_met_by(&TaskTemplate::of_task(task, service)))
     }
 }
 

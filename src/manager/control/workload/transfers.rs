@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::types::object::{Endpoint, Node, NodeState, Task};
+use crate::base::types::object::{Node, NodeState, Task};
 use crate::base::types::workload::volumes::transfer::{Hold, Intent, LEVEL, MAX_VOLUMES, Plan, Step};
 use crate::base::types::workload::volumes::{Claim, is_name, path_of};
 use crate::base::types::{Code, NodeId, Operation, Selector, Status, record};
 use crate::consensus::store::State;
 use crate::manager::records::{self, Writer};
 use crate::manager::scheduler::{Needs, NodeLoad, holds_resources};
+use crate::manager::settings::routes;
 use crate::manager::volumes::tied::{Tied, overlap};
 use crate::manager::volumes::{self, holds};
 
@@ -140,7 +141,7 @@ fn check_placement(state: &State, tied: &Tied<'_>, target: &Node) -> Result<(), 
         load.claim(task, &task.assigned_generic_resources, 1);
     }
     for (service, task) in &tied.tasks {
-        let endpoint = service.spec.endpoint.clone().map(|spec| Box::new(Endpoint { spec, ..Endpoint::default() }));
+        let endpoint = routes::task_endpoint(&service.spec);
         let task = Task { endpoint, ..task.clone() };
         if let Some(obstacle) = Needs::without_volumes(state, &task).obstacle(target, &load) {
             let (name, hostname) = (&service.spec.annotations.name, &target.description.hostname);

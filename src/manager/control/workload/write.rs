@@ -20,6 +20,7 @@ use crate::base::types::{
 use crate::consensus::store::State;
 use crate::manager::allocator::{allocate_ports, check_fixed_addresses, set_default_pool};
 use crate::manager::encryption;
+use crate::manager::https::claims;
 use crate::manager::images::names;
 use crate::manager::orchestrator::record::Record;
 use crate::manager::orchestrator::update;
@@ -211,6 +212,7 @@ fn create(state: &State, id: ObjectId, spec: &ServiceSpec, now_ms: u64) -> Resul
     let mut operations = update::require_references(state, &service).map_err(Reject::Precondition)?;
     check_fixed_addresses(state, &service).map_err(Reject::Precondition)?;
     operations.extend(allocate_ports(state, &mut service).map_err(Reject::Precondition)?);
+    operations.extend(claims::claim(state, None, &mut service).map_err(Reject::Precondition)?);
     operations.extend(volumes::writes::pin(state, &service).map_err(Reject::Precondition)?);
     operations.push(Operation::Create(service.into()));
     Ok(operations)

@@ -66,15 +66,22 @@ pub fn parse(text: &str) -> Result<Vec<HttpRoute>, String> {
     Ok(hosts.into_iter().map(|host| HttpRoute { host, ..route.clone() }).collect())
 }
 
-/// The text of a valid label with another secret after `auth=`.
+/// The secret after `auth=` in the text of a valid label.
+pub fn auth_secret(text: &str) -> Option<String> {
+    fields(text).ok()?.into_iter().find(|(key, _)| *key == "auth").map(|(_, secret)| secret)
+}
+
+/// The text of a valid label that has an [`auth_secret`], with another one.
 pub fn with_auth_secret(text: &str, secret: &str) -> String {
-    let Ok(fields) = fields(text) else { return text.to_owned() };
-    let field = |(key, value): (&str, String)| match key {
-        "auth" => format!("auth={secret}"),
-        _ if value.contains([',', '"']) => format!("\"{key}={}\"", value.replace('"', "\"\"")),
-        _ => format!("{key}={value}"),
-    };
-    fields.into_iter().map(field).collect::<Vec<_>>().join(",")
+    let renamed = |(key, value)| (key, if key == "auth" { secret.to_owned() } else { value });
+    joined(fields(text).unwrap_or_default().into_iter().map(renamed).collect())
+}
+
+/// The text of a valid label without one of its hosts. `None` if that leaves no host.
+pub fn without_host(text: &str, name: &str) -> Option<String> {
+    let mut fields = fields(text).ok()?;
+    fields.retain(|(key, value)| *key != "host" || host(value).is_ok_and(|it| it != name));
+    fields.iter().any(|(key, _)| *key == "host").then(|| joined(fields))
 }
 
 /// A host as routes have it: in lower case, and without a final dot.
@@ -144,6 +151,14 @@ fn fields(text: &str) -> Result<Fields, String> {
         }
     }
     Ok(fields)
+}
+
+fn joined(fields: Fields) -> String {
+    let field = |(key, value): (&str, String)| match value.contains([',', '"']) {
+        true => format!("\"{key}={}\"", value.replace('"', "\"\"")),
+        false => format!("{key}={value}"),
+    };
+    fields.into_iter().map(field).collect::<Vec<_>>().join(",")
 }
 
 /// The text up to the closing quote, and the text after it.
@@ -306,3 +321,7 @@ const MAX_URL_BYTES: usize = 500;
 /// Of the names and values of one route. The proxy reserves room for them in each response.
 const MAX_HEADER_BYTES: usize = 4096;
 const TIMEOUTS_MS: RangeInclusive<u64> = 1000..=86_400_000;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,245 @@
+//! What nodes are told of HTTPS: entry nodes get their configuration and all routes, and other nodes the backends that they run.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::address::changes_routes;
+use crate::base::codec::digest128;
+use crate::base::types::object::{Availability, Node, Sensitive, Service, Task, TaskState};
+use crate::base::types::workload::https::certificate::AcmeAccount;
+use crate::base::types::workload::https::entry::EntryConfig;
+use crate::base::types::workload::https::route::{self, ServiceRoutes};
+use crate::base::types::workload::https::{HttpsSettings, LEVEL};
+use crate::base::types::workload::wire::Assignment;
+use crate::base::types::{NodeId, ObjectId, Revision};
+use crate::consensus::store::State;
+use crate::manager::constraint::host;
+use crate::manager::controller::Changed;
+use crate::manager::https::{self, backends, users};
+use crate::manager::records;
+
+/// What all streams share. It is empty while HTTPS is off.
+#[derive(Debug, Default)]
+pub(super) struct Sites {
+    settings: Option<HttpsSettings>,
+    /// The entry nodes that know routes.
+    entries: BTreeMap<NodeId, EntryConfig>,
+    /// Each with the version of the service that its routes were parsed from.
+    services: BTreeMap<ObjectId, (Revision, ServiceRoutes)>,
+    /// All changes up to this revision are included.
+    revision: Revision,
+    /// The last revision that entry nodes must report, although their routes may be the same: somebody waits for it.
+    awaited: Revision,
+    stale: Stale,
+}
+
+/// What the events since the last [`Sites::refresh`] may have changed.
+#[derive(Debug, Default)]
+struct Stale {
+    everything: bool,
+    entries: bool,
+    all_backends: bool,
+    services: BTreeSet<ObjectId>,
+    is_awaited: bool,
+}
+
+/// What one stream has sent.
+#[derive(Debug, Default)]
+pub(super) struct SiteFeed {
+    config: Option<EntryConfig>,
+    /// A digest of the routes that the node holds of each service.
+    sent: BTreeMap<ObjectId, u128>,
+    dirty: BTreeSet<ObjectId>,
+    /// Whether all services whose routes differ are in `dirty`.
+    is_scanned: bool,
+    /// `None` if a record has followed it.
+    as_of: Option<Revision>,
+}
+
+impl Sites {
+    pub fn routes(&self, service: ObjectId) -> Option<&ServiceRoutes> {
+        self.services.get(&service).map(|(_, routes)| routes)
+    }
+
+    pub fn entry_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.entries.keys().copied()
+    }
+
+    /// Whether the task is to stop, and entry nodes may have requests for it. Its service may have lost its routes, or be gone.
+    pub fn is_leaving(&self, task: &Task) -> bool {
+        !task.is_wanted()
+            && task.status.state == TaskState::Running
+            && !self.entries.is_empty()
+            && !task.status.ports.is_empty()
+            && (task.service_id.and_then(|id| self.routes(id)).is_some_and(|it| !it.backends.is_empty())
+                || route::is_routed(&task.service_annotations.labels))
+    }
+
+    pub const fn mark_everything(&mut self) {
+        self.stale.everything = true;
+    }
+
+    pub fn mark(&mut self, change: Changed<'_>) {
+        let is_routed = |service: &&Service| route::is_routed(&service.spec.annotations.labels);
+        match (change, &self.settings) {
+            (Changed::Record { old, new }, _) => {
+                self.stale.everything |= new.or(old).is_some_and(|record| record.is::<HttpsSettings>());
+                self.stale.entries |= new.or(old).is_some_and(|record| record.is::<AcmeAccount>());
+            }
+            (_, None) | (Changed::Network { .. }, _) => {}
+            (Changed::Task { old, new }, _) => {
+                let Some(task) = new.or(old).filter(|task| task.status.state >= TaskState::Running) else { return };
+                self.stale.services.extend(task.service_id.filter(|id| self.services.contains_key(id)));
+                // The manager of its node holds the stop until the entry nodes report this version of the task.
+                self.stale.is_awaited |= self.is_leaving(task);
+            }
+            (Changed::Service { old, new }, _) => {
+                self.stale.services.extend(old.into_iter().chain(new).filter(is_routed).map(|it| it.id));
+            }
+            (Changed::Node { old, new }, Some(settings)) => {
+                self.stale.entries |= old.into_iter().chain(new).any(|node| https::is_entry(settings, node));
+                let differs = |old, new| changes_routes(old, new) || knows_routes(old) != knows_routes(new);
+                self.stale.all_backends |= old.is_some_and(|old| new.is_none_or(|new| differs(old, new)));
+            }
+            // Encryption may have been turned on or off.
+            (Changed::Cluster, _) => self.stale.all_backends = true,
+        }
+    }
+
+    /// Takes in what was marked up to `revision`, of which `snapshot` may be ahead. Returns the services whose routes have
+    /// changed, or `None` if no stream has anything new.
+    pub fn refresh(&mut self, revision: Revision, snapshot: impl FnOnce() -> State) -> Option<BTreeSet<ObjectId>> {
+        self.revision = revision;
+        let Stale { everything, entries, all_backends, mut services, is_awaited } = std::mem::take(&mut self.stale);
+        if !(everything || entries || all_backends || is_awaited) && services.is_empty() {
+            return None;
+        }
+        let (state, mut is_news) = (snapshot(), everything || is_awaited);
+        if is_news {
+            self.awaited = revision;
+        }
+        if everything {
+            self.settings = https::settings(&state);
+            services.extend(self.settings.iter().flat_map(|_| state.services()).map(|service| service.id));
+        }
+        if everything || entries {
+            let now = self.settings.as_ref().map(|settings| entry_configs(&state, settings)).unwrap_or_default();
+            is_news |= now != self.entries;
+            self.entries = now;
+        }
+        if everything || all_backends {
+            services.extend(self.services.keys());
+        }
+        services.retain(|id| self.refresh_service(&state, *id));
+        (is_news || !services.is_empty()).then_some(services)
+    }
+
+    /// Returns whether its routes have changed.
+    fn refresh_service(&mut self, state: &State, id: ObjectId) -> bool {
+        let before = self.services.remove(&id);
+        let Some(service) = state.service(id).filter(|_| self.settings.is_some()) else { return before.is_some() };
+        let (routes, users) = match before.as_ref().filter(|(version, _)| *version == service.meta.version) {
+            Some((_, known)) => (known.routes.clone(), known.users.clone()),
+            None => {
+                let routes = route::of(&service.spec.annotations.labels);
+                let names = BTreeSet::from_iter(routes.iter().filter_map(|it| it.auth_secret.clone()));
+                let read = |name: &str| users::parse(&users::secret(state, name)?.spec.data.0).ok();
+                (routes, names.into_iter().filter_map(|name| read(&name).map(|users| (name, users))).collect())
+            }
+        };
+        if routes.is_empty() {
+            return before.is_some();
+        }
+        let (service_name, backends) = (service.spec.annotations.name.clone(), backends::of(state, service, &routes));
+        let now = ServiceRoutes { service: id, service_name, routes, users, backends };
+        let has_changed = before.is_none_or(|(_, before)| before != now);
+        self.services.insert(id, (service.meta.version, now));
+        has_changed
+    }
+}
+
+impl SiteFeed {
+    pub fn mark(&mut self, services: &BTreeSet<ObjectId>) {
+        self.dirty.extend(services);
+    }
+
+    /// The node has changed, and may have been upgraded.
+    pub const fn mark_all(&mut self) {
+        self.is_scanned = false;
+    }
+
+    /// The next difference between what the node holds and what it should.
+    pub fn next(&mut self, sites: &Sites, state: &State, node: NodeId) -> Option<Assignment> {
+        let config = sites.entries.get(&node);
+        if self.config.as_ref() != config {
+            self.is_scanned &= self.config.is_some() == config.is_some();
+            (self.config, self.as_of) = (config.cloned(), None);
+            let json = config.map(|it| serde_json::to_string(it).expect("its maps have strings as keys"));
+            return Some(Assignment::Entry(json));
+        }
+        if !std::mem::replace(&mut self.is_scanned, true) {
+            self.dirty.extend(sites.services.keys().chain(self.sent.keys()));
+        }
+        if !self.dirty.is_empty() && config.is_none() && !state.node(node).is_some_and(knows_routes) {
+            self.dirty.clear();
+        }
+        while let Some(service) = self.dirty.pop_first() {
+            let json = sites.routes(service).and_then(|all| match config {
+                Some(_) => Some(to_json(all)),
+                None => own_backends(all, node).as_ref().map(to_json),
+            });
+            let digest = json.as_ref().map(|json| digest128(&[json.0.as_slice()]));
+            let held = match digest {
+                Some(digest) => self.sent.insert(service, digest),
+                None => self.sent.remove(&service),
+            };
+            if held != digest {
+                self.as_of = None;
+                return Some(Assignment::HttpRoutes { service, json });
+            }
+        }
+        (config.is_some() && self.as_of < Some(sites.awaited))
+            .then(|| Assignment::HttpRoutesAsOf(*self.as_of.insert(sites.revision)))
+    }
+}
+
+fn entry_configs(state: &State, settings: &HttpsSettings) -> BTreeMap<NodeId, EntryConfig> {
+    let nodes = Vec::from_iter(state.nodes().filter(|node| https::is_entry(settings, node) && knows_routes(node)));
+    let is_drained = |node: &Node| node.spec.availability == Availability::Drain;
+    // Managers are often drained for good, and then must not all turn clients away.
+    let has_successor = nodes.iter().any(|node| node.takes_traffic() && !is_drained(node));
+    let account = records::get::<AcmeAccount>(state, AcmeAccount::KEY);
+    let peers = nodes.iter().filter(|_| settings.floating_ip.is_some());
+    let common = EntryConfig {
+        acme_thumbprint: account.map(|account| account.thumbprint).filter(|it| !it.is_empty()),
+        trusted_proxies: settings.trusted_proxies.clone(),
+        proxy_protocol: settings.proxy_protocol,
+        floating_ip: settings.floating_ip.clone(),
+        entry_nodes: peers.map(|node| (node.id, host(node).to_owned())).collect(),
+        is_leaving: false,
+    };
+    let config = |node: &&Node| {
+        let is_leaving = node.description.is_shutting_down() || is_drained(node) && has_successor;
+        (node.id, EntryConfig { is_leaving, ..common.clone() })
+    };
+    nodes.iter().map(config).collect()
+}
+
+/// An older node could not decode the assignments.
+fn knows_routes(node: &Node) -> bool {
+    node.description.feature_level() >= Some(LEVEL)
+}
+
+/// `None` if the node runs none.
+fn own_backends(all: &ServiceRoutes, node: NodeId) -> Option<ServiceRoutes> {
+    let own = all
+        .backends
+        .iter()
+        .map(|(port, all)| (*port, Vec::from_iter(all.iter().filter(|it| it.node == node).cloned())));
+    let backends = BTreeMap::from_iter(own.filter(|(_, own)| !own.is_empty()));
+    let (service, service_name) = (all.service, all.service_name.clone());
+    (!backends.is_empty()).then(|| ServiceRoutes { service, service_name, backends, ..ServiceRoutes::default() })
+}
+
+fn to_json(routes: &ServiceRoutes) -> Sensitive {
+    Sensitive(serde_json::to_vec(routes).expect("its maps have strings and numbers as keys"))
+}

@@ -1,0 +1,110 @@
+//! Holds back the stop of a routed task until the entry nodes have let go of it.
+//!
+//! The store says at once that the task is to stop, which takes it out of the routes. Only its own node is not told, so the
+//! orchestrator waits for it as for any task that is slow to stop. Each manager times the stops of the nodes that it serves.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::sites::Sites;
+use crate::base::sys::time::Instant;
+use crate::base::types::labels::DRAIN;
+use crate::base::types::object::{NodeState, Task};
+use crate::base::types::workload::https::entry::{EntryCause, EntryReport};
+use crate::base::types::{NodeId, ObjectId, Revision};
+use crate::consensus::store::State;
+use crate::manager::controller::Changed;
+use crate::manager::records;
+
+/// The longest hold, unless `skep.drain` is longer.
+pub const LIMIT_MS: u64 = 30_000;
+/// The same without another backend. The routes fail until a successor runs, and waiting lengthens that.
+const LAST_BACKEND_LIMIT_MS: u64 = 2000;
+
+/// The tasks that are [leaving](Sites::is_leaving), of all streams. A hold outlives its stream, so a reconnect does not prolong it.
+#[derive(Debug, Default)]
+pub(super) struct Stops {
+    tasks: BTreeMap<ObjectId, Hold>,
+    /// Of the entry nodes that are waited for. `None` if they must be read again.
+    reports: Option<Vec<EntryReport>>,
+    /// Whether the held tasks need another look.
+    is_stale: bool,
+}
+
+#[derive(Debug)]
+struct Hold {
+    node: NodeId,
+    /// In this revision the task was no backend.
+    revision: Revision,
+    limit: Duration,
+    /// `None` until the next [`Stops::take_due`].
+    since: Option<Instant>,
+    /// A stop is never taken back.
+    is_over: bool,
+}
+
+impl Stops {
+    /// Whether the task's node must not learn yet that it is to stop.
+    pub fn holds(&mut self, sites: &Sites, state: &State, task: &Task) -> bool {
+        let Some(node) = task.node_id.filter(|_| sites.is_leaving(task)) else {
+            self.tasks.entry(task.id).and_modify(|hold| hold.is_over = true);
+            return false;
+        };
+        let new = Hold { node, revision: task.meta.version, limit: Duration::ZERO, since: None, is_over: false };
+        let hold = self.tasks.entry(task.id).or_insert(new);
+        let reports = self.reports.get_or_insert_with(|| awaited_reports(sites, state));
+        hold.is_over |= reports.iter().all(|it| it.applied >= hold.revision && !it.busy.contains(&task.id));
+        let routes = task.service_id.and_then(|id| sites.routes(id));
+        let has_other = routes.iter().flat_map(|it| it.backends.values().flatten()).any(|it| it.task != task.id);
+        let limit_ms = if has_other { LIMIT_MS } else { LAST_BACKEND_LIMIT_MS };
+        hold.limit = Duration::from_millis(limit_ms.max(DRAIN.of(&task.service_annotations.labels).unwrap_or(0)));
+        !hold.is_over
+    }
+
+    pub fn mark(&mut self, change: Changed<'_>) {
+        match change {
+            Changed::Task { old: Some(old), new } if new.is_none_or(|task| task.status.state.is_terminal()) => {
+                self.tasks.remove(&old.id);
+            }
+            Changed::Record { old, new } if new.or(old).is_some_and(|it| it.is::<EntryReport>()) => self.mark_all(),
+            Changed::Node { .. } => self.mark_all(),
+            _ => {}
+        }
+    }
+
+    /// The entry nodes or the backends have changed.
+    pub fn mark_all(&mut self) {
+        (self.reports, self.is_stale) = (None, !self.tasks.is_empty());
+    }
+
+    /// Events were missed.
+    pub fn forget_ended(&mut self, state: &State) {
+        self.tasks.retain(|id, _| state.task(*id).is_some_and(|task| !task.status.state.is_terminal()));
+    }
+
+    /// When [`Self::take_due`] has work.
+    pub fn next_deadline(&self) -> Option<Instant> {
+        let deadline = |hold: &Hold| hold.since.filter(|_| !self.is_stale).map(|since| since + hold.limit);
+        self.tasks.values().filter(|hold| !hold.is_over).map(|hold| deadline(hold).unwrap_or_default()).min()
+    }
+
+    /// The tasks whose hold may have ended, each after its node.
+    pub fn take_due(&mut self, now: Instant) -> Vec<(NodeId, ObjectId)> {
+        let (is_stale, mut due) = (std::mem::take(&mut self.is_stale), Vec::new());
+        for (id, hold) in self.tasks.iter_mut().filter(|(_, hold)| !hold.is_over) {
+            hold.is_over = *hold.since.get_or_insert(now) + hold.limit <= now;
+            due.extend((is_stale || hold.is_over).then_some((hold.node, *id)));
+        }
+        due
+    }
+}
+
+/// An entry node that has never reported, or that has no proxy, has no requests.
+fn awaited_reports(sites: &Sites, state: &State) -> Vec<EntryReport> {
+    let is_up = |id: &NodeId| state.node(*id).is_some_and(|node| node.status.state != NodeState::Down);
+    let may_serve = |report: &EntryReport| {
+        report.fault.as_ref().is_none_or(|fault| matches!(fault.cause, EntryCause::Failed | EntryCause::NoShim))
+    };
+    let reports = sites.entry_nodes().filter(is_up).filter_map(|id| records::get(state, &id.to_string()));
+    reports.filter(may_serve).collect()
+}

@@ -1,0 +1,242 @@
+//! What a service claims with its routes, checked in the change that writes it.
+//!
+//! A host with a path has one service. A host belongs to one stack, and so do the hosts that its wildcard matches, unless a route
+//! there is shared. Only a host that is new to a stack is judged, so ending a share takes no route away.
+//!
+//! As with ports, the claims are custom indices, and a change demands that no rival has appeared since it was decided.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::users::{self, MAX_USERS};
+use crate::base::types::limits::MAX_LABEL_BYTES;
+use crate::base::types::object::{PortConfig, Protocol, PublishMode, Service, ServiceSpec};
+use crate::base::types::workload::https::route::{self, HttpRoute, MAX_PER_SWARM};
+use crate::base::types::workload::https::{HTTP_PORT, HTTPS_PORT, HttpsSettings};
+use crate::base::types::workload::volumes::STACK_LABEL;
+use crate::base::types::{Code, Expect, Kind, Operation, Selector, Status};
+use crate::consensus::store::State;
+use crate::manager::constraint::Constraint;
+use crate::manager::settings;
+
+/// Adds the indices of the routes to `service`, after those of its ports. Returns the demands that must precede its write.
+pub fn claim(state: &State, old: Option<&Service>, service: &mut Service) -> Result<Vec<Operation>, Status> {
+    check_ports(state, old, &service.spec)?;
+    let routes = route::of(&service.spec.annotations.labels);
+    if routes.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut demands = require_secrets(state, &routes)?;
+    let old = old.map(|old| &old.spec).filter(|old| stack_of(old) == stack_of(&service.spec));
+    let is_new = |it: &&HttpRoute| old.is_none_or(|old| !old.annotations.indices.contains_key(&address_index(it)));
+    let mut rivals = BTreeSet::new();
+    for route in routes.iter().filter(is_new) {
+        let other_kind = match route.host.strip_prefix("*.") {
+            Some(domain) => Some(domain_index(domain)),
+            None => wildcard_over(&route.host).map(|wildcard| host_index(&wildcard)),
+        };
+        rivals.extend([address_index(route), host_index(&route.host)].into_iter().chain(other_kind));
+    }
+    if !rivals.is_empty() {
+        let mut holders = Holders::default();
+        state.services().for_each(|it| holders.add(&it.spec));
+        holders.check(&service.spec).map_err(|clash| clash.status)?;
+        // An index that a service has already would fail the demand, and the check has judged that service.
+        let is_free = |it: &Selector| state.find_some(Kind::Service, std::slice::from_ref(it), 1).is_empty();
+        let any_of = Vec::from_iter(rivals.into_iter().map(selector).filter(is_free));
+        demands.extend((!any_of.is_empty()).then_some(Operation::RequireNone { kind: Kind::Service, any_of }));
+    }
+    let annotations = &mut service.spec.annotations;
+    annotations.indices.extend(routes.iter().flat_map(indices).map(|index| (index, HELD.to_owned())));
+    match annotations.labels.iter().chain(&annotations.indices).map(|it| it.0.len() + it.1.len()).sum::<usize>() {
+        0..=MAX_LABEL_BYTES => Ok(demands),
+        bytes => Err(invalid(format!("the labels and routes take {bytes} bytes, and the limit is {MAX_LABEL_BYTES}"))
+            .with_hint("a route takes its host about four times; a wildcard may replace many")),
+    }
+}
+
+/// Selects the services whose routes take their users from this secret.
+pub fn users_of_secret(name: &str) -> Selector {
+    selector(secret_index(name))
+}
+
+/// The services that publish a port of the entry nodes, each with that port.
+pub fn publishers<'a>(state: &'a State, settings: &HttpsSettings) -> Vec<(&'a Service, u16)> {
+    let of_service = |service: &'a Service| {
+        let ports =
+            settings::ports(&service.spec).iter().filter(|it| is_in_the_way(state, settings, &service.spec, it));
+        Vec::from_iter(ports.map(|port| (service, port.published_port as u16)))
+    };
+    state.services().flat_map(of_service).collect()
+}
+
+/// Who has which host. `stack deploy` tries its writes with this before it makes any.
+#[derive(Default)]
+pub struct Holders<'a>(BTreeMap<String, Vec<Holder<'a>>>);
+
+struct Holder<'a> {
+    service: &'a str,
+    /// Services without a stack count as one owner.
+    stack: Option<&'a str>,
+    path: String,
+    is_shared: bool,
+}
+
+/// Why a spec cannot have its routes.
+pub struct Clash<'a> {
+    /// The name of the service that is in the way.
+    pub holder: Option<&'a str>,
+    pub status: Status,
+}
+
+impl<'a> Holders<'a> {
+    pub fn add(&mut self, spec: &'a ServiceSpec) {
+        let (service, stack) = (spec.annotations.name.as_str(), stack_of(spec));
+        for HttpRoute { host, path, is_shared, .. } in route::of(&spec.annotations.labels) {
+            self.0.entry(host).or_default().push(Holder { service, stack, path, is_shared });
+        }
+    }
+
+    pub fn remove(&mut self, service: &str) {
+        self.0.values_mut().for_each(|holders| holders.retain(|it| it.service != service));
+    }
+
+    /// Whether `spec` may be written, in place of the service with its name.
+    pub fn check(&self, spec: &ServiceSpec) -> Result<(), Clash<'a>> {
+        let (name, routes) = (spec.annotations.name.as_str(), route::of(&spec.annotations.labels));
+        for route in &routes {
+            if let Some(other) = self.of(&route.host).find(|it| it.path == route.path && it.service != name) {
+                let status = invalid(format!("the route {} belongs to service {}", route.address(), other.service))
+                    .with_hint("remove it there first, or give this route another host or a path=");
+                return Err(Clash { holder: Some(other.service), status });
+            }
+            let is_shared = routes.iter().any(|it| it.host == route.host && it.is_shared);
+            self.check_host(&route.host, is_shared, name, stack_of(spec))?;
+        }
+        let count = self.0.values().flatten().filter(|it| it.service != name).count() + routes.len();
+        if count > MAX_PER_SWARM && !routes.is_empty() {
+            let status = invalid(format!("the swarm would have {count} routes, and the limit is {MAX_PER_SWARM}"));
+            return Err(Clash { holder: None, status: status.with_hint("`skep route ls` lists them") });
+        }
+        Ok(())
+    }
+
+    fn check_host(&self, host: &str, is_shared: bool, service: &str, stack: Option<&str>) -> Result<(), Clash<'a>> {
+        let admits = |host: &str| self.of(host).any(|it| it.stack == stack || it.is_shared);
+        let foreign = |host: &str| self.of(host).find(|it| it.stack != stack && it.service != service);
+        let clash = |holder: &Holder<'a>, what: String, hint: String| {
+            let owner = holder.stack.map_or("no stack".to_owned(), |stack| format!("stack {stack:.80}"));
+            let status = invalid(format!("{what} belongs to service {} of {owner}", holder.service)).with_hint(hint);
+            Err(Clash { holder: Some(holder.service), status })
+        };
+        let share =
+            |holder: &Holder<'_>| format!("to let others use it, add shared=true to the route of {}", holder.service);
+        if admits(host) {
+            return Ok(());
+        }
+        if let Some(holder) = foreign(host) {
+            return clash(holder, format!("the host {host}"), share(holder));
+        }
+        if let Some(wildcard) = wildcard_over(host) {
+            let holder = foreign(&wildcard).filter(|_| !admits(&wildcard));
+            return holder.map_or(Ok(()), |it| clash(it, format!("{wildcard}, which covers {host},"), share(it)));
+        }
+        let mut covered = self.0.keys().filter(|other| !is_shared && wildcard_over(other).as_deref() == Some(host));
+        covered.find_map(|other| Some((other, foreign(other)?))).map_or(Ok(()), |(other, holder)| {
+            let hint = "add shared=true to this route; a host with a route of its own keeps it".to_owned();
+            clash(holder, format!("{other}, which {host} covers,"), hint)
+        })
+    }
+
+    fn of<'s>(&'s self, host: &str) -> std::slice::Iter<'s, Holder<'a>> {
+        self.0.get(host).map_or(&[][..], Vec::as_slice).iter()
+    }
+}
+
+/// A port that the service has already must not stop it from being scaled or updated.
+fn check_ports(state: &State, old: Option<&Service>, spec: &ServiceSpec) -> Result<(), Status> {
+    let key = |port: &PortConfig| (port.protocol, port.published_port, port.publish_mode);
+    let held = old.map_or(&[][..], |old| settings::ports(&old.spec));
+    let mut new = settings::ports(spec)
+        .iter()
+        .filter(|port| is_of_entry_nodes(port) && !held.iter().any(|it| key(it) == key(port)));
+    let is_refused =
+        |port: &&PortConfig| super::settings(state).is_some_and(|it| is_in_the_way(state, &it, spec, port));
+    let Some(port) = new.find(is_refused) else { return Ok(()) };
+    let hint =
+        format!("give the service the label skep.route=HOST:{} instead, or publish another port", port.target_port);
+    Err(invalid(format!("port {}/tcp is in use by HTTPS on the entry nodes", port.published_port)).with_hint(hint))
+}
+
+fn is_of_entry_nodes(port: &PortConfig) -> bool {
+    port.protocol == Protocol::Tcp && [HTTP_PORT, HTTPS_PORT].map(u32::from).contains(&port.published_port)
+}
+
+/// A port in host mode is not, if the constraints keep the tasks off the entry nodes.
+fn is_in_the_way(state: &State, settings: &HttpsSettings, spec: &ServiceSpec, port: &PortConfig) -> bool {
+    let may_run_there = || {
+        let constraints = Constraint::of(&spec.task);
+        state.nodes().any(|node| super::is_entry(settings, node) && constraints.iter().all(|it| it.holds(node)))
+    };
+    is_of_entry_nodes(port) && (port.publish_mode == PublishMode::Ingress || may_run_there())
+}
+
+fn require_secrets(state: &State, routes: &[HttpRoute]) -> Result<Vec<Operation>, Status> {
+    let (mut demands, mut count) = (Vec::new(), 0);
+    for (name, route) in BTreeMap::from_iter(routes.iter().filter_map(|it| Some((it.auth_secret.as_ref()?, it)))) {
+        let refusal = |why: &str| invalid(format!("label {}: the secret {name} {why}", route::key(&route.name)));
+        let secret = users::secret(state, name).ok_or_else(|| {
+            let hint = format!("create it: `echo \"USER:$(openssl passwd -6)\" | skep secret create {name} -`");
+            refusal("does not exist").with_hint(hint)
+        })?;
+        count += users::parse(&secret.spec.data.0).map_err(|it| refusal(&it.message).with_hint(it.hint))?.len();
+        demands.push(Operation::Require { kind: Kind::Secret, id: secret.id, expect: Expect::Present });
+    }
+    if count > MAX_USERS {
+        return Err(invalid(format!("the routes have {count} users, and the limit is {MAX_USERS} for a service")));
+    }
+    Ok(demands)
+}
+
+fn stack_of(spec: &ServiceSpec) -> Option<&str> {
+    spec.annotations.labels.get(STACK_LABEL).map(String::as_str)
+}
+
+/// `None` for a wildcard.
+fn wildcard_over(host: &str) -> Option<String> {
+    host.split_once('.').filter(|(first, _)| *first != "*").map(|(_, domain)| format!("*.{domain}"))
+}
+
+fn indices(route: &HttpRoute) -> impl Iterator<Item = String> + use<> {
+    let domain = wildcard_over(&route.host).map(|wildcard| domain_index(&wildcard[2..]));
+    let secret = route.auth_secret.as_deref().map(secret_index);
+    [address_index(route), host_index(&route.host)].into_iter().chain(domain).chain(secret)
+}
+
+fn address_index(route: &HttpRoute) -> String {
+    format!("route:{}", route.address())
+}
+
+fn host_index(host: &str) -> String {
+    format!("host:{host}")
+}
+
+/// A service has it if one of its hosts lies directly below the domain.
+fn domain_index(domain: &str) -> String {
+    format!("below:{domain}")
+}
+
+/// The store compares names without case.
+fn secret_index(name: &str) -> String {
+    format!("auth:{}", name.to_ascii_lowercase())
+}
+
+fn selector(index: String) -> Selector {
+    Selector::Custom { index, value: HELD.to_owned() }
+}
+
+fn invalid(message: String) -> Status {
+    Status::new(Code::InvalidArgument, message)
+}
+
+/// The value of every index.
+const HELD: &str = "held";

@@ -1,0 +1,107 @@
+//! What the routes of a spec mean for its tasks.
+//!
+//! A route publishes no port. Each task gets an ingress port without a published number for it, so that its node maps the port as
+//! it does for the routing mesh. Only tasks have these ports: no service does.
+
+use std::collections::BTreeSet;
+
+use super::limits::MAX_PORTS;
+use super::{TaskTemplate, ports, proxy_protocol, update_config};
+use crate::base::types::labels::STOPPED;
+use crate::base::types::object::{Endpoint, PortConfig, Protocol, PublishMode, ServiceMode, ServiceSpec, UpdateOrder};
+use crate::base::types::workload::https::route::{self, HttpRoute, MAX_PER_SERVICE};
+use crate::base::types::workload::volumes;
+use crate::base::types::{Code, Status};
+
+/// The endpoint of a new task. The published ports come first, because the first port is the `PORT` of a process.
+pub fn task_endpoint(spec: &ServiceSpec) -> Option<Box<Endpoint>> {
+    let mut endpoint = spec.endpoint.clone();
+    for target_port in unpublished_ports(spec) {
+        let (name, protocol, publish_mode) = (route::LABEL.to_owned(), Protocol::Tcp, PublishMode::Ingress);
+        let port = PortConfig { name, protocol, target_port, published_port: 0, publish_mode };
+        endpoint.get_or_insert_default().ports.push(port);
+    }
+    endpoint.map(|spec| Box::new(Endpoint { spec, ..Endpoint::default() }))
+}
+
+/// The ports that tasks have only for routes.
+pub fn unpublished_ports(spec: &ServiceSpec) -> BTreeSet<u32> {
+    let routed = route::ports(&spec.annotations.labels).into_iter();
+    routed.filter(|port| !ports(spec).iter().any(|it| leads_to(it, *port))).map(u32::from).collect()
+}
+
+/// Whether a task has this port only for a route.
+pub fn is_for_route(port: &PortConfig) -> bool {
+    port.name == route::LABEL
+}
+
+/// Whether a route to `target` can use this port of a task.
+pub fn leads_to(port: &PortConfig, target: u16) -> bool {
+    (port.protocol, port.publish_mode, port.target_port) == (Protocol::Tcp, PublishMode::Ingress, target.into())
+}
+
+/// Validates the routes of a spec against each other and against the rest of it.
+pub fn check(spec: &ServiceSpec) -> Result<(), Status> {
+    let refuse = |message: String, hint: &str| Err(Status::new(Code::InvalidArgument, message).with_hint(hint));
+    if ports(spec).iter().any(is_for_route) {
+        return refuse(format!("publish: the name {} is reserved", route::LABEL), "give the port another name");
+    }
+    let routes = route::of(&spec.annotations.labels);
+    if routes.len() > MAX_PER_SERVICE {
+        let message = format!("the service has {} routes, and the limit is {MAX_PER_SERVICE}", routes.len());
+        return refuse(message, "each host of a label counts; one wildcard such as *.example.com may replace many");
+    }
+    for (index, it) in routes.iter().enumerate() {
+        let key = route::key(&it.name);
+        if let Some(other) = routes[..index].iter().find(|other| (&other.host, &other.path) == (&it.host, &it.path)) {
+            let message = format!("labels {} and {key} both have the route {}", route::key(&other.name), it.address());
+            return refuse(message, "remove one, or give it a path= of its own");
+        }
+        let Some(port) = it.port() else { continue };
+        if spec.mode.is_job() {
+            return refuse(format!("label {key}: a job serves no requests"), "use the mode replicated or global");
+        }
+        if proxy_protocol::of_spec(spec).is_some() && ports(spec).iter().any(|it| leads_to(it, port)) {
+            let message = format!("label {key}: port {port} expects the PROXY protocol, which a route does not send");
+            let hint = "remove skep.proxy-protocol, or route to another port; X-Forwarded-For has the client's address";
+            return refuse(message, hint);
+        }
+    }
+    match ports(spec).len() + unpublished_ports(spec).len() {
+        0..=MAX_PORTS => Ok(()),
+        count => refuse(format!("with its routes the service has {count} ports, and the limit is {MAX_PORTS}"), ""),
+    }
+}
+
+/// Why requests may fail in an update: in this one, which `new` begins, or from now on. `old` is `None` for a new service.
+pub fn update_warning(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Option<String> {
+    let is_served = |spec: &&ServiceSpec| {
+        let labels = &spec.annotations.labels;
+        route::of(labels).iter().any(|it: &HttpRoute| it.port().is_some())
+            && !STOPPED.of(labels)
+            && spec.mode != ServiceMode::Replicated { replicas: 0 }
+    };
+    let (old, name) = (old.filter(is_served), &Some(new).filter(is_served)?.annotations.name);
+    let starts_first = |spec: &ServiceSpec| update_config(spec.update).order == UpdateOrder::StartFirst;
+    let is_pinned = volumes::is_pinned(&new.annotations.labels)
+        && !new.mode.is_global()
+        && new.task.container().is_some_and(|it| it.has_local_volume());
+    if starts_first(new) && !is_pinned {
+        // The image may have a check, so this is said only once.
+        let is_blind =
+            |it: &ServiceSpec| starts_first(it) && it.task.container().is_some_and(|it| !it.has_health_check());
+        let unless = if new.task.container()?.is_host() { "" } else { "unless its image has one, " };
+        return (is_blind(new) && !old.is_some_and(is_blind)).then(|| {
+            format!("{name} has no health check; {unless}an update sends requests to tasks that are not ready")
+        });
+    }
+    let parallelism = update_config(new.update).parallelism;
+    let stops_all =
+        parallelism == 0 || matches!(new.mode, ServiceMode::Replicated { replicas } if replicas <= parallelism);
+    let advice = match is_pinned {
+        true => "its pinned volume has one writer",
+        false => "the update order start-first and a health check avoid that",
+    };
+    (stops_all && !TaskTemplate::of(new).is_met_by(&TaskTemplate::of(old?)))
+        .then(|| format!("{name} stops before its new tasks start, so its routes answer 503 meanwhile; {advice}"))
+}
