@@ -281,6 +281,9 @@ pub struct Additions<const UPDATE: bool> {
     /// A port: [PUBLISHED:]TARGET[/udp], or target=80,published=8080,protocol=tcp,mode=host
     #[arg(long = if UPDATE { "publish-add" } else { "publish" }, value_name = "PORT", value_parser = ports::parse, short = (!UPDATE).then_some('p'))]
     pub publish: Vec<Ports>,
+    /// An HTTPS route: HOST:PORT, or host=shop.example.com,path=/api,port=80
+    #[arg(long = if UPDATE { "route-add" } else { "route" }, value_name = "ROUTE", value_parser = super::routes::parse)]
+    pub route: Vec<String>,
     /// A secret: NAME, or source=NAME,target=FILE,uid=U,gid=G,mode=0400
     #[arg(long = if UPDATE { "secret-add" } else { "secret" }, value_name = "SECRET", value_parser = values::file_reference)]
     pub secret: Vec<FileReference>,
@@ -350,6 +353,9 @@ pub struct Removals {
     /// A published port, by its target port
     #[arg(long, value_name = "PORT", value_parser = ports::parse)]
     pub publish_rm: Vec<Ports>,
+    /// An HTTPS route
+    #[arg(long, value_name = "HOST[/PATH]")]
+    pub route_rm: Vec<String>,
     /// A secret
     #[arg(long, value_name = "NAME")]
     pub secret_rm: Vec<String>,

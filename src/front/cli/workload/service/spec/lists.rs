@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::environment::{self, name_of};
 use super::flags::{Additions, Removals};
-use super::{container_of, edit, edit_access};
+use super::{container_of, edit, edit_access, routes};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{
     ConfigReference, ContainerSpec, DnsConfig, EndpointSpec, FileTarget, GenericResource, Placement,
@@ -24,6 +24,7 @@ impl<const UPDATE: bool> Additions<UPDATE> {
     pub(super) fn apply(&self, spec: &mut ServiceSpec, variables: &[String]) -> Result<(), Failure> {
         limits::check_port_count(self.publish.iter().map(Ports::count).sum())?;
         spec.annotations.labels.extend(self.label.iter().cloned());
+        routes::add(&mut spec.annotations.labels, &self.route);
         edit_access(spec, |access| self.device.iter().for_each(|device| access.add(device.clone())));
         edit(&mut spec.endpoint, EndpointSpec::default(), |endpoint| {
             let ports = self.publish.iter().flat_map(Ports::iter).collect();
@@ -136,6 +137,9 @@ impl Removals {
     pub(super) fn apply(&self, spec: &mut ServiceSpec) -> Result<Vec<String>, Failure> {
         let mut remover = Remover::default();
         remover.keys("label", &mut spec.annotations.labels, &self.label_rm);
+        for route in self.route_rm.iter().filter(|route| !routes::remove(&mut spec.annotations.labels, route)) {
+            remover.warn("route", route);
+        }
         edit_access(spec, |access| {
             remover.entries("device", &mut access.devices, &self.device_rm, |old, it| {
                 old.source == it || old.target == it
