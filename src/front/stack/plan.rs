@@ -19,11 +19,12 @@ use super::{
 };
 use crate::base::types::labels::STOPPED;
 use crate::base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec, UpdateState};
+use crate::base::types::workload::https::route;
 use crate::base::types::workload::image;
 use crate::base::types::{Code, Kind, ObjectId, Status};
 use crate::manager::allocator::networks::check_isolation;
 use crate::manager::control::workload::login;
-use crate::manager::settings::TaskTemplate;
+use crate::manager::settings::{TaskTemplate, routes};
 
 /// What the swarm has, of all stacks and none.
 #[derive(Default)]
@@ -347,6 +348,7 @@ impl<'a> Planner<'a> {
         let old = self.existing.services.iter().find(|it| it.spec.annotations.name.eq_ignore_ascii_case(name));
         let directory = self.stack.directory.clone().map(|it| (DIRECTORY_LABEL.to_owned(), it));
         let Some(old) = old else {
+            routes::update_warning(None, &new.spec).into_iter().for_each(|it| warnings.push(it));
             new.spec.annotations.labels.extend(directory);
             return Ok(Step::new(Kind::Service, name, None, Operation::CreateService(new.into())));
         };
@@ -379,12 +381,20 @@ impl<'a> Planner<'a> {
         }
         // Another checkout of the same project is no reason for a write.
         new.spec.annotations.labels.extend(directory);
-        let replaces_tasks = TaskTemplate::of(&old.spec) != TaskTemplate::of(&new.spec);
+        let replaces_tasks = !TaskTemplate::of(&new.spec).is_met_by(&TaskTemplate::of(&old.spec));
+        routes::update_warning(Some(&old.spec), &new.spec).into_iter().for_each(|it| warnings.push(it));
         let operation = if changes.is_empty() { Operation::Keep } else { Operation::UpdateService(new.into()) };
         Ok(Step { changes, replaces_tasks, ..Step::new(Kind::Service, name, Some(old.id), operation) })
     }
 
     fn resolve_data(&self, spec: &mut ServiceSpec) {
+        for (_, text) in spec.annotations.labels.iter_mut().filter(|(key, _)| route::name_in(key).is_some()) {
+            if let Some((name, _)) =
+                route::syntax::auth_secret(text).and_then(|it| self.versions.get(&(Kind::Secret, it)))
+            {
+                *text = route::syntax::with_auth_secret(text, name);
+            }
+        }
         let Runtime::Container(container) = &mut spec.task.runtime else { return };
         let secrets = container.secrets.iter_mut().map(|it| (Kind::Secret, &mut it.secret_name, &mut it.secret_id));
         let configs = container.configs.iter_mut().map(|it| (Kind::Config, &mut it.config_name, &mut it.config_id));
@@ -398,6 +408,8 @@ impl<'a> Planner<'a> {
     fn old_versions(&mut self) {
         let specs = self.existing.services.iter().flat_map(|it| [Some(&it.spec), it.previous_spec.as_deref()]);
         let mut needed: BTreeSet<ObjectId> = self.versions.values().map(|(_, id)| *id).collect();
+        let routes = specs.clone().flatten().flat_map(|spec| route::of(&spec.annotations.labels));
+        needed.extend(routes.filter_map(|it| self.stored(Kind::Secret, &it.auth_secret?)).map(|stored| stored.id));
         for container in specs.flatten().filter_map(|spec| spec.task.container()) {
             needed.extend(container.secrets.iter().map(|reference| reference.secret_id));
             needed.extend(container.configs.iter().map(|reference| reference.config_id));

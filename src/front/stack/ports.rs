@@ -1,4 +1,4 @@
-//! Finds an order in which the manager accepts the ports of a stack's services, by trying the writes with its rules.
+//! Finds an order in which the manager accepts the ports and routes of a stack's services, by trying the writes with its rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,11 +6,12 @@ use super::ServiceDefinition;
 use crate::base::types::Status;
 use crate::base::types::object::{Endpoint, PortConfig, Protocol, PublishMode, Service};
 use crate::manager::allocator::{choose_ports, rival_modes};
+use crate::manager::https::claims::{Clash, Holders};
 use crate::manager::settings;
 
 /// The indices of `services` in the order of their writes. `existing` are the swarm's services that are not pruned.
 ///
-/// A service comes after those that release a port for it. If it leaves a port open, it also comes after those that name
+/// A service comes after those that release a port or a route for it. If it leaves a port open, it also comes after those that name
 /// the port which it would be given.
 pub(super) fn write_order(services: &[ServiceDefinition], existing: &[&Service]) -> Result<Vec<usize>, Status> {
     let endpoints = existing.iter().filter_map(|it| Some((it.spec.annotations.name.as_str(), it.endpoint.as_ref()?)));
@@ -19,7 +20,9 @@ pub(super) fn write_order(services: &[ServiceDefinition], existing: &[&Service])
         pending: services.iter().map(|it| it.spec.annotations.name.as_str()).collect(),
         held: Publishers::default(),
         named: named_ports(services)?,
+        routes: Holders::default(),
     };
+    existing.iter().for_each(|service| trial.routes.add(&service.spec));
     for (name, endpoint) in &trial.endpoints {
         trial.held.add(name, &endpoint.ports);
     }
@@ -52,6 +55,7 @@ struct Trial<'a> {
     held: Publishers<'a>,
     /// The ports that the files name.
     named: Publishers<'a>,
+    routes: Holders<'a>,
 }
 
 enum Attempt {
@@ -65,8 +69,16 @@ impl<'a> Trial<'a> {
         let (name, location) = (service.spec.annotations.name.as_str(), &service.location);
         if let Some(other) = service.after.keys().find(|other| self.pending.contains(other.as_str())) {
             return Ok(Attempt::Waits(
-                location.error(format!("{name} waits for {other}, which waits for one of its ports")),
+                location.error(format!("{name} waits for {other}, which waits for one of its ports or routes")),
             ));
+        }
+        if let Err(Clash { holder, status }) = self.routes.check(&service.spec) {
+            let error = location.error(status.message);
+            if !holder.is_some_and(|holder| self.pending.contains(holder)) {
+                return Err(error.with_hint(status.hint));
+            }
+            let hint = "services cannot swap routes in one deploy: deploy once without this route, and then with it";
+            return Ok(Attempt::Waits(error.with_hint(hint)));
         }
         let former = self.endpoints.get(name).copied();
         let ports = choose_ports(&service.spec, former, |port| self.held.rivals(port).next().is_none())
@@ -89,6 +101,8 @@ impl<'a> Trial<'a> {
         }
         self.held.remove(name, former.map_or(&[], |endpoint| &endpoint.ports));
         self.held.add(name, &ports);
+        self.routes.remove(name);
+        self.routes.add(&service.spec);
         self.pending.remove(name);
         Ok(Attempt::Written)
     }

@@ -6,6 +6,7 @@ mod deploy;
 mod mounts;
 mod objects;
 mod order;
+mod routes;
 mod service;
 mod unused;
 

@@ -35,6 +35,7 @@ impl Converter<'_> {
                 );
             }
             let mut spec = self.spec(key, node, fields)?;
+            self.routes(node, &mut spec)?;
             let (networks, attachments) = self.attachments(key, node, fields)?.into_iter().unzip();
             spec.task.networks = attachments;
             if self.is_compose {

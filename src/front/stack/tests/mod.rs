@@ -29,6 +29,7 @@ impl Files for Directory {
             "/srv/app/vars" => Ok(b"A=file\nB=file".to_vec()),
             "/srv/app/more" => Ok(b"A=more".to_vec()),
             large if large.ends_with("/large") => Ok(format!("A={}", "x".repeat(100_000)).into_bytes()),
+            users if users.ends_with(".htpasswd") => Ok(format!("{}:$5$s${}", &users[9..], "a".repeat(43)).into_bytes()),
             "/srv/app/key" => Ok(b"hunter2".to_vec()),
             "/srv/app/.env" => Ok(b"DOT=top".to_vec()),
             "/srv/app/quoted" => Ok(b"Q='a b' # c\nexport R=\"${Q}!\"".to_vec()),

@@ -241,3 +241,33 @@ fn ports_that_no_order_frees_are_refused() {
         assert!(error.ends_with(said), "{error}");
     }
 }
+
+#[test]
+fn a_route_follows_the_versions_of_its_secret_and_moves_between_services() {
+    let mut swarm = FakeSwarm::default();
+    let file = |holder: &str, other: &str, users: &str| {
+        format!(
+            "services:\n  {holder}: {{image: i, labels: {{skep.route: 'host=a.test,port=80,auth=users'}}}}\n  {other}: {{image: i}}\n\
+             secrets: {{users: {{file: {users}.htpasswd}}}}"
+        )
+    };
+    swarm.deploy(&file("b", "a", "ann")).unwrap();
+    assert_eq!(swarm.deploy(&file("b", "a", "ann")).unwrap(), [""; 0]);
+    assert_eq!(swarm.deploy(&file("b", "a", "bob")).unwrap(), ["create s_users.v2", "update s_b service_labels"]);
+    let labels = &swarm.existing.services.last().unwrap().spec.annotations.labels;
+    assert_eq!(labels["skep.route"], "host=a.test,port=80,auth=s_users.v2");
+    let moved = swarm.deploy(&file("a", "b", "eve")).unwrap();
+    assert_eq!(moved, ["create s_users.v3", "update s_b service_labels", "update s_a service_labels"]);
+    assert_eq!(swarm.deploy(&file("a", "b", "eve")).unwrap(), [""; 0], "a rollback needs the second version");
+    assert_eq!(swarm.warnings.messages(), [""; 0]);
+    let other = "services: {a: {image: i, deploy: {labels: ['skep.route=host=a.test,path=/t,port=80']}}}";
+    assert!(swarm.deploy_as("t", other).unwrap_err().contains("the host a.test belongs to service s_a of stack s"));
+    swarm.deploy(&file("a", "b", "eve").replace("image: i", "image: j")).unwrap();
+    assert!(swarm.warnings.messages().concat().contains("s_a stops before its new tasks start"));
+    assert!(
+        load(&[&file("a", "b", "ann").replace("auth=users", "auth=x")]).is_err_and(|it| it.contains("not declared"))
+    );
+    assert!(
+        load(&[&file("a", "b", "ann").replace("ann.htpasswd", "key")]).is_err_and(|it| it.contains("no NAME:HASH"))
+    );
+}
