@@ -276,18 +276,10 @@ fn a_port_that_finds_no_descriptor_says_which_limit_to_raise() {
 fn a_host_name_is_resolved_in_the_background() {
     let (sender, woken) = crossbeam_channel::bounded(1);
     let mut resolver = Resolver::new(Arc::new(move || sender.send(()).unwrap()));
-    let backends = vec![Backend { task: ObjectId(1), node: NodeId(1), host: "localhost".to_owned(), port: 1 }];
-    let routes = [Route {
-        service: ObjectId(1),
-        protocol: Protocol::Tcp,
-        published_port: 1,
-        proxy_protocol: None,
-        backends,
-        encryption: Encryption::Off,
-    }];
-    assert!(!resolver.refresh(&routes));
+    let backends = [Backend { task: ObjectId(1), node: NodeId(1), host: "localhost".to_owned(), port: 1 }];
+    assert!(!resolver.refresh(backends.iter()) && !resolver.has_looked_up(backends.iter()));
     woken.recv_timeout(PATIENCE).unwrap();
-    assert!(resolver.refresh(&routes));
+    assert!(resolver.refresh(backends.iter()) && resolver.has_looked_up(backends.iter()));
     assert!(resolver.get("localhost").unwrap().is_loopback());
 }
 
@@ -356,13 +348,13 @@ fn the_name_of_another_node_does_not_lead_to_the_loopback() {
     route.backends[0].host = "localhost".to_owned();
     fixture.proxy.publish(fixture.ip, vec![route.clone()]);
     let deadline = monotonic() + PATIENCE;
-    while fixture.proxy.address_of(&route.backends[0]).is_none() {
+    while fixture.proxy.backends(&route).is_empty() {
         assert!(monotonic() < deadline);
         fixture.proxy.maintain();
         std::thread::yield_now();
     }
     for (own, is_used) in [(NodeId(1), true), (NodeId(2), false)] {
         fixture.proxy.configure(fixture.ip, &Exposure { only_local_node: Some(own), ..Exposure::default() });
-        assert_eq!(fixture.proxy.address_of(&route.backends[0]).is_some(), is_used);
+        assert_eq!(!fixture.proxy.backends(&route).is_empty(), is_used);
     }
 }
