@@ -1,0 +1,116 @@
+//! HAProxy's runtime commands.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
+use zeroize::Zeroizing;
+
+use super::config::{CERTIFICATE_LIST, path};
+use super::table::Position;
+use crate::transport::client::connect_unix;
+
+/// A connection. It stays usable after a soft stop has closed the socket, and keeps the process alive.
+#[derive(Debug)]
+pub struct Admin(pub UnixStream);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Requests {
+    pub open: u64,
+    pub total: u64,
+}
+
+impl Admin {
+    /// Returns when HAProxy has answered. That of a new process shows that it has loaded its configuration.
+    pub fn connect(socket: &Path, patience: Duration) -> io::Result<Self> {
+        let admin = Self(connect_unix(socket, PATIENCE)?);
+        admin.0.set_write_timeout(Some(PATIENCE))?;
+        admin.0.set_read_timeout(Some(patience))?;
+        admin.ask("prompt")?;
+        admin.0.set_read_timeout(Some(PATIENCE)).map(|()| admin)
+    }
+
+    /// After an error the connection is of no more use.
+    fn ask(&self, command: &str) -> io::Result<String> {
+        let (mut stream, mut answer, mut chunk) = (&self.0, Vec::new(), [0; 16_384]);
+        stream.write_all(Zeroizing::new([command, "\n"].concat()).as_bytes())?;
+        while !answer.ends_with(PROMPT) {
+            match stream.read(&mut chunk) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                _ if answer.len() > MAX_ANSWER_BYTES => return Err(io::ErrorKind::InvalidData.into()),
+                count => answer.extend_from_slice(&chunk[..count?]),
+            }
+        }
+        // Each line of a payload is answered with a prompt of its own.
+        let text = String::from_utf8_lossy(&answer[..answer.len() - PROMPT.len()]);
+        Ok(text.trim_start_matches(['+', ' ', '\n']).trim_end().to_owned())
+    }
+
+    /// For commands that say nothing, or what they have changed.
+    pub fn run(&self, commands: &[String]) -> io::Result<()> {
+        commands.iter().try_for_each(|command| match self.ask(command)? {
+            answer if answer.is_empty() || answer.contains("change") => Ok(()),
+            answer => Err(io::Error::other(format!("`{command}` was answered with {answer:.200?}"))),
+        })
+    }
+
+    /// The inner error is why HAProxy refuses it.
+    pub fn add_certificate(&self, store: &str, pem: &str, hosts: &str) -> io::Result<Result<(), String>> {
+        let steps = [
+            (format!("new ssl cert {store}"), "New empty"),
+            (["set ssl cert ", store, " <<\n", pem].concat(), "Transaction"),
+            (format!("commit ssl cert {store}"), "Success!"),
+            (format!("add ssl crt-list {} <<\n{store} {hosts}\n", path(CERTIFICATE_LIST)), "Success!"),
+        ];
+        for (command, success) in steps.map(|(command, success)| (Zeroizing::new(command), success)) {
+            let answer = self.ask(&command)?;
+            if !answer.contains(success) {
+                self.ask(&format!("abort ssl cert {store}"))?;
+                self.ask(&format!("del ssl cert {store}"))?;
+                // The store's name differs with each attempt, and the reason is part of the node's report.
+                let reason = answer.replace(&format!("Committing {store}"), "").replace(store, "certificate");
+                return Ok(Err(format!("{:.200}", Vec::from_iter(reason.split_ascii_whitespace()).join(" "))));
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    pub fn remove_certificate(&self, store: &str) -> io::Result<()> {
+        match self.ask(&format!("del ssl crt-list {} {store}", path(CERTIFICATE_LIST)))? {
+            answer if answer.contains("deleted in") => self.ask(&format!("del ssl cert {store}")).map(drop),
+            answer => Err(io::Error::other(format!("a certificate was not removed: {answer:.200?}"))),
+        }
+    }
+
+    /// Of the servers of these backends, and perhaps of others.
+    pub fn requests(&self, backends: &BTreeSet<usize>) -> io::Result<BTreeMap<Position, Requests>> {
+        let names = match backends.len() {
+            0..=16 => backends.iter().map(|number| format!("b{number}")).collect(),
+            _ => vec!["-1".to_owned()],
+        };
+        let row = |line: &str| {
+            let fields = Vec::from_iter(line.splitn(9, ','));
+            let [backend, server, _, _, open, _, _, total, _] = fields[..] else { return None };
+            let position = (backend.strip_prefix('b')?.parse().ok()?, server.strip_prefix('s')?.parse().ok()?);
+            Some((position, Requests { open: open.parse().ok()?, total: total.parse().ok()? }))
+        };
+        let mut requests = BTreeMap::new();
+        for name in names {
+            requests.extend(self.ask(&format!("show stat {name} 4 -1"))?.lines().filter_map(row));
+        }
+        Ok(requests)
+    }
+
+    /// The connections of clients.
+    pub fn connections(&self) -> io::Result<u64> {
+        let count = self.ask("show info")?.lines().find_map(|line| line.strip_prefix("CurrConns: ")?.parse().ok());
+        count.ok_or_else(|| io::ErrorKind::InvalidData.into())
+    }
+}
+
+const PROMPT: &[u8] = b"\n> ";
+pub const PATIENCE: Duration = Duration::from_secs(5);
+const MAX_ANSWER_BYTES: usize = 64 << 20;

@@ -1,0 +1,111 @@
+//! Renders HAProxy's configuration up to its backends. It reads nothing else.
+//!
+//! HAProxy finds its sockets and files at fixed descriptors, so that a later shim finds them too.
+
+use std::os::fd::RawFd;
+
+use super::sites::{MAPS, Map, Routes};
+use crate::base::types::workload::https::entry::EntryConfig;
+use crate::base::types::workload::https::{HEALTH_PATH, HTTPS_PORT};
+use crate::worker::linux::spawn::FIRST_PASSED;
+
+/// What the machine and its HAProxy can do.
+#[derive(Clone, Copy, Debug)]
+pub struct Capacity {
+    pub connections: u64,
+    pub threads: usize,
+    pub has_idle_close: bool,
+}
+
+/// `ports` are those of the listeners, in the order of their descriptors.
+pub fn head(config: &EntryConfig, routes: &Routes, ports: &[u16], capacity: Capacity, is_tunnelled: bool) -> String {
+    let bind = |(number, port): (RawFd, &u16)| match *port {
+        HTTPS_PORT => format!("bind fd@{number} ssl crt-list {} strict-sni alpn h2,http/1.1", path(CERTIFICATE_LIST)),
+        _ => format!("bind fd@{number}"),
+    };
+    let mut listeners = Vec::from_iter((FIRST_LISTENER..).zip(ports).map(bind));
+    listeners.extend(capacity.has_idle_close.then(|| "option idle-close-on-response".to_owned()));
+    let has_proxies = !config.trusted_proxies.is_empty();
+    if has_proxies && config.proxy_protocol {
+        listeners.extend(config.trusted_proxies.iter().map(|network| format!("acl is_proxy src {network}")));
+        listeners.push("tcp-request connection expect-proxy layer4 if is_proxy".to_owned());
+    }
+    // A relay behind the tunnel closes its connections when its shim is upgraded, and a request on an idle one would be lost.
+    let reuse: &[&str] = if is_tunnelled { &["option http-server-close", "http-reuse never", "default-server max-reuse 0"] } else { &[] };
+    // A client's time-out is set before its route is known, and also ends a silent stream.
+    let client_timeout_ms = routes.values().filter_map(|route| route.timeout_ms).fold(TIMEOUT_MS, u64::max);
+    let values = [
+        ("connections", capacity.connections.to_string()),
+        ("threads", capacity.threads.to_string()),
+        ("admin", ADMIN.to_string()),
+        ("log", LOG_WRITER.to_string()),
+        ("keep_alive", KEEP_ALIVE_MS.to_string()),
+        ("client_timeout", client_timeout_ms.to_string()),
+        ("timeout", TIMEOUT_MS.to_string()),
+        ("tunnel_timeout", TUNNEL_TIMEOUT_MS.to_string()),
+        ("reuse", indented(reuse)),
+        ("listeners", indented(&listeners)),
+        ("clients", indented(&clients(config))),
+        ("health_path", HEALTH_PATH.to_owned()),
+        ("or_forwarded_https", if has_proxies { " || is_trusted { req.hdr(x-forwarded-proto) -i https }" } else { "" }.to_owned()),
+    ];
+    let maps = ["flags", "guards", "folded", "routes", "hosts"].into_iter().zip(MAPS.map(map_path));
+    let fill = |text: String, (name, value): (&str, String)| text.replace(&format!("@{name}@"), &value);
+    values.into_iter().chain(maps).fold(include_str!("head.cfg").to_owned(), fill)
+}
+
+/// Finds the client behind the trusted proxies, and tells the task of it.
+fn clients(config: &EntryConfig) -> Vec<String> {
+    let mut lines = Vec::new();
+    for network in &config.trusted_proxies {
+        lines.push(format!("acl is_trusted var(sess.client) -m ip {network}"));
+        lines.push(format!("acl is_relayed var(txn.client) -m ip {network}"));
+    }
+    let has_proxies = !lines.is_empty();
+    for hop in (1..=MAX_PROXIES).filter(|_| has_proxies) {
+        lines.push(format!("http-request set-var(txn.client) req.hdr_ip(x-forwarded-for,-{hop}) if is_relayed"));
+    }
+    let unless_trusted = if has_proxies { " unless is_trusted" } else { "" };
+    // CGI and its heirs read an underscore as a hyphen.
+    for names in ["forwarded", "x-forwarded- -m beg", "x_forwarded -m beg", "x-forwarded_ -m beg", "x_real_ip"] {
+        lines.push(format!("http-request del-header {names}{unless_trusted}"));
+    }
+    lines.extend(["x-forwarded-for", "x-real-ip"].map(|name| format!("http-request set-header {name} %[var(txn.client)]")));
+    for (name, value) in [("x-forwarded-proto", "https"), ("x-forwarded-host", "%[req.fhdr(host)]")] {
+        // A trusted proxy's stays. On port 80 its absence decides on the redirect.
+        let condition = if has_proxies { format!(" !{{ req.fhdr({name}) -m found }}") } else { String::new() };
+        let condition = if value == "https" { format!(" {{ ssl_fc }}{condition}") } else { condition };
+        lines.push(format!("http-request set-header {name} {value}{}{condition}", if condition.is_empty() { "" } else { " if" }));
+    }
+    lines
+}
+
+fn indented(lines: &[impl AsRef<str>]) -> String {
+    Vec::from_iter(lines.iter().map(|line| format!("    {}", line.as_ref()))).join("\n")
+}
+
+/// How HAProxy opens one of its descriptors.
+pub fn path(descriptor: RawFd) -> String {
+    format!("/proc/self/fd/{descriptor}")
+}
+
+pub fn map_path(map: Map) -> String {
+    path(FIRST_MAP + map as RawFd)
+}
+
+pub const CONFIGURATION: RawFd = FIRST_PASSED;
+const ADMIN: RawFd = CONFIGURATION + 1;
+pub const LOG_WRITER: RawFd = ADMIN + 1;
+/// HAProxy only keeps it, for the successor of a killed shim.
+pub const LOG_READER: RawFd = LOG_WRITER + 1;
+pub const CERTIFICATE_LIST: RawFd = LOG_READER + 1;
+const FIRST_MAP: RawFd = CERTIFICATE_LIST + 1;
+/// The certificates follow the listeners.
+pub const FIRST_LISTENER: RawFd = FIRST_MAP + MAPS.len() as RawFd;
+
+/// How long a client's connection may be idle. After a reload the stop of a task may wait this long.
+pub const KEEP_ALIVE_MS: u64 = 10_000;
+const TIMEOUT_MS: u64 = 5 * 60_000;
+const TUNNEL_TIMEOUT_MS: u64 = 60 * 60_000;
+/// In a chain.
+const MAX_PROXIES: usize = 4;

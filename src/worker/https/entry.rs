@@ -1,0 +1,282 @@
+//! An entry node's proxy as a whole: what the daemon has asked for, and the report on it.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use crossbeam_channel::{Receiver, TryRecvError};
+use serde::{Deserialize, Serialize};
+
+use super::config::map_path;
+use super::fleet::{Fleet, Namespace, Wanted};
+use super::generation::{Generation, Place};
+use super::health::{Health, Key};
+use super::keys::Keys;
+use super::log::{Log, Reader};
+use super::probe::{self, Failure, Probe};
+use super::program::{Program, ProgramFile};
+use super::protocol::{Plan, Request, Response, Server, Status};
+use super::sites::{self, Map, Routes};
+use crate::base::sys::mutex::lock;
+use crate::base::sys::thread;
+use crate::base::sys::time::wall_ms;
+use crate::base::sys::wake::Wake;
+use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
+use crate::base::types::{ObjectId, Revision, Timestamp};
+use crate::worker::linux::heap;
+use crate::worker::linux::procfs::uptime_ms;
+
+pub struct Entry {
+    pub given: Given,
+    pub fleet: Fleet,
+    pub health: Health,
+    pub log: Arc<Mutex<Log>>,
+    reader: Option<Reader>,
+    /// The last probe of HAProxy, and the file that it was of.
+    program: Option<(Option<ProgramFile>, Result<Program, EntryFault>)>,
+    namespace: Option<Namespace>,
+    /// Of the plan, with all of its servers.
+    routes: Routes,
+    tasks: BTreeSet<ObjectId>,
+    /// The servers that are left out where a route has others.
+    down: BTreeSet<Server>,
+    probing: Option<Receiver<Probed>>,
+    /// HAProxy may not follow what is given.
+    is_behind: bool,
+    /// When the certificates were last chosen.
+    chosen_at: Timestamp,
+    checked_ms: u64,
+    /// The shim shuts down, and closes the listeners at this time.
+    close_ms: Option<u64>,
+    wake: Wake,
+}
+
+/// What the daemon has sent.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Given {
+    plan: Option<(u64, Plan)>,
+    certificates_id: Option<u64>,
+    keys: Keys,
+    applied: Revision,
+}
+
+type Probed = Vec<((Key, Probe), Result<(), Failure>)>;
+
+impl Entry {
+    /// `wake` is woken when [`Self::step`] has work.
+    pub fn new(dir: PathBuf, wake: Wake) -> Self {
+        Self {
+            given: Given::default(),
+            fleet: Fleet::new(dir),
+            health: Health::default(),
+            log: Arc::default(),
+            reader: None,
+            program: None,
+            namespace: None,
+            routes: Routes::new(),
+            tasks: BTreeSet::new(),
+            down: BTreeSet::new(),
+            probing: None,
+            is_behind: false,
+            chosen_at: Timestamp::default(),
+            checked_ms: 0,
+            close_ms: None,
+            wake,
+        }
+    }
+
+    pub fn answer(&mut self, request: Request) -> Response {
+        match request {
+            Request::Traffic => return Response::Traffic(lock(&self.log).traffic.clone()),
+            Request::AccessLog { from, limit, routes } => return Response::AccessLog(lock(&self.log).page(from, limit, &routes)),
+            Request::Apply { plan, certificates } if self.close_ms.is_none() => {
+                if let Some((id, certificates)) = certificates {
+                    self.given.certificates_id = Some(id);
+                    self.given.keys.replace(certificates);
+                }
+                self.given.plan = plan.map(|(id, plan)| (id, *plan)).or(self.given.plan.take());
+                self.fleet.retry_now();
+                self.on_given();
+            }
+            Request::Stop => self.stop(STOP_MS),
+            Request::Apply { .. } | Request::Status => {}
+        }
+        self.step();
+        Response::Status(Box::new(self.status()))
+    }
+
+    /// Derives what follows from [`Self::given`].
+    pub fn on_given(&mut self) {
+        let Some((_, plan)) = &self.given.plan else { return };
+        self.routes = sites::routes(&plan.sites);
+        self.tasks = plan.sites.iter().flat_map(|site| &site.servers).map(|server| server.task).collect();
+        self.health.follow(&plan.sites, uptime_ms());
+        let mut log = lock(&self.log);
+        log.set_sites(&plan.sites);
+        log.note_servers(plan.sites.iter().flat_map(|site| &site.servers).map(|it| (it.address, it.task)), uptime_ms());
+        (self.is_behind, self.checked_ms) = (true, 0);
+    }
+
+    /// Forgets the plan and the keys. Requests have until `limit_ms` from now.
+    pub fn stop(&mut self, limit_ms: u64) {
+        self.fleet.stop(limit_ms);
+        (self.given, self.health, self.routes, self.tasks, self.down) = Default::default();
+        (self.program, self.namespace, self.probing) = (None, None, None);
+    }
+
+    /// Fails the health path, and stops after a moment in which a load balancer can notice that.
+    pub fn shut_down(&mut self) {
+        if self.close_ms.is_some() {
+            return;
+        }
+        let was_leaving = self.given.plan.as_mut().is_some_and(|(_, plan)| std::mem::replace(&mut plan.config.is_leaving, true));
+        let must_wait = !was_leaving && self.fleet.serving.is_some();
+        self.close_ms = Some(uptime_ms() + if must_wait { LEAVE_MS } else { 0 });
+        self.is_behind = true;
+        if let Some(unknown) = self.fleet.serving.as_mut().filter(|serving| serving.state.table.is_none()) {
+            unknown.with_admin(|admin, _| admin.run(&[format!("add map {} leaving 1", map_path(Map::Flags))]));
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.given.plan.is_none() && self.fleet.all().next().is_none()
+    }
+
+    /// Does what is due. To be called several times a second.
+    pub fn step(&mut self) {
+        let now_ms = uptime_ms();
+        if self.close_ms.is_some_and(|time| now_ms >= time) {
+            self.stop(SHUTDOWN_MS);
+        }
+        self.is_behind |= self.fleet.observe();
+        if self.given.plan.is_some() && self.given.certificates_id.is_some() {
+            if now_ms >= self.checked_ms + CHECK_MS {
+                self.checked_ms = now_ms;
+                self.check(now_ms);
+            }
+            self.watch(now_ms);
+            self.follow();
+        } else if self.fleet.serving.is_none() {
+            // After a killed shim, nothing can be started on them.
+            self.fleet.listeners.clear();
+        }
+        if self.is_idle() && self.fleet.log.take().is_some() {
+            (self.reader, *lock(&self.log)) = (None, Log::default());
+            heap::trim();
+        }
+    }
+
+    /// Notices what changes without a word from the daemon: the package, the namespace, the time, and lost nodes.
+    fn check(&mut self, now_ms: u64) {
+        let Some((_, plan)) = &self.given.plan else { return };
+        let file = ProgramFile::find();
+        // One that was unfit may have lacked a library, or have been half installed.
+        let is_retry_due = |result: &Result<Program, EntryFault>| result.is_err() && (now_ms / CHECK_MS).is_multiple_of(10);
+        if self.program.as_ref().is_none_or(|(probed, result)| *probed != file || is_retry_due(result)) {
+            let result = Program::probe(file.clone());
+            if self.program.replace((file.clone(), result)).is_some_and(|(probed, _)| probed != file) {
+                self.given.keys.forget_verdicts();
+            }
+            self.is_behind = true;
+        }
+        let namespace = Namespace::open(plan);
+        self.is_behind |= self.namespace.as_ref().map(|it| it.place) != Some(namespace.place);
+        self.namespace = Some(namespace);
+        self.is_behind |= self.given.keys.has_turned(self.chosen_at, Timestamp(wall_ms()));
+        let servers = self.fleet.all().flat_map(Generation::servers);
+        lock(&self.log).note_servers(servers.map(|(_, server)| (server.address, server.task)), now_ms);
+        if let Some(serving) = &mut self.fleet.serving {
+            let requests = serving.requests(self.health.active_routes());
+            self.health.on_requests(&requests, now_ms);
+            serving.abandon(&self.health.lost());
+        }
+        self.health.judge(now_ms);
+    }
+
+    /// Takes in what requests and probes have shown, and starts the next probes.
+    fn watch(&mut self, now_ms: u64) {
+        let signs = lock(&self.log).take_signs();
+        self.health.on_signs(&signs, now_ms);
+        match self.probing.as_ref().map(Receiver::try_recv) {
+            Some(Err(TryRecvError::Empty)) => return,
+            Some(Ok(results)) => {
+                results.into_iter().for_each(|((key, probe), result)| self.health.on_probed(key, &probe, result, now_ms));
+                self.health.judge(now_ms);
+            }
+            _ => {}
+        }
+        self.probing = None;
+        let (down, due) = (self.health.down(), self.health.due(now_ms));
+        self.is_behind |= down != self.down;
+        self.down = down;
+        let can_dial = self.fleet.serving.is_some() && self.namespace.as_ref().is_some_and(|it| it.place != Place::Nowhere);
+        if let Some((_, plan)) = self.given.plan.as_ref().filter(|_| can_dial && !due.is_empty()) {
+            let ((sender, receiver), wake, namespace) = (crossbeam_channel::bounded(1), self.wake.clone(), plan.namespace.clone());
+            let run = move || {
+                let probes = Vec::from_iter(due.iter().map(|(_, probe)| probe.clone()));
+                let results: Probed = due.into_iter().zip(probe::run_all(&probes, namespace.as_deref())).collect();
+                if !results.is_empty() && sender.send(results).is_ok() {
+                    wake.wake();
+                }
+            };
+            // Without a thread the probes stay due.
+            self.probing = thread::spawn("https-probes", run).ok().map(|_| receiver);
+        }
+    }
+
+    fn follow(&mut self) {
+        let (Some((_, plan)), Some((_, program)), Some(namespace)) = (&self.given.plan, &self.program, &self.namespace) else { return };
+        if self.is_behind {
+            let mut routes = self.routes.clone();
+            for servers in routes.values_mut().filter_map(|route| route.servers.as_mut()) {
+                if namespace.place == Place::Nowhere {
+                    servers.clear();
+                } else if !servers.is_subset(&self.down) {
+                    servers.retain(|server| !self.down.contains(server));
+                }
+            }
+            self.chosen_at = Timestamp(wall_ms());
+            let wanted = Wanted { plan, routes: &routes, program: program.as_ref(), namespace };
+            self.is_behind = !self.fleet.follow(&wanted, &mut self.given.keys);
+            // A server that was just taken out is usually idle.
+            self.is_behind |= self.fleet.observe();
+        }
+        // A generation that cannot be replaced still follows the servers.
+        let is_stuck = program.is_err() || self.fleet.fault().is_some();
+        let is_known = self.fleet.serving.as_ref().is_none_or(|serving| serving.state.frame.is_some());
+        if (!self.is_behind || is_stuck && is_known) && self.fleet.is_accounted_for(plan) {
+            self.given.applied = plan.revision;
+        }
+        if let (None, Some([_, socket])) = (&self.reader, &self.fleet.log) {
+            self.reader = socket.try_clone().and_then(|socket| Reader::start(socket, self.log.clone())).ok();
+        }
+    }
+
+    fn status(&self) -> Status {
+        let plan = self.given.plan.as_ref();
+        let program = self.program.as_ref().map(|(_, program)| program.as_ref());
+        let closed = |why| EntryFault { cause: EntryCause::Failed, detail: format!("no task is dialled without the tunnel: {why}") };
+        let fault = program.and_then(Result::err).cloned().or_else(|| self.fleet.fault());
+        let servers = self.fleet.all().flat_map(Generation::servers);
+        let report = EntryReport {
+            node: plan.map(|(_, plan)| plan.node).unwrap_or_default(),
+            applied: self.given.applied,
+            busy: servers.map(|(_, server)| server.task).filter(|task| !self.tasks.contains(task)).collect(),
+            fault: fault.or_else(|| self.namespace.as_ref()?.error.as_ref().map(closed)),
+            version: program.and_then(Result::ok).map(|program| program.version.clone()),
+            has_lossy_reloads: program.and_then(Result::ok).is_some_and(|program| !program.capacity.has_idle_close),
+            backend_faults: self.health.faults.clone(),
+            refused_certificates: self.given.keys.refusals(),
+            floating: None,
+        };
+        Status { plan_id: plan.map(|(id, _)| *id), certificates_id: self.given.certificates_id, report }
+    }
+}
+
+const CHECK_MS: u64 = 1000;
+/// For the requests of a node that is no entry node any more.
+pub const STOP_MS: u64 = 30_000;
+const LEAVE_MS: u64 = 2000;
+/// The tasks of the node are being stopped too.
+pub const SHUTDOWN_MS: u64 = 3000;

@@ -1,0 +1,279 @@
+//! All generations of HAProxy and their listeners: one serves, and the former ones finish their requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::net::SocketAddr;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::PathBuf;
+
+use socket2::Socket;
+
+use super::generation::{Frame, Generation, Note, Place, Start};
+use super::keys::{Keys, Listing};
+use super::program::Program;
+use super::protocol::Plan;
+use super::sites::Routes;
+use super::table::Table;
+use super::{config, log, ports};
+use crate::base::sys::error::describe;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::Timestamp;
+use crate::base::types::workload::https::entry::{EntryCause, EntryFault};
+use crate::worker::linux::net::in_namespace;
+use crate::worker::linux::procfs::uptime_ms;
+
+#[derive(Default)]
+pub struct Fleet {
+    pub dir: PathBuf,
+    pub serving: Option<Generation>,
+    /// The oldest first.
+    pub formers: Vec<Generation>,
+    pub listeners: BTreeMap<SocketAddr, Socket>,
+    /// The writer and the reader.
+    pub log: Option<[OwnedFd; 2]>,
+    /// Starts that have failed or have not lasted, in a row.
+    failures: u32,
+    retry_ms: u64,
+    /// Why the last start has failed.
+    failure: Option<EntryFault>,
+    /// What HAProxy said when it last ended by itself, while it keeps doing so.
+    crashes: Option<String>,
+}
+
+pub struct Wanted<'a> {
+    pub plan: &'a Plan,
+    pub routes: &'a Routes,
+    pub program: Result<&'a Program, &'a EntryFault>,
+    pub namespace: &'a Namespace,
+}
+
+/// That of [`Plan::namespace`], as it is now.
+pub struct Namespace {
+    pub place: Place,
+    file: Option<File>,
+    pub error: Option<String>,
+}
+
+impl Namespace {
+    pub fn open(plan: &Plan) -> Self {
+        let Some(path) = &plan.namespace else { return Self { place: Place::Host, file: None, error: None } };
+        let open = || File::open(path).and_then(|file| Ok((file.metadata()?.ino(), file))).map_err(|error| describe(&error));
+        match in_namespace(path, open) {
+            Ok((inode, file)) => Self { place: Place::Namespace(inode), file: Some(file), error: None },
+            Err(error) => Self { place: Place::Nowhere, file: None, error: Some(error) },
+        }
+    }
+}
+
+impl Fleet {
+    pub fn new(dir: PathBuf) -> Self {
+        Self { dir, ..Self::default() }
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Generation> {
+        self.formers.iter().chain(&self.serving)
+    }
+
+    /// Returns whether the serving generation follows. If not, it follows as far as it can, and the call must be repeated.
+    pub fn follow(&mut self, wanted: &Wanted<'_>, keys: &mut Keys) -> bool {
+        let Wanted { plan, routes, namespace, .. } = *wanted;
+        let note = Note { place: namespace.place, listeners: ports::addresses(plan).into_iter().collect() };
+        let frame = wanted.program.ok().map(|program| {
+            let ports = Vec::from_iter(note.listeners.iter().map(SocketAddr::port));
+            let head = config::head(&plan.config, routes, &ports, program.capacity, plan.namespace.is_some());
+            Frame { program: program.file.clone(), head }
+        });
+        let fits = |serving: &Generation| {
+            let has_frame = serving.state.frame.is_some() && (frame.is_none() || serving.state.frame == frame);
+            has_frame && serving.note == note && serving.state.table.as_ref().is_some_and(|table| table.fits(routes))
+        };
+        let now = Timestamp(wall_ms());
+        let listings = |keys: &Keys| keys.listings(routes.values().map(|route| route.host.as_str()), now);
+        if self.serving.as_ref().is_some_and(fits) {
+            self.failure = None;
+        } else if let Some(frame) = frame.as_ref().filter(|_| self.may_start(note.place)) {
+            let table = Table::new(routes, &plan.config);
+            let started = self.bind(&note).and_then(|()| self.start(frame, &note, &table, listings(keys), keys, namespace));
+            self.on_start(started);
+        }
+        if plan.namespace.is_some() {
+            self.end_clear_generations();
+        }
+        let Some(serving) = self.serving.as_mut().filter(|serving| serving.state.table.is_some()) else { return false };
+        let is_current = fits(serving);
+        serving.follow_keys(keys, listings);
+        // Elsewhere the addresses mean something else.
+        let (none, is_in_place) = (Routes::new(), serving.note.place == note.place);
+        serving.change(|table| [table.set_flags(&plan.config), table.follow(if is_in_place { routes } else { &none })].concat());
+        is_current && serving.state.frame.is_some()
+    }
+
+    /// Reloads wait while many former generations have idle clients, and so come in batches.
+    fn may_start(&self, place: Place) -> bool {
+        let now_ms = uptime_ms();
+        let is_urgent = self.serving.as_ref().is_none_or(|serving| serving.note.place != place);
+        now_ms >= self.retry_ms && (is_urgent || self.formers.iter().filter(|it| it.takes_requests(now_ms)).count() < MAX_RECENT)
+    }
+
+    /// For a new plan, which may mend what has failed.
+    pub fn retry_now(&mut self) {
+        if self.failure.as_ref().is_some_and(|fault| fault.cause == EntryCause::Failed) {
+            self.retry_ms = 0;
+        }
+    }
+
+    /// Binds all or none, so that no client waits at a port that nobody serves.
+    fn bind(&mut self, note: &Note) -> Result<(), EntryFault> {
+        let mut new = Vec::new();
+        for address in note.listeners.iter().filter(|address| !self.listeners.contains_key(address)) {
+            match ports::bind(*address) {
+                Ok(socket) => new.push((*address, socket)),
+                Err(error) => {
+                    // The serving generation may have the port itself: on a wider address, or from a killed shim.
+                    let overlaps = |own: &SocketAddr| {
+                        own == address || own.port() == address.port() && (own.ip().is_unspecified() || address.ip().is_unspecified())
+                    };
+                    let is_own = self.listeners.keys().chain(self.serving.iter().flat_map(|it| &it.note.listeners)).any(overlaps);
+                    if !is_own || error.kind() != std::io::ErrorKind::AddrInUse {
+                        return Err(ports::explain(&error, *address));
+                    }
+                    drop(new);
+                    self.retire();
+                    self.listeners.retain(|address, _| note.listeners.contains(address) && !overlaps(address));
+                    std::thread::sleep(RELEASE_PAUSE);
+                    return self.bind(note);
+                }
+            }
+        }
+        self.listeners.extend(new);
+        Ok(())
+    }
+
+    /// One bad certificate fails the start, so a second attempt leaves the untried ones to be added one by one.
+    fn start(
+        &mut self,
+        frame: &Frame,
+        note: &Note,
+        table: &Table,
+        mut listings: BTreeSet<Listing>,
+        keys: &Keys,
+        namespace: &Namespace,
+    ) -> Result<Generation, EntryFault> {
+        let fault = |detail| EntryFault { cause: EntryCause::Failed, detail };
+        let failed = |error: std::io::Error| fault(format!("cannot prepare the start of haproxy: {}", describe(&error)));
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(failed)?;
+        let number = self.all().map(|it| it.number + 1).max().unwrap_or(1);
+        let sockets = self.log.take().map_or_else(log::sockets, Ok).map_err(failed)?;
+        let log = self.log.insert(sockets).each_ref().map(OwnedFd::as_fd);
+        let listeners = Vec::from_iter(note.listeners.iter().filter_map(|address| Some(self.listeners.get(address)?.as_fd())));
+        let (listeners, namespace) = (&listeners[..], namespace.file.as_ref().map(File::as_fd));
+        loop {
+            let start = Start { frame, note, table, listings: &listings, keys, log, listeners, namespace };
+            let (started, count) = (Generation::start(&self.dir, number, &start, uptime_ms()), listings.len());
+            listings.retain(|listing| keys.is_accepted(&listing.digest));
+            if started.is_ok() || listings.len() == count {
+                return started.map_err(fault);
+            }
+        }
+    }
+
+    fn on_start(&mut self, started: Result<Generation, EntryFault>) {
+        match started {
+            Ok(generation) => {
+                info!("haproxy serves as pid {}", generation.child.pid());
+                self.retire();
+                self.listeners.retain(|address, _| generation.note.listeners.contains(address));
+                (self.serving, self.failure) = (Some(generation), None);
+            }
+            Err(fault) => {
+                if self.failure.as_ref() != Some(&fault) {
+                    warn!("{}", fault.detail);
+                }
+                self.back_off();
+                self.retry_ms = self.retry_ms.max(uptime_ms() + 250);
+                if fault.cause != EntryCause::Failed {
+                    (self.failures, self.retry_ms) = (0, uptime_ms() + PORT_RETRY_MS);
+                }
+                self.failure = Some(fault);
+            }
+        }
+    }
+
+    fn back_off(&mut self) {
+        self.retry_ms = uptime_ms() + if self.failures == 0 { 0 } else { (125 << self.failures.min(10)).min(MAX_RETRY_MS) };
+        self.failures += 1;
+        // A load balancer notices a closed port sooner than a silent one.
+        if self.serving.is_none() && self.failures > MAX_QUIET_FAILURES {
+            self.listeners.clear();
+        }
+    }
+
+    fn end_clear_generations(&mut self) {
+        if self.serving.as_ref().is_some_and(|serving| serving.note.place == Place::Host) {
+            self.retire();
+        }
+        let clear = self.formers.iter_mut().filter(|former| former.note.place == Place::Host);
+        clear.for_each(|former| former.kill_by(uptime_ms() + CLEAR_MS));
+    }
+
+    fn retire(&mut self) {
+        if let Some(mut generation) = self.serving.take() {
+            generation.retire(uptime_ms());
+            self.formers.push(generation);
+        }
+    }
+
+    /// Closes the ports. Requests have until `limit_ms` from now.
+    pub fn stop(&mut self, limit_ms: u64) {
+        self.retire();
+        self.listeners.clear();
+        self.formers.iter_mut().for_each(|former| former.kill_by(uptime_ms() + limit_ms));
+        (self.failures, self.retry_ms, self.failure, self.crashes) = (0, 0, None, None);
+    }
+
+    /// Notices ends, and finished requests. Returns whether a new generation is needed.
+    pub fn observe(&mut self) -> bool {
+        let now_ms = uptime_ms();
+        let ended = self.serving.take_if(|serving| !serving.child.is_alive());
+        if let Some(ended) = &ended {
+            warn!("haproxy (pid {}) has ended{}", ended.child.pid(), ended.last_words());
+            self.back_off();
+            self.crashes = (self.failures >= MAX_QUIET_FAILURES).then(|| ended.last_words());
+        }
+        if self.failure.is_none() && self.serving.as_ref().is_some_and(|it| now_ms > it.state.started_ms + STABLE_MS) {
+            (self.failures, self.crashes) = (0, None);
+        }
+        self.formers.iter_mut().chain(&mut self.serving).for_each(|generation| generation.observe(now_ms));
+        self.formers.retain(|former| former.child.is_alive() && former.state.kill_ms.is_none_or(|time| now_ms < time));
+        let lasting = || self.formers.iter().enumerate().filter(|(_, former)| !former.takes_requests(now_ms));
+        if lasting().count() > MAX_LASTING && let Some((index, _)) = lasting().min_by_key(|(_, former)| former.state.connections) {
+            let former = self.formers.remove(index);
+            warn!("ended a former haproxy and its {} connections, because {MAX_LASTING} others remain", former.state.connections);
+        }
+        ended.is_some() || self.serving.as_ref().is_some_and(|serving| serving.state.frame.is_none())
+    }
+
+    /// Whether no former generation does what the report cannot show: send in the clear, or to tasks that only a killed shim knew.
+    pub fn is_accounted_for(&self, plan: &Plan) -> bool {
+        let is_unknown = |former: &Generation| former.state.table.is_none() && former.takes_requests(uptime_ms());
+        !self.formers.iter().any(|former| is_unknown(former) || plan.namespace.is_some() && former.note.place == Place::Host)
+    }
+
+    pub fn fault(&self) -> Option<EntryFault> {
+        let crashes = |words| EntryFault { cause: EntryCause::Failed, detail: format!("haproxy keeps ending{words}") };
+        self.failure.clone().or_else(|| self.crashes.as_ref().map(crashes))
+    }
+}
+
+/// Former generations that may have idle clients, and those that only have long requests, such as WebSockets.
+const MAX_RECENT: usize = 6;
+const MAX_LASTING: usize = 8;
+const MAX_QUIET_FAILURES: u32 = 4;
+const MAX_RETRY_MS: u64 = 10_000;
+const PORT_RETRY_MS: u64 = 2000;
+const STABLE_MS: u64 = 10_000;
+/// For the requests that are in flight when encryption begins.
+const CLEAR_MS: u64 = 1000;
+/// In which a generation that was told to stop closes its listeners.
+const RELEASE_PAUSE: std::time::Duration = std::time::Duration::from_millis(100);

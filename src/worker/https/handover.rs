@@ -1,0 +1,107 @@
+//! How the proxy passes from one shim to the next.
+//!
+//! A shim that executes a new binary leaves it a file in memory, with its state and the numbers of its descriptors. After a killed
+//! shim there are only the processes. Their sockets are copied back, but nothing that HAProxy could have written is believed.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
+
+use serde::{Deserialize, Serialize};
+use socket2::{Socket, Type};
+use zeroize::Zeroizing;
+
+use super::admin::Admin;
+use super::entry::{Entry, Given};
+use super::fleet::Fleet;
+use super::generation::{Generation, State};
+use super::log::Log;
+use super::{child, config, ports};
+use crate::base::sys::mutex::lock;
+use crate::base::types::ObjectId;
+use crate::base::types::workload::https::entry::BackendFault;
+use crate::worker::linux::procfs::uptime_ms;
+
+/// It is written from references, and read into values.
+#[derive(Serialize, Deserialize)]
+struct Saved<G, S, L> {
+    given: G,
+    /// By number, each with its admin connection.
+    generations: BTreeMap<u64, (S, Option<RawFd>)>,
+    listeners: Vec<(SocketAddr, RawFd)>,
+    log_sockets: Option<[RawFd; 2]>,
+    log: L,
+    faults: Vec<(ObjectId, u16, BackendFault)>,
+}
+
+/// The descriptors that the next binary must inherit.
+pub fn save(entry: &Entry, log: &Log) -> io::Result<Vec<OwnedFd>> {
+    let mut kept = Vec::new();
+    let mut keep = |descriptor: BorrowedFd<'_>| {
+        let copy = descriptor.try_clone_to_owned()?;
+        let number = copy.as_raw_fd();
+        kept.push(copy);
+        io::Result::Ok(number)
+    };
+    let (fleet, faults) = (&entry.fleet, entry.health.faults.clone());
+    let mut saved = Saved { given: &entry.given, generations: BTreeMap::new(), listeners: Vec::new(), log_sockets: None, log, faults };
+    for generation in fleet.all() {
+        let admin = generation.admin.as_ref().map(|admin| keep(admin.0.as_fd())).transpose()?;
+        saved.generations.insert(generation.number, (&generation.state, admin));
+    }
+    for (address, socket) in &fleet.listeners {
+        saved.listeners.push((*address, keep(socket.as_fd())?));
+    }
+    if let Some([writer, reader]) = &fleet.log {
+        saved.log_sockets = Some([keep(writer.as_fd())?, keep(reader.as_fd())?]);
+    }
+    kept.push(child::memfd(NAME, &Zeroizing::new(serde_json::to_vec(&saved)?))?.into());
+    Ok(kept)
+}
+
+/// Takes over what an earlier shim has left, and its descriptors out of `inherited`.
+pub fn recover(entry: &mut Entry, inherited: &mut Vec<OwnedFd>) {
+    let mut generations = Generation::adopt_all(&entry.fleet.dir);
+    let saved = load(inherited);
+    let mut take = |number: RawFd| inherited.extract_if(.., |it| it.as_raw_fd() == number).next();
+    if let Some(mut saved) = saved {
+        for generation in &mut generations {
+            let (state, admin) = saved.generations.remove(&generation.number).unwrap_or_default();
+            (generation.state, generation.admin) = (state, admin.and_then(&mut take).map(|it| Admin(it.into())));
+        }
+        entry.fleet.listeners = saved.listeners.into_iter().filter_map(|(address, it)| Some((address, take(it)?.into()))).collect();
+        entry.fleet.log = saved.log_sockets.and_then(|[writer, reader]| Some([take(writer)?, take(reader)?]));
+        (entry.given, entry.health.faults, *lock(&entry.log)) = (saved.given, saved.faults, saved.log);
+        entry.on_given();
+    } else if let Some(newest) = generations.last_mut() {
+        newest.state.started_ms = uptime_ms();
+        copy_sockets(newest, &mut entry.fleet);
+    }
+    // A former generation has closed its socket. One that a killed shim has not told to stop is told now.
+    entry.fleet.serving = generations.pop_if(|newest| newest.state.retired_ms.is_none());
+    generations.iter_mut().for_each(|former| former.retire(uptime_ms()));
+    entry.fleet.formers = generations;
+}
+
+fn load(inherited: &mut Vec<OwnedFd>) -> Option<Saved<Given, State, Log>> {
+    let is_state = |it: &mut OwnedFd| {
+        fs::read_link(config::path(it.as_raw_fd())).is_ok_and(|target| target.to_string_lossy().starts_with(&format!("/memfd:{NAME}")))
+    };
+    let file = File::from(inherited.extract_if(.., is_state).next()?);
+    let bytes = Zeroizing::new(fs::read(config::path(file.as_raw_fd())).ok()?);
+    // The error could quote a key.
+    serde_json::from_slice(&bytes).inspect_err(|_| warn!("cannot read the proxy's state; the daemon sends it again")).ok()
+}
+
+fn copy_sockets(generation: &Generation, fleet: &mut Fleet) {
+    let copy = |number| generation.child.copy_descriptor(number).map(Socket::from);
+    for (number, address) in (config::FIRST_LISTENER..).zip(&generation.note.listeners) {
+        fleet.listeners.extend(copy(number).filter(|socket| ports::is_listener(socket, *address)).map(|it| (*address, it)));
+    }
+    let log = |number| copy(number).filter(|socket| socket.r#type().is_ok_and(|it| it == Type::DGRAM)).map(OwnedFd::from);
+    fleet.log = log(config::LOG_WRITER).zip(log(config::LOG_READER)).map(<[OwnedFd; 2]>::from);
+}
+
+const NAME: &str = "https-state";

@@ -1,0 +1,171 @@
+//! Decides which servers to probe, which to leave out, and which faults to report. It reads no clock and does no I/O.
+//!
+//! A server is probed when it is new, while it fails, and when requests cast doubt on it. One that answers its requests is not.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use super::admin::Requests;
+use super::log::Signs;
+use super::probe::{Failure, Probe};
+use super::protocol::{Server, Site};
+use crate::base::types::ObjectId;
+use crate::base::types::workload::https::entry::BackendFault;
+use crate::base::types::workload::https::route::{Scheme, Target};
+
+#[derive(Debug, Default)]
+pub struct Health {
+    watches: BTreeMap<Key, Watch>,
+    /// The servers of each service and port.
+    groups: BTreeMap<(ObjectId, u16, Scheme), BTreeSet<Key>>,
+    routes: BTreeMap<String, Vec<Key>>,
+    /// When each route with several servers last had a request.
+    active: BTreeMap<String, u64>,
+    pub faults: Vec<(ObjectId, u16, BackendFault)>,
+}
+
+pub type Key = (Server, Scheme);
+
+#[derive(Debug, Default)]
+struct Watch {
+    host: String,
+    /// It has answered in its scheme.
+    is_proven: bool,
+    /// The last one, and the time of the first in a row.
+    failure: Option<(Failure, u64)>,
+    due_ms: Option<u64>,
+    probed_ms: u64,
+    answered_ms: u64,
+    total_requests: u64,
+}
+
+impl Health {
+    pub fn follow(&mut self, sites: &[Site], now_ms: u64) {
+        let mut before = std::mem::take(&mut self.watches);
+        (self.groups, self.routes) = Default::default();
+        for site in sites.iter().filter(|site| super::sites::is_host(&site.route.host)) {
+            let Target::Port { port, scheme, .. } = site.route.target else { continue };
+            let keys = Vec::from_iter(site.servers.iter().map(|server| (*server, scheme)));
+            for key in &keys {
+                let new = || Watch { host: site.route.host.replace('*', "www"), due_ms: Some(now_ms), ..Watch::default() };
+                self.watches.entry(*key).or_insert_with(|| before.remove(key).unwrap_or_else(new));
+            }
+            self.groups.entry((site.service, port, scheme)).or_default().extend(&keys);
+            self.routes.insert(site.route.address(), keys);
+        }
+        self.judge(now_ms);
+    }
+
+    /// The probes that have waited longest.
+    pub fn due(&self, now_ms: u64) -> Vec<(Key, Probe)> {
+        let mut due = Vec::from_iter(self.watches.iter().filter(|(_, watch)| watch.due_ms.is_some_and(|due| due <= now_ms)));
+        due.sort_by_key(|(_, watch)| watch.due_ms);
+        let probe = |(key, watch): (&Key, &Watch)| {
+            (*key, Probe { address: key.0.address, scheme: key.1, host: (!watch.is_proven).then(|| watch.host.clone()) })
+        };
+        due.into_iter().take(MAX_PROBES).map(probe).collect()
+    }
+
+    pub fn on_probed(&mut self, key: Key, probe: &Probe, result: Result<(), Failure>, now_ms: u64) {
+        let Some(watch) = self.watches.get_mut(&key) else { return };
+        let since_ms = watch.failure.map_or(now_ms, |(_, since_ms)| since_ms);
+        (watch.failure, watch.probed_ms) = (result.err().map(|failure| (failure, since_ms)), now_ms);
+        watch.is_proven |= result.is_ok() && probe.host.is_some();
+        // A task does not notice a connect that fails, but logs what it cannot read.
+        let longest_ms = if watch.is_down() { 1000 } else { 10_000 };
+        watch.due_ms = (result.is_err() || !watch.is_proven).then(|| now_ms + (now_ms - since_ms).clamp(250, longest_ms));
+    }
+
+    pub fn on_signs(&mut self, signs: &Signs, now_ms: u64) {
+        if signs.routes.is_empty() && self.active.is_empty() {
+            return;
+        }
+        for (route, has_failed) in &signs.routes {
+            let keys = self.routes.get(route).map_or(&[][..], Vec::as_slice);
+            self.active.extend((keys.len() > 1).then(|| (route.clone(), now_ms)));
+            for key in keys {
+                let Some(watch) = self.watches.get_mut(key) else { continue };
+                let has = |addresses: &BTreeSet<SocketAddr>| addresses.contains(&key.0.address);
+                if has(&signs.answered) && !watch.is_down() {
+                    (watch.is_proven, watch.failure, watch.answered_ms) = (true, None, now_ms);
+                } else if has(&signs.misbehaved) {
+                    watch.is_proven = false;
+                    watch.doubt(now_ms);
+                }
+                // The line of a request that went on to another server does not name the one that failed.
+                if *has_failed {
+                    watch.doubt(now_ms);
+                }
+            }
+        }
+        self.active.retain(|_, last_ms| now_ms < *last_ms + ACTIVE_MS);
+    }
+
+    /// The routes that may have kept connections to a lost node. A request on one neither fails nor is logged.
+    pub fn active_routes(&self) -> impl Iterator<Item = &String> {
+        self.active.keys()
+    }
+
+    pub fn on_requests(&mut self, requests: &BTreeMap<Server, Requests>, now_ms: u64) {
+        for ((server, _), watch) in &mut self.watches {
+            let Some(Requests { open, total }) = requests.get(server).copied() else { continue };
+            // Until it has been silent for a while, its new requests stay new.
+            if now_ms >= watch.answered_ms + SILENCE_MS && std::mem::replace(&mut watch.total_requests, total) != total && open > 0 {
+                watch.doubt(now_ms);
+            }
+        }
+    }
+
+    /// The servers that take no connections.
+    pub fn down(&self) -> BTreeSet<Server> {
+        self.watches.iter().filter(|(_, watch)| watch.is_down()).map(|(key, _)| key.0).collect()
+    }
+
+    /// The servers whose node has been silent for so long that their requests will not be answered.
+    pub fn lost(&self) -> BTreeSet<Server> {
+        let is_lost = |watch: &Watch| matches!(watch.failure, Some((Failure::Unreachable, since)) if watch.probed_ms >= since + LOST_MS);
+        self.watches.iter().filter(|(_, watch)| is_lost(watch)).map(|(key, _)| key.0).collect()
+    }
+
+    /// A fault begins when all servers have failed for a while. It lasts until one works, so new tasks do not make it flap.
+    pub fn judge(&mut self, now_ms: u64) {
+        let before = std::mem::take(&mut self.faults);
+        for (&(service, port, _), keys) in &self.groups {
+            let watches = || keys.iter().filter_map(|key| self.watches.get(key));
+            if keys.is_empty() || watches().any(|watch| watch.is_proven && watch.failure.is_none()) {
+                continue;
+            }
+            let lasting = |watch: &Watch| watch.failure.filter(|(_, since)| now_ms.min(watch.probed_ms) >= since + GRACE_MS);
+            let failures = watches().map(|watch| lasting(watch).map(|(failure, _)| failure)).collect::<Option<Vec<_>>>();
+            let fault = failures.and_then(|all| all.into_iter().max()).map(|failure| match failure {
+                Failure::Unreachable => BackendFault::Unreachable,
+                Failure::Refused | Failure::Closed => BackendFault::Refused,
+                Failure::WrongScheme => BackendFault::BadResponse,
+            });
+            let earlier = || before.iter().find(|it| (it.0, it.1) == (service, port)).map(|it| it.2);
+            self.faults.extend(fault.or_else(earlier).map(|fault| (service, port, fault)));
+        }
+        self.faults.dedup_by_key(|(service, port, _)| (*service, *port));
+    }
+}
+
+impl Watch {
+    /// A server that closes may only dislike the probe, so it stays in rotation.
+    fn is_down(&self) -> bool {
+        matches!(self.failure, Some((Failure::Unreachable | Failure::Refused, _)))
+    }
+
+    fn doubt(&mut self, now_ms: u64) {
+        self.due_ms.get_or_insert(now_ms.max(self.probed_ms + DOUBT_PAUSE_MS));
+    }
+}
+
+/// Each is a thread.
+const MAX_PROBES: usize = 32;
+const DOUBT_PAUSE_MS: u64 = 2000;
+const SILENCE_MS: u64 = 1000;
+/// Longer than a client keeps an idle connection.
+const ACTIVE_MS: u64 = 30_000;
+/// A task without a health check is a server before it listens.
+const GRACE_MS: u64 = 3000;
+const LOST_MS: u64 = 4000;

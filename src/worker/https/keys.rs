@@ -1,0 +1,113 @@
+//! Chooses the certificate of each host. It does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use super::sites::consists_of;
+use crate::base::types::Timestamp;
+use crate::base::types::workload::https::certificate::Certificate;
+
+/// The certificates that the daemon has sent, and what HAProxy has said of them.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Keys {
+    /// By a digest of their PEM.
+    certificates: BTreeMap<String, Certificate>,
+    /// The reasons, by digest.
+    refused: BTreeMap<String, String>,
+    /// The digests that some generation has loaded.
+    accepted: BTreeSet<String>,
+}
+
+/// A line of HAProxy's list of certificates.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Listing {
+    pub digest: String,
+    /// Separated by spaces.
+    pub hosts: String,
+}
+
+impl Keys {
+    pub fn replace(&mut self, certificates: Vec<Certificate>) {
+        let digest = |it: &Certificate| {
+            let mut context = ring::digest::Context::new(&ring::digest::SHA256);
+            [it.name.as_bytes(), it.chain.as_bytes(), it.private_key.0.as_slice()].into_iter().for_each(|part| context.update(part));
+            context.finish().as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect::<String>()
+        };
+        self.certificates = certificates.into_iter().map(|it| (digest(&it), it)).collect();
+        self.refused.retain(|digest, _| self.certificates.contains_key(digest));
+        self.accepted.retain(|digest| self.certificates.contains_key(digest));
+        for digest in self.certificates.keys().filter(|digest| !self.accepted.contains(*digest)) {
+            if self.pem(digest).is_none() {
+                self.refused.insert(digest.clone(), format!("it is not PEM of at most {MAX_PEM_BYTES} bytes"));
+            }
+        }
+    }
+
+    pub fn listings<'a>(&self, hosts: impl Iterator<Item = &'a str>, now: Timestamp) -> BTreeSet<Listing> {
+        let mut by_name = BTreeMap::<&str, Vec<(&String, &Certificate)>>::new();
+        for (digest, certificate) in self.certificates.iter().filter(|(digest, _)| !self.refused.contains_key(*digest)) {
+            certificate.hosts.iter().for_each(|name| by_name.entry(name).or_default().push((digest, certificate)));
+        }
+        let mut served = BTreeMap::<&String, Vec<&str>>::new();
+        for host in BTreeSet::from_iter(hosts) {
+            let wildcard = format!("*.{}", host.split_once('.').unwrap_or_default().1);
+            let candidates = || [host, wildcard.as_str()].into_iter().filter_map(|name| by_name.get(name)).flatten();
+            let best = Certificate::best_for(candidates().map(|(_, it)| *it), host, now);
+            if let Some((digest, _)) = candidates().find(|(_, it)| best.is_some_and(|best| std::ptr::eq(best, *it))) {
+                served.entry(*digest).or_default().push(host);
+            }
+        }
+        let mut listings = BTreeSet::new();
+        for (digest, hosts) in served {
+            listings.extend(hosts.chunks(HOSTS_PER_LINE).map(|hosts| Listing { digest: digest.clone(), hosts: hosts.join(" ") }));
+        }
+        listings
+    }
+
+    /// Whether a certificate has become valid or has expired between two times, in either order.
+    pub fn has_turned(&self, one: Timestamp, other: Timestamp) -> bool {
+        let is_valid = |it: &Certificate, time| (it.not_before..it.not_after).contains(&time);
+        self.certificates.values().any(|it| is_valid(it, one) != is_valid(it, other))
+    }
+
+    /// Without an empty line, after which HAProxy would read commands.
+    pub fn pem(&self, digest: &str) -> Option<Zeroizing<String>> {
+        let certificate = self.certificates.get(digest)?;
+        let lines = certificate.chain.lines().chain(str::from_utf8(&certificate.private_key.0).ok()?.lines());
+        let mut pem = Zeroizing::new(String::with_capacity(certificate.chain.len() + certificate.private_key.0.len() + 2));
+        for line in lines.map(str::trim).filter(|line| !line.is_empty()) {
+            consists_of(line, "+/=- ").then(|| pem.extend([line, "\n"]))?;
+        }
+        (1..=MAX_PEM_BYTES).contains(&pem.len()).then_some(pem)
+    }
+
+    pub fn is_accepted(&self, digest: &str) -> bool {
+        self.accepted.contains(digest)
+    }
+
+    pub fn accept(&mut self, digest: &str) {
+        self.accepted.insert(digest.to_owned());
+    }
+
+    pub fn refuse(&mut self, digest: &str, reason: String) {
+        self.refused.insert(digest.to_owned(), reason);
+    }
+
+    /// For another HAProxy, which may judge otherwise.
+    pub fn forget_verdicts(&mut self) {
+        let certificates = std::mem::take(self).certificates;
+        self.replace(certificates.into_values().collect());
+    }
+
+    /// The reasons, by name.
+    pub fn refusals(&self) -> BTreeMap<String, String> {
+        let named = |(digest, reason): (&String, &String)| Some((self.certificates.get(digest)?.name.clone(), reason.clone()));
+        self.refused.iter().filter_map(named).collect()
+    }
+}
+
+/// A command and its payload must fit in one of HAProxy's buffers.
+const MAX_PEM_BYTES: usize = 20_000;
+const HOSTS_PER_LINE: usize = 50;

@@ -1,0 +1,226 @@
+//! Counts the requests of each route, and keeps the last ones, from the lines that HAProxy sends to a datagram socket.
+//!
+//! The shim is root, so it parses only the format of `head.cfg`, in which a client's text is hexadecimal. HAProxy drops the lines
+//! for which the socket has no room.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixDatagram;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use rustix::event::PollFlags;
+use rustix::net::{RecvFlags, sockopt};
+use serde::{Deserialize, Serialize};
+
+use super::protocol::Site;
+use crate::base::sys::mutex::lock;
+use crate::base::sys::thread;
+use crate::base::sys::time::wall_ms;
+use crate::base::sys::wake::Wake;
+use crate::base::types::ObjectId;
+use crate::base::types::workload::https::entry::{AccessLine, AccessPage, LATENCY_BOUNDS_MS, Traffic};
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Log {
+    pub traffic: Traffic,
+    lines: VecDeque<AccessLine>,
+    /// The number of the line after the last.
+    next: u64,
+    /// The task at each address, and when it was last a server.
+    #[serde(skip)]
+    tasks: BTreeMap<SocketAddr, (ObjectId, u64)>,
+    #[serde(skip)]
+    signs: Signs,
+}
+
+/// What the requests have shown of the servers.
+#[derive(Debug, Default)]
+pub struct Signs {
+    pub answered: BTreeSet<SocketAddr>,
+    /// They have closed a connection without an answer, or sent one that is no HTTP.
+    pub misbehaved: BTreeSet<SocketAddr>,
+    /// The routes that have had a request, each with whether a connect has failed.
+    pub routes: BTreeMap<String, bool>,
+}
+
+impl Log {
+    pub fn set_sites(&mut self, sites: &[Site]) {
+        let mut before = std::mem::take(&mut self.traffic);
+        for site in sites {
+            let address = site.route.address();
+            let mut traffic = before.remove(&address).unwrap_or_default();
+            traffic.service_name.clone_from(&site.service_name);
+            self.traffic.insert(address, traffic);
+        }
+    }
+
+    /// A line may be read after its server has gone, so an address is remembered for a while.
+    pub fn note_servers(&mut self, servers: impl Iterator<Item = (SocketAddr, ObjectId)>, now_ms: u64) {
+        self.tasks.extend(servers.map(|(address, task)| (address, (task, now_ms))));
+        self.tasks.retain(|_, (_, seen_ms)| now_ms < *seen_ms + 10_000);
+    }
+
+    pub fn take_signs(&mut self) -> Signs {
+        std::mem::take(&mut self.signs)
+    }
+
+    pub fn page(&self, from: Option<u64>, limit: usize, routes: &[String]) -> AccessPage {
+        let first = self.next - self.lines.len() as u64;
+        // A number from the future is one of an earlier shim.
+        let start = from.filter(|from| *from <= self.next).unwrap_or(first);
+        let is_wanted = |(number, line): &(u64, &AccessLine)| {
+            *number >= start && (routes.is_empty() || line.route.as_ref().is_some_and(|route| routes.contains(route)))
+        };
+        let found = Vec::from_iter((first..).zip(&self.lines).filter(is_wanted));
+        let (shown, rest) = match from {
+            Some(_) => found.split_at(limit.min(found.len())),
+            None => (&found[found.len().saturating_sub(limit)..], &[][..]),
+        };
+        let lines = shown.iter().map(|(_, line)| (*line).clone()).collect();
+        AccessPage { lines, next: rest.first().map_or(self.next, |(number, _)| *number), missed: first.saturating_sub(start) }
+    }
+
+    /// `None` for a line of another format, such as that of a failed handshake.
+    pub fn record(&mut self, line: &[u8], at_ms: u64) -> Option<()> {
+        let mut fields = str::from_utf8(line).ok()?.trim_end().strip_prefix("= ")?.split(' ');
+        let mut number = || fields.next().map(|field| field.parse::<u64>().ok());
+        let (status, bytes, duration_ms, connect_ms, head_ms) = (number()?, number()?, number()?, number()?, number()?);
+        let (end, retries) = (fields.next()?, fields.next()?);
+        let (ip, port) = (fields.next()?.parse::<IpAddr>().ok(), fields.next()?.parse::<u16>().ok());
+        let server = ip.zip(port).map(SocketAddr::from).filter(|server| self.tasks.contains_key(server));
+        let client = fields.next()?.parse::<IpAddr>().map_or_else(|_| "-".to_owned(), |ip| ip.to_string());
+        let route = fields.next()?.split_once('|').map(|(_, route)| route).filter(|route| self.traffic.contains_key(*route));
+        let mut text = || fields.next().map(printable).unwrap_or_default();
+        let (method, host, path) = (text(), text(), text());
+        let (status, duration_ms) = (status.filter(|it| (100..600).contains(it)).unwrap_or(0), duration_ms.unwrap_or(0));
+        if let Some((route, traffic)) = route.and_then(|route| Some((route, self.traffic.get_mut(route)?))) {
+            let latency_ms = head_ms.map_or(duration_ms, |ms| ms.saturating_add(connect_ms.unwrap_or(0)));
+            if status != 0 {
+                traffic.responses[status as usize / 100 - 1] += 1;
+                traffic.latency[LATENCY_BOUNDS_MS.partition_point(|bound| *bound < latency_ms)] += 1;
+                traffic.latency_sum_ms = traffic.latency_sum_ms.saturating_add(latency_ms);
+            }
+            let has_failed = retries != "0" || matches!(end, "SC" | "sC");
+            if has_failed || !self.signs.routes.contains_key(route) {
+                self.signs.routes.insert(route.to_owned(), has_failed);
+            }
+        }
+        match end {
+            "SH" | "PH" => self.signs.misbehaved.extend(server),
+            // A server that speaks TLS answers plain HTTP with 400.
+            _ if head_ms.is_some() && status != 400 => self.signs.answered.extend(server),
+            _ => {}
+        }
+        if self.lines.len() >= MAX_LINES {
+            self.lines.pop_front();
+        }
+        self.lines.push_back(AccessLine {
+            at_ms,
+            client,
+            method,
+            host,
+            path,
+            status: status as u16,
+            bytes: bytes.unwrap_or(0),
+            duration_ms,
+            route: route.map(str::to_owned),
+            task: server.and_then(|server| self.tasks.get(&server)).map(|(task, _)| *task),
+            error: error(end, status, ip.is_some()).map(str::to_owned),
+        });
+        self.next += 1;
+        Some(())
+    }
+}
+
+/// `end` is the termination state of HAProxy's manual, section 8.5.
+fn error(end: &str, status: u64, has_server: bool) -> Option<&'static str> {
+    Some(match (end.as_bytes(), status) {
+        (b"SC", _) if !has_server => "no task is ready",
+        (b"SC", _) => "the task has refused the connection",
+        (b"sC", _) => "the task's node does not answer",
+        (b"SH", _) => "the task has closed the connection without an answer",
+        (b"PH", _) => "the task's answer is not valid HTTP",
+        (b"sH", _) => "the task has not answered in time",
+        ([b'S', _], _) => "the task has cut the exchange",
+        ([b's' | b'c', _], _) => "the exchange was silent for too long",
+        ([b'C', _], _) => "the client has cut the exchange",
+        ([b'K', _], _) => "the task's node was lost",
+        ([b'L' | b'P', _], 401) => "no valid user and password",
+        ([b'L' | b'P', _], 403) => "the route does not admit the address",
+        ([b'L' | b'P', _], 404) => "no route",
+        (b"LR", 400) => "the path is ambiguous",
+        ([b'P', _], _) => "the proxy has refused the request",
+        ([b'R' | b'I', _], _) => "the proxy lacks memory or descriptors",
+        _ => return None,
+    })
+}
+
+fn printable(hex: &str) -> String {
+    let mut text = String::with_capacity(hex.len() / 2);
+    for pair in hex.as_bytes().chunks_exact(2) {
+        let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
+        match digit(pair[0]) << 4 | digit(pair[1]) {
+            byte if byte.is_ascii_graphic() => text.push(byte.into()),
+            byte => text += &format!("%{byte:02X}"),
+        }
+    }
+    text
+}
+
+/// The writer and the reader.
+pub fn sockets() -> io::Result<[OwnedFd; 2]> {
+    let (writer, reader) = UnixDatagram::pair()?;
+    writer.set_nonblocking(true)?;
+    // Only root may exceed `wmem_max`.
+    sockopt::set_socket_send_buffer_size_force(&writer, QUEUE_BYTES).or_else(|_| sockopt::set_socket_send_buffer_size(&writer, QUEUE_BYTES))?;
+    Ok([writer.into(), reader.into()])
+}
+
+/// The thread `https-log`. It ends when this is dropped.
+pub struct Reader {
+    must_stop: Arc<AtomicBool>,
+    wake: Wake,
+}
+
+impl Reader {
+    pub fn start(socket: OwnedFd, log: Arc<Mutex<Log>>) -> io::Result<Self> {
+        let reader = Self { must_stop: Arc::default(), wake: Wake::new()? };
+        let (must_stop, wake) = (reader.must_stop.clone(), reader.wake.clone());
+        let run = move || {
+            let mut line = [0; 2048];
+            while !must_stop.load(Ordering::SeqCst) {
+                let (mut log, now_ms, mut count) = (lock(&log), wall_ms(), 0);
+                while count < BATCH_LINES && let Ok((length, _)) = rustix::net::recv(&socket, &mut line[..], RecvFlags::DONTWAIT) {
+                    log.record(&line[..length], now_ms);
+                    count += 1;
+                }
+                drop(log);
+                // A wake-up for each line would cost HAProxy more than the line.
+                match count {
+                    0 => _ = wake.wait(Some((socket.as_fd(), PollFlags::IN)), Duration::from_secs(3600)),
+                    BATCH_LINES => std::thread::sleep(Duration::from_micros(100)),
+                    _ => std::thread::sleep(PAUSE),
+                }
+            }
+        };
+        thread::spawn("https-log", run).map(|_| reader)
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.must_stop.store(true, Ordering::SeqCst);
+        self.wake.wake();
+    }
+}
+
+const MAX_LINES: usize = 2000;
+const BATCH_LINES: usize = 512;
+/// About 10,000 lines. It is used only while they wait.
+const QUEUE_BYTES: usize = 4 << 20;
+const PAUSE: Duration = Duration::from_millis(10);

@@ -1,0 +1,94 @@
+//! Ports 80 and 443: on which addresses, and who else has them.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::{fs, io};
+
+use socket2::Socket;
+
+use super::protocol::Plan;
+use crate::base::sys::error::describe;
+use crate::base::types::object::Protocol;
+use crate::base::types::workload::https::entry::{EntryCause, EntryFault};
+use crate::base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
+use crate::worker::linux::procfs;
+use crate::worker::network::proxy::listener;
+
+/// None of them covers another.
+pub fn addresses(plan: &Plan) -> BTreeSet<SocketAddr> {
+    let floating = plan.config.floating_ip.iter().map(|floating| floating.address);
+    let all = BTreeSet::from_iter(plan.listen_ips.iter().copied().chain(floating));
+    let covers = |wide: &IpAddr, ip: &IpAddr| *wide == Ipv6Addr::UNSPECIFIED || *wide == Ipv4Addr::UNSPECIFIED && ip.is_ipv4();
+    let ips = all.iter().filter(|ip| !all.iter().any(|wide| wide != *ip && covers(wide, ip)));
+    ips.flat_map(|ip| [HTTP_PORT, HTTPS_PORT].map(|port| SocketAddr::new(*ip, port))).collect()
+}
+
+pub fn bind(address: SocketAddr) -> io::Result<Socket> {
+    listener::bind(Protocol::Tcp, address)
+}
+
+/// Whether a socket of another process is what [`bind`] has made.
+pub fn is_listener(socket: &Socket, address: SocketAddr) -> bool {
+    socket.is_listener().is_ok_and(|is| is) && listener::adopt(socket, &[address.ip()]) == Some((Protocol::Tcp, address))
+}
+
+/// It may search all processes.
+pub fn explain(error: &io::Error, address: SocketAddr) -> EntryFault {
+    let port = address.port();
+    let (cause, why) = match error.kind() {
+        io::ErrorKind::AddrInUse => match holder(port) {
+            Some((pid, _)) if pid == procfs::own_pid() => (EntryCause::PortInUse, "a service publishes it".to_owned()),
+            Some((pid, name)) => (EntryCause::PortInUse, format!("{name} (pid {pid}) has it")),
+            None => (EntryCause::PortInUse, listener::explain(error, Protocol::Tcp, address)),
+        },
+        io::ErrorKind::PermissionDenied => (EntryCause::NotPermitted, "that takes root or CAP_NET_BIND_SERVICE".to_owned()),
+        _ => (EntryCause::Failed, describe(error)),
+    };
+    EntryFault { cause, detail: format!("cannot listen on port {port}: {why}") }
+}
+
+/// The pid and the name of the oldest process that listens on the port. The others are usually its workers.
+fn holder(port: u16) -> Option<(i32, String)> {
+    let tables = ["tcp", "tcp6"].map(|name| fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default());
+    let link = |line: &str| {
+        let fields = Vec::from_iter(line.split_ascii_whitespace());
+        let is_match = fields.get(1)?.ends_with(&format!(":{port:04X}")) && *fields.get(3)? == LISTENING;
+        is_match.then_some(format!("socket:[{}]", fields.get(9)?))
+    };
+    let links = BTreeSet::from_iter(tables.iter().flat_map(|table| table.lines().filter_map(link)));
+    let has_socket = |pid: i32| {
+        let mut descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+        descriptors.any(|it| fs::read_link(it.path()).is_ok_and(|target| links.contains(&*target.to_string_lossy())))
+    };
+    let mut processes = Vec::from_iter(procfs::processes().map(|stat| (stat.id.start_ticks, stat.id.pid)));
+    processes.sort_unstable();
+    let (_, pid) = processes.into_iter().find(|(_, pid)| has_socket(*pid))?;
+    Some((pid, fs::read_to_string(format!("/proc/{pid}/comm")).ok()?.trim().escape_debug().to_string()))
+}
+
+/// `TCP_LISTEN` in `/proc/net/tcp`.
+const LISTENING: &str = "0A";
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::base::types::workload::https::FloatingIp;
+
+    #[test]
+    fn the_floating_address_gets_listeners_unless_others_cover_it() {
+        let check = |ip: &str, floating: &str| {
+            let mut plan = Plan { listen_ips: vec![ip.parse().unwrap()], ..Plan::default() };
+            plan.config.floating_ip = Some(FloatingIp { address: floating.parse().unwrap(), hook: None });
+            addresses(&plan).len()
+        };
+        assert_eq!([check("::", "192.0.2.9"), check("0.0.0.0", "192.0.2.9"), check("192.0.2.9", "192.0.2.9")], [2; 3]);
+        assert_eq!([check("192.0.2.1", "192.0.2.9"), check("0.0.0.0", "2001:db8::9")], [4; 2]);
+    }
+
+    #[test]
+    fn the_holder_of_a_port_is_found() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        assert_eq!(holder(listener.local_addr().unwrap().port()).map(|(pid, _)| pid), Some(procfs::own_pid()));
+    }
+}

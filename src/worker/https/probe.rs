@@ -1,0 +1,106 @@
+//! Tries a server as HAProxy would, and tells a wrong port from a lost node and from a wrong scheme.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::time::Duration;
+
+use crate::base::types::workload::https::route::Scheme;
+use crate::worker::linux::net::in_namespace;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Probe {
+    pub address: SocketAddr,
+    pub scheme: Scheme,
+    /// With a host, the server must also answer in its scheme. That may show in its log.
+    pub host: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Failure {
+    Unreachable,
+    Refused,
+    /// It accepts and closes, as a relay does whose own connect is refused.
+    Closed,
+    WrongScheme,
+}
+
+/// One result for each probe, all at once. Empty if the namespace cannot be entered.
+pub fn run_all(probes: &[Probe], namespace: Option<&Path>) -> Vec<Result<(), Failure>> {
+    let all = || {
+        std::thread::scope(|scope| {
+            let builder = || std::thread::Builder::new().name("https-probe".to_owned());
+            let threads = Vec::from_iter(probes.iter().map(|probe| builder().spawn_scoped(scope, || probe.run())));
+            Vec::from_iter(threads.into_iter().map_while(|thread| thread.ok()?.join().ok()))
+        })
+    };
+    match namespace {
+        Some(path) => in_namespace(path, || Ok(all())).unwrap_or_default(),
+        None => all(),
+    }
+}
+
+impl Probe {
+    pub fn run(&self) -> Result<(), Failure> {
+        let Some(host) = &self.host else { return self.connect().map(drop) };
+        let answer = self.greet(self.scheme, host)?;
+        // A server that speaks TLS answers plain HTTP with 400, and so does one that dislikes the request.
+        let is_doubtful = |answer: &[u8]| self.scheme == Scheme::Http && answer.get(9..12) == Some(b"400".as_slice());
+        let speaks_instead = |scheme: Scheme| scheme != self.scheme && self.greet(scheme, host).is_ok_and(|it| it.is_some_and(|it| speaks(scheme, &it)));
+        match answer {
+            // It is slow, which is no fault of the route.
+            None => Ok(()),
+            Some(answer) if is_doubtful(&answer) && speaks_instead(Scheme::Https) => Err(Failure::WrongScheme),
+            Some(answer) if speaks(self.scheme, &answer) => Ok(()),
+            Some(answer) if !answer.is_empty() => Err(Failure::WrongScheme),
+            Some(_) if [Scheme::Http, Scheme::Https, Scheme::H2c].into_iter().any(speaks_instead) => Err(Failure::WrongScheme),
+            Some(_) => Err(Failure::Closed),
+        }
+    }
+
+    fn connect(&self) -> Result<TcpStream, Failure> {
+        TcpStream::connect_timeout(&self.address, PATIENCE).map_err(|error| match error.kind() {
+            io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset => Failure::Refused,
+            _ => Failure::Unreachable,
+        })
+    }
+
+    /// The first bytes of the answer: none if the server closes, and `None` if it is silent.
+    fn greet(&self, scheme: Scheme, host: &str) -> Result<Option<Vec<u8>>, Failure> {
+        let (mut stream, mut answer) = (self.connect()?, [0; 1024]);
+        let greeting = match scheme {
+            Scheme::Http => format!("HEAD {PATH} HTTP/1.1\r\nhost: {host}\r\nuser-agent: skep\r\nconnection: close\r\n\r\n").into_bytes(),
+            Scheme::Https => client_hello(host).unwrap_or_default(),
+            Scheme::H2c => b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec(),
+        };
+        let sent = stream.set_read_timeout(Some(PATIENCE)).and_then(|()| stream.write_all(&greeting));
+        Ok(match sent.and_then(|()| stream.read(&mut answer)) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => None,
+            length => Some(answer[..length.unwrap_or(0)].to_vec()),
+        })
+    }
+}
+
+fn speaks(scheme: Scheme, answer: &[u8]) -> bool {
+    match scheme {
+        Scheme::Http => !answer.is_empty() && answer.iter().zip(b"HTTP/1.").all(|(one, other)| one == other),
+        // A handshake or an alert.
+        Scheme::Https => matches!(answer, [0x15 | 0x16, 3, ..]),
+        // A frame of settings.
+        Scheme::H2c => matches!(answer, [0, _, _, 4, ..]),
+    }
+}
+
+fn client_hello(host: &str) -> Option<Vec<u8>> {
+    let builder = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let builder = builder.with_safe_default_protocol_versions().ok()?;
+    let config = builder.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();
+    let name = rustls::pki_types::ServerName::try_from(host.to_owned()).or_else(|_| "localhost".try_into()).ok()?;
+    let mut hello = Vec::new();
+    rustls::ClientConnection::new(config.into(), name).ok()?.write_tls(&mut hello).ok()?;
+    Some(hello)
+}
+
+const PATH: &str = "/.well-known/skep/probe";
+/// Long enough for one lost packet.
+const PATIENCE: Duration = Duration::from_millis(1500);

@@ -1,0 +1,105 @@
+//! Finds HAProxy, and what this version of it can do on this machine.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::config::Capacity;
+use crate::base::sys::limits::allow_open_files;
+use crate::base::types::workload::https::entry::{EntryCause, EntryFault};
+use crate::worker::linux::{programs, user};
+
+#[derive(Clone, Debug)]
+pub struct Program {
+    pub file: ProgramFile,
+    pub version: String,
+    pub capacity: Capacity,
+}
+
+/// It changes when the package is upgraded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProgramFile {
+    pub path: PathBuf,
+    inode: u64,
+    changed: i64,
+}
+
+impl ProgramFile {
+    pub fn find() -> Option<Self> {
+        let path = programs::find(NAME).ok()?;
+        let metadata = std::fs::metadata(&path).ok()?;
+        Some(Self { path, inode: metadata.ino(), changed: metadata.ctime() })
+    }
+}
+
+impl Program {
+    pub fn probe(file: Option<ProgramFile>) -> Result<Self, EntryFault> {
+        let fault = |cause, detail| EntryFault { cause, detail };
+        let missing = || fault(EntryCause::ProgramMissing, "haproxy is not installed".to_owned());
+        let file = file.ok_or_else(missing)?;
+        user::check_privileges().map_err(|why| fault(EntryCause::NotPermitted, why))?;
+        let run = |args: &[&str], input| programs::run_within(NAME, args, input, PATIENCE);
+        let version = run(&["-vv"], "").and_then(|text| judge(&text)).map_err(|why| fault(EntryCause::ProgramUnfit, why))?;
+        let machine = rustix::system::sysinfo();
+        let memory_bytes = (machine.totalram as u64).saturating_mul(machine.mem_unit.into());
+        let capacity = Capacity {
+            connections: connections(allow_open_files(0), memory_bytes),
+            threads: std::thread::available_parallelism().map_or(1, |count| count.get().min(MAX_THREADS)),
+            has_idle_close: run(&["-c", "-f", "/proc/self/fd/0"], IDLE_CLOSE).is_ok(),
+        };
+        Ok(Self { file, version, capacity })
+    }
+}
+
+/// The version in the output of `haproxy -vv`, or why it is of no use.
+fn judge(text: &str) -> Result<String, String> {
+    let version = text.split_ascii_whitespace().skip_while(|word| *word != "version").nth(1).unwrap_or_default();
+    let version = version.split('-').next().unwrap_or_default();
+    let numbers = Vec::from_iter(version.split('.').map_while(|number| number.parse::<u32>().ok()));
+    if numbers.len() < 2 {
+        return Err("`haproxy -vv` names no version".to_owned());
+    }
+    if (numbers[0], numbers[1]) < (2, 4) {
+        return Err(format!("HAProxy {version:.20} is too old: skep needs 2.4 or later"));
+    }
+    let lacks = |feature: &&str| !text.split_ascii_whitespace().any(|word| word.strip_prefix('+') == Some(feature));
+    match ["OPENSSL", "THREAD", "LIBCRYPT"].into_iter().find(lacks) {
+        Some(feature) => Err(format!("HAProxy {version:.20} was built without USE_{feature}")),
+        None => Ok(format!("{version:.20}")),
+    }
+}
+
+/// A client takes two descriptors, and while it is active about 128 KiB. All together may have half of the memory.
+fn connections(open_files: u64, memory_bytes: u64) -> u64 {
+    (open_files.saturating_sub(256) / 2).min(memory_bytes >> 18).clamp(16, 50_000)
+}
+
+const NAME: &str = "haproxy";
+/// A check binds no port.
+const IDLE_CLOSE: &str = "frontend probe\n mode http\n bind 127.0.0.1:80\n timeout client 1s\n option idle-close-on-response\n";
+/// Each has pools of its own, and they share one lock for the log.
+const MAX_THREADS: usize = 8;
+const PATIENCE: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_or_incomplete_haproxy_is_unfit() {
+        let check = |version, features| judge(&format!("HAProxy version {version} 2026/10/17\nFeature list : {features}"));
+        let all = "+LIBCRYPT +OPENSSL +THREAD";
+        assert_eq!(check("2.4.0-1ubuntu", all), Ok("2.4.0".to_owned()));
+        assert_eq!(check("3.10-dev2", all), Ok("3.10".to_owned()));
+        assert!(check("2.2.9-2", all).is_err_and(|why| why.contains("too old")));
+        assert!(check("3.0.1", "+LIBCRYPT -OPENSSL +THREAD").is_err_and(|why| why.contains("USE_OPENSSL")));
+        assert!(judge("").is_err());
+    }
+
+    #[test]
+    fn the_connections_fit_the_descriptors_and_the_memory() {
+        assert_eq!([connections(1024, 8 << 30), connections(1 << 18, 512 << 20), connections(1 << 18, 1 << 40)], [384, 2048, 50_000]);
+    }
+}

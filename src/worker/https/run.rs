@@ -1,0 +1,181 @@
+//! The shim's thread `https`, and its handle. The thread runs only while there is a proxy or a request.
+
+use std::fs;
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use zeroize::Zeroizing;
+
+use super::entry::{Entry, SHUTDOWN_MS};
+use super::handover;
+use super::log::Log;
+use crate::base::sys::mutex::lock;
+use crate::base::sys::wake::Wake;
+use crate::base::sys::{credentials, thread};
+use crate::worker::linux::heap;
+
+/// Its descriptor is readable when [`Self::maintain`] has work.
+pub struct Https(Arc<Shared>);
+
+struct Shared {
+    listener: UnixListener,
+    /// The thread holds it for each step, so that an upgrade finds it between two.
+    entry: Mutex<Entry>,
+    log: Arc<Mutex<Log>>,
+    wake: Wake,
+    on_end: Box<dyn Fn() + Send + Sync>,
+    is_running: AtomicBool,
+    is_in_use: AtomicBool,
+    must_clear: AtomicBool,
+    must_shut_down: AtomicBool,
+}
+
+/// Nothing changes while this exists.
+pub struct Handover<'a> {
+    pub descriptors: Vec<OwnedFd>,
+    _guards: (MutexGuard<'a, Entry>, MutexGuard<'a, Log>),
+}
+
+impl Https {
+    /// Adopts the processes that are recorded in `dir`, so it must be called before the shim kills unknown children. `on_end` is
+    /// called when the thread ends.
+    pub fn recover(dir: PathBuf, socket: &Path, inherited: &mut Vec<OwnedFd>, on_end: impl Fn() + Send + Sync + 'static) -> io::Result<Self> {
+        // An earlier shim's socket. If it cannot be deleted, `bind` says so.
+        let _ = fs::remove_file(socket);
+        let (listener, wake) = (UnixListener::bind(socket)?, Wake::new()?);
+        listener.set_nonblocking(true)?;
+        let mut entry = Entry::new(dir, wake.clone());
+        handover::recover(&mut entry, inherited);
+        if entry.is_idle() {
+            // Usually there is none.
+            let _ = fs::remove_dir(&entry.fleet.dir);
+        }
+        let (is_running, must_clear, must_shut_down) = Default::default();
+        let (is_in_use, log, on_end) = (AtomicBool::new(!entry.is_idle()), entry.log.clone(), Box::new(on_end));
+        let entry = Mutex::new(entry);
+        Ok(Self(Arc::new(Shared { listener, entry, log, wake, on_end, is_running, is_in_use, must_clear, must_shut_down })))
+    }
+
+    /// Starts the thread if it has work.
+    pub fn maintain(&self) {
+        let has_work = || self.is_in_use() || is_readable(&[self.as_fd()], Duration::ZERO);
+        if !self.0.is_running.load(Ordering::SeqCst) && has_work() {
+            self.0.is_running.store(true, Ordering::SeqCst);
+            let shared = self.0.clone();
+            if let Err(error) = thread::spawn("https", move || shared.run()) {
+                warn!("cannot start the thread of the proxy: {error}");
+                self.0.is_running.store(false, Ordering::SeqCst);
+            }
+        }
+    }
+
+    pub fn is_in_use(&self) -> bool {
+        self.0.is_in_use.load(Ordering::SeqCst)
+    }
+
+    /// Stops the proxy, for a node that leaves its swarm.
+    pub fn clear(&self) {
+        self.0.must_clear.store(true, Ordering::SeqCst);
+        self.0.wake.wake();
+    }
+
+    /// Stops the proxy for good. [`Self::is_in_use`] is false within seconds.
+    pub fn shut_down(&self) {
+        self.0.must_shut_down.store(true, Ordering::SeqCst);
+        self.0.wake.wake();
+    }
+
+    /// For the next binary. It waits for a start of HAProxy that is under way.
+    pub fn handover(&self) -> io::Result<Handover<'_>> {
+        let guards = (lock(&self.0.entry), lock(&self.0.log));
+        let descriptors = if guards.0.is_idle() { Vec::new() } else { handover::save(&guards.0, &guards.1)? };
+        Ok(Handover { descriptors, _guards: guards })
+    }
+}
+
+impl AsFd for Https {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.listener.as_fd()
+    }
+}
+
+impl Shared {
+    fn run(&self) {
+        loop {
+            let stream = self.listener.accept().ok().map(|(stream, _)| stream);
+            if let Some(error) = stream.as_ref().and_then(|stream| self.answer(stream).err()) {
+                warn!("cannot answer a request about HTTPS: {error}");
+            }
+            let mut entry = self.entry();
+            if stream.is_none() {
+                entry.step();
+            }
+            self.is_in_use.store(!entry.is_idle(), Ordering::SeqCst);
+            if entry.is_idle() {
+                // There may be none.
+                let _ = fs::remove_dir(&entry.fleet.dir);
+                break;
+            }
+            let serving = entry.fleet.serving.as_ref().and_then(|it| it.child.descriptor()?.try_clone_to_owned().ok());
+            drop((entry, stream));
+            let watched = [self.listener.as_fd(), self.wake.as_fd()].into_iter().chain(serving.as_ref().map(OwnedFd::as_fd));
+            is_readable(&Vec::from_iter(watched), TICK);
+            self.wake.wait(None, Duration::ZERO);
+        }
+        self.is_running.store(false, Ordering::SeqCst);
+        (self.on_end)();
+    }
+
+    /// Locks it, and passes on the orders of the shim's loop.
+    fn entry(&self) -> MutexGuard<'_, Entry> {
+        let mut entry = lock(&self.entry);
+        if self.must_clear.swap(false, Ordering::SeqCst) {
+            entry.stop(SHUTDOWN_MS);
+        }
+        if self.must_shut_down.load(Ordering::SeqCst) {
+            entry.shut_down();
+        }
+        entry
+    }
+
+    fn answer(&self, mut stream: &UnixStream) -> io::Result<()> {
+        if credentials::of_peer(stream)?.uid != rustix::process::geteuid() {
+            return Err(io::Error::other("it is from another user"));
+        }
+        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_write_timeout(Some(PATIENCE))?;
+        let mut line = Zeroizing::new(Vec::new());
+        BufReader::new(stream.take(MAX_REQUEST_BYTES)).read_until(b'\n', &mut line)?;
+        // The error's own text could quote a key.
+        let unreadable = |error: serde_json::Error| io::Error::other(format!("it cannot be read from byte {}", error.column()));
+        let request = serde_json::from_slice(&line).map_err(unreadable)?;
+        let mut entry = self.entry();
+        // The shim must not exit while it starts HAProxy.
+        self.is_in_use.store(true, Ordering::SeqCst);
+        let mut answer = serde_json::to_vec(&entry.answer(request))?;
+        drop(entry);
+        answer.push(b'\n');
+        stream.write_all(&answer)?;
+        if line.len() > LARGE_REQUEST_BYTES {
+            drop(line);
+            heap::trim();
+        }
+        Ok(())
+    }
+}
+
+fn is_readable(descriptors: &[BorrowedFd<'_>], timeout: Duration) -> bool {
+    let mut polled = Vec::from_iter(descriptors.iter().map(|it| PollFd::from_borrowed_fd(*it, PollFlags::IN)));
+    poll(&mut polled, Timespec::try_from(timeout).ok().as_ref()).is_ok_and(|count| count > 0)
+}
+
+const TICK: Duration = Duration::from_millis(250);
+const PATIENCE: Duration = Duration::from_secs(5);
+const MAX_REQUEST_BYTES: u64 = 1 << 28;
+const LARGE_REQUEST_BYTES: usize = 1 << 16;
