@@ -3,6 +3,7 @@
 pub mod codec;
 pub(crate) mod http;
 pub(crate) mod image;
+pub(crate) mod outbound;
 pub mod pki;
 pub mod sys;
 pub(crate) mod template;

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+pub use crate::base::outbound::printable;
 use crate::base::sys::error::describe;
 
 /// Each text continues `cannot pull IMAGE: `, and holds no credentials.
@@ -78,10 +79,3 @@ pub fn cannot(attempt: &str) -> impl Fn(io::Error) -> PullError {
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
-
-/// Text from a registry or an image, made fit for a task's status and a terminal.
-pub fn printable(text: &str) -> String {
-    text.trim().chars().map(|it| if it.is_control() { ' ' } else { it }).take(MAX_QUOTED_CHARS).collect()
-}
-
-const MAX_QUOTED_CHARS: usize = 300;

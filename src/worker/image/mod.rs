@@ -24,11 +24,9 @@
 //! | `layer` | writes the entries of an archive into a layer, or into a volume |
 //! | `pack` | writes a volume as tar |
 //! | `job` | the privileged work: unpacking and deleting |
-//! | `proxy` | which proxy a request goes through |
 //! | `settings` | mirrors, insecure registries, proxies and certificates |
 //! | `credentials` | logins from a spec, a Docker config file or a credential helper |
 //! | `challenge` | reads `WWW-Authenticate` |
-//! | `dial` | connects to a host by any of its addresses, or through SOCKS |
 //! | `tls` | which certificates are accepted and presented |
 //! | `transport` | HTTP with redirects and timeouts, and its errors in words |
 //! | `registry` | authenticated requests to one repository |
@@ -48,7 +46,6 @@ mod collect;
 mod config;
 mod credentials;
 mod declared;
-mod dial;
 mod download;
 mod error;
 pub mod fuzz;
@@ -59,7 +56,6 @@ mod layout;
 mod manifest;
 mod pack;
 mod platform;
-mod proxy;
 mod pull;
 mod pushed;
 mod registry;

@@ -14,9 +14,9 @@ use serde_json::Value;
 use super::config::nullable;
 use super::error::{PullError, cannot};
 use super::layout::entries;
-use super::proxy::Proxies;
 use crate::base::image::login::without_scheme;
 use crate::base::image::reference::{DOCKER_HUB, bare_host, is_host, is_loopback};
+use crate::base::outbound::proxy::Proxies;
 use crate::base::sys::lookup;
 
 /// Where a node's settings and logins are.

@@ -1,20 +1,18 @@
 //! HTTP to one registry and the servers that it points to: redirects, timeouts, and errors in words.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::{AlertDescription, CertificateError};
 use ureq::http::{Method, Request, Uri};
-use ureq::unversioned::transport::{ConnectProxyConnector, Connector as _};
 use ureq::{Agent, AsSendBody, Body, Proxy};
 
-use super::dial::{Dial, Names, port};
 use super::error::{PullError, printable};
-use super::proxy::Proxies;
 use super::settings::{Endpoint, PullSettings};
 use super::tls::{KEY_TYPES, Tls};
-use crate::base::sys::error::describe;
+use crate::base::outbound::dial::port;
+use crate::base::outbound::proxy::Proxies;
+use crate::base::outbound::{self, is_cut};
 use crate::base::sys::time::{Instant, monotonic};
 
 pub type Response = ureq::http::Response<Body>;
@@ -34,19 +32,7 @@ impl Transport {
         deadline: Option<Instant>,
     ) -> Result<Self, PullError> {
         let is_insecure = settings.is_insecure(&endpoint.host);
-        let config = Agent::config_builder()
-            .user_agent(concat!("skep/", env!("CARGO_PKG_VERSION")))
-            .http_status_as_error(false)
-            // ureq would drop `Authorization` even on a redirect to the same server.
-            .max_redirects(0)
-            .timeout_resolve(Some(CONNECT_TIMEOUT))
-            .timeout_connect(Some(CONNECT_TIMEOUT))
-            .timeout_recv_response(Some(STALL_TIMEOUT))
-            .timeout_per_read(Some(STALL_TIMEOUT))
-            .timeout_per_write(Some(STALL_TIMEOUT));
-        let tls = Tls::new(settings, &endpoint.host, is_insecure)?;
-        let agent =
-            Agent::with_parts(config.build(), ().chain(ConnectProxyConnector::default()).chain(Dial).chain(tls), Names);
+        let agent = outbound::agent(Tls::new(settings, &endpoint.host, is_insecure)?, STALL_TIMEOUT);
         Ok(Self { agent, proxies: settings.proxies.clone(), is_insecure: is_insecure || endpoint.is_plain, deadline })
     }
 
@@ -90,7 +76,7 @@ impl Transport {
         let request =
             request.body(body).map_err(|_| PullError::Invalid(format!("the token for {host} is malformed")))?;
         let left = self.deadline.map(|deadline| deadline.since(monotonic()).max(Duration::from_millis(1)));
-        let proxy = self.proxies.choose(host, is_plain(url))?;
+        let proxy = self.proxies.choose(host, is_plain(url)).map_err(PullError::Local)?;
         let request = self.agent.configure_request(request).timeout_global(left).proxy(proxy.clone());
         self.agent.run(request.build()).map_err(|error| failure(host, proxy.as_ref(), &error))
     }
@@ -146,28 +132,8 @@ pub fn unreachable(host: &str, error: &ureq::Error) -> PullError {
 }
 
 fn failure(host: &str, proxy: Option<&Proxy>, error: &ureq::Error) -> PullError {
-    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-    let tls = match error {
-        ureq::Error::Rustls(error) => Some(error),
-        ureq::Error::Io(error) => error.get_ref().and_then(|inner| inner.downcast_ref()),
-        _ => None,
-    };
-    let is_cut =
-        |error: &io::Error| matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe);
-    let is_cut = matches!(error, ureq::Error::Io(error) if is_cut(error));
-    let why = match (tls, error) {
-        _ if is_cut => "the connection was cut".to_owned(),
-        (Some(error), _) => tls_failure(host, error),
-        (_, ureq::Error::HostNotFound) if proxy.is_some() => "the proxy's name has no address".to_owned(),
-        (_, ureq::Error::HostNotFound) => "its name has no address, or no name server answers".to_owned(),
-        (_, ureq::Error::Timeout(ureq::Timeout::Resolve)) => "the name was not found in time".to_owned(),
-        (_, ureq::Error::Timeout(_)) => "it did not answer in time".to_owned(),
-        (_, ureq::Error::Io(error)) => describe(error),
-        (_, error) => printable(&error.to_string()),
-    };
-    let way = proxy.map(|it| format!(" through the proxy {}:{}", it.host(), it.port())).unwrap_or_default();
-    let why = format!("cannot reach {host}{way}: {why}");
-    if is_cut { PullError::Transient { why, pause: None } } else { PullError::Unreachable(why) }
+    let why = outbound::cannot_reach(host, proxy, error, |error| tls_failure(host, error));
+    if is_cut(error) { PullError::Transient { why, pause: None } } else { PullError::Unreachable(why) }
 }
 
 fn tls_failure(host: &str, error: &rustls::Error) -> String {
@@ -198,6 +164,5 @@ fn tls_failure(host: &str, error: &rustls::Error) -> String {
 }
 
 const MAX_REDIRECTS: usize = 10;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// A caching mirror may be silent while it fetches a blob itself.
 const STALL_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 3 } else { 60 });

@@ -13,11 +13,11 @@ use super::mock::{Mock, Reply, Request};
 use super::{Node, assert_fails};
 use crate::base::image::digest::Digest;
 use crate::base::image::login::Login;
+use crate::base::outbound::tls::provider;
 use crate::base::types::base64;
 use crate::base::types::object::Sensitive;
 use crate::worker::image::settings::PullSettings;
 use crate::worker::image::source::Source;
-use crate::worker::image::tls::provider;
 use crate::worker::image::{Platform, stored_registry_auth};
 
 fn basic() -> String {

@@ -3,22 +3,20 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use ureq::Proxy;
 
-use super::config::nullable;
-use super::error::PullError;
 use crate::base::image::reference::{bare_host, is_loopback, split_port};
 
 /// The key `proxies` of `daemon.json`. Unset fields are empty.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub struct Proxies {
-    #[serde(rename = "http-proxy", deserialize_with = "nullable")]
+    #[serde(rename = "http-proxy", deserialize_with = "text_or_null")]
     http: String,
-    #[serde(rename = "https-proxy", deserialize_with = "nullable")]
+    #[serde(rename = "https-proxy", deserialize_with = "text_or_null")]
     https: String,
-    #[serde(rename = "no-proxy", deserialize_with = "nullable")]
+    #[serde(rename = "no-proxy", deserialize_with = "text_or_null")]
     exceptions: String,
 }
 
@@ -43,7 +41,7 @@ impl Proxies {
     }
 
     /// The proxy for `HOST[:PORT]`. An error quotes nothing of its URL, which may hold a password.
-    pub fn choose(&self, host: &str, is_plain: bool) -> Result<Option<Proxy>, PullError> {
+    pub fn choose(&self, host: &str, is_plain: bool) -> Result<Option<Proxy>, String> {
         let url = if is_plain { self.http.trim() } else { self.https.trim() };
         let port = split_port(host).1.unwrap_or(if is_plain { "80" } else { "443" });
         let (name, exceptions) = (bare_host(host).to_ascii_lowercase(), self.exceptions.to_ascii_lowercase());
@@ -62,7 +60,7 @@ impl Proxies {
         let form = "[USER:PASSWORD@]HOST[:PORT] after http://, https:// or socks5://, with a percent-encoded password";
         // In `http://me:a/b@host`, the user would be taken for the host and be shown in messages.
         let is_whole = !rest.trim_end_matches('/').contains(['/', '?', '#']) || !rest.contains('@');
-        let why = || PullError::Local(format!("the proxy is not {form}; correct {setting} in daemon.json"));
+        let why = || format!("the proxy is not {form}; correct {setting} in daemon.json");
         proxy.filter(|it| is_whole && !it.host().is_empty()).map(Some).ok_or_else(why)
     }
 }
@@ -71,6 +69,10 @@ impl std::fmt::Debug for Proxies {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Proxies").finish_non_exhaustive()
     }
+}
+
+fn text_or_null<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    Option::deserialize(from).map(Option::unwrap_or_default)
 }
 
 /// Whether an entry of `NO_PROXY` covers a host. Names are not looked up, so a network covers only addresses.

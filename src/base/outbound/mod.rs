@@ -1,0 +1,72 @@
+//! The HTTP client for servers outside the swarm: image registries and certificate authorities.
+//!
+//! [`agent`] is ureq with skep's own look-up of names, which a static binary needs, and with its own dialling and TLS.
+//! The caller chooses the proxy of each request ([`proxy::Proxies`]), and bounds each body.
+//!
+//! Not here: redirects, authentication, and the meaning of a status.
+
+pub mod dial;
+pub mod proxy;
+pub mod tls;
+
+use std::io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+use std::time::Duration;
+
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector as _};
+use ureq::{Agent, Error, Proxy};
+
+use crate::base::sys::error::describe;
+
+/// A request fails if the server is silent for `stall_timeout`.
+pub fn agent(trust: impl tls::Trust, stall_timeout: Duration) -> Agent {
+    let config = Agent::config_builder()
+        .user_agent(concat!("skep/", env!("CARGO_PKG_VERSION")))
+        .http_status_as_error(false)
+        // ureq would drop `Authorization` even on a redirect to the same server.
+        .max_redirects(0)
+        .timeout_resolve(Some(CONNECT_TIMEOUT))
+        .timeout_connect(Some(CONNECT_TIMEOUT))
+        .timeout_recv_response(Some(stall_timeout))
+        .timeout_per_read(Some(stall_timeout))
+        .timeout_per_write(Some(stall_timeout));
+    let connector = ().chain(ConnectProxyConnector::default()).chain(dial::Dial).chain(tls::Encrypt(trust));
+    Agent::with_parts(config.build(), connector, dial::Names)
+}
+
+/// A failed request in words. The remedy for a failure of TLS depends on the caller's settings, so `of_tls` words that.
+pub fn cannot_reach(
+    host: &str,
+    proxy: Option<&Proxy>,
+    error: &Error,
+    of_tls: impl FnOnce(&rustls::Error) -> String,
+) -> String {
+    let tls = match error {
+        Error::Rustls(error) => Some(error),
+        Error::Io(error) => error.get_ref().and_then(|inner| inner.downcast_ref()),
+        _ => None,
+    };
+    let why = match (tls, error) {
+        _ if is_cut(error) => "the connection was cut".to_owned(),
+        (Some(error), _) => of_tls(error),
+        (_, Error::HostNotFound) if proxy.is_some() => "the proxy's name has no address".to_owned(),
+        (_, Error::HostNotFound) => "its name has no address, or no name server answers".to_owned(),
+        (_, Error::Timeout(ureq::Timeout::Resolve)) => "the name was not found in time".to_owned(),
+        (_, Error::Timeout(_)) => "it did not answer in time".to_owned(),
+        (_, Error::Io(error)) => describe(error),
+        (_, error) => printable(&error.to_string()),
+    };
+    let way = proxy.map(|it| format!(" through the proxy {}:{}", it.host(), it.port())).unwrap_or_default();
+    format!("cannot reach {host}{way}: {why}")
+}
+
+pub fn is_cut(error: &Error) -> bool {
+    matches!(error, Error::Io(it) if matches!(it.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe))
+}
+
+/// Text from a registry or an image, made fit for a task's status and a terminal.
+pub fn printable(text: &str) -> String {
+    text.trim().chars().map(|it| if it.is_control() { ' ' } else { it }).take(MAX_QUOTED_CHARS).collect()
+}
+
+const MAX_QUOTED_CHARS: usize = 300;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
