@@ -266,7 +266,7 @@ fn requested_key(request_pem: &str) -> Result<PublicKey, PkiError> {
     Ok(public)
 }
 
-fn name(parts: &[(DnType, &str)]) -> DistinguishedName {
+pub(super) fn name(parts: &[(DnType, &str)]) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     for (kind, value) in parts {
         name.push(kind.clone(), *value);
@@ -274,19 +274,19 @@ fn name(parts: &[(DnType, &str)]) -> DistinguishedName {
     name
 }
 
-fn dns(name: &str) -> Result<SanType, PkiError> {
+pub(super) fn dns(name: &str) -> Result<SanType, PkiError> {
     name.try_into().map(SanType::DnsName).map_err(signing)
 }
 
 /// A random 16-byte serial number. The top two bits are fixed, so that it is positive and of constant length.
-fn serial(entropy: &mut dyn Entropy) -> SerialNumber {
+pub(super) fn serial(entropy: &mut dyn Entropy) -> SerialNumber {
     let mut bytes = [0; 16];
     entropy.fill(&mut bytes);
     bytes[0] = bytes[0] & 0x3F | 0x40;
     SerialNumber::from(bytes.to_vec())
 }
 
-fn validity_at(now_ms: u64, validity: Duration) -> Result<(OffsetDateTime, OffsetDateTime), PkiError> {
+pub(super) fn validity_at(now_ms: u64, validity: Duration) -> Result<(OffsetDateTime, OffsetDateTime), PkiError> {
     let now_s = now_ms / 1000;
     let date = |seconds: u64| {
         let seconds = i64::try_from(seconds).unwrap_or(i64::MAX).min(END_OF_TIME_S);
@@ -300,7 +300,7 @@ fn date_out_of_range() -> PkiError {
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "fits map_err")]
-fn signing(error: rcgen::Error) -> PkiError {
+pub(super) fn signing(error: rcgen::Error) -> PkiError {
     PkiError::Signing(error.to_string())
 }
 

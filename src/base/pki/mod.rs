@@ -33,11 +33,15 @@
 //! [`seal`] encrypts what a manager writes to its disk, with the manager's data keys ([`Keyring`]). The data keys and
 //! the node's private key share one file ([`keyfile`]). With autolock, an [`UnlockKey`] seals that file.
 //!
+//! # Sites
+//!
+//! `site` has the keys and certificates of HTTPS, which share nothing with those of nodes.
+//!
 //! # Inputs
 //!
 //! Everything is a function of bytes, time and entropy: the caller passes milliseconds since 1970 and an
 //! [`Entropy`](crate::base::sys::entropy::Entropy). There are two exceptions. A handshake reads the wall clock of
-//! `sys`, and ring draws the nonce of an ECDSA signature from the operating system (Ed25519 needs none).
+//! `sys`, and ring draws ECDSA keys and nonces from the operating system (Ed25519 needs no nonce).
 //!
 //! Not here: files, sockets, and revocation and authorisation, which need the store.
 
@@ -53,6 +57,7 @@ pub mod keys;
 mod pem;
 mod pkcs8;
 pub mod seal;
+pub(crate) mod site;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod tls;

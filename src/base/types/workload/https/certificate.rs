@@ -10,7 +10,7 @@ use crate::base::types::record::Record;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Certificate {
-    /// The key of the record.
+    /// The key of the record: the user's choice for an own certificate, and else [`Self::managed_name`].
     pub name: String,
     /// The DNS names that it is valid for, in lower case. One may be a wildcard.
     pub hosts: Vec<String>,
@@ -22,6 +22,8 @@ pub struct Certificate {
     pub issuer: String,
     pub not_before: Timestamp,
     pub not_after: Timestamp,
+    /// The directory of the ACME server that has issued it.
+    pub acme_url: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -44,6 +46,24 @@ impl Record for Certificate {
 }
 
 impl Certificate {
+    /// Of the certificate that the leader gets for a host. No own certificate has a colon in its name.
+    pub fn managed_name(host: &str) -> String {
+        format!("auto:{host}")
+    }
+
+    pub fn is_valid(&self, now: Timestamp) -> bool {
+        (self.not_before..self.not_after).contains(&now)
+    }
+
+    pub const fn lifetime_ms(&self) -> u64 {
+        self.not_after.0.saturating_sub(self.not_before.0)
+    }
+
+    /// When two thirds of its lifetime are over.
+    pub const fn renew_at(&self) -> Timestamp {
+        Timestamp(self.not_after.0 - self.lifetime_ms() / 3)
+    }
+
     /// `host` is that of a route, so it may be a wildcard itself.
     pub fn covers(&self, host: &str) -> bool {
         let parent = host.split_once('.').map(|(_, parent)| parent);
@@ -52,7 +72,7 @@ impl Certificate {
 
     /// The one that is served for a host: one that is valid, then the user's own, then the one that lasts longest.
     pub fn best_for<'a>(all: impl IntoIterator<Item = &'a Self>, host: &str, now: Timestamp) -> Option<&'a Self> {
-        let rank = |it: &&Self| ((it.not_before..it.not_after).contains(&now), it.source == Source::Own, it.not_after);
+        let rank = |it: &&Self| (it.is_valid(now), it.source == Source::Own, it.not_after);
         all.into_iter().filter(|it| it.covers(host)).max_by_key(rank)
     }
 }
@@ -63,6 +83,19 @@ impl Certificate {
 pub struct AcmeAccount {
     /// Of the account's key (RFC 7638). Entry nodes answer HTTP-01 challenges with it.
     pub thumbprint: String,
+    /// PEM. It serves every ACME server that the swarm is pointed to.
+    pub private_key: Sensitive,
+    /// `None` until a server knows the key.
+    pub registration: Option<Registration>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Registration {
+    /// The server's directory.
+    pub acme_url: String,
+    pub email: String,
+    pub account_url: String,
 }
 
 impl AcmeAccount {
@@ -77,16 +110,54 @@ impl Record for AcmeAccount {
     }
 }
 
+/// Signs the certificates of private names. It is never replaced, because clients have installed it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PrivateRoot {
+    /// PEM.
+    pub certificate: String,
+    /// PEM.
+    pub private_key: Sensitive,
+}
+
+impl PrivateRoot {
+    pub const KEY: &'static str = "swarm";
+}
+
+impl Record for PrivateRoot {
+    const KIND: &'static str = " skep.private-root";
+
+    fn key(&self) -> String {
+        Self::KEY.to_owned()
+    }
+}
+
 /// Exists while a host's certificate is being ordered, or its last order has failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Order {
     pub host: String,
-    /// In a row.
+    /// The attempts that have failed in a row. The leader's own checks do not count.
     pub failures: u32,
     pub failure: Option<OrderFailure>,
     /// No new attempt begins before this time.
     pub retry_at: Option<Timestamp>,
+    /// What the leader found when it last fetched a challenge itself. `None` if it got the right answer.
+    pub verdict: Option<OrderCause>,
+    /// The latest times at which the authority could not validate the host, oldest first.
+    pub failed_validations: Vec<Timestamp>,
+    /// Of the ACME settings that the failures and `placed` belong to.
+    pub settings_digest: String,
+    pub placed: Option<PlacedOrder>,
+}
+
+/// What a leader needs to continue an order at the authority.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlacedOrder {
+    pub url: String,
+    /// PEM: the key of the coming certificate.
+    pub private_key: Sensitive,
 }
 
 impl Record for Order {
@@ -124,6 +195,13 @@ pub enum OrderCause {
     AccountRefused,
     #[serde(other)]
     Other,
+}
+
+impl OrderCause {
+    /// Whether the challenge does not get from the name to an entry node, which the leader can test itself.
+    pub const fn concerns_reach(self) -> bool {
+        matches!(self, Self::NoAddress | Self::PointsElsewhere | Self::PortClosed)
+    }
 }
 
 /// Whether no public authority signs this name, so that the swarm's own root does.
