@@ -334,8 +334,14 @@ pub fn bell() -> (Notifier, Waiter) {
 impl Notifier {
     /// Wakes the waiter, or makes its next wait return at once.
     pub fn ring(&self) {
-        if !self.0.notified.swap(true, Ordering::SeqCst) {
-            self.0.parker.wake();
+        self.0.ring();
+    }
+}
+
+impl NotifierState {
+    fn ring(&self) {
+        if !self.notified.swap(true, Ordering::SeqCst) {
+            self.parker.wake();
         }
     }
 }
@@ -355,6 +361,12 @@ impl Drop for Notifier {
 }
 
 impl Waiter {
+    /// Rings as a [`Notifier`] does, but does not keep the waiter waiting once the notifiers are gone.
+    pub(crate) fn weak_notifier(&self) -> impl Fn() + Send + Sync + use<> {
+        let state = self.0.clone();
+        move || state.ring()
+    }
+
     /// Waits for a notification or for `deadline`. Returns false once all notifiers are gone.
     pub fn wait_until(&self, deadline: Instant) -> bool {
         let NotifierState { notified, notifiers, parker } = &*self.0;

@@ -3,6 +3,7 @@
 //! Not here: the proxy (`worker::https`), and the syntax of a route (`base::types`).
 
 pub mod backends;
+pub mod certificates;
 pub mod claims;
 pub mod reports;
 pub mod users;

@@ -5,6 +5,7 @@ use crate::base::types::Status;
 use crate::base::types::access::Permission;
 use crate::base::types::workload::defaults::ServiceDefaults;
 use crate::base::types::workload::https::HttpsSettings;
+use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot};
 use crate::base::types::workload::https::entry::EntryReport;
 use crate::base::types::workload::pushed::PushedImage;
 use crate::base::types::workload::stream;
@@ -12,6 +13,10 @@ use crate::base::types::workload::volumes::{self, Claim};
 use crate::consensus::store::State;
 
 pub(super) static KINDS: &[Entry] = &[
+    Entry::of::<AcmeAccount>(),
+    Entry::of::<Certificate>(),
+    Entry::of::<Order>(),
+    Entry::of::<PrivateRoot>(),
     Entry::of::<Claim>(),
     Entry::of::<EntryReport>(),
     Entry::of::<PushedImage>(),

@@ -98,6 +98,7 @@ pub(super) fn write_as<R: Rules>(state: &State, write: &RecordWrite) -> Result<V
     if let Some(field) = lost_field(&json.0, &payload(stored, &new).0) {
         return Err(too_new(format!("the leader does not know the field {field:.80} of {}s", R::NOUN)));
     }
+    let new = new.normalized()?;
     R::check_write(state, old.as_ref(), Some(&new))?;
     put(state, &new)
 }

@@ -30,6 +30,11 @@ pub trait Rules: Record {
         Some(self)
     }
 
+    /// What is stored for a client's record, before [`Self::check_write`] sees it.
+    fn normalized(self) -> Result<Self, Status> {
+        Ok(self)
+    }
+
     /// Validates a client's write. `old` is `None` for a creation, and `new` for a removal.
     fn check_write(_state: &State, _old: Option<&Self>, _new: Option<&Self>) -> Result<(), Status> {
         Err(Status::new(Code::InvalidArgument, format!("{}s cannot be changed this way", Self::NOUN)))

@@ -21,6 +21,7 @@ use crate::consensus::raft::{self, Leadership};
 use crate::consensus::store::Store;
 use crate::manager::controller::{Machine, Now, Proposal};
 use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
+use crate::manager::https::certificates::{Issuer, Threads};
 use crate::manager::orchestrator::{self, EventLog};
 use crate::manager::volumes::Surveys;
 
@@ -104,6 +105,9 @@ impl Runner {
             controllers.push(Box::new(StatusWriter::new(self.statuses.clone())));
             controllers.push(Box::new(SchedulingObserver::new(&self.metrics)));
             controllers.push(Box::new(EventLog::to_log()));
+            let threads =
+                Threads::new(self.mailbox.waiter.weak_notifier(), self.metrics.gauge("skep_certificate_jobs"));
+            controllers.push(Box::new(Issuer::new(Box::new(threads))));
             let machine = Machine::new(leadership.term, self.next_token, OsEntropy.next_u128(), controllers);
             self.current = Some((leadership.term, machine));
         }

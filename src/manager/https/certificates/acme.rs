@@ -1,0 +1,376 @@
+//! A client of ACME (RFC 8555) for one name and HTTP-01. Each call makes a few requests, and never sleeps.
+
+use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::rand::SystemRandom;
+use ring::signature::{EcdsaKeyPair, KeyPair as _};
+use rustls::CertificateError;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use ureq::http::{HeaderMap, Method, Request, Uri};
+
+use super::jobs::{Authority, Failure, Loss, Outcome};
+use super::problem::{Problem, retry_after_ms};
+use crate::base::outbound::proxy::Proxies;
+use crate::base::outbound::{self, printable, tls};
+use crate::base::pki::{PkiError, site};
+use crate::base::sys::mutex::lock;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::Timestamp;
+use crate::base::types::workload::https::certificate::{
+    AcmeAccount, Certificate, OrderCause, PlacedOrder, Registration, Source,
+};
+
+/// An account that no server knows yet.
+pub fn new_account() -> Result<AcmeAccount, Failure> {
+    let private_key = site::generate_key();
+    let jwk = jwk(&site::es256_signer(&private_key)?);
+    let thumbprint = encode(ring::digest::digest(&ring::digest::SHA256, jwk.to_string().as_bytes()));
+    Ok(AcmeAccount { thumbprint, private_key, registration: None })
+}
+
+pub struct Server {
+    pub authority: Authority,
+    agent: ureq::Agent,
+    proxies: Proxies,
+    directory: OnceLock<Directory>,
+    /// The newest is last.
+    nonces: Mutex<Vec<String>>,
+}
+
+impl Server {
+    pub fn new(authority: Authority) -> Self {
+        let roots = CertificateDer::pem_slice_iter(authority.roots.as_deref().unwrap_or_default().as_bytes());
+        let trust = std::sync::Arc::new(tls::trusting(Some(roots.flatten().collect())).with_no_client_auth());
+        let (agent, proxies) = (outbound::agent(trust, TIMEOUT), Proxies::from_environment());
+        Self { authority, agent, proxies, directory: OnceLock::new(), nonces: Mutex::default() }
+    }
+
+    /// Returns another account, not yet registered, if the server has closed this one.
+    pub fn register(&self, account: AcmeAccount) -> Result<AcmeAccount, Failure> {
+        let Authority { url, email, .. } = &self.authority;
+        let (key, contact) = (site::es256_signer(&account.private_key)?, [format!("mailto:{email}")]);
+        let request = json!({ "termsOfServiceAgreed": true, "contact": contact });
+        let was_known = account.registration.as_ref().is_some_and(|it| it.acme_url == *url);
+        let refused = |failure: Failure| match failure.cause {
+            OrderCause::Other | OrderCause::NameRefused => Failure::new(OrderCause::AccountRefused, failure.detail),
+            _ => failure,
+        };
+        let answer = match self.post(&key, None, &self.directory()?.new_account, Some(&request)) {
+            Err(failure) if failure.loss == Loss::Registration && was_known => return new_account(),
+            answer => answer.map_err(refused)?,
+        };
+        let account_url = answer.location()?;
+        // For a key that it knows, the server ignores the contact.
+        if answer.status == 200 {
+            match self.post(&key, Some(&account_url), &account_url, Some(&json!({ "contact": contact }))) {
+                Err(failure) if failure.loss == Loss::Registration && was_known => return new_account(),
+                answer => drop(answer.map_err(refused)?),
+            }
+        }
+        let registration = Registration { acme_url: url.clone(), email: email.clone(), account_url };
+        Ok(AcmeAccount { registration: Some(registration), ..account })
+    }
+
+    pub fn place(&self, account: &AcmeAccount, host: &str) -> Result<PlacedOrder, Failure> {
+        let request = json!({ "identifiers": [{ "type": "dns", "value": host }] });
+        let answer = Session::new(self, account)?.post(&self.directory()?.new_order, Some(&request))?;
+        Ok(PlacedOrder { url: answer.location()?, private_key: site::generate_key() })
+    }
+
+    pub fn advance(
+        &self,
+        account: &AcmeAccount,
+        host: &str,
+        placed: &PlacedOrder,
+        is_answered: bool,
+    ) -> Result<Outcome, Failure> {
+        let session = Session::new(self, account)?;
+        let mut answer = session.post(&placed.url, None)?;
+        let mut order: OrderObject = answer.json()?;
+        if order.status == "ready" {
+            let request = json!({ "csr": encode(site::signing_request(&placed.private_key, host)?) });
+            answer = session.post(&order.finalize, Some(&request))?;
+            order = answer.json()?;
+        }
+        let mut retry_after_ms = answer.retry_after_ms();
+        match (order.status.as_str(), &order.certificate) {
+            ("valid", Some(url)) => return self.accept(&session.post(url, None)?, host, placed).map(Outcome::Issued),
+            ("processing" | "ready" | "valid", _) => {}
+            ("pending", _) => {
+                for url in order.authorizations.iter().take(MAX_AUTHORIZATIONS) {
+                    retry_after_ms = retry_after_ms.max(session.authorize(url, is_answered)?);
+                }
+            }
+            _ => {
+                // A challenge tells more than its order.
+                let mut urls = order.authorizations.iter().take(MAX_AUTHORIZATIONS);
+                urls.try_for_each(|url| session.authorize(url, true).map(drop))?;
+                let failure = order.error.map(|problem| problem.of_request(400, None));
+                return Err(failure
+                    .unwrap_or_else(|| other("the authority has dropped the order"))
+                    .losing(Loss::Order));
+            }
+        }
+        Ok(Outcome::Pending { retry_after_ms })
+    }
+
+    fn accept(&self, answer: &Answer, host: &str, placed: &PlacedOrder) -> Result<Certificate, Failure> {
+        // The next order counts towards the limit of certificates too, and is unlikely to end better.
+        let unusable = |why: &str| Failure {
+            retry_after_ms: Some(UNUSABLE_PAUSE_MS),
+            ..other(format!("the authority's certificate is unusable: {why}")).losing(Loss::Order)
+        };
+        let chain = site::from_chain(&String::from_utf8_lossy(&answer.body), &placed.private_key, Timestamp(wall_ms()));
+        let certificate = chain.map_err(|status| unusable(&status.message))?;
+        if !certificate.covers(host) {
+            return Err(unusable("it is for another name"));
+        }
+        let (name, acme_url) = (Certificate::managed_name(host), Some(self.authority.url.clone()));
+        Ok(Certificate { name, hosts: vec![host.to_owned()], source: Source::Acme, acme_url, ..certificate })
+    }
+
+    fn directory(&self) -> Result<&Directory, Failure> {
+        if let Some(directory) = self.directory.get() {
+            return Ok(directory);
+        }
+        let (url, answer) = (&self.authority.url, self.send(Method::GET, &self.authority.url, None)?);
+        let wrong = |_| unreachable(format!("{} is no ACME directory (status {})", printable(url), answer.status));
+        let directory = if answer.status >= 429 { Err(answer.refusal()) } else { answer.json().map_err(wrong) }?;
+        Ok(self.directory.get_or_init(|| directory))
+    }
+
+    /// A signed request. Without a payload it only reads, and without `account_url` it carries the public key.
+    fn post(
+        &self,
+        key: &EcdsaKeyPair,
+        account_url: Option<&str>,
+        url: &str,
+        payload: Option<&Value>,
+    ) -> Result<Answer, Failure> {
+        let payload = payload.map(|it| encode(it.to_string())).unwrap_or_default();
+        let (mut nonce, mut attempts) = (lock(&self.nonces).pop(), 0);
+        loop {
+            let mut header =
+                json!({ "alg": "ES256", "url": url, "nonce": nonce.map_or_else(|| self.new_nonce(), Ok)? });
+            match account_url {
+                Some(account_url) => header["kid"] = account_url.into(),
+                None => header["jwk"] = jwk(key),
+            }
+            let protected = encode(header.to_string());
+            let signature = key.sign(&SystemRandom::new(), format!("{protected}.{payload}").as_bytes());
+            let signature = encode(signature.map_err(|_| other("the leader cannot sign a request"))?);
+            let body = json!({ "protected": protected, "payload": payload, "signature": signature });
+            let answer = self.send(Method::POST, url, Some(&body.to_string()))?;
+            (nonce, attempts) = (answer.header("Replay-Nonce").map(str::to_owned), attempts + 1);
+            if answer.status == 400 && answer.problem().kind() == "badNonce" && attempts < NONCE_ATTEMPTS {
+                continue;
+            }
+            let mut nonces = lock(&self.nonces);
+            nonces.truncate(MAX_NONCES);
+            nonces.extend(nonce);
+            return if (200..300).contains(&answer.status) { Ok(answer) } else { Err(answer.refusal()) };
+        }
+    }
+
+    fn new_nonce(&self) -> Result<String, Failure> {
+        let answer = self.send(Method::HEAD, &self.directory()?.new_nonce, None)?;
+        match answer.header("Replay-Nonce") {
+            Some(nonce) => Ok(nonce.to_owned()),
+            None if answer.status >= 429 => Err(answer.refusal()),
+            None => Err(unreachable(format!("the authority sends no nonce (status {})", answer.status))),
+        }
+    }
+
+    fn send(&self, method: Method, url: &str, body: Option<&str>) -> Result<Answer, Failure> {
+        let uri = url.parse::<Uri>().ok().filter(|uri| uri.scheme_str() == Some("https"));
+        let malformed = || unreachable(format!("{:?} is not an HTTPS URL", printable(url))).losing(Loss::Order);
+        let uri = uri.ok_or_else(malformed)?;
+        let host = uri.authority().map_or_else(String::new, ToString::to_string);
+        let proxy = self.proxies.choose(&host, false).map_err(unreachable)?;
+        let request = Request::builder().method(method).uri(uri);
+        let sent = match body {
+            Some(body) => self.run(request.header("Content-Type", "application/jose+json").body(body), proxy.clone()),
+            None => self.run(request.body(()), proxy.clone()),
+        };
+        sent.map_err(|error| unreachable(outbound::cannot_reach(&host, proxy.as_ref(), &error, tls_failure)))
+    }
+
+    fn run(
+        &self,
+        request: Result<Request<impl ureq::AsSendBody>, ureq::http::Error>,
+        proxy: Option<ureq::Proxy>,
+    ) -> Result<Answer, ureq::Error> {
+        let request = self.agent.configure_request(request?).timeout_global(Some(TIMEOUT)).proxy(proxy).build();
+        let (head, mut body) = self.agent.run(request)?.into_parts();
+        let body = body.with_config().limit(MAX_BODY_BYTES).read_to_vec()?;
+        Ok(Answer { status: head.status.as_u16(), headers: head.headers, body })
+    }
+}
+
+/// Requests in the name of a registered account.
+struct Session<'a> {
+    server: &'a Server,
+    key: EcdsaKeyPair,
+    account_url: &'a str,
+}
+
+impl<'a> Session<'a> {
+    fn new(server: &'a Server, account: &'a AcmeAccount) -> Result<Self, Failure> {
+        let account_url = account.registration.as_ref().map_or("", |it| it.account_url.as_str());
+        Ok(Self { server, key: site::es256_signer(&account.private_key)?, account_url })
+    }
+
+    fn post(&self, url: &str, payload: Option<&Value>) -> Result<Answer, Failure> {
+        self.server.post(&self.key, Some(self.account_url), url, payload)
+    }
+
+    /// Asks for the validation of a pending authorization. Returns how long the authority wants to be left alone.
+    fn authorize(&self, url: &str, is_answered: bool) -> Result<Option<u64>, Failure> {
+        let answer = self.post(url, None)?;
+        let Authorization { status, challenges } = answer.json()?;
+        let challenge = challenges.iter().find(|it| it.kind == "http-01");
+        match (status.as_str(), challenge) {
+            ("valid", _) => Ok(None),
+            ("pending", None) => {
+                let detail = "the authority does not offer HTTP-01 for this name";
+                Err(Failure::new(OrderCause::NameRefused, detail).losing(Loss::Order))
+            }
+            // A challenge may stay pending while it is validated, and a second answer could start a second validation.
+            ("pending", Some(challenge)) if challenge.status == "pending" && !is_answered => {
+                match self.post(&challenge.url, Some(&json!({}))) {
+                    // A former leader has answered it, and the validation has just ended.
+                    Err(_) if self.post(url, None)?.json::<Authorization>()?.status != "pending" => Ok(None),
+                    answered => Ok(answered?.retry_after_ms()),
+                }
+            }
+            ("pending", Some(_)) => Ok(answer.retry_after_ms()),
+            ("invalid", _) => Err(challenges.into_iter().find_map(|it| it.error).unwrap_or_default().of_validation()),
+            (status, _) => Err(other(format!("the authorization is {}", printable(status))).losing(Loss::Order)),
+        }
+    }
+}
+
+struct Answer {
+    status: u16,
+    headers: HeaderMap,
+    body: Vec<u8>,
+}
+
+impl Answer {
+    fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+
+    fn location(&self) -> Result<String, Failure> {
+        let location = self.header("Location").filter(|url| url.len() <= MAX_URL_BYTES);
+        location.map(str::to_owned).ok_or_else(|| other("the authority's answer has no usable Location"))
+    }
+
+    fn retry_after_ms(&self) -> Option<u64> {
+        retry_after_ms(self.header("Retry-After")?, self.header("Date"), wall_ms())
+    }
+
+    fn json<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        let unreadable = |error: serde_json::Error| {
+            other(format!("the authority's answer cannot be read: {}", printable(&error.to_string())))
+        };
+        serde_json::from_slice(&self.body).map_err(unreadable)
+    }
+
+    fn problem(&self) -> Problem {
+        self.json().unwrap_or_default()
+    }
+
+    fn refusal(&self) -> Failure {
+        self.problem().of_request(self.status, self.retry_after_ms())
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Directory {
+    new_nonce: String,
+    new_account: String,
+    new_order: String,
+}
+
+#[derive(Deserialize)]
+struct OrderObject {
+    status: String,
+    #[serde(default)]
+    authorizations: Vec<String>,
+    #[serde(default)]
+    finalize: String,
+    certificate: Option<String>,
+    error: Option<Problem>,
+}
+
+#[derive(Deserialize)]
+struct Authorization {
+    status: String,
+    #[serde(default)]
+    challenges: Vec<Challenge>,
+}
+
+/// A type that skep does not know may lack any field.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Challenge {
+    #[serde(rename = "type")]
+    kind: String,
+    url: String,
+    status: String,
+    error: Option<Problem>,
+}
+
+/// The members are in the order that a thumbprint needs (RFC 7638 section 3.2).
+fn jwk(key: &EcdsaKeyPair) -> Value {
+    let (x, y) = key.public_key().as_ref()[1..].split_at(32);
+    json!({ "crv": "P-256", "kty": "EC", "x": encode(x), "y": encode(y) })
+}
+
+fn encode(bytes: impl AsRef<[u8]>) -> String {
+    URL_SAFE_NO_PAD.encode(bytes)
+}
+
+fn tls_failure(error: &rustls::Error) -> String {
+    match error {
+        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_)) => {
+            "its certificate is from an unknown CA; name that with `skep https enable --acme-ca FILE`, or install \
+             ca-certificates on the managers"
+                .to_owned()
+        }
+        error => printable(&error.to_string()),
+    }
+}
+
+fn unreachable(detail: String) -> Failure {
+    Failure::new(OrderCause::AuthorityUnreachable, detail)
+}
+
+fn other(detail: impl Into<String>) -> Failure {
+    Failure::new(OrderCause::Other, detail)
+}
+
+impl From<PkiError> for Failure {
+    fn from(error: PkiError) -> Self {
+        other(error.to_string())
+    }
+}
+
+/// Of one request.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_BODY_BYTES: u64 = 256 << 10;
+const MAX_URL_BYTES: usize = 2048;
+/// An order of one name has one.
+const MAX_AUTHORIZATIONS: usize = 4;
+const NONCE_ATTEMPTS: u32 = 20;
+const MAX_NONCES: usize = 16;
+const UNUSABLE_PAUSE_MS: u64 = 6 * 3_600_000;

@@ -1,0 +1,81 @@
+//! Fetches a challenge from each address of a name, as the authority will. This costs no failed validation.
+//!
+//! The leader may resolve the name differently, or not reach its own public address, so a failure is no proof. Nothing of an
+//! answer is quoted except its status, because the name may lead to any server.
+
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use super::jobs::Failure;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::error::describe;
+use crate::base::sys::lookup;
+use crate::base::sys::time::monotonic;
+use crate::base::types::workload::https::certificate::OrderCause;
+
+pub fn check(host: &str, port: u16, thumbprint: &str) -> Result<(), Failure> {
+    let mut addresses = lookup::host(host).unwrap_or_default();
+    // In a fixed order, so that a name with several faults keeps its verdict.
+    addresses.sort_unstable();
+    addresses.dedup();
+    let mut verdict = Err(Failure::new(OrderCause::NoAddress, format!("the leader finds no address for {host}")));
+    for ip in addresses.into_iter().take(MAX_ADDRESSES) {
+        let token = format!("skep-{:032x}", OsEntropy.next_u128());
+        let closed = |error: &io::Error| {
+            let why = if is_timeout(error) { "no answer".to_owned() } else { describe(error) };
+            Failure::new(OrderCause::PortClosed, format!("the leader cannot reach port {port} of {host} ({ip}): {why}"))
+        };
+        match fetch(SocketAddr::new(ip, port), host, &token, &format!("{token}.{thumbprint}")) {
+            Ok(None) => verdict = Ok(()),
+            Ok(Some(answer)) => {
+                let detail = format!("{host} leads to {ip}, which answers a challenge with {answer}");
+                return Err(Failure::new(OrderCause::PointsElsewhere, detail));
+            }
+            // The authority may have IPv6 although the leader has none.
+            Err(error) if ip.is_ipv6() && lacks_family(&error) => verdict = verdict.map_err(|_| closed(&error)),
+            Err(error) => return Err(closed(&error)),
+        }
+    }
+    verdict
+}
+
+/// Returns what was answered in place of `expected`, in words.
+fn fetch(address: SocketAddr, host: &str, token: &str, expected: &str) -> io::Result<Option<String>> {
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    let (deadline, agent) = (monotonic() + TIMEOUT, concat!("skep/", env!("CARGO_PKG_VERSION")));
+    let head = format!("Host: {host}\r\nUser-Agent: {agent}\r\nConnection: close");
+    stream.write_all(format!("GET /.well-known/acme-challenge/{token} HTTP/1.1\r\n{head}\r\n\r\n").as_bytes())?;
+    let (mut answer, mut length) = ([0; MAX_ANSWER_BYTES], 0);
+    while length < answer.len() {
+        stream.set_read_timeout(Some(deadline.since(monotonic()).max(Duration::from_millis(1))))?;
+        match stream.read(&mut answer[length..]) {
+            Ok(0) if length == 0 => return Err(io::Error::other("the connection is closed without an answer")),
+            Err(error) if length == 0 => return Err(error),
+            Ok(0) | Err(_) => break,
+            Ok(more) => length += more,
+        }
+        if String::from_utf8_lossy(&answer[..length]).contains(expected) {
+            return Ok(None);
+        }
+    }
+    let answer = String::from_utf8_lossy(&answer[..length]);
+    Ok(Some(match answer.strip_prefix("HTTP/").and_then(|rest| rest.split_whitespace().nth(1)?.parse::<u16>().ok()) {
+        Some(200) => "another page".to_owned(),
+        Some(status) => format!("status {status}"),
+        None => "something other than HTTP".to_owned(),
+    }))
+}
+
+fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock)
+}
+
+fn lacks_family(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NetworkUnreachable | ErrorKind::AddrNotAvailable)
+        || error.raw_os_error() == Some(libc::EAFNOSUPPORT)
+}
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_ADDRESSES: usize = 16;
+const MAX_ANSWER_BYTES: usize = 4096;

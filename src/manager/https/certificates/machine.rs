@@ -1,0 +1,303 @@
+//! Decides, for each host, the next write or job that brings it a certificate.
+//!
+//! A look at a host does one thing: it writes the outcome of a job, or corrects a record, or starts a job, or waits. The
+//! write's event causes the next look, so a job always starts from what is committed.
+
+mod host;
+
+use std::collections::BTreeMap;
+
+use self::host::{Look, Next, Progress};
+use super::jobs::{Authority, Failure, Job, Loss, Outcome, Runner, Subject};
+use crate::base::types::object::Service;
+use crate::base::types::record::{Record as _, StoredRecord};
+use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot, Source};
+use crate::base::types::workload::https::{HttpsSettings, route};
+use crate::consensus::store::State;
+use crate::manager::controller::{Batch, Changed, Clock, Controller};
+use crate::manager::https;
+use crate::manager::records::{self, Rules, Writer};
+
+/// The controller of certificates.
+pub struct Issuer {
+    runner: Box<dyn Runner>,
+    /// The number of routes of each host.
+    routed: BTreeMap<String, usize>,
+    /// The user's own certificates by name, without their keys.
+    own: BTreeMap<String, Certificate>,
+    /// The hosts that have a route or a record.
+    hosts: BTreeMap<String, Progress>,
+    running: BTreeMap<Subject, Lane>,
+    /// Kept until they are committed.
+    ended: BTreeMap<Subject, Outcome>,
+    /// The subjects of the batch under way, with the outcomes that it writes.
+    written: Vec<(Subject, Option<Outcome>)>,
+    /// The authority has not recognised the account.
+    is_registration_lost: bool,
+    /// The settings have changed, so the account may need another contact although nothing is ordered.
+    is_contact_unchecked: bool,
+    /// The settings of the last job of the account.
+    registering_with: Option<Authority>,
+    deadline_ms: Option<u64>,
+}
+
+/// Jobs of one lane never wait for those of another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lane {
+    Signing,
+    Authority,
+    Check,
+    /// The checks of hosts that have failed before, which tend to be slow.
+    Watch,
+}
+
+impl Lane {
+    const fn width(self) -> usize {
+        match self {
+            // Let's Encrypt limits the requests of a second.
+            Self::Signing | Self::Authority => 8,
+            Self::Check | Self::Watch => 32,
+        }
+    }
+}
+
+impl Issuer {
+    pub fn new(runner: Box<dyn Runner>) -> Self {
+        Self {
+            runner,
+            routed: BTreeMap::new(),
+            own: BTreeMap::new(),
+            hosts: BTreeMap::new(),
+            running: BTreeMap::new(),
+            ended: BTreeMap::new(),
+            written: Vec::new(),
+            is_registration_lost: false,
+            is_contact_unchecked: false,
+            registering_with: None,
+            deadline_ms: None,
+        }
+    }
+
+    fn mark(&mut self, host: &str) {
+        self.hosts.entry(host.to_owned()).or_default().next = Next::At(0);
+        self.deadline_ms = Some(0);
+    }
+
+    fn mark_where(&mut self, is_concerned: impl Fn(&str, &Progress) -> bool) {
+        for (_, progress) in self.hosts.iter_mut().filter(|(host, progress)| is_concerned(host, progress)) {
+            (progress.next, self.deadline_ms) = (Next::At(0), Some(0));
+        }
+    }
+
+    fn count_routes(&mut self, service: Option<&Service>, change: isize) {
+        for route in service.map(|it| route::of(&it.spec.annotations.labels)).unwrap_or_default() {
+            self.mark(&route.host);
+            match self.routed.get(&route.host).unwrap_or(&0).saturating_add_signed(change) {
+                0 => self.routed.remove(&route.host),
+                count => self.routed.insert(route.host, count),
+            };
+        }
+    }
+
+    fn note(&mut self, record: StoredRecord<'_>, exists: bool) {
+        if let Some(order) = record.decode::<Order>() {
+            self.mark(&order.host);
+        } else if let Some(certificate) = record.decode::<Certificate>() {
+            if certificate.source != Source::Own {
+                return certificate.hosts.iter().take(1).for_each(|host| self.mark(host));
+            }
+            self.mark_where(|host, _| certificate.covers(host));
+            match exists {
+                true => self.own.insert(certificate.name.clone(), certificate.redacted()),
+                false => self.own.remove(&certificate.name),
+            };
+        } else if record.kind() == HttpsSettings::KIND {
+            (self.is_contact_unchecked, self.deadline_ms) = (true, Some(0));
+            self.mark_where(|_, _| true);
+        }
+    }
+
+    fn collect(&mut self) {
+        for (subject, outcome) in self.runner.take_ended() {
+            self.running.remove(&subject);
+            if let Subject::Host(host) = &subject {
+                self.mark(host);
+            }
+            self.is_registration_lost |= matches!(outcome, Outcome::Failed(Failure { loss: Loss::Registration, .. }));
+            self.ended.insert(subject, outcome);
+        }
+    }
+
+    /// Writes the outcome of a job of the root or the account. Its failure is that of each host that waits for it.
+    fn settle(&mut self, subject: Subject, look: &mut Look<'_>) {
+        let Some(outcome) = self.ended.remove(&subject) else { return };
+        let is_waiting = |progress: &Progress| matches!(&progress.next, Next::After(it) if *it == subject);
+        let failure = match &outcome {
+            Outcome::Root(root) => look.put(&mut Writer::new(look.state), root).err(),
+            Outcome::Account(account) => {
+                self.is_registration_lost = false;
+                // The entry nodes have yet to learn the thumbprint of a new key.
+                self.hosts.values_mut().filter(|_| account.registration.is_none()).for_each(|it| it.checked_ms = None);
+                look.put(&mut Writer::new(look.state), account).err()
+            }
+            Outcome::Failed(failure) if subject == Subject::Root || self.registering_with == look.authority => {
+                Some(failure.clone().losing(Loss::Nothing))
+            }
+            _ => None,
+        };
+        if let Some(failure) = &failure {
+            let waiting = Vec::from_iter(self.hosts.iter().filter(|(_, it)| is_waiting(it)).map(|(host, _)| host));
+            if waiting.is_empty() {
+                warn!("cannot update the ACME account: {}", failure.detail);
+            }
+            let failed = |host: &String| (Subject::Host(host.clone()), Outcome::Failed(failure.clone()));
+            self.ended.extend(waiting.into_iter().map(failed));
+        }
+        self.mark_where(|_, progress| is_waiting(progress));
+        if failure.is_none() {
+            self.written.push((subject, Some(outcome)));
+        }
+    }
+
+    fn start(&mut self, subject: Subject, lane: Lane, job: Job) {
+        if let Job::Register { authority, .. } = &job {
+            self.registering_with = Some(authority.clone());
+        }
+        if self.running.insert(subject.clone(), lane).is_none() {
+            self.runner.start(subject, job);
+        }
+    }
+
+    fn has_room(&self, lane: Lane) -> bool {
+        self.running.values().filter(|it| **it == lane).count() < lane.width()
+    }
+
+    fn update_contact(&mut self, look: &Look<'_>) {
+        if !self.running.contains_key(&Subject::Account)
+            && std::mem::take(&mut self.is_contact_unchecked)
+            && let (Some(authority), Some(account)) = (look.authority.clone(), look.account.clone())
+            && account
+                .registration
+                .as_ref()
+                .is_some_and(|it| it.acme_url == authority.url && it.email != authority.email)
+        {
+            self.start(Subject::Account, Lane::Authority, Job::Register { authority, account });
+        }
+    }
+
+    fn look_at_hosts(&mut self, look: &mut Look<'_>) {
+        let is_due = |progress: &Progress| match progress.next {
+            Next::At(at_ms) => at_ms <= look.now_ms,
+            Next::InLane(_) => true,
+            Next::After(_) | Next::OnEvent => false,
+        };
+        let mut due = Vec::from_iter(
+            self.hosts.iter().filter(|(_, it)| is_due(it)).map(|(host, it)| (it.looked_ms, host.clone())),
+        );
+        // The host that has waited longest gets the free place of a lane.
+        due.sort();
+        for (_, host) in due {
+            if look.batch.is_full() {
+                break;
+            }
+            if matches!(self.hosts[&host].next, Next::InLane(lane) if !self.has_room(lane)) {
+                continue;
+            }
+            let (mut progress, length) = (self.hosts.remove(&host).unwrap_or_default(), look.batch.len());
+            let subject = Subject::Host(host.clone());
+            let outcome = self.ended.remove(&subject);
+            let next = match self.running.contains_key(&subject) {
+                true => Some(Next::OnEvent),
+                false => self.look_at(&host, &mut progress, outcome.as_ref(), look),
+            };
+            if look.batch.len() > length {
+                self.written.push((subject, outcome));
+            }
+            if let Some(next) = next {
+                self.hosts.insert(host, Progress { next, looked_ms: look.now_ms, ..progress });
+            }
+        }
+    }
+}
+
+impl Controller for Issuer {
+    /// Jobs under way and their outcomes stay, because each may have cost an order.
+    fn rebuild(&mut self, state: &State) {
+        (self.routed, self.own) = Default::default();
+        self.mark_where(|_, _| true);
+        state.services().for_each(|service| self.count_routes(Some(service), 1));
+        for kind in [Certificate::KIND, Order::KIND, HttpsSettings::KIND] {
+            records::of_kind(state, kind).for_each(|record| self.note(record, true));
+        }
+    }
+
+    fn changed(&mut self, _: &State, change: Changed<'_>) {
+        match change {
+            Changed::Service { old, new }
+                if old.map(|it| &it.spec.annotations.labels) != new.map(|it| &it.spec.annotations.labels) =>
+            {
+                self.count_routes(old, -1);
+                self.count_routes(new, 1);
+            }
+            Changed::Record { old, new } => {
+                old.into_iter().for_each(|record| self.note(record, false));
+                new.into_iter().for_each(|record| self.note(record, true));
+                new.into_iter().for_each(|new| log_change(old, new));
+            }
+            _ => {}
+        }
+    }
+
+    fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
+        self.written.clear();
+        self.collect();
+        let mut look = Look::new(clock, state, https::settings(state).as_ref(), batch);
+        self.settle(Subject::Root, &mut look);
+        self.settle(Subject::Account, &mut look);
+        // The hosts must see the new root or account, or they would ask for another.
+        if look.batch.is_empty() {
+            self.update_contact(&look);
+            self.look_at_hosts(&mut look);
+        }
+        let due_at = |progress: &Progress| match progress.next {
+            Next::At(at_ms) => Some(at_ms),
+            Next::InLane(lane) => self.has_room(lane).then_some(0),
+            Next::After(_) | Next::OnEvent => None,
+        };
+        self.deadline_ms = self.hosts.values().filter_map(due_at).min();
+    }
+
+    fn clock_stepped(&mut self, _: &State) {
+        self.mark_where(|_, _| true);
+    }
+
+    fn retry(&mut self) {
+        self.deadline_ms = Some(0);
+        for (subject, outcome) in std::mem::take(&mut self.written) {
+            if let Subject::Host(host) = &subject {
+                self.mark(host);
+            }
+            self.ended.extend(outcome.map(|outcome| (subject, outcome)));
+        }
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        if self.runner.has_ended() { Some(0) } else { self.deadline_ms }
+    }
+}
+
+/// Logs what is committed, so a write that is repeated is logged once. A failure that lasts is logged when it begins.
+fn log_change(old: Option<StoredRecord<'_>>, new: StoredRecord<'_>) {
+    if let Some(it) = new.decode::<Certificate>().filter(|it| it.source != Source::Own) {
+        info!("{} has a new certificate from {}, valid until {}", it.hosts.join(", "), it.issuer, it.not_after);
+    } else if let Some(Order { host, failure: Some(failure), failures, .. }) = new.decode() {
+        let old = old.and_then(StoredRecord::decode::<Order>).unwrap_or_default();
+        if old.failure.is_none_or(|old| old.cause != failure.cause) || old.failures == 0 && failures > 0 {
+            warn!("cannot get a certificate for {host}: {}", failure.detail);
+        }
+    } else if new.is::<PrivateRoot>() {
+        info!("the swarm has a root for private names; `skep cert root` prints it");
+    } else if let Some(AcmeAccount { registration: Some(it), .. }) = new.decode() {
+        info!("the swarm has the ACME account {}, with the contact {}", it.account_url, it.email);
+    }
+}

@@ -1,0 +1,287 @@
+//! One look at one host.
+
+use super::{Issuer, Lane};
+use crate::base::types::workload::https::HttpsSettings;
+use crate::base::types::workload::https::certificate::{
+    AcmeAccount, Certificate, Order, OrderCause, PrivateRoot, is_private,
+};
+use crate::base::types::{Operation, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::controller::{Batch, Clock};
+use crate::manager::https::certificates::backoff;
+use crate::manager::https::certificates::jobs::{Authority, Failure, Job, Outcome, Subject};
+use crate::manager::records::{self, Rules, Writer};
+
+/// What a new leader can do without. Times are steady.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    pub next: Next,
+    pub looked_ms: u64,
+    /// Of the settings with which its last job began.
+    pub settings_digest: String,
+    /// When the leader's own check last gave a verdict.
+    pub checked_ms: Option<u64>,
+    /// Since when that check fails without a verdict.
+    pub doubted_ms: Option<u64>,
+    /// Since when the authority is at work.
+    pub pending_ms: Option<u64>,
+    /// No job begins before this time.
+    pub paused_until_ms: u64,
+}
+
+/// When a host gets its next look, unless an event comes first.
+#[derive(Debug, Default)]
+pub(super) enum Next {
+    #[default]
+    OnEvent,
+    At(u64),
+    /// When the lane has room.
+    InLane(Lane),
+    /// When the job of the root or the account has ended.
+    After(Subject),
+}
+
+/// What all looks of one batch share.
+pub(super) struct Look<'a> {
+    pub state: &'a State,
+    pub batch: &'a mut Batch,
+    pub now_ms: u64,
+    pub authority: Option<Authority>,
+    pub account: Option<AcmeAccount>,
+    wall: Timestamp,
+    is_on: bool,
+    settings_digest: String,
+    orders: Writer<'a, Order>,
+    certificates: Writer<'a, Certificate>,
+}
+
+impl<'a> Look<'a> {
+    pub fn new(clock: &Clock, state: &'a State, settings: Option<&HttpsSettings>, batch: &'a mut Batch) -> Self {
+        let authority = settings.and_then(Authority::of);
+        Self {
+            state,
+            batch,
+            now_ms: clock.now_ms(),
+            account: records::get(state, AcmeAccount::KEY),
+            wall: Timestamp(clock.wall_ms()),
+            is_on: settings.is_some(),
+            settings_digest: authority.as_ref().map(Authority::digest).unwrap_or_default(),
+            authority,
+            orders: Writer::new(state),
+            certificates: Writer::new(state),
+        }
+    }
+
+    pub fn put<R: Rules>(&mut self, writer: &mut Writer<'_, R>, record: &R) -> Result<(), Failure> {
+        self.push(writer.put(record))
+    }
+
+    fn push(&mut self, operations: Result<Vec<Operation>, crate::base::types::Status>) -> Result<(), Failure> {
+        let operations = operations.map_err(|status| Failure::new(OrderCause::Other, status.message))?;
+        operations.into_iter().for_each(|operation| self.batch.push(operation));
+        Ok(())
+    }
+
+    fn put_order(&mut self, order: &Order) -> Next {
+        let operations = self.orders.put(order);
+        let Err(failure) = self.push(operations) else { return Next::OnEvent };
+        warn!("cannot get a certificate for {}: {}", order.host, failure.detail);
+        Next::At(self.now_ms + FULL_PAUSE_MS)
+    }
+
+    fn remove<R: Rules>(&mut self, key: &str) -> Next {
+        records::remove::<R>(self.state, key).into_iter().for_each(|operation| self.batch.push(operation));
+        Next::OnEvent
+    }
+
+    fn steady(&self, time: Timestamp) -> u64 {
+        self.now_ms.saturating_add(time.0.saturating_sub(self.wall.0))
+    }
+
+    /// The stored order, as it must be under the present settings and clock.
+    fn current(&self, host: &str, stored: Option<&Order>) -> Order {
+        let mut order =
+            stored.filter(|it| it.settings_digest == self.settings_digest).cloned().unwrap_or_else(|| Order {
+                host: host.to_owned(),
+                settings_digest: self.settings_digest.clone(),
+                failed_validations: stored.map(|it| it.failed_validations.clone()).unwrap_or_default(),
+                ..Order::default()
+            });
+        backoff::follow_clock(&mut order, self.wall);
+        order
+    }
+}
+
+impl Issuer {
+    /// Returns `None` if nothing is left to do for the host until a route names it.
+    pub(super) fn look_at(
+        &mut self,
+        host: &str,
+        progress: &mut Progress,
+        outcome: Option<&Outcome>,
+        look: &mut Look<'_>,
+    ) -> Option<Next> {
+        let (name, wall) = (Certificate::managed_name(host), look.wall);
+        let certificate = records::get::<Certificate>(look.state, &name);
+        let stored = records::get::<Order>(look.state, host);
+        let mut order = look.current(host, stored.as_ref());
+        let expires_at = certificate.as_ref().map(|it| it.not_after);
+        match outcome {
+            // It is kept although the route or the settings may have changed, because an authority limits its certificates.
+            Some(Outcome::Issued(issued)) => return Some(store(issued, order, expires_at, look)),
+            Some(outcome) if progress.settings_digest == look.settings_digest => {
+                apply(outcome, &mut order, progress, expires_at, look);
+            }
+            _ => {}
+        }
+
+        let is_routed = self.routed.contains_key(host);
+        let is_obtainable = is_private(host) || look.authority.is_some() && !host.starts_with('*');
+        let own = self.own.values().filter(|it| it.covers(host) && it.not_after > wall);
+        let is_wanted = look.is_on && is_routed && is_obtainable && !own.clone().any(|it| it.is_valid(wall));
+        let own_changes_at = own.map(|it| if it.not_before > wall { it.not_before } else { it.not_after }).min();
+        let due_at = certificate.as_ref().map_or(wall, |it| due_at(it, look));
+        if !is_wanted || due_at > wall {
+            progress.checked_ms = None;
+            return match (stored, expires_at) {
+                (Some(_), _) => Some(look.remove::<Order>(host)),
+                (None, _) if is_wanted => Some(Next::At(look.steady(due_at))),
+                // A route that cannot get another certificate keeps this one, which tells its visitors what is wrong.
+                (None, Some(at)) if at <= wall && !(is_routed && own_changes_at.is_none()) => {
+                    Some(look.remove::<Certificate>(&name))
+                }
+                (None, _) => match expires_at.filter(|at| *at > wall).into_iter().chain(own_changes_at).min() {
+                    Some(at) => Some(Next::At(look.steady(at))),
+                    None => is_routed.then_some(Next::OnEvent),
+                },
+            };
+        }
+        // A private name is signed at once, so it has an order only after a failure.
+        if stored.as_ref().map_or(!is_private(host) || order.failure.is_some(), |stored| *stored != order) {
+            return Some(look.put_order(&order));
+        }
+        progress.settings_digest.clone_from(&look.settings_digest);
+        Some(self.attempt(order, progress, look))
+    }
+
+    /// Starts the next job of a host that needs a certificate, or says how long it waits.
+    fn attempt(&mut self, order: Order, progress: &mut Progress, look: &Look<'_>) -> Next {
+        let (host, now_ms) = (order.host.clone(), look.now_ms);
+        if now_ms < progress.paused_until_ms {
+            return Next::At(progress.paused_until_ms);
+        }
+        let retry_ms = order.retry_at.map_or(now_ms, |at| look.steady(at));
+        let check_ms = progress.checked_ms.map_or(now_ms, |at_ms| at_ms + CHECK_INTERVAL_MS);
+        let is_watched = backoff::is_watched(&order);
+        if now_ms < retry_ms && !(is_watched && check_ms <= now_ms) {
+            return Next::At(if is_watched { retry_ms.min(check_ms) } else { retry_ms });
+        }
+        let (lane, job) = match (look.authority.clone().filter(|_| !is_private(&host)), look.account.clone()) {
+            (None, _) => match records::get(look.state, PrivateRoot::KEY) {
+                Some(root) => (Lane::Signing, Job::Sign { root, host }),
+                None => return self.wait_for(Subject::Root, Lane::Signing, Job::CreateRoot),
+            },
+            (Some(_), None) => return self.wait_for(Subject::Account, Lane::Signing, Job::CreateAccount),
+            (Some(_), Some(account)) if order.placed.is_none() && check_ms <= now_ms => (
+                if is_watched { Lane::Watch } else { Lane::Check },
+                Job::Check { host, thumbprint: account.thumbprint },
+            ),
+            (Some(authority), Some(account)) => {
+                let registration = account.registration.as_ref().filter(|_| !self.is_registration_lost);
+                if !registration.is_some_and(|it| it.acme_url == authority.url && it.email == authority.email) {
+                    return self.wait_for(Subject::Account, Lane::Authority, Job::Register { authority, account });
+                }
+                let is_answered = progress.pending_ms.is_some();
+                match order.placed {
+                    Some(order) => (Lane::Authority, Job::Advance { authority, account, host, order, is_answered }),
+                    None => (Lane::Authority, Job::Place { authority, account, host }),
+                }
+            }
+        };
+        if !self.has_room(lane) {
+            return Next::InLane(lane);
+        }
+        self.start(Subject::Host(order.host), lane, job);
+        Next::OnEvent
+    }
+
+    fn wait_for(&mut self, subject: Subject, lane: Lane, job: Job) -> Next {
+        if !self.running.contains_key(&subject) {
+            self.start(subject.clone(), lane, job);
+        }
+        Next::After(subject)
+    }
+}
+
+/// When a certificate is to be replaced.
+fn due_at(certificate: &Certificate, look: &Look<'_>) -> Timestamp {
+    let is_unfit = match &certificate.acme_url {
+        Some(url) => look.authority.as_ref().is_some_and(|authority| authority.url != *url),
+        // It was signed while the clock was ahead.
+        None => look.wall < certificate.not_before,
+    };
+    if is_unfit { look.wall } else { certificate.renew_at() }
+}
+
+fn store(issued: &Certificate, mut order: Order, expires_at: Option<Timestamp>, look: &mut Look<'_>) -> Next {
+    let operations = look.certificates.put(issued);
+    match look.push(operations) {
+        Err(failure) => backoff::fail(&mut order, &failure, expires_at, look.wall),
+        Ok(()) if issued.renew_at() > look.wall => return look.remove::<Order>(&order.host),
+        // Its successor would be due at once too, and so on until the authority's limit is used up.
+        Ok(()) => {
+            let detail = format!(
+                "the new certificate ends at {}, and is due for renewal already; check the leader's clock, which shows {}",
+                issued.not_after, look.wall
+            );
+            let retry_after_ms = Some(issued.lifetime_ms() / 30);
+            order.placed = None;
+            let failure = Failure { retry_after_ms, ..Failure::new(OrderCause::Other, detail) };
+            backoff::fail(&mut order, &failure, None, look.wall);
+        }
+    }
+    look.put_order(&order)
+}
+
+fn apply(
+    outcome: &Outcome,
+    order: &mut Order,
+    progress: &mut Progress,
+    expires_at: Option<Timestamp>,
+    look: &Look<'_>,
+) {
+    let (now_ms, pending_ms) = (look.now_ms, progress.pending_ms.take());
+    match outcome {
+        // The route or the account may not have reached the entry nodes yet.
+        Outcome::Checked(Some(_))
+            if order.failure.is_none() && now_ms < *progress.doubted_ms.get_or_insert(now_ms) + GRACE_MS =>
+        {
+            progress.paused_until_ms = now_ms + SHORTEST_POLL_MS + (now_ms - progress.doubted_ms.unwrap_or(now_ms)) / 2;
+        }
+        Outcome::Checked(fault) => {
+            progress.checked_ms = Some(now_ms);
+            progress.doubted_ms.take_if(|_| fault.is_none());
+            backoff::judge(order, fault.as_ref(), look.wall);
+        }
+        Outcome::Placed(placed) => order.placed = Some(placed.clone()),
+        Outcome::Pending { .. } if pending_ms.is_some_and(|since_ms| now_ms > since_ms + PATIENCE_MS) => {
+            let failure = Failure::new(OrderCause::Other, "the authority has not finished the order in 15 minutes");
+            backoff::fail(order, &failure, expires_at, look.wall);
+        }
+        Outcome::Pending { retry_after_ms } => {
+            let since_ms = *progress.pending_ms.insert(pending_ms.unwrap_or(now_ms));
+            let pause_ms = ((now_ms - since_ms) / 4).max(retry_after_ms.unwrap_or(0));
+            progress.paused_until_ms = now_ms + pause_ms.clamp(SHORTEST_POLL_MS, PATIENCE_MS);
+        }
+        Outcome::Failed(failure) => backoff::fail(order, failure, expires_at, look.wall),
+        Outcome::Root(_) | Outcome::Account(_) | Outcome::Issued(_) => {}
+    }
+}
+
+/// A verdict of the leader's own check holds for this long.
+const CHECK_INTERVAL_MS: u64 = 20_000;
+const GRACE_MS: u64 = 3000;
+const SHORTEST_POLL_MS: u64 = 250;
+const PATIENCE_MS: u64 = 15 * 60_000;
+/// After the store had no room for an order.
+const FULL_PAUSE_MS: u64 = 3_600_000;

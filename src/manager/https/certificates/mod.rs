@@ -1,0 +1,30 @@
+//! The leader gets and renews a certificate for each host of a route: from an ACME server, or from the private root.
+//!
+//! [`Issuer`] is a controller. It decides, and hands whatever needs the network or random numbers to a [`jobs::Runner`].
+//! [`Threads`] gives each job a short-lived thread, so a swarm with nothing to order has none.
+//!
+//! What callers may rely on:
+//!
+//! - A key or an order's URL is committed before a job uses it, so a new leader continues the same order.
+//! - Back-offs are stored. Without `skep cert retry`, the authority fails to validate a host at most four times an hour.
+//! - The leader's own check of a host delays an order by seconds, and never forbids it.
+//! - A certificate stays until its successor is committed, or until it has expired and no route needs it.
+//! - Keys leave the managers only in the [`Certificate`](crate::base::types::workload::https::certificate::Certificate)s
+//!   that entry nodes receive, and in backups.
+//!
+//! Not here: answering a challenge (`worker::https`), and the contents of a certificate (`base::pki::site`).
+
+mod acme;
+mod backoff;
+mod check;
+mod jobs;
+mod machine;
+mod problem;
+mod rules;
+mod run;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+pub use machine::Issuer;
+pub use run::Threads;

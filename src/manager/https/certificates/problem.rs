@@ -1,0 +1,80 @@
+//! Reads an authority's refusals (RFC 8555 section 6.7), and its `Retry-After`.
+
+use serde::Deserialize;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc2822;
+
+use super::jobs::{Failure, Loss};
+use crate::base::outbound::printable;
+use crate::base::types::workload::https::certificate::OrderCause;
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Problem {
+    #[serde(rename = "type")]
+    urn: String,
+    detail: String,
+    subproblems: Vec<Problem>,
+}
+
+impl Problem {
+    pub fn kind(&self) -> &str {
+        self.specific().urn.strip_prefix("urn:ietf:params:acme:error:").unwrap_or_default()
+    }
+
+    /// The authority has refused a request with this HTTP status.
+    pub fn of_request(&self, status: u16, retry_after_ms: Option<u64>) -> Failure {
+        use OrderCause::{AccountRefused, AuthorityUnreachable, NameRefused, Other, RateLimited};
+        let (cause, loss) = match (self.kind(), status) {
+            ("rateLimited", _) | (_, 429) => (RateLimited, Loss::Nothing),
+            ("serverInternal" | "badNonce", _) | (_, 500..) => (AuthorityUnreachable, Loss::Nothing),
+            ("rejectedIdentifier" | "unsupportedIdentifier" | "caa", _) => (NameRefused, Loss::Order),
+            ("invalidContact" | "unsupportedContact" | "externalAccountRequired" | "userActionRequired", _) => {
+                (AccountRefused, Loss::Nothing)
+            }
+            ("accountDoesNotExist" | "unauthorized", _) => (Other, Loss::Registration),
+            ("", 404 | 410) => (Other, Loss::Order),
+            // It comes from a proxy or a firewall.
+            ("", _) => (AuthorityUnreachable, Loss::Nothing),
+            _ => (Other, Loss::Order),
+        };
+        let detail = self.words().unwrap_or_else(|| format!("the authority answers with status {status}"));
+        Failure { cause, detail, retry_after_ms, loss }
+    }
+
+    /// The authority has tried a challenge, and failed.
+    pub fn of_validation(&self) -> Failure {
+        let cause = match self.kind() {
+            "dns" => OrderCause::NoAddress,
+            "connection" => OrderCause::PortClosed,
+            // An entry node does not redirect a challenge, so TLS is another server's.
+            "unauthorized" | "incorrectResponse" | "tls" => OrderCause::PointsElsewhere,
+            "caa" | "rejectedIdentifier" => OrderCause::NameRefused,
+            "rateLimited" => OrderCause::RateLimited,
+            _ => OrderCause::Other,
+        };
+        let detail = self.words().unwrap_or_else(|| "the authority cannot validate the name".to_owned());
+        Failure::new(cause, detail).losing(Loss::Validation)
+    }
+
+    /// An order has one name, so one subproblem says all.
+    fn specific(&self) -> &Self {
+        self.subproblems.first().unwrap_or(self)
+    }
+
+    fn words(&self) -> Option<String> {
+        let words = [self.specific().detail.as_str(), self.kind()].into_iter().find(|it| !it.is_empty())?;
+        Some(format!("the authority says: {}", printable(words)))
+    }
+}
+
+/// Seconds, or a date. The date is compared with the server's own `Date`, because the leader's clock may differ.
+pub fn retry_after_ms(header: &str, date: Option<&str>, now_ms: u64) -> Option<u64> {
+    let time_ms = |text: &str| {
+        u64::try_from(OffsetDateTime::parse(text.trim(), &Rfc2822).ok()?.unix_timestamp()).ok().map(|it| it * 1000)
+    };
+    match header.trim().parse::<u64>() {
+        Ok(seconds) => Some(seconds.saturating_mul(1000)),
+        Err(_) => Some(time_ms(header)?.saturating_sub(date.and_then(time_ms).unwrap_or(now_ms))),
+    }
+}

@@ -1,0 +1,116 @@
+//! Who reads, writes and receives the records of certificates.
+
+use crate::base::pki::site;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::access::Permission;
+use crate::base::types::object::Sensitive;
+use crate::base::types::record::Record as _;
+use crate::base::types::workload::https::certificate::{
+    AcmeAccount, Certificate, Order, PlacedOrder, PrivateRoot, Source,
+};
+use crate::base::types::workload::https::{self, HttpsSettings};
+use crate::base::types::{Code, Status, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::https::{is_entry, settings};
+use crate::manager::records::{Limit, NodeFilter, Rules};
+
+impl Rules for Certificate {
+    const NOUN: &'static str = "certificate";
+    const LEVEL: u32 = https::LEVEL;
+    const LIMIT: Limit =
+        Limit { count: MAX_HOSTS, bytes: 64 << 10, hint: "`skep cert ls` lists them, and `skep cert rm` removes one" };
+    const READ: Permission = Permission::Read;
+    const WRITE: Permission = Permission::Administer;
+    const RECEIVERS: Option<NodeFilter> = Some(|state, node| settings(state).is_some_and(|it| is_entry(&it, node)));
+    const DEPENDS_ON: &'static [&'static str] = &[HttpsSettings::KIND];
+
+    fn redacted(self) -> Self {
+        let Self { name, hosts, source, chain, private_key: _, issuer, not_before, not_after, acme_url } = self;
+        Self { name, hosts, source, chain, private_key: Sensitive::default(), issuer, not_before, not_after, acme_url }
+    }
+
+    /// Takes only the name, the chain and the key. The proxy would read text after a blank line of a PEM as commands.
+    fn normalized(self) -> Result<Self, Status> {
+        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"._-".contains(&byte);
+        if !(1..=253).contains(&self.name.len()) || !self.name.bytes().all(is_allowed) || self.name.starts_with('-') {
+            let hint = "use lower-case letters, digits, `.`, `_` and `-`";
+            return Err(invalid(format!("{:.80?} is not a name for a certificate", self.name)).with_hint(hint));
+        }
+        if self.chain.len() + self.private_key.0.len() > Self::LIMIT.bytes {
+            return Err(invalid(format!("the chain and its key have more than {} bytes", Self::LIMIT.bytes)));
+        }
+        let certificate = site::from_chain(&self.chain, &self.private_key, Timestamp(wall_ms()))?;
+        Ok(Self { name: self.name, source: Source::Own, ..certificate })
+    }
+
+    fn check_write(_: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        let (Some(new), now) = (new, Timestamp(wall_ms())) else { return Ok(()) };
+        if new.not_after <= now {
+            return Err(invalid(format!("the certificate expired at {}", new.not_after)).with_hint("get a new one"));
+        }
+        if new.not_before.0 > now.0 + CLOCK_TOLERANCE_MS && old.is_some_and(|old| old.is_valid(now)) {
+            let message = format!("it would replace a valid certificate, and is valid only from {}", new.not_before);
+            return Err(invalid(message).with_hint("add it then, or now under another --name"));
+        }
+        Ok(())
+    }
+}
+
+impl Rules for Order {
+    const NOUN: &'static str = "certificate order";
+    const LEVEL: u32 = https::LEVEL;
+    const LIMIT: Limit = Limit { count: MAX_HOSTS, bytes: 16 << 10, hint: "remove the routes that get no certificate" };
+    const READ: Permission = Permission::Read;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { host, failures, failure, retry_at, verdict, failed_validations, settings_digest, placed } = self;
+        let placed =
+            placed.map(|PlacedOrder { url, private_key: _ }| PlacedOrder { url, private_key: Sensitive::default() });
+        Self { host, failures, failure, retry_at, verdict, failed_validations, settings_digest, placed }
+    }
+
+    /// A client can only end the back-off.
+    fn check_write(_: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        match old.zip(new).is_some_and(|(old, new)| *new == Self { retry_at: None, ..old.clone() }) {
+            true => Ok(()),
+            false => {
+                Err(invalid("only the leader changes an order".to_owned()).with_hint("use `skep cert retry HOST`"))
+            }
+        }
+    }
+}
+
+impl Rules for AcmeAccount {
+    const NOUN: &'static str = "ACME account";
+    const LEVEL: u32 = https::LEVEL;
+    const LIMIT: Limit = Limit { count: 1, bytes: 16 << 10, hint: "use an ACME server with a shorter URL" };
+    const READ: Permission = Permission::Read;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { thumbprint, private_key: _, registration } = self;
+        Self { thumbprint, private_key: Sensitive::default(), registration }
+    }
+}
+
+impl Rules for PrivateRoot {
+    const NOUN: &'static str = "private root";
+    const LEVEL: u32 = https::LEVEL;
+    const LIMIT: Limit = Limit { count: 1, bytes: 16 << 10, hint: "`skep cert root` prints it" };
+    const READ: Permission = Permission::Read;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { certificate, private_key: _ } = self;
+        Self { certificate, private_key: Sensitive::default() }
+    }
+}
+
+fn invalid(message: String) -> Status {
+    Status::new(Code::InvalidArgument, message)
+}
+
+const MAX_HOSTS: usize = 5000;
+/// An authority's clock may be ahead of the leader's.
+const CLOCK_TOLERANCE_MS: u64 = 300_000;

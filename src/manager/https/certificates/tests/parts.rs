@@ -1,0 +1,98 @@
+//! The rules of the records, the leader's own check, and the reading of refusals.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+
+use serde_json::json;
+
+use super::super::check::check;
+use super::super::jobs::Loss;
+use super::super::problem::{Problem, retry_after_ms};
+use super::*;
+use crate::base::pki::site;
+use crate::base::sys::entropy::OsEntropy;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::Timestamp;
+use crate::base::types::record::{Edit, Keys, RecordRead, RecordWrite};
+use crate::manager::records::{Rules as _, requests};
+
+#[test]
+fn no_client_reads_a_key() {
+    let swarm = &mut served(90 * DAY);
+    ["a.lan", "b.test"].into_iter().for_each(|host| swarm.route(host));
+    swarm.run(500);
+    for kind in [Certificate::KIND, Order::KIND, AcmeAccount::KIND, PrivateRoot::KIND] {
+        let state = swarm.state();
+        assert!(records::of_kind(&state, kind).any(|it| String::from_utf8_lossy(it.json()).contains("HIDE-ME")));
+        let read = RecordRead { kind: kind.to_owned(), keys: Keys::WithPrefix { prefix: String::new(), after: None } };
+        let items = requests::read(&state, &read).unwrap().items;
+        assert!(!items.is_empty() && items.iter().all(|it| !String::from_utf8_lossy(&it.value.0).contains("HIDE")));
+    }
+}
+
+#[test]
+fn the_leader_takes_only_the_name_the_chain_and_the_key_of_a_client() {
+    let now = Timestamp(wall_ms());
+    let root = site::generate_root(now, &mut OsEntropy).unwrap();
+    let sign = |at| Certificate { name: "a".to_owned(), ..site::sign(&root, "a.lan", at, &mut OsEntropy).unwrap() };
+    let (good, state) = (sign(now), Swarm::new().state());
+    let chain = format!("{}\n\nshutdown\n", good.chain);
+    let forged = Certificate { hosts: vec!["bank.test".to_owned()], chain, ..good.clone() };
+    assert_eq!(forged.normalized().unwrap(), Certificate { source: Source::Own, ..good.clone() });
+    for (wrong, why) in [
+        (Certificate { name: "auto:a.lan".to_owned(), ..good.clone() }, "is not a name"),
+        (Certificate { private_key: site::generate_key(), ..good }, "does not belong"),
+        (sign(Timestamp(now.0 - 91 * DAY)), "expired"),
+    ] {
+        let edit = Edit::Put(wrong.to_json());
+        let write = RecordWrite { kind: Certificate::KIND.to_owned(), key: wrong.key(), expect: None, edit };
+        let status = requests::write(&state, &write).unwrap_err();
+        assert!(status.message.contains(why), "{status:?}");
+    }
+}
+
+#[test]
+fn the_check_tells_another_server_from_a_closed_port() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let answers =
+        ["HTTP/1.1 200 OK\r\n\r\nTOKEN.print", "HTTP/1.1 200 OK\r\n\r\nTOKEN.other", "HTTP/1.1 404 x\r\n\r\n", ""];
+    let server = std::thread::spawn(move || {
+        for (answer, stream) in answers.into_iter().zip(listener.incoming()) {
+            let mut stream = stream.unwrap();
+            let head =
+                Vec::from_iter(BufReader::new(&stream).lines().map(Result::unwrap).take_while(|it| !it.is_empty()));
+            let token = head[0].split(['/', ' ']).nth(4).unwrap();
+            stream.write_all(answer.replace("TOKEN", token).as_bytes()).unwrap();
+        }
+    });
+    let verdicts = answers.map(|_| check("127.0.0.1", port, "print").err().map(|it| it.cause));
+    assert_eq!(verdicts, [None, Some(PointsElsewhere), Some(PointsElsewhere), Some(PortClosed)]);
+    server.join().unwrap();
+}
+
+#[test]
+fn a_refusal_has_the_cause_that_an_operator_acts_on() {
+    let document = |kind: &str| json!({ "type": format!("urn:ietf:params:acme:error:{kind}"), "detail": "a\u{1b}b" });
+    let problem = |document| serde_json::from_value::<Problem>(document).unwrap();
+    for (kind, status, expected) in [
+        ("rateLimited", 429, (RateLimited, Loss::Nothing)),
+        ("serverInternal", 500, (AuthorityUnreachable, Loss::Nothing)),
+        ("invalidContact", 400, (AccountRefused, Loss::Nothing)),
+        ("accountDoesNotExist", 400, (Other, Loss::Registration)),
+        ("malformed", 404, (Other, Loss::Order)),
+    ] {
+        let failure = problem(document(kind)).of_request(status, None);
+        assert_eq!(((failure.cause, failure.loss), failure.detail.as_str()), (expected, "the authority says: a b"));
+    }
+    let compound = problem(json!({ "type": "compound", "subproblems": [document("rejectedIdentifier")] }));
+    assert_eq!(compound.of_request(400, None).cause, NameRefused);
+    let causes = ["dns", "connection", "unauthorized", "caa"].map(|kind| problem(document(kind)).of_validation().cause);
+    assert_eq!(causes, [NoAddress, PortClosed, PointsElsewhere, NameRefused]);
+}
+
+#[test]
+fn retry_after_is_seconds_or_a_date() {
+    let (date, later) = (Some("Tue, 29 Dec 2026 12:00:00 GMT"), "Tue, 29 Dec 2026 13:00:00 GMT");
+    assert_eq!(["3600", later, "soon"].map(|it| retry_after_ms(it, date, 0)), [Some(HOUR), Some(HOUR), None]);
+}

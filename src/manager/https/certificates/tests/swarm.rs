@@ -1,0 +1,280 @@
+//! A store and its leader on a virtual clock, with an authority that the test scripts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use bytes::Bytes;
+use raft::eraftpb::Entry;
+
+use super::super::Issuer;
+use super::super::jobs::{Failure, Job, Loss, Outcome, Runner, Subject};
+use crate::base::types::log::Command;
+use crate::base::types::object::{Cluster, Profile, RootCa, Sensitive, Service};
+use crate::base::types::workload::https::HttpsSettings;
+use crate::base::types::workload::https::certificate::*;
+use crate::base::types::{self, *};
+use crate::consensus::apply::{self, Applier};
+use crate::consensus::store::{State, Store};
+use crate::manager::controller::{Machine, Now};
+use crate::manager::records::{self, Rules};
+use crate::manager::term::Ended;
+
+pub const SECOND: u64 = 1000;
+pub const MINUTE: u64 = 60 * SECOND;
+pub const HOUR: u64 = 60 * MINUTE;
+pub const DAY: u64 = 24 * HOUR;
+
+pub struct Swarm {
+    /// How far the leader's wall clock is ahead.
+    pub clock_error_ms: i64,
+    /// Every second proposal is declined.
+    pub is_flaky: bool,
+    /// Of the controller.
+    pub writes: usize,
+    outside: Arc<Mutex<Outside>>,
+    applier: Applier,
+    machine: Machine,
+    term: Term,
+}
+
+/// The network and the authority.
+#[derive(Default)]
+pub struct Outside {
+    pub now_ms: u64,
+    pub lifetime_ms: u64,
+    /// What the leader's own check finds, and what the authority finds.
+    pub seen_by_leader: BTreeMap<String, OrderCause>,
+    pub seen_by_authority: BTreeMap<String, OrderCause>,
+    /// Their checks take three seconds.
+    pub slow: BTreeSet<String>,
+    /// The answer to each request.
+    pub refusal: Option<Failure>,
+    pub knows_account: bool,
+    pub registrations: usize,
+    pub orders: usize,
+    pub failed_validations_ms: Vec<u64>,
+    jobs: Vec<(u64, Subject, Outcome)>,
+}
+
+impl Swarm {
+    /// HTTPS is on.
+    pub fn new() -> Self {
+        let store = Store::new(State::bootstrap(Lineage(1), NodeId(1), "a:1"), 8 << 20);
+        let outside = Outside { now_ms: 1_800_000_000_000, lifetime_ms: 90 * DAY, ..Outside::default() };
+        let mut swarm = Self {
+            clock_error_ms: 0,
+            is_flaky: false,
+            writes: 0,
+            outside: Arc::new(Mutex::new(outside)),
+            applier: Applier::new(Arc::new(store)),
+            machine: Machine::new(Term(1), 0, 0, Vec::new()),
+            term: Term(1),
+        };
+        swarm.change_leader();
+        swarm.commit(vec![Operation::Create(Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan).into())]);
+        swarm.put(&settings("op@shop.test", "https://ca.test"));
+        swarm
+    }
+
+    pub fn outside(&self) -> MutexGuard<'_, Outside> {
+        self.outside.lock().unwrap()
+    }
+
+    pub fn state(&self) -> State {
+        self.applier.store().snapshot()
+    }
+
+    pub fn wall(&self) -> Timestamp {
+        Timestamp(self.clocks().wall_ms)
+    }
+
+    pub fn certificate(&self, host: &str) -> Option<Certificate> {
+        records::get(&self.state(), &Certificate::managed_name(host))
+    }
+
+    pub fn order(&self, host: &str) -> Option<Order> {
+        records::get(&self.state(), host)
+    }
+
+    pub fn cause(&self, host: &str) -> Option<OrderCause> {
+        Some(self.order(host)?.failure?.cause)
+    }
+
+    /// Both the leader and the authority see this, or nothing wrong.
+    pub fn break_name(&self, host: &str, cause: Option<OrderCause>) {
+        let outside = &mut *self.outside();
+        for seen in [&mut outside.seen_by_leader, &mut outside.seen_by_authority] {
+            seen.remove(host);
+            seen.extend(cause.map(|cause| (host.to_owned(), cause)));
+        }
+    }
+
+    pub fn route(&mut self, host: &str) {
+        let mut service = Service { id: record::id("service", host), ..Service::default() };
+        service.spec.annotations.name = service.id.to_string();
+        service.spec.annotations.labels.insert("skep.route".to_owned(), format!("{host}:80"));
+        self.commit(vec![Operation::Create(service.into())]);
+    }
+
+    pub fn unroute(&mut self, host: &str) {
+        self.commit(vec![Operation::Remove { kind: Kind::Service, id: record::id("service", host), version: None }]);
+    }
+
+    pub fn put<R: Rules>(&mut self, record: &R) {
+        self.commit(records::put(&self.state(), record).unwrap());
+    }
+
+    pub fn remove<R: Rules>(&mut self, key: &str) {
+        self.commit(vec![records::remove::<R>(&self.state(), key).unwrap()]);
+    }
+
+    /// The jobs of the former leader are lost.
+    pub fn change_leader(&mut self) {
+        self.outside().jobs.clear();
+        self.term = self.term.next();
+        let issuer = Box::new(Issuer::new(Box::new(self.outside.clone())));
+        self.machine = Machine::new(self.term, self.machine.next_token(), self.term.0.into(), vec![issuer]);
+    }
+
+    pub fn run(&mut self, span_ms: u64) {
+        self.run_until(span_ms, |_| false);
+    }
+
+    /// Returns whether `is_done` came to hold.
+    pub fn run_until(&mut self, span_ms: u64, mut is_done: impl FnMut(&Self) -> bool) -> bool {
+        let end_ms = self.outside().now_ms + span_ms;
+        while !is_done(self) {
+            let now = self.clocks();
+            if now.monotonic_ms >= end_ms {
+                return false;
+            }
+            let proposal = self.machine.step(now, self.applier.store()).pop();
+            let is_busy = proposal.is_some();
+            if let Some(proposal) = proposal {
+                let ended = match self.is_flaky && proposal.token % 2 == 0 {
+                    true => Ended::Declined(Status::new(Code::ResourceExhausted, "busy")),
+                    false => Ended::Committed(self.apply(proposal.command)),
+                };
+                self.writes += 1;
+                self.machine.ended(now, proposal.token, &ended);
+            }
+            let left_ms = if is_busy { Some(0) } else { self.machine.next_step_in_ms(now) };
+            let outside = &mut *self.outside();
+            let times = outside.jobs.iter().map(|job| job.0).chain(left_ms.map(|left_ms| now.monotonic_ms + left_ms));
+            outside.now_ms = times.fold(end_ms, u64::min).max(now.monotonic_ms + 1);
+        }
+        true
+    }
+
+    #[track_caller]
+    pub fn expect_certificate(&mut self, host: &str, within_ms: u64) -> Certificate {
+        let former = self.certificate(host);
+        let is_issued = self.run_until(within_ms, |it| it.certificate(host) != former);
+        assert!(is_issued, "{:?}", self.order(host));
+        self.certificate(host).unwrap()
+    }
+
+    /// Also under a new leader.
+    #[track_caller]
+    pub fn expect_silence(&mut self, span_ms: u64) {
+        let before = self.writes;
+        self.run(span_ms / 2);
+        self.change_leader();
+        self.run(span_ms / 2);
+        assert_eq!(self.writes, before);
+    }
+
+    fn clocks(&self) -> Now {
+        let monotonic_ms = self.outside().now_ms;
+        Now { wall_ms: monotonic_ms.saturating_add_signed(self.clock_error_ms), monotonic_ms }
+    }
+
+    fn commit(&mut self, operations: Vec<Operation>) {
+        let (after, time) = (self.state().revision(), self.wall());
+        let change = Change { id: ChangeId(after.0.into()), after, time, term: None, operations };
+        self.apply(apply::encode(&Command::Change(change)).into());
+    }
+
+    fn apply(&mut self, data: Bytes) -> Revision {
+        let entry = Entry { index: self.state().applied().index.0 + 1, term: self.term.0, data, ..Entry::default() };
+        match self.applier.apply(&entry).unwrap() {
+            apply::Effect::Outcome(types::Outcome::Committed(revision)) => revision,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+pub fn settings(email: &str, acme_url: &str) -> HttpsSettings {
+    HttpsSettings { email: Some(email.to_owned()), acme_url: Some(acme_url.to_owned()), ..HttpsSettings::default() }
+}
+
+pub fn certificate(host: &str, source: Source, from: Timestamp, lifetime_ms: u64) -> Certificate {
+    let name = if source == Source::Own { "own".to_owned() } else { Certificate::managed_name(host) };
+    let (hosts, not_after) = (vec![host.to_owned()], Timestamp(from.0 + lifetime_ms));
+    Certificate { name, hosts, source, not_before: from, not_after, private_key: key(), ..Certificate::default() }
+}
+
+fn key() -> Sensitive {
+    Sensitive(b"HIDE-ME".to_vec())
+}
+
+impl Outside {
+    fn perform(&mut self, job: Job) -> Outcome {
+        let now = Timestamp(self.now_ms);
+        match job {
+            Job::CreateRoot => Outcome::Root(PrivateRoot { certificate: now.to_string(), private_key: key() }),
+            Job::Sign { host, .. } => Outcome::Issued(certificate(&host, Source::Private, now, 90 * DAY)),
+            Job::CreateAccount => {
+                Outcome::Account(AcmeAccount { thumbprint: now.to_string(), private_key: key(), registration: None })
+            }
+            Job::Check { host, .. } => Outcome::Checked(self.seen_by_leader.get(&host).map(|it| Failure::new(*it, ""))),
+            _ if self.refusal.is_some() => Outcome::Failed(self.refusal.clone().unwrap()),
+            Job::Register { authority, account } => {
+                (self.knows_account, self.registrations) = (true, self.registrations + 1);
+                let registration =
+                    Registration { acme_url: authority.url, email: authority.email, ..Default::default() };
+                Outcome::Account(AcmeAccount { registration: Some(registration), ..account })
+            }
+            _ if !self.knows_account => Outcome::Failed(Failure::new(OrderCause::Other, "").losing(Loss::Registration)),
+            Job::Place { .. } => {
+                self.orders += 1;
+                Outcome::Placed(PlacedOrder { url: self.orders.to_string(), private_key: key() })
+            }
+            Job::Advance { is_answered: false, .. } => Outcome::Pending { retry_after_ms: Some(SECOND) },
+            Job::Advance { authority, host, .. } => match self.seen_by_authority.get(&host) {
+                Some(cause) => {
+                    self.failed_validations_ms.push(self.now_ms);
+                    Outcome::Failed(Failure::new(*cause, "").losing(Loss::Validation))
+                }
+                None => Outcome::Issued(Certificate {
+                    acme_url: Some(authority.url),
+                    ..certificate(&host, Source::Acme, now, self.lifetime_ms)
+                }),
+            },
+        }
+    }
+}
+
+impl Runner for Arc<Mutex<Outside>> {
+    fn start(&mut self, subject: Subject, job: Job) {
+        let outside = &mut *self.lock().unwrap();
+        assert!(outside.jobs.iter().all(|job| job.1 != subject));
+        let takes_ms = match &job {
+            Job::CreateRoot | Job::Sign { .. } => 2,
+            Job::Check { host, .. } if outside.slow.contains(host) => 3 * SECOND,
+            _ => 100,
+        };
+        let outcome = outside.perform(job);
+        outside.jobs.push((outside.now_ms + takes_ms, subject, outcome));
+    }
+
+    fn take_ended(&mut self) -> Vec<(Subject, Outcome)> {
+        let Outside { now_ms, jobs, .. } = &mut *self.lock().unwrap();
+        jobs.extract_if(.., |job| job.0 <= *now_ms).map(|(_, subject, outcome)| (subject, outcome)).collect()
+    }
+
+    fn has_ended(&self) -> bool {
+        let outside = self.lock().unwrap();
+        outside.jobs.iter().any(|job| job.0 <= outside.now_ms)
+    }
+}
