@@ -20,6 +20,7 @@ use super::swarm::resources::{DataCommand, ExtensionCommand, ResourceCommand};
 use super::swarm::tokens::TokenCommand;
 use super::swarm::unlock::UnlockKeyCommand;
 use super::swarm::watch::WatchArgs;
+use super::workload::cert::CertCommand;
 use super::workload::https::{HttpsCommand, RouteCommand};
 use super::workload::image::ImageCommand;
 use super::workload::network::NetworkCommand;
@@ -122,6 +123,9 @@ pub enum Command {
     /// Show the routes of services, and their requests
     #[command(subcommand)]
     Route(RouteCommand),
+    /// Manage the certificates of sites
+    #[command(subcommand)]
+    Cert(CertCommand),
     /// Manage overlay networks
     #[command(subcommand)]
     Network(NetworkCommand),

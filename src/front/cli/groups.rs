@@ -10,7 +10,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Deploy and inspect applications",
         &["stack", "service", "task", "exec", "port-forward", "top", "image", "volume", "network", "secret", "config"],
     ),
-    ("Serve sites", &["https", "route"]),
+    ("Serve sites", &["https", "route", "cert"]),
     ("Set up this machine", &["install", "uninstall", "run", "status", "unlock", "shutdown", "leave", "shim"]),
     ("Operate the swarm", &["node", "members", "token", "cluster", "backup", "ca", "unlock-key"]),
     ("Diagnose and repair", &["doctor", "debug", "recover", "raft", "wal", "snapshot"]),

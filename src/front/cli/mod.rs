@@ -26,7 +26,7 @@
 //!
 //! | part | charter |
 //! |---|---|
-//! | `workload` | `service`, `task`, `network`, `stack`, `image`, `volume`, `https`, `route`, `exec`, `port-forward`, `top` |
+//! | `workload` | `service`, `task`, `network`, `stack`, `image`, `volume`, `https`, `route`, `cert`, `exec`, `port-forward`, `top` |
 //! | `recovery` | `backup`, `recover`, `wal`, `snapshot`, `doctor`, `debug` |
 //! | `swarm` | `status`, `node`, `cluster`, `token`, `ca`, `raft`, `secret` and the other stored objects |
 //! | `bench` | `bench` |
@@ -130,6 +130,7 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         Command::Image(command) => workload::image::image(common, command, output()),
         Command::Volume(command) => connected(&|context| workload::volume::volume(context, command)),
         Command::Https(command) => connected(&|context| workload::https::https(context, command)),
+        Command::Cert(command) => workload::cert::cert(common, command, output()),
         Command::Route(command) => connected(&|context| workload::https::route(context, command)),
         Command::DialStdio => daemon::dial_stdio::run(common),
         Command::Run(args) => daemon::start::run_node(common, args),

@@ -10,8 +10,10 @@
 //! | `image` | `skep image` |
 //! | `volume` | `skep volume` |
 //! | `https` | `skep https` and `skep route` |
+//! | `cert` | `skep cert` |
 //! | `reach` | `skep exec`, `skep port-forward` and `skep top` |
 
+pub mod cert;
 pub mod https;
 pub mod image;
 pub mod network;

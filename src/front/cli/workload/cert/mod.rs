@@ -1,0 +1,149 @@
+//! `skep cert`: the certificates of sites.
+
+mod add;
+mod list;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Subcommand;
+use serde_json::json;
+
+use super::service::cannot;
+use crate::base::sys::time::monotonic;
+use crate::base::types::Code;
+use crate::base::types::record::Versioned;
+use crate::base::types::workload::https::certificate::{Certificate, Order, PrivateRoot};
+use crate::base::types::workload::https::route;
+use crate::front::command::args::Common;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::format::FormatArg;
+use crate::front::command::output::Output;
+use crate::front::command::several::at_name;
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum CertCommand {
+    /// List the certificates, and those that are being ordered
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Print names only
+        #[arg(short, long)]
+        quiet: bool,
+        #[command(flatten)]
+        format: FormatArg,
+    },
+    /// Add or replace a certificate of your own; it serves every route that it covers, and skep does not renew it
+    Add {
+        /// A certificate of this name is replaced [default: its first host, with _ for *]
+        #[arg(long)]
+        name: Option<String>,
+        /// The certificate, its intermediates and its key, in PEM or DER and in any order; - is standard input
+        #[arg(value_name = "FILE", required = true)]
+        files: Vec<PathBuf>,
+    },
+    /// Remove certificates; a route that needs one gets a new one
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// As `ls` shows them
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+    },
+    /// Print the root that signs private names such as shop.internal, for clients to trust
+    Root,
+    /// Repeat a host's failed order now, and wait for the result
+    Retry {
+        /// The host of a route
+        host: String,
+    },
+}
+
+pub fn cert(common: &Common, command: &CertCommand, out: Output) -> Ended {
+    let open = || CommandContext::open(common, out);
+    match command {
+        CertCommand::Ls { quiet, format } => list::run(&mut open()?, *quiet, format),
+        CertCommand::Add { name, files } => {
+            let added = add::read(files, common.json).and_then(|read| add::run(&mut open()?, read, name.as_deref()));
+            added.map_err(cannot("add", "the certificate"))
+        }
+        CertCommand::Rm { names } => remove(&mut open()?, names),
+        CertCommand::Root => root(&mut open()?),
+        CertCommand::Retry { host } => retry(&mut open()?, host).map_err(cannot("get a certificate for", host)),
+    }
+}
+
+fn remove(context: &mut CommandContext, names: &[String]) -> Ended {
+    let mut removed = Vec::new();
+    let done = names.iter().enumerate().try_for_each(|(place, name)| {
+        let removal = context.client.remove_record::<Certificate>(name, None, context.timeout).map_err(|error| {
+            let failure = match error.status().code {
+                Code::NotFound => not_found("there is no such certificate", "`skep cert ls` lists their names"),
+                _ => error.into(),
+            };
+            cannot("remove certificate", name)(at_name(failure, names, place))
+        });
+        removal.map(|_| removed.push(name))
+    });
+    match context.out.json {
+        true => drop(context.out.document(&removed.iter().map(|name| json!({ "name": name })).collect())?),
+        false => removed.iter().try_for_each(|name| context.out.line(name).map(drop))?,
+    }
+    context.out.flush()?;
+    done.and(DONE)
+}
+
+fn root(context: &mut CommandContext) -> Ended {
+    let Some(root) = context.client.record::<PrivateRoot>(PrivateRoot::KEY, context.stale, context.timeout)? else {
+        let hint = "it is made when HTTPS is on and a route has a private name, such as shop.internal";
+        return Err(not_found("the swarm has no root for private names yet", hint));
+    };
+    match context.out.json {
+        true => context.out.document(&json!({ "certificate": root.value.certificate }))?,
+        false => context.out.text(&root.value.certificate)?,
+    };
+    context.out.flush().and(DONE)
+}
+
+fn retry(context: &mut CommandContext, host: &str) -> Ended {
+    let host = route::syntax::host(host.strip_prefix("auto:").unwrap_or(host)).map_err(Failure::usage)?;
+    let read = |context: &mut CommandContext| context.client.record::<Order>(&host, false, context.timeout);
+    let no_order = || not_found("it has no order", "`skep cert ls` and `skep route ls` show its state");
+    let order = read(context)?.ok_or_else(no_order)?;
+    let failures = order.value.failures;
+    if order.value.retry_at.is_some() {
+        context.client.update_record(order, |order| order.retry_at = None, context.timeout)?;
+    }
+    let deadline = monotonic() + if context.is_limited { context.timeout } else { RETRY_WAIT };
+    while let Some(Versioned { value: order, .. }) = read(context)? {
+        if let Some(failure) = order.failure.filter(|_| order.failures > failures) {
+            let hint = "`skep https status` says what to do; the leader goes on trying";
+            return Err(Failure::refused(Code::FailedPrecondition, failure.detail).with_hint(hint));
+        }
+        if monotonic() >= deadline {
+            let hint = "the leader goes on; `skep cert ls` shows the result";
+            return Err(Failure::refused(Code::DeadlineExceeded, "the order has not ended yet").with_hint(hint));
+        }
+        std::thread::sleep(POLL);
+    }
+    let certificate = context.client.record(&Certificate::managed_name(&host), false, context.timeout)?;
+    show(context, &certificate.ok_or_else(no_order)?.value, true)
+}
+
+/// The result of `add` and `retry`.
+fn show(context: &mut CommandContext, certificate: &Certificate, is_changed: bool) -> Ended {
+    let Certificate { name, hosts, issuer, not_after, .. } = certificate;
+    match context.out.json {
+        true => context.out.document(
+            &json!({ "name": name, "hosts": hosts, "issuer": issuer, "expires_at": not_after, "changed": is_changed }),
+        )?,
+        false => context.out.line(name)?,
+    };
+    context.out.flush().and(DONE)
+}
+
+fn not_found(message: &str, hint: &str) -> Failure {
+    Failure::refused(Code::NotFound, message).with_hint(hint)
+}
+
+const RETRY_WAIT: Duration = Duration::from_secs(90);
+const POLL: Duration = Duration::from_millis(200);
