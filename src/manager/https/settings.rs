@@ -7,7 +7,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use ureq::http::Uri;
 
-use super::is_entry;
+use super::{claims, is_entry};
 use crate::base::types::access::Permission;
 use crate::base::types::object::Node;
 use crate::base::types::workload::addresses::is_relative;
@@ -41,7 +41,17 @@ impl Rules for HttpsSettings {
     fn check_write(state: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         let Some(new) = new else { return Ok(()) };
         check_values(new)?;
-        check_nodes(&Vec::from_iter(state.nodes()), old, new)
+        check_nodes(&Vec::from_iter(state.nodes()), old, new)?;
+        match claims::publishers(state, new).first() {
+            Some((service, port)) => {
+                let name = &service.spec.annotations.name;
+                let hint =
+                    format!("give it a route instead, after `skep service update --publish-rm TARGET_PORT {name}`");
+                let message = format!("service {name} publishes port {port}, which the entry nodes need");
+                Err(Status::new(Code::FailedPrecondition, message).with_hint(hint))
+            }
+            None => Ok(()),
+        }
     }
 }
 

@@ -115,6 +115,7 @@ fn obstacle(judge: &Judge<'_>, host: &str) -> Option<Obstacle> {
         Some(at) => format!("the next attempt is at {}, in {}", time(at), short_duration(at.0 - facts.now.0)),
         None => "the next attempt is due".to_owned(),
     };
+    let hint = if cause == Cause::RateLimited { hint } else { format!("{hint}; then run `skep cert retry {host}`") };
     Some((cause, format!("{why} ({}); {next}", failure.detail), hint))
 }
 

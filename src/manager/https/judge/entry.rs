@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Facts, is_down, sort};
+use super::{Facts, is_down};
 use crate::base::types::object::{Availability, Node};
 use crate::base::types::workload::addresses::is_relative;
 use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport, FloatingState};
@@ -55,32 +55,34 @@ fn of_node(facts: &Facts<'_>, node: &Node, floating_ip: Option<&FloatingIp>) -> 
         Ok(report) => report,
         Err(problem) => return EntryStatus { problems: vec![problem], ..status },
     };
-    (status.version, status.applied) = (report.version.clone(), report.applied);
-    status.is_serving = report.fault.is_none();
-    status.problems.extend(report.fault.as_ref().map(|fault| of_fault(name, "haproxy", fault)));
-    match report.floating.as_ref().zip(floating_ip) {
-        Some((FloatingState::Holding { hook_error }, FloatingIp { address, .. })) => {
-            status.holds_floating_ip = true;
-            status.problems.extend(hook_error.as_ref().map(|why| {
-                let text = format!("entry node {name} holds {address}, but the hook has failed: {why}");
-                error(Cause::HookFailed, text, "run the hook by hand on that node, and mend it")
-            }));
-        }
-        Some((FloatingState::Failed(fault), _)) => status.problems.push(of_fault(name, "keepalived", fault)),
-        Some((FloatingState::Standby, _)) | None => {}
-    }
+    (status.version, status.is_serving) = (report.version.clone(), report.fault.is_none());
+    status.holds_floating_ip = matches!(report.floating, Some(FloatingState::Holding { .. }));
+    status.problems = of_report(name, report);
     if node.spec.availability == Availability::Drain || node.description.is_shutting_down() {
         let text = format!("entry node {name} is drained or shuts down, so it fails the health path");
         let hint = format!("to end a drain, run `skep node update --availability active {name}`");
         status.problems.push(Problem { severity: Severity::Warning, ..error(Cause::NodeLeaving, text, &hint) });
     }
+    status
+}
+
+/// The problems that an entry node has found itself, the gravest first.
+pub fn of_report(name: &str, report: &EntryReport) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(report.fault.as_ref().map(|fault| of_fault(name, "haproxy", fault)));
+    match &report.floating {
+        Some(FloatingState::Holding { hook_error: Some(why) }) => {
+            let text = format!("entry node {name} holds the floating address, but the hook has failed: {why}");
+            problems.push(error(Cause::HookFailed, text, "run the hook by hand on that node, and mend it"));
+        }
+        Some(FloatingState::Failed(fault)) => problems.push(of_fault(name, "keepalived", fault)),
+        _ => {}
+    }
     if report.has_lossy_reloads {
         let text = format!("HAProxy on {name} lacks idle-close-on-response, so a change of routes can fail a request");
         let problem = error(Cause::LossyReloads, text, "install HAProxy 2.6 or later there");
-        status.problems.push(Problem { severity: Severity::Warning, ..problem });
+        problems.push(Problem { severity: Severity::Warning, ..problem });
     }
-    sort(&mut status.problems);
-    status
+    problems
 }
 
 /// Why waiting for the node's report is of no use.
@@ -119,7 +121,9 @@ fn current_report<'a>(facts: &'a Facts<'_>, node: &Node) -> Result<&'a EntryRepo
 /// `program` is also the name of its package.
 fn of_fault(node: &str, program: &str, fault: &EntryFault) -> Problem {
     let (cause, hint) = match fault.cause {
-        EntryCause::ProgramMissing => (Cause::ProgramMissing, format!("on {node}, {}", install_hint(program))),
+        EntryCause::ProgramMissing => {
+            (Cause::ProgramMissing, format!("on {node}, run `apt-get install {program}` or `dnf install {program}`"))
+        }
         EntryCause::ProgramUnfit => (Cause::ProgramUnfit, format!("install a current package {program} on {node}")),
         EntryCause::PortInUse => (Cause::PortInUse, format!("stop that program on {node}, or give it another port")),
         EntryCause::NotPermitted => (Cause::NotPermitted, format!("run skep as root on {node}")),
@@ -127,10 +131,6 @@ fn of_fault(node: &str, program: &str, fault: &EntryFault) -> Problem {
         EntryCause::Failed => (Cause::ProgramFailed, format!("see the shim's log on {node}")),
     };
     error(cause, format!("entry node {node}: {}", fault.detail), &hint)
-}
-
-pub fn install_hint(package: &str) -> String {
-    format!("run `apt-get install {package}` or `dnf install {package}`")
 }
 
 fn of_holders(nodes: &[EntryStatus], address: IpAddr) -> Option<Problem> {

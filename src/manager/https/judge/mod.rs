@@ -11,7 +11,9 @@ pub(super) mod tests;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::base::types::object::{Node, NodeState, Service, Task};
+pub use self::entry::of_report;
+use super::{backends, users};
+use crate::base::types::object::{Node, NodeState, Service};
 use crate::base::types::record::{Record as _, StoredRecord};
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{Certificate, Order};
@@ -20,7 +22,7 @@ use crate::base::types::workload::https::route::{self, HttpRoute, Scheme, Target
 use crate::base::types::workload::https::status::{
     Cause, HttpsStatus, Problem, RouteStatus, Scope, ServedCertificate, Severity,
 };
-use crate::base::types::{NodeId, Revision, Selector, Timestamp};
+use crate::base::types::{NodeId, Revision, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::records;
 
@@ -36,6 +38,16 @@ pub struct Facts<'a> {
     /// By host.
     pub orders: BTreeMap<String, Order>,
     pub certificates: Vec<Certificate>,
+}
+
+/// What the store has behind one route.
+#[derive(Clone, Copy, Default)]
+pub struct Backing {
+    pub ready_tasks: u64,
+    /// Of the last write of the service or of one of those tasks.
+    pub revision: Revision,
+    pub lacks_secret: bool,
+    pub has_costly_hash: bool,
 }
 
 pub struct Judge<'a> {
@@ -81,10 +93,19 @@ pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteSt
                 ..Facts::of_entry_nodes(state, now_ms)
             })
         });
-        let is_up = |task: &Task| task.node_id.and_then(|id| state.node(id)).is_some_and(|it| !is_down(it));
-        let tasks = state.tasks(Selector::Service(service.id));
-        let ready = tasks.filter(|task| task.is_wanted() && task.is_serving() && is_up(task)).count() as u64;
-        routes.iter().map(|route| judge.route(service, route, ready)).collect()
+        let backends = backends::of(state, service, &routes);
+        let backing = |route: &HttpRoute| {
+            let ready = route.port().and_then(|port| backends.get(&port)).map_or(&[][..], Vec::as_slice);
+            let versions = ready.iter().filter_map(|it| state.task(it.task)).map(|task| task.meta.version);
+            let secret = route.auth_secret.as_deref();
+            Backing {
+                ready_tasks: ready.len() as u64,
+                revision: versions.fold(service.meta.version, Revision::max),
+                lacks_secret: secret.is_some_and(|name| users::secret(state, name).is_none()),
+                has_costly_hash: secret.is_some_and(|name| users::has_costly_hash(state, name)),
+            }
+        };
+        routes.iter().map(|route| judge.route(service, route, backing(route))).collect()
     }
 }
 
@@ -94,7 +115,8 @@ impl<'a> Judge<'a> {
         Self { shared: entry::shared_problems(&status), status, facts }
     }
 
-    pub fn route(&self, service: &Service, route: &HttpRoute, ready_tasks: u64) -> RouteStatus {
+    pub fn route(&self, service: &Service, route: &HttpRoute, backing: Backing) -> RouteStatus {
+        let ready_tasks = backing.ready_tasks;
         let served = Certificate::best_for(&self.facts.certificates, &route.host, self.facts.now);
         let mut status = RouteStatus {
             address: route.address(),
@@ -106,6 +128,7 @@ impl<'a> Judge<'a> {
                 source: it.source,
                 not_after: it.not_after,
             }),
+            is_applied: self.serving().all(|(_, report)| report.applied >= backing.revision),
             problems: self.shared.clone(),
             ..RouteStatus::default()
         };
@@ -117,7 +140,8 @@ impl<'a> Judge<'a> {
                 status.problems.extend(self.backend_problem(service, port, scheme, ready_tasks));
             }
         }
-        sort(&mut status.problems);
+        status.problems.extend(auth_problem(route, backing));
+        status.problems.sort_by_key(|problem| Reverse(problem.severity));
         status
     }
 
@@ -166,8 +190,23 @@ fn is_down(node: &Node) -> bool {
     node.status.state == NodeState::Down
 }
 
-fn sort(problems: &mut [Problem]) {
-    problems.sort_by_key(|problem| Reverse(problem.severity));
+fn auth_problem(route: &HttpRoute, backing: Backing) -> Option<Problem> {
+    let secret = route.auth_secret.as_ref()?;
+    let (cause, severity, text) = match backing {
+        Backing { lacks_secret: true, .. } => (
+            Cause::NobodyAdmitted,
+            Severity::Error,
+            format!("the secret {secret} does not exist, so nobody is admitted"),
+        ),
+        Backing { has_costly_hash: true, .. } => (
+            Cause::CostlyHash,
+            Severity::Warning,
+            format!("the secret {secret} has a hash of bcrypt, which the entry nodes compute for each request"),
+        ),
+        _ => return None,
+    };
+    let hint = "give the route a secret with hashes of `openssl passwd -6`".to_owned();
+    Some(Problem { cause, scope: Scope::Backend, severity, text, hint })
 }
 
 const fn scheme_name(scheme: Scheme) -> &'static str {

@@ -29,7 +29,7 @@ struct Swarm {
     order: Option<Order>,
     certificate: Option<Certificate>,
     host: &'static str,
-    ready_tasks: u64,
+    backing: Backing,
 }
 
 impl Swarm {
@@ -43,7 +43,7 @@ impl Swarm {
             order: None,
             certificate: None,
             host: HOST,
-            ready_tasks: 2,
+            backing: Backing { ready_tasks: 2, ..Backing::default() },
         };
         swarm.certify(Source::Acme, 80);
         change(&mut swarm);
@@ -59,8 +59,9 @@ impl Swarm {
         });
         let mut service = Service::default();
         "web".clone_into(&mut service.spec.annotations.name);
-        let route = HttpRoute { host: swarm.host.to_owned(), ..HttpRoute::default() };
-        (judge.status.clone(), judge.route(&service, &route, swarm.ready_tasks))
+        let route =
+            HttpRoute { host: swarm.host.to_owned(), auth_secret: Some("users".to_owned()), ..HttpRoute::default() };
+        (judge.status.clone(), judge.route(&service, &route, swarm.backing))
     }
 
     /// With a lifetime of 90 days.
@@ -156,11 +157,13 @@ fn a_certificate_is_a_problem_only_near_its_end() {
 
 #[test]
 fn each_fault_of_a_backend_is_told_apart() {
-    check("Error no_ready_task", "503", |it| it.ready_tasks = 0);
+    check("Error no_ready_task", "503", |it| it.backing.ready_tasks = 0);
     check("Error wrong_port", "refuse connections to port 80", |it| it.fail_backend(1, 80, BackendFault::Refused));
     check("Error wrong_scheme", "do not answer in http", |it| it.fail_backend(1, 80, BackendFault::BadResponse));
     check("Warning backend_unreachable", "entry node n1", |it| it.fail_backend(1, 80, BackendFault::Unreachable));
     check("Error backend_unreachable", "firewalls", |it| it.fail_backend(2, 80, BackendFault::Unreachable));
+    check("Error nobody_admitted", "secret users", |it| it.backing.lacks_secret = true);
+    check("Warning costly_hash", "bcrypt", |it| it.backing.has_costly_hash = true);
     check("ready", "", |it| it.fail_backend(2, 81, BackendFault::Refused));
 }
 

@@ -2,7 +2,7 @@ use super::*;
 use crate::base::types::api::Filter;
 use crate::base::types::object::Sensitive;
 use crate::base::types::record::{Keys, Record as _};
-use crate::base::types::workload::stream::ExecSpec;
+use crate::base::types::workload::stream::{AccessQuery, ExecSpec};
 use crate::base::types::workload::wire::{AttachmentRequest, StatusBatch};
 use crate::base::types::{ChangeId, NodeId, ObjectId, Revision};
 use crate::manager::records::testing::Note;
@@ -97,6 +97,7 @@ fn a_task_may_attach_a_container_but_not_act_as_its_node() {
 fn every_stream_admits_exactly_its_callers() {
     let task = |action| of_stream(&Request::Task { node: NodeId(1), task: ObjectId(1), action });
     let volumes = |action| of_stream(&Request::Volumes { node: NodeId(1), action });
+    let entry = |action| of_stream(&Request::Entry { node: NodeId(1), action });
     let transfer = |action| volumes(VolumeAction::Transfer(Box::new(action)));
     let subject = transfer::Subject { name: "v".into(), ..Default::default() };
     let (argv, env) = (vec!["psql".into(), VALUE.into()], vec![VALUE.into()]);
@@ -120,6 +121,8 @@ fn every_stream_admits_exactly_its_callers() {
         ),
         (volumes(VolumeAction::Remove("v".into())), ADMINS, r#"deletes the volume "v""#),
         (of_stream(&Request::Usage { nodes: Vec::new(), timeout_ms: 1 }), ADMINS, ""),
+        (entry(EntryAction::AccessLog(AccessQuery { from: None, limit: 1, routes: Vec::new() })), ADMINS, ""),
+        (entry(EntryAction::Traffic), VIEWERS, ""),
         (of_stream(&Request::Collect), ADMINS, "deletes unused blobs"),
         (of_stream(&Request::Push { blobs: Vec::new() }), "daemon account", "pushes an image"),
         (of_stream(&Request::Replicate { blobs: Vec::new() }), "manager", ""),

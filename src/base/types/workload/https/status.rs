@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::HttpsSettings;
 use super::certificate::Source;
 use super::route::Scheme;
-use crate::base::types::{NodeId, ObjectId, Revision, Timestamp};
+use crate::base::types::{NodeId, ObjectId, Timestamp};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -33,8 +33,6 @@ pub struct EntryStatus {
     pub addresses: Vec<String>,
     /// Of HAProxy.
     pub version: Option<String>,
-    /// It has the routes of this revision of the store.
-    pub applied: Revision,
     pub is_serving: bool,
     pub holds_floating_ip: bool,
     /// The gravest first.
@@ -54,6 +52,9 @@ pub struct RouteStatus {
     pub scheme: Option<Scheme>,
     pub ready_tasks: Option<u64>,
     pub redirect: Option<String>,
+    /// The entry nodes that serve have seen the service and its ready tasks as they are. A change that concerns no route does
+    /// not reach them, so this may stay false.
+    pub is_applied: bool,
     /// The one that is served.
     pub certificate: Option<ServedCertificate>,
     /// The gravest first.
@@ -149,6 +150,8 @@ pub enum Cause {
     WrongPort,
     WrongScheme,
     BackendUnreachable,
+    NobodyAdmitted,
+    CostlyHash,
 
     /// Only a later version knows it.
     #[serde(other)]

@@ -88,7 +88,8 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
     let others = status.all_problems().filter(|it| Some(*it) != failed && (waits || !is_awaited(it)));
     others.for_each(|problem| warn(is_json, &problem.sentence()));
     if let Some(problem) = failed {
-        let code = if is_awaited(problem) { Code::DeadlineExceeded } else { Code::FailedPrecondition };
+        // No refusal, whose exit code says that nothing has changed.
+        let code = if is_awaited(problem) { Code::DeadlineExceeded } else { Code::Unavailable };
         let then = "the settings are stored, and `skep https status` shows when the nodes serve";
         let hint = if problem.hint.is_empty() { then.to_owned() } else { format!("{}; {then}", problem.hint) };
         return Err(Failure::refused(code, &problem.text).with_hint(hint));
