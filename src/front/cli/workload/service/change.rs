@@ -5,9 +5,11 @@ use serde_json::{Value, json};
 use super::args::{ChangeArgs, CreateArgs, UpdateArgs};
 use super::spec::{Edit, networks, pin};
 use super::wait::{Goal, Target, Waiter};
-use super::{CommandError, cannot, pinned};
+use super::{CommandError, cannot, pinned, sites};
 use crate::base::sys::time::monotonic;
+use crate::base::types::api::Filter;
 use crate::base::types::object::ServiceSpec;
+use crate::base::types::workload::https::route;
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, ObjectId, Revision};
 use crate::front::command::args::WriteArgs;
@@ -36,8 +38,14 @@ pub fn create(
         warn(context.out.json, &pinned::advice(&[&name], "add `--label skep.volumes=pin`"));
     }
     warn_of_closed_ports(context, &spec.endpoint);
+    let is_routed = route::is_routed(&spec.annotations.labels);
     let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
-    write_and_wait(context, "create service", writes, &Goal::Tasks, &args.change)
+    write_and_wait(context, "create service", writes, &Goal::Tasks, &args.change)?;
+    if is_routed {
+        let filter = Filter { names: vec![name], ..Filter::default() };
+        sites::announce(context, &filter, args.change.waits(), args.change.wait.quiet);
+    }
+    Ok(())
 }
 
 fn network_id(context: &mut CommandContext, name: &str) -> Result<ObjectId, Failure> {
@@ -48,14 +56,22 @@ pub fn update(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
     let name = &args.service.service;
     args.change.wait.check(args.change.detach)?;
     let waiter = Waiter::new(context, args.change.wait);
-    let written = write_edit(context, args, edit).map_err(cannot("update service", name))?;
+    let (written, is_routed) = write_edit(context, args, edit).map_err(cannot("update service", name))?;
     show(context, &[written], false)?;
     let target = target(name, written, Goal::OwnUpdate(written.revision));
-    if args.change.waits() { waiter.wait(context, &[target]).map(drop) } else { Ok(()) }
+    if args.change.waits() {
+        waiter.wait(context, &[target])?;
+    }
+    if is_routed {
+        let filter = Filter { id_prefixes: vec![written.id.to_string()], ..Filter::default() };
+        sites::announce(context, &filter, args.change.waits(), args.change.wait.quiet);
+    }
+    Ok(())
 }
 
 /// Reads the spec, edits it and writes it back. Starts again if the service changed in between, unless the user named a version.
-fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> Result<Written, Failure> {
+/// Also returns whether the service has routes.
+fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> Result<(Written, bool), Failure> {
     let deadline = monotonic() + context.timeout;
     loop {
         let mut service = context.client.service(&args.service.service, false, context.timeout)?.service;
@@ -69,6 +85,7 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         let (removed, added) = (&args.flags.removals.network_rm, &args.flags.additions.network);
         warnings.extend(networks::apply(&mut service.spec, removed, added, |name| network_id(context, name))?);
         let published = service.spec.endpoint.clone().filter(|_| !args.flags.additions.publish.is_empty());
+        let is_routed = route::is_routed(&service.spec.annotations.labels);
         let write = WorkloadWrite::UpdateService {
             service: service.id.to_string(),
             spec: Box::new(service.spec),
@@ -81,7 +98,7 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
             Ok(written) => {
                 warnings.iter().for_each(|warning| warn(context.out.json, warning));
                 warn_of_closed_ports(context, &published);
-                return Ok(written);
+                return Ok((written, is_routed));
             }
         }
     }

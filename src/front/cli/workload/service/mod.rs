@@ -13,6 +13,7 @@ pub mod pinned;
 pub mod progress;
 pub mod read;
 pub mod rows;
+pub mod sites;
 pub mod spec;
 pub mod wait;
 mod why;

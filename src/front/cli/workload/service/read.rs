@@ -11,6 +11,7 @@ use crate::base::types::api::Filter;
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::{Node, NodeState, TaskState};
 use crate::base::types::workload::facts::ExecutorState;
+use crate::base::types::workload::https::route::{self, HttpRoute};
 use crate::base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
 use crate::base::types::{Kind, NodeId, Object};
 use crate::front::command::args::LsArgs;
@@ -40,6 +41,11 @@ pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failu
 fn service_for_people(summary: &ServiceSummary) -> Value {
     let ServiceSummary { running, desired, completed, .. } = summary;
     let mut row = rows::service(summary);
+    let routes = route::of(&summary.service.spec.annotations.labels);
+    let urls = routes.iter().take(LISTED_ROUTES).map(HttpRoute::url);
+    let more = (routes.len() > LISTED_ROUTES).then(|| format!("+{}", routes.len() - LISTED_ROUTES));
+    let ports = Some(word(&row["ports"])).filter(|ports| !ports.is_empty());
+    row["ports"] = Vec::from_iter(ports.into_iter().chain(urls).chain(more)).join(",").into();
     row["replicas"] = match summary.service.spec.mode.is_job() {
         true => format!("{running} ({completed}/{desired} completed)").into(),
         false => format!("{running}/{desired}").into(),
@@ -190,6 +196,9 @@ pub fn service_document(context: &mut CommandContext, service: &str) -> Result<V
         "completed": summary.completed,
         "up_to_date": summary.up_to_date,
     });
+    if let routes @ [_, ..] = &route::of(&summary.service.spec.annotations.labels)[..] {
+        document["urls"] = routes.iter().map(HttpRoute::url).collect();
+    }
     if let Some(fields) = document.as_object_mut().filter(|_| !context.out.json) {
         // It would double the length of the page.
         fields.remove("previous_spec");
@@ -227,6 +236,7 @@ const TASK_COLUMNS: [(&str, &str); 9] = [
     ("ERROR", "error"),
 ];
 
+const LISTED_ROUTES: usize = 2;
 /// The characters of an error that a table shows.
 const SHORT_ERROR: usize = 80;
 /// More nodes are not asked for by id, but listed.

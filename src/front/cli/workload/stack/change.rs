@@ -11,10 +11,11 @@ use super::mounts;
 use super::{tasks_of, with_warnings};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{Runtime, ServiceSpec};
+use crate::base::types::workload::https::route;
 use crate::base::types::{Code, Kind};
 use crate::front::cli::workload::service::spec::{image_volumes, pin, registry};
 use crate::front::cli::workload::service::wait::{Goal, Target, Waiter, is_transient};
-use crate::front::cli::workload::service::{CommandError, WaitArgs, pinned};
+use crate::front::cli::workload::service::{CommandError, WaitArgs, pinned, sites};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{Exit, Failure};
@@ -94,6 +95,10 @@ pub fn deploy(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs
     if waits && plan.storage.has_unknown_image {
         // The deploy has succeeded, and the next one warns too.
         let _ = with_warnings(json, |warnings| swarm(context).warn_of_image_volumes(stack, warnings));
+    }
+    if stack.specs_mut().any(|spec| route::is_routed(&spec.annotations.labels)) {
+        let filter = Filter { labels: stack_labels(Some(&stack.name)), ..Filter::default() };
+        sites::announce(context, &filter, waits, args.wait.quiet);
     }
     Ok(())
 }

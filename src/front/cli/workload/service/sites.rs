@@ -1,0 +1,63 @@
+//! Ends a deploy with the URLs of its routes, and with what keeps each from working. All of it goes to standard error.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::base::sys::time::monotonic;
+use crate::base::types::api::Filter;
+use crate::base::types::workload::https::status::{Cause, Problem, RouteStatus, Severity, state};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::output::{tell, tell_json, warn};
+
+/// Of the services that match. If the command `has_waited` for their tasks, this waits a little for their certificates. It never
+/// fails, because the deploy has succeeded.
+pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool, is_quiet: bool) {
+    let (is_json, began) = (context.out.json, monotonic());
+    let mut routes = loop {
+        let Ok(routes) = context.client.http_routes(filter, false, READ_TIMEOUT) else { return };
+        let is_pending =
+            |route: &RouteStatus| route.problems.first().is_some_and(|it| it.severity == Severity::Pending);
+        let patience = match routes.iter().any(is_pending) {
+            true => PATIENCE.min(context.timeout),
+            false if routes.iter().all(|route| route.is_applied) => Duration::ZERO,
+            false => APPLY_PATIENCE,
+        };
+        if !has_waited || monotonic().since(began) >= patience {
+            break routes;
+        }
+        std::thread::sleep(POLL);
+    };
+    for problem in routes.iter_mut().flat_map(|route| &mut route.problems) {
+        if !has_waited && problem.cause == Cause::NoReadyTask {
+            problem.severity = Severity::Pending;
+        }
+    }
+    for route in routes.iter().filter(|_| !is_quiet) {
+        match is_json {
+            true => tell_json(&json!({ "url": route.url, "service": route.service, "state": state(&route.problems) })),
+            false => tell(&clean(&format!("{}: {} {}", route.service, route.url, outlook(&route.problems)))),
+        }
+    }
+    let mut told = BTreeSet::new();
+    let lasting = routes.iter().flat_map(|route| &route.problems).filter(|it| it.severity != Severity::Pending);
+    lasting.filter(|it| told.insert(it.text.clone())).for_each(|problem| warn(is_json, &problem.sentence()));
+}
+
+fn outlook(problems: &[Problem]) -> String {
+    match problems.iter().max_by_key(|problem| problem.severity) {
+        None | Some(Problem { severity: Severity::Warning, .. }) => "is served".to_owned(),
+        Some(Problem { severity: Severity::Pending, text, .. }) => {
+            format!("is not served yet: {text}; see `skep route ls`")
+        }
+        Some(Problem { severity: Severity::Error, .. }) => "does not work".to_owned(),
+    }
+}
+
+/// Let's Encrypt usually answers an order within this time.
+const PATIENCE: Duration = Duration::from_secs(10);
+const APPLY_PATIENCE: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL: Duration = Duration::from_millis(100);
