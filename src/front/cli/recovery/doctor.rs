@@ -7,6 +7,7 @@
 mod addresses;
 mod checks;
 pub mod facts;
+mod https;
 mod runtimes;
 
 pub use checks::{Finding, Severity, examine};

@@ -6,6 +6,7 @@ use crate::base::types::api::StatusReport;
 mod containers;
 mod daemon;
 mod disk;
+mod https;
 mod paths;
 mod ports;
 mod raft;
@@ -55,7 +56,7 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in output order.
-const CHECKS: [(&str, Check); 35] = [
+const CHECKS: [(&str, Check); 36] = [
     ("daemon", daemon::daemon),
     ("stopped", daemon::stopped),
     ("version", daemon::version),
@@ -70,6 +71,7 @@ const CHECKS: [(&str, Check); 35] = [
     ("forwarding", paths::forwarding),
     ("tunnel", tunnel::tunnel),
     ("ports", ports::published),
+    ("https", https::https),
     ("task-ports", ports::task_ports),
     ("subnets", ports::subnets),
     ("addresses", ports::node_addresses),

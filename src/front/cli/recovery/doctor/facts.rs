@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::addresses::AddressFacts;
+use super::https::HttpsFacts;
 use super::runtimes::{self, Flaw};
 use crate::base::pki::{self, Identity};
 use crate::base::sys::files::RealDisk;
@@ -46,6 +47,7 @@ pub struct Facts {
     pub token: Option<(PathBuf, u32)>,
     /// The node's ports, and the addresses of the swarm's nodes.
     pub addresses: AddressFacts,
+    pub https: HttpsFacts,
 }
 
 /// The answers of a running manager.
@@ -199,6 +201,7 @@ pub fn collect(common: &Common) -> Result<Facts, Failure> {
             manager.as_deref().ok(),
             worker.as_deref(),
         ),
+        https: HttpsFacts::collect(&dir.path, running.then_some(socket.as_path()), common.timeout),
         socket,
         token: token(pid),
         process: pid.and_then(process),

@@ -132,6 +132,7 @@ fn healthy() -> Facts {
         process: Some(ProcessFacts { pid: 77, files: Some((40, 65536)) }),
         token: None,
         addresses: Default::default(),
+        https: Default::default(),
         worker: None,
     }
 }
@@ -387,6 +388,16 @@ fn damage_is_distinguished_from_other_failures() {
     };
     check(removed, "log", Fail, &["was removed"]);
     check(|facts| facts.dir.certificate = Some(Err("no".to_owned())), "certificate", Damage, &["node.crt"]);
+}
+
+#[test]
+fn only_this_entry_nodes_own_fault_fails_the_check_of_https() {
+    use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
+    let fault = Some(EntryFault { cause: EntryCause::ProgramMissing, detail: "haproxy is not installed".to_owned() });
+    let problems =
+        || crate::manager::https::judge::of_report("m1", &EntryReport { fault: fault.clone(), ..Default::default() });
+    check(|facts| facts.https.own = Some(problems()), "https", Severity::Fail, &["apt-get install haproxy"]);
+    check(|facts| facts.https.others = problems(), "https", Severity::Warn, &["entry node m1"]);
 }
 
 #[test]
