@@ -65,6 +65,7 @@ const RENAMED: [Renamed; 6] = [
 const HELP: &[(&str, &str)] = &[
     ("skep_apply_batch_seconds", "Time to apply a batch of committed entries."),
     ("skep_apply_entries_total", "Log entries applied to the store."),
+    ("skep_certificate_expiry_timestamp_seconds", "When the certificate that is served for a host expires."),
     ("skep_controller_backlog", "Keys that wait for one of the leader's controllers."),
     ("skep_controller_step_seconds", "Time of one step of all the leader's controllers."),
     ("skep_disk_free_bytes", "Free space on the log's file system."),
@@ -119,6 +120,10 @@ const HELP: &[(&str, &str)] = &[
     ("skep_raft_term", "The current Raft term."),
     ("skep_requests", "Requests that have no answer yet."),
     ("skep_requests_held", "Requests that wait for a leader."),
+    ("skep_route_latency_seconds", "Time from a request of a route until its response begins, on an entry node."),
+    ("skep_route_requests_total", "Requests of a route on an entry node, by the class of their status."),
+    ("skep_route_traffic_omitted", "Pairs of route and entry node that are left out, because there are too many."),
+    ("skep_route_traffic_up", "1 if an entry node has told its counts of requests."),
     ("skep_scheduling_seconds", "Time from the creation of a task to its assignment, on the leader."),
     ("skep_scrub_checked_total", "Items checked by the background scrub of the store."),
     ("skep_scrub_last_pass_seconds", "Duration of the last complete scrub."),

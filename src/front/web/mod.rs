@@ -1,7 +1,7 @@
 //! The status page of `skep run --ui`: Raft and the swarm, live and read-only.
 //!
 //! The `net` thread reads the head of a request for `/` or `/ui/...` and hands over the socket. The `web` thread answers
-//! each request on a thread of its own, up to a limit. The page polls three JSON documents, which come from the node's own
+//! each request on a thread of its own, up to a limit. The page polls four JSON documents, which come from the node's own
 //! control socket.
 //!
 //! | file | job |
@@ -9,6 +9,7 @@
 //! | `server` | routes, headers, limits |
 //! | `cache` | shares one document among all browsers |
 //! | `ring` | `ui/raft.json`: every manager's view of Raft |
+//! | `routes` | `ui/routes.json`: the state and the requests of each route |
 //! | `page/` | the HTML, CSS and JavaScript, embedded as they are |
 //!
 //! Not here: `/healthz`, `/readyz` and `/metrics` (`control`), and `ui/swarm.json`, which a manager computes.
@@ -19,6 +20,7 @@
 
 mod cache;
 mod ring;
+mod routes;
 mod server;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::cache::{Cache, Document};
 use super::ring::Sampler;
+use super::routes::RouteSampler;
 use crate::base::http::Response;
 use crate::base::sys::limits::is_kept_back;
 use crate::base::sys::metrics::Gauge;
@@ -31,7 +32,10 @@ pub(crate) fn start(socket: &Path) -> io::Result<Pages> {
         let (services, nodes) = (report.sums(|task| &task.service), report.sums(|task| &task.node));
         Ok(serde_json::json!({ "services": services, "nodes": nodes }))
     });
+    let mut traffic = RouteSampler::default();
+    let routes = source(socket.to_owned(), move |client| traffic.sample(client, OVERVIEW_TIMEOUT, USAGE_LIFETIME));
     let site = Arc::new(Site {
+        routes: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), routes),
         usage: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), usage),
         raft: Cache::new(|_| RAFT_LIFETIME, raft),
         swarm: Cache::new(|cost| (cost * REST_FACTOR).clamp(SWARM_LIFETIME, OVERVIEW_TIMEOUT), swarm),
@@ -56,6 +60,7 @@ struct Site {
     raft: Cache,
     swarm: Cache,
     usage: Cache,
+    routes: Cache,
 }
 
 impl Site {
@@ -67,6 +72,7 @@ impl Site {
             ("/ui/raft.json", _) => (JSON, self.raft.get()),
             ("/ui/swarm.json", _) => (JSON, self.swarm.get()),
             ("/ui/usage.json", _) => (JSON, self.usage.get()),
+            ("/ui/routes.json", _) => (JSON, self.routes.get()),
             _ => (TEXT, fixed(404, "not found\n")),
         };
         let deadline = monotonic() + SEND_TIMEOUT;
@@ -128,7 +134,7 @@ const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Path, content type and contents.
-pub(super) const FILES: [(&str, &str, &str); 8] = [
+pub(super) const FILES: [(&str, &str, &str); 9] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/ui/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/ui/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
@@ -137,6 +143,7 @@ pub(super) const FILES: [(&str, &str, &str); 8] = [
     ("/ui/ring.js", SCRIPT, include_str!("page/ring.js")),
     ("/ui/timeline.js", SCRIPT, include_str!("page/timeline.js")),
     ("/ui/swarm.js", SCRIPT, include_str!("page/swarm.js")),
+    ("/ui/routes.js", SCRIPT, include_str!("page/routes.js")),
 ];
 
 /// Trusted Types make the browser refuse `innerHTML` and its like.

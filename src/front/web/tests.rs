@@ -3,8 +3,10 @@ use std::time::Duration;
 
 use super::cache::{Cache, Document};
 use super::ring::with_names;
+use super::routes::{Rates, rates};
 use super::server::FILES;
 use crate::base::types::api::MemberReport;
+use crate::base::types::workload::https::entry::{RouteTraffic, Traffic};
 use crate::base::types::{MemberRole, NodeId, RaftId};
 
 fn document(number: u8) -> Document {
@@ -64,6 +66,20 @@ fn events_name_managers_instead_of_their_ids() {
     assert_eq!(with_names("follows member 12 in term 1", &members), "follows m12 in term 1");
     assert_eq!(with_names(&format!("no connection with node {}", NodeId(1)), &members), "no connection with m1");
     assert_eq!(with_names("follows member 3 in term 1", &members), "follows member 3 in term 1");
+}
+
+#[test]
+fn rates_sum_the_entry_nodes_and_survive_a_new_shim_and_a_new_node() {
+    let node = |number, fast: u64, failed: u64| {
+        let mut traffic = RouteTraffic { responses: [0, fast, 0, 0, failed], ..RouteTraffic::default() };
+        (traffic.latency[0], traffic.latency[5], traffic.latency_sum_ms) = (fast, failed, fast + 91 * failed);
+        (NodeId(number), Traffic::from([("a.lan".to_owned(), traffic)]))
+    };
+    let before = [node(1, 100, 0), node(2, 500, 9)].into();
+    let now = [node(1, 110, 2), node(2, 8, 0), node(3, 9000, 0)].into();
+    let check = |address| rates(address, &before, &now, Duration::from_secs(2));
+    assert_eq!(check("a.lan"), Rates { requests: 10.0, errors: 1.0, mean_ms: Some(10.0), p95_ms: Some(100) });
+    assert_eq!(check("b.lan"), Rates { requests: 0.0, errors: 0.0, mean_ms: None, p95_ms: None });
 }
 
 #[test]

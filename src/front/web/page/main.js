@@ -2,6 +2,7 @@
 
 import { byId, clock, duration, setText } from "./dom.js";
 import { nameOf } from "./ring.js";
+import { showRoutes } from "./routes.js";
 import { showSwarm, showTotals, showUsage } from "./swarm.js";
 import { record } from "./timeline.js";
 
@@ -15,6 +16,7 @@ const SWARM_TIMEOUT_MS = 35_000;
 const ring = { latest: null, error: null, failures: 0 };
 const swarm = { latest: null, error: null, failures: 0 };
 const usage = { latest: null, error: null, failures: 0 };
+const routes = { latest: null, error: null, failures: 0 };
 
 /** Rejects with a sentence for the banner. */
 async function read(path, timeoutMs) {
@@ -73,6 +75,7 @@ function condition() {
 
 function showStatus() {
   if (usage.error && usage.latest) showUsage((usage.latest = null));
+  if (routes.error && routes.latest) showRoutes((routes.latest = null));
   const [style, words, banner] = condition() ?? ["", "Connecting", ""];
   byId("status").className = `pill ${style}`;
   setText(byId("status"), words);
@@ -91,3 +94,4 @@ function showStatus() {
 poll(ring, "ui/raft.json", RING_PAUSE_MS, RING_TIMEOUT_MS, record);
 poll(swarm, "ui/swarm.json", SWARM_PAUSE_MS, SWARM_TIMEOUT_MS, showSwarm);
 poll(usage, "ui/usage.json", USAGE_PAUSE_MS, SWARM_TIMEOUT_MS, showUsage);
+poll(routes, "ui/routes.json", USAGE_PAUSE_MS, SWARM_TIMEOUT_MS, showRoutes);

@@ -17,6 +17,7 @@
 
 mod images;
 mod rendezvous;
+mod route_metrics;
 mod scrapes;
 mod surveys;
 mod tasks;

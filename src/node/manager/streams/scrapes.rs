@@ -1,4 +1,5 @@
-//! Completes the answer to `/metrics` with what each task uses. The nodes are asked when somebody scrapes, and not otherwise.
+//! Completes the answer to `/metrics` with what each task uses, and with the routes.
+//! The nodes are asked when somebody scrapes, and not otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,7 +30,7 @@ pub fn spawn(server: Arc<Server>, requests: Receiver<PageRequest>) -> io::Result
             let answer = move || {
                 let mut cached = lock(&latest);
                 if monotonic() >= cached.0 {
-                    let text = server.usage_metrics();
+                    let text = server.usage_metrics() + &server.route_metrics(TIMEOUT);
                     *cached = (monotonic() + LIFETIME, text);
                 }
                 let text = cached.1.clone();
