@@ -18,6 +18,7 @@ mod databases;
 mod disclosure;
 mod draining;
 mod engines;
+mod explaining;
 mod flushed_firewall;
 mod guests;
 mod install;
