@@ -9,6 +9,7 @@ use crate::base::sys::lookup;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::Code;
 use crate::node::{LinkAddress, addresses, link_addresses};
+use crate::worker::linux::links;
 
 /// Checks `HOST:PORT`.
 pub fn check(flag: &str, address: &str) -> Result<(), Failure> {
@@ -184,11 +185,13 @@ fn interfaces_by(deadline: Instant, first: &str) -> Vec<IpAddr> {
 /// For so long after its start a machine's network may not be complete.
 const STARTING_S: std::ffi::c_long = 180;
 
-/// The global addresses of this machine's interfaces, as the kernel's routing tables list them.
+/// The global addresses of this machine's interfaces, as the kernel's routing tables list them, without the swarm's floating address.
 pub fn interfaces() -> Vec<IpAddr> {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let mut found = ipv4_addresses(&read("/proc/self/net/fib_trie"));
     found.extend(ipv6_addresses(&read("/proc/self/net/if_inet6")));
+    let floating = links::floating_addresses().unwrap_or_default();
+    found.retain(|ip| floating.iter().all(|(_, it)| it.addr() != *ip));
     found
 }
 

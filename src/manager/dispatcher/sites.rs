@@ -215,11 +215,13 @@ fn entry_configs(state: &State, settings: &HttpsSettings) -> BTreeMap<NodeId, En
         proxy_protocol: settings.proxy_protocol,
         floating_ip: settings.floating_ip.clone(),
         entry_nodes: peers.map(|node| (node.id, host(node).to_owned())).collect(),
+        node_name: String::new(),
         is_leaving: false,
     };
     let config = |node: &&Node| {
         let is_leaving = node.description.is_shutting_down() || is_drained(node) && has_successor;
-        (node.id, EntryConfig { is_leaving, ..common.clone() })
+        let node_name = settings.floating_ip.as_ref().map(|_| node.description.hostname.clone()).unwrap_or_default();
+        (node.id, EntryConfig { node_name, is_leaving, ..common.clone() })
     };
     nodes.iter().map(config).collect()
 }

@@ -2,4 +2,5 @@
 
 pub mod child;
 pub mod client;
+pub mod floating;
 pub mod protocol;

@@ -7,7 +7,10 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use crate::base::sys::error::describe;
-use crate::base::sys::netlink::{Netlink, array, text, value};
+use crate::base::sys::netlink::{Netlink, array, attribute, text, value};
+
+/// The label of the swarm's floating address, if that is an IPv4 address.
+pub const FLOATING_LABEL: &str = "skep:floating";
 
 #[derive(Clone, Debug, Default)]
 pub struct Link {
@@ -37,9 +40,45 @@ pub fn list() -> Result<Vec<Link>, String> {
     dump().map_err(|error| format!("cannot list the network links: {}", describe(&error)))
 }
 
-/// Every address with its prefix length, and the index of its link.
+/// The machine's own addresses, each with its prefix length and the index of its link. The swarm's floating address is not among them.
 pub fn addresses() -> io::Result<Vec<(u32, IpNet)>> {
-    Netlink::route()?.dump(libc::RTM_GETADDR, &[0; ADDRESS_HEADER_BYTES], address)
+    dump_addresses(|body| !is_floating(body))
+}
+
+/// Those that [`addresses`] leaves out.
+pub fn floating_addresses() -> io::Result<Vec<(u32, IpNet)>> {
+    dump_addresses(is_floating)
+}
+
+/// As [`addresses`], with the names of the links.
+pub fn named_addresses() -> io::Result<Vec<(String, IpNet)>> {
+    let socket = std::os::unix::net::UnixDatagram::unbound()?;
+    let name = |(index, address)| Some((rustix::net::netdevice::index_to_name(&socket, index).ok()?, address));
+    Ok(addresses()?.into_iter().filter_map(name).collect())
+}
+
+pub fn remove_address(link: u32, address: IpNet) -> io::Result<()> {
+    let (family, ip) = match address.addr() {
+        IpAddr::V4(ip) => (libc::AF_INET, ip.octets().to_vec()),
+        IpAddr::V6(ip) => (libc::AF_INET6, ip.octets().to_vec()),
+    };
+    let header = [[family as u8, address.prefix_len(), 0, 0], link.to_ne_bytes()].concat();
+    Netlink::route()?.change(libc::RTM_DELADDR, &[header, attribute(libc::IFA_LOCAL, &ip)].concat())
+}
+
+fn dump_addresses(is_wanted: impl Fn(&[u8]) -> bool) -> io::Result<Vec<(u32, IpNet)>> {
+    let read = |body: &[u8]| address(body).filter(|_| is_wanted(body));
+    Netlink::route()?.dump(libc::RTM_GETADDR, &[0; ADDRESS_HEADER_BYTES], read)
+}
+
+/// By the marks that `https::floating` has keepalived set, which every process can read. IPv6 has no labels.
+fn is_floating(body: &[u8]) -> bool {
+    let Some((&[_, prefix_len, ..], attributes)) = body.split_first_chunk::<ADDRESS_HEADER_BYTES>() else {
+        return false;
+    };
+    let flags = array(attributes, &[IFA_FLAGS]).map_or(0, u32::from_ne_bytes);
+    text(attributes, &[libc::IFA_LABEL]) == FLOATING_LABEL
+        || prefix_len == 128 && flags & FLOATING_FLAGS == FLOATING_FLAGS
 }
 
 fn dump() -> io::Result<Vec<Link>> {
@@ -49,7 +88,7 @@ fn dump() -> io::Result<Vec<Link>> {
         (link.ifindex, Link { master: names.get(&master).cloned().unwrap_or_default(), ..link })
     };
     let mut links = BTreeMap::from_iter(found.into_iter().map(with_master));
-    for (index, address) in addresses()? {
+    for (index, address) in dump_addresses(|_| true)? {
         links.entry(index).and_modify(|link| link.addresses.push(address.addr()));
     }
     Ok(links.into_values().collect())
@@ -87,12 +126,14 @@ fn address(body: &[u8]) -> Option<(u32, IpNet)> {
 const LINK_HEADER_BYTES: usize = 16;
 /// `ifaddrmsg`.
 const ADDRESS_HEADER_BYTES: usize = 8;
+const IFA_FLAGS: u16 = 8;
+/// `IFA_F_NODAD`, `IFA_F_DEPRECATED` and `IFA_F_NOPREFIXROUTE`.
+const FLOATING_FLAGS: u32 = 0x2 | 0x20 | 0x200;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::sys::netlink::attribute;
 
     #[test]
     fn the_own_end_of_a_point_to_point_link_is_read() {
@@ -100,5 +141,15 @@ mod tests {
         let body = [&[2, 30, 0, 0][..], &7_u32.to_ne_bytes(), &peer, &own].concat();
         assert_eq!(address(&body), Some((7, "10.8.0.2/30".parse().unwrap())));
         assert_eq!(address(&body[..10]), None);
+    }
+
+    #[test]
+    fn only_an_address_with_all_marks_is_the_floating_one() {
+        let check = |prefix_len, kind, value: &[u8]| {
+            is_floating(&[&[0, prefix_len, 0, 0, 0, 0, 0, 0][..], &attribute(kind, value)].concat())
+        };
+        assert!(check(32, libc::IFA_LABEL, b"skep:floating\0") && !check(32, libc::IFA_LABEL, b"eth0\0"));
+        let flagged = |prefix_len, flags: u32| check(prefix_len, IFA_FLAGS, &flags.to_ne_bytes());
+        assert!(flagged(128, 0x2a2) && !flagged(64, 0x2a2) && !flagged(128, 0x2a0) && !flagged(128, 0x282));
     }
 }

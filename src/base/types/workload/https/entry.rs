@@ -19,6 +19,8 @@ pub struct EntryConfig {
     pub floating_ip: Option<FloatingIp>,
     /// With a floating address: all entry nodes, this one included, each with its address or host name.
     pub entry_nodes: BTreeMap<NodeId, String>,
+    /// With a floating address: the name of this node, for the hook.
+    pub node_name: String,
     /// The node is drained or shuts down. It goes on serving, but fails the health path and gives up the floating address.
     pub is_leaving: bool,
 }

@@ -1,0 +1,184 @@
+//! The operator's program that a node runs when it takes the address, until it succeeds.
+
+use std::fs::{self, File};
+use std::io;
+use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal};
+
+use crate::base::sys::error::describe;
+use crate::base::sys::time::Instant;
+use crate::worker::executor::spec::DEFAULT_PATH;
+use crate::worker::https::child;
+
+/// Dropping it kills the program, which would otherwise take the address from its next holder.
+pub struct Hook {
+    path: PathBuf,
+    variables: [(&'static str, String); 4],
+    run: Option<Run>,
+    /// `None` while it runs, and after it has succeeded.
+    start_at: Option<Instant>,
+    repeat_at: Option<Instant>,
+    pause: Duration,
+    error: Option<String>,
+}
+
+struct Run {
+    child: Child,
+    output: File,
+    deadline: Instant,
+}
+
+impl Hook {
+    pub fn new(path: &str, address: IpAddr, node_name: &str) -> Self {
+        let variables = [
+            ("SKEP_FLOATING_IP", address.to_string()),
+            ("SKEP_NODE_NAME", node_name.to_owned()),
+            ("PATH", DEFAULT_PATH.to_owned()),
+            ("HOME", "/root".to_owned()),
+        ];
+        let start_at = Some(Instant::default());
+        Self { path: path.into(), variables, run: None, start_at, repeat_at: None, pause: FIRST_PAUSE, error: None }
+    }
+
+    /// Another node has run its hook meanwhile. This one runs again once that node has given up.
+    pub fn repeat(&mut self, now: Instant) {
+        self.repeat_at = Some(now + REPEAT_PAUSE);
+    }
+
+    /// Returns the error of the last run that has ended.
+    pub fn step(&mut self, now: Instant) -> Option<String> {
+        if let Some(outcome) = self.run.as_mut().and_then(|run| run.outcome(now)) {
+            self.run = None;
+            self.note(now, outcome);
+        }
+        let is_due = |time: &mut Instant| now >= *time;
+        if self.run.is_none() && self.start_at.take_if(is_due).or(self.repeat_at.take_if(is_due)).is_some() {
+            match self.start(now) {
+                Ok(run) => (self.run, self.start_at) = (Some(run), None),
+                Err(error) => self.note(now, Err(format!("is not run: {}", describe(&error)))),
+            }
+        }
+        self.error.clone()
+    }
+
+    fn note(&mut self, now: Instant, outcome: Result<(), String>) {
+        self.error = outcome.err().map(|why| format!("the hook {} {why}", self.path.display()));
+        self.start_at = self.error.is_some().then(|| now + self.pause);
+        self.pause = if self.error.is_some() { LONGEST_PAUSE.min(2 * self.pause) } else { FIRST_PAUSE };
+    }
+
+    fn start(&self, now: Instant) -> io::Result<Run> {
+        check_owners(&self.path, MAX_LINKS)?;
+        let (mut command, output) = (Command::new(&self.path), child::output_file()?);
+        command.env_clear().envs(self.variables.clone()).current_dir("/").process_group(0);
+        // Its standard output may be the answer of an API, which is nothing for the swarm's records.
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(output.try_clone()?);
+        Ok(Run { child: command.spawn()?, output, deadline: now + PATIENCE })
+    }
+}
+
+impl Run {
+    fn outcome(&mut self, now: Instant) -> Option<Result<(), String>> {
+        match self.child.try_wait() {
+            Ok(Some(status)) if status.success() => Some(Ok(())),
+            Ok(Some(status)) => {
+                let output = child::read_output(&self.output);
+                let last =
+                    output.trim().lines().last().map(|line| format!(": {:.300}", line.replace(char::is_control, " ")));
+                Some(Err(format!("has failed ({status}){}", last.unwrap_or_default())))
+            }
+            _ => (now >= self.deadline).then(|| Err(format!("has not ended within {} s", PATIENCE.as_secs()))),
+        }
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        // These fail if it has ended.
+        let _ = rustix::process::kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+        let _ = self.child.kill().and_then(|()| self.child.wait());
+    }
+}
+
+/// Refuses a program that anybody but root could replace, also by way of a symbolic link.
+fn check_owners(path: &Path, links_left: u32) -> io::Result<()> {
+    if !path.is_absolute() || links_left == 0 {
+        return Err(io::Error::other("its path is relative, or has too many symbolic links"));
+    }
+    path.ancestors().try_for_each(|part| match (fs::symlink_metadata(part)?, part.parent()) {
+        (file, Some(dir)) if file.is_symlink() => check_owners(&dir.join(fs::read_link(part)?), links_left - 1),
+        (file, _) if file.uid() == 0 && file.mode() & 0o022 == 0 => Ok(()),
+        _ => Err(io::Error::other(format!("{} must belong to root, and be writable only by root", part.display()))),
+    })
+}
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// Longer than the pause between two adverts of a rival.
+const REPEAT_PAUSE: Duration = Duration::from_secs(2);
+const MAX_LINKS: u32 = 8;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Instant {
+        Instant::default() + Duration::from_secs(seconds)
+    }
+
+    fn hook(path: &str) -> Hook {
+        Hook::new(path, [10, 0, 0, 9].into(), "m1")
+    }
+
+    /// The times until `end` at which the program starts, if each run ends at once.
+    fn starts(hook: &mut Hook, begin: u64, end: u64) -> Vec<u64> {
+        let has_started = |second: &u64| {
+            hook.step(at(*second));
+            let has_run = hook.run.as_mut().is_some_and(|run| run.child.wait().is_ok());
+            hook.step(at(*second));
+            has_run
+        };
+        (begin..end).filter(has_started).collect()
+    }
+
+    #[test]
+    fn a_hook_that_fails_is_repeated_with_growing_pauses() {
+        let mut hook = hook("/bin/false");
+        assert_eq!(starts(&mut hook, 0, 200), [0, 1, 3, 7, 15, 31, 63, 123, 183]);
+        assert_eq!(hook.step(at(200)).unwrap(), "the hook /bin/false has failed (exit status: 1)");
+    }
+
+    #[test]
+    fn a_hook_that_has_succeeded_runs_again_only_after_a_rival() {
+        let mut hook = hook("/bin/true");
+        assert_eq!((starts(&mut hook, 0, 100), hook.step(at(100))), (vec![0], None));
+        hook.repeat(at(100));
+        assert_eq!(starts(&mut hook, 100, 200), [102]);
+    }
+
+    #[test]
+    fn a_hook_that_hangs_is_killed() {
+        let mut hook = hook("/bin/yes");
+        assert_eq!(hook.step(at(0)), None);
+        let pid = hook.run.as_ref().unwrap().child.id();
+        assert_eq!(hook.step(at(30)).unwrap(), "the hook /bin/yes has not ended within 30 s");
+        assert!(!Path::new(&format!("/proc/{pid}")).exists());
+    }
+
+    #[test]
+    fn a_program_that_others_could_replace_is_not_run() {
+        let dir = tempfile::tempdir_in("/tmp").unwrap();
+        let link = dir.path().join("hook");
+        std::os::unix::fs::symlink("/bin/true", &link).unwrap();
+        assert!(hook(link.to_str().unwrap()).step(at(0)).unwrap().ends_with("be writable only by root"));
+        assert!(hook("true").step(at(0)).unwrap().contains("relative"));
+    }
+}

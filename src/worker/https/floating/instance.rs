@@ -1,0 +1,188 @@
+//! keepalived's configuration: one VRRP instance, with unicast adverts between the addresses that the entry nodes have in the swarm.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv6Addr};
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use crate::base::types::NodeId;
+use crate::base::types::workload::addresses::is_relative;
+use crate::worker::linux::links::FLOATING_LABEL;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Instance {
+    pub address: IpAddr,
+    pub peers: BTreeSet<IpAddr>,
+    /// The link that gets the address.
+    link: String,
+    /// The node's own address, from which it sends adverts, and its link.
+    source: (String, IpAddr),
+    /// Each node has another, so that one of them takes over first. Two at once would both run the hook.
+    priority: usize,
+}
+
+impl Instance {
+    /// `hosts` has the addresses of all entry nodes, and `own` those of this machine with their links.
+    pub fn of(
+        address: IpAddr,
+        node: NodeId,
+        hosts: &BTreeMap<NodeId, Vec<IpAddr>>,
+        own: &[(String, IpNet)],
+    ) -> Result<Self, String> {
+        if let Some((link, _)) = own.iter().find(|(_, net)| net.addr() == address) {
+            return Err(format!("{address} is a fixed address of {link}; remove it there, or choose a free address"));
+        }
+        if hosts.values().flatten().any(|ip| *ip == address) {
+            return Err(format!("{address} is the address of an entry node; choose a free address"));
+        }
+        let remote = |ips: &Vec<IpAddr>| Vec::from_iter(ips.iter().copied().filter(|ip| !is_relative(*ip)));
+        let all_have = |is_ipv4: &bool| {
+            hosts.values().map(remote).all(|ips| ips.is_empty() || ips.iter().any(|ip| ip.is_ipv4() == *is_ipv4))
+        };
+        let is_ipv4 = [address.is_ipv4(), !address.is_ipv4()].into_iter().find(all_have);
+        let is_ipv4 = is_ipv4.ok_or("VRRP needs all entry nodes to advertise IPv4 addresses, or all IPv6 addresses")?;
+        let others = hosts.iter().filter(|(id, _)| **id != node).flat_map(|(_, ips)| remote(ips));
+        let peers = BTreeSet::from_iter(others.filter(|ip| ip.is_ipv4() == is_ipv4));
+
+        let own = || own.iter().filter(|(_, net)| !is_relative(net.addr()));
+        let find = |fits: &dyn Fn(&IpNet) -> bool| own().find(|(_, net)| net.addr().is_ipv4() == is_ipv4 && fits(net));
+        // A node behind NAT, or one that listens on the loopback, does not have the address that it advertises.
+        let (source_link, source) = find(&|net| hosts.get(&node).is_some_and(|ips| ips.contains(&net.addr())))
+            .or_else(|| find(&|net| peers.iter().chain([&address]).any(|ip| net.contains(ip))))
+            .or_else(|| find(&|_| true))
+            .ok_or("this machine has no address from which to reach the other entry nodes")?;
+        let near = own().filter(|(_, net)| net.contains(&address));
+        let link =
+            near.max_by_key(|(link, net)| (net.prefix_len(), link == source_link)).map_or(source_link, |it| &it.0);
+        let is_plain = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+        if let Some(name) = [link, source_link].into_iter().find(|name| !is_plain(name)) {
+            return Err(format!("keepalived cannot be given the link {name:?}; rename it"));
+        }
+        // A step of 25 makes a node wait a tenth of a second longer.
+        let (rank, step) = (hosts.range(..node).count(), (240 / hosts.len().max(1)).clamp(1, 25));
+        let priority = 250 - (rank * step).min(249);
+        Ok(Self { address, peers, link: link.clone(), source: (source_link.clone(), source.addr()), priority })
+    }
+
+    pub fn can_reload_as(&self, next: &Self) -> bool {
+        (self.address, &self.link, &self.source) == (next.address, &next.link, &next.source)
+    }
+
+    /// keepalived writes its events to the FIFO `events`.
+    pub fn render(&self, events: &str) -> String {
+        let Self { address, link, source: (source_link, source), priority, .. } = self;
+        // Without a peer, keepalived would send to everybody on the link.
+        let peers = if self.peers.is_empty() { &BTreeSet::from([*source]) } else { &self.peers };
+        let peers = String::from_iter(peers.iter().map(|peer| format!("        {peer}\n")));
+        let block = |name: &str, ip: IpAddr, link: &str| {
+            // By these marks `linux::links` knows the address. Without a subnet it is no source of outgoing traffic.
+            let marks = if ip.is_ipv4() { format!("label {FLOATING_LABEL}") } else { "noprefixroute".to_owned() };
+            format!("    {name} {{\n        {} dev {link} {marks}\n    }}\n", IpNet::from(ip))
+        };
+        // An advert lists only addresses of its own family. With IPv6 it must list one.
+        let addresses = if address.is_ipv4() == source.is_ipv4() {
+            block("virtual_ipaddress", *address, link)
+        } else {
+            let listed = placeholder(*address).map(|ip| block("virtual_ipaddress", ip, source_link));
+            listed.unwrap_or_default() + &block("virtual_ipaddress_excluded", *address, link)
+        };
+        // Two swarms on a link have different addresses, and those of one /24 give different ids.
+        let router_id = 1 + match address {
+            IpAddr::V4(ip) => u128::from(ip.to_bits()),
+            IpAddr::V6(ip) => ip.to_bits(),
+        } % 255;
+        format!(
+            "instance skep
+global_defs {{
+    vrrp_notify_fifo {events}
+    max_auto_priority -1
+}}
+vrrp_instance skep {{
+    state BACKUP
+    nopreempt
+    interface {source_link}
+    virtual_router_id {router_id}
+    priority {priority}
+    advert_int 1
+    higher_prio_send_advert true
+    garp_master_refresh 60
+    unicast_src_ip {source}
+    check_unicast_src
+    unicast_peer {{
+{peers}    }}
+{addresses}}}
+"
+        )
+    }
+}
+
+/// The link-local address that stands for an IPv4 address in adverts over IPv6.
+pub fn placeholder(address: IpAddr) -> Option<IpAddr> {
+    let IpAddr::V4(ip) = address else { return None };
+    Some(Ipv6Addr::from_bits(0xfe80 << 112 | ip.to_ipv6_mapped().to_bits()).into())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    const OWN: [&str; 5] =
+        ["lo 127.0.0.1/8", "eth0 192.0.2.2/24", "eth1 10.0.0.2/24", "eth1 fd00::2/64", "a#b 10.1.0.2/24"];
+
+    /// The second of `hosts` is this node. Returns the configuration on one line.
+    fn check(address: &str, hosts: &[&str]) -> Result<String, String> {
+        let ips = hosts.iter().map(|ips| ips.split_whitespace().map(|ip| ip.parse().unwrap()).collect());
+        let own =
+            OWN.map(|line| line.split_once(' ').map(|(link, net)| (link.to_owned(), net.parse().unwrap())).unwrap());
+        let instance = Instance::of(address.parse().unwrap(), NodeId(2), &(1..).map(NodeId).zip(ips).collect(), &own)?;
+        Ok(Vec::from_iter(instance.render("fifo").split_whitespace()).join(" "))
+    }
+
+    #[track_caller]
+    fn has(address: &str, hosts: &[&str], parts: &[&str]) {
+        let text = check(address, hosts).unwrap_or_else(|error| format!("error: {error}"));
+        parts.iter().for_each(|part| assert!(text.contains(part), "nothing of {part:?} in {text}"));
+    }
+
+    #[test]
+    fn adverts_use_the_swarms_link_and_the_address_that_of_its_subnet() {
+        let hosts = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
+        let adverts = ["interface eth1", "priority 225", "src_ip 10.0.0.2", "unicast_peer { 10.0.0.1 10.0.0.3 }"];
+        has("192.0.2.100", &hosts, &adverts);
+        has("192.0.2.100", &hosts, &["virtual_ipaddress { 192.0.2.100/32 dev eth0 label skep:floating }"]);
+        has("203.0.113.7", &hosts, &["203.0.113.7/32 dev eth1"]);
+    }
+
+    #[test]
+    fn the_address_may_be_of_the_other_family() {
+        has("fd00::64", &["fd00::1", "fd00::2"], &["virtual_ipaddress { fd00::64/128 dev eth1 noprefixroute } }"]);
+        has("fd00::64", &["10.0.0.1", "10.0.0.2"], &["} virtual_ipaddress_excluded { fd00::64/128 dev eth1"]);
+        has("10.0.0.9", &["fd00::1", "fd00::2"], &["{ fe80::ffff:a00:9/128 dev eth1", "excluded { 10.0.0.9/32"]);
+        has("10.0.0.9", &["fd00::1", "10.0.0.2"], &["error: VRRP needs all entry nodes"]);
+        has("10.0.0.9", &["fd00::1 10.0.0.1", "10.0.0.2"], &["unicast_peer { 10.0.0.1 }"]);
+    }
+
+    #[test]
+    fn a_node_without_known_peers_sends_only_to_itself() {
+        has("10.0.0.9", &["", "127.0.0.1"], &["interface eth1", "unicast_peer { 10.0.0.2 }"]);
+    }
+
+    #[test]
+    fn an_address_that_a_node_has_for_itself_is_refused() {
+        has("192.0.2.2", &["10.0.0.1", "10.0.0.2"], &["error: 192.0.2.2 is a fixed address of eth0"]);
+        has("10.0.0.1", &["10.0.0.1", "10.0.0.2"], &["error: 10.0.0.1 is the address of an entry node"]);
+        has("10.1.0.9", &["10.0.0.1", "10.0.0.2"], &["error: keepalived cannot be given the link \"a#b\""]);
+    }
+
+    #[test]
+    fn the_addresses_of_a_subnet_have_different_router_ids() {
+        let id = |last: u8| {
+            let text = check(&format!("203.0.113.{last}"), &["10.0.0.1", "10.0.0.2"]).unwrap();
+            text.split(' ').skip_while(|word| *word != "virtual_router_id").nth(1).unwrap().parse::<u8>().unwrap()
+        };
+        let ids = BTreeSet::from_iter((1..255).map(id));
+        assert!(ids.len() == 254 && !ids.contains(&0));
+    }
+}

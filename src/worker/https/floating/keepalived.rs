@@ -1,0 +1,195 @@
+//! One run of keepalived.
+//!
+//! All its files are in one directory, which it gets as a descriptor. So no path needs quoting, and a keepalived of the machine's
+//! own is not disturbed.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::net::IpAddr;
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::fs::{CWD, Mode};
+use rustix::process::{Pid, Signal};
+
+use super::instance::{self, Instance};
+use crate::base::sys::error::describe;
+use crate::base::sys::time::Instant;
+use crate::base::types::workload::https::entry::{EntryCause, EntryFault};
+use crate::worker::https::child::{self, Child, Launch};
+use crate::worker::linux::{links, programs, spawn};
+
+/// Dropping it kills its processes, and takes the address off the link.
+pub struct Keepalived {
+    pub instance: Instance,
+    child: Child,
+    dir: PathBuf,
+    /// False after an adoption, because the last shim may have changed the configuration since the start.
+    is_current: bool,
+    /// `None` after an adoption.
+    output: Option<File>,
+    events: Option<File>,
+    kill_at: Option<Instant>,
+}
+
+pub fn program() -> Result<PathBuf, EntryFault> {
+    let fault = |cause, detail: &str| EntryFault { cause, detail: detail.to_owned() };
+    if !rustix::process::geteuid().is_root() {
+        return Err(fault(EntryCause::NotPermitted, "keepalived needs a shim that runs as root"));
+    }
+    programs::find("keepalived").map_err(|_| fault(EntryCause::ProgramMissing, "keepalived is not installed"))
+}
+
+/// Takes the address off its link, where a keepalived that was killed has left it.
+pub fn release(address: IpAddr) {
+    let is_ours = |ip: IpAddr| ip == address || Some(ip) == instance::placeholder(address);
+    for (link, left) in links::floating_addresses().into_iter().flatten().filter(|(_, it)| is_ours(it.addr())) {
+        if let Err(error) = links::remove_address(link, left) {
+            warn!("cannot remove the floating address {left}: {}", describe(&error));
+        }
+    }
+}
+
+impl Keepalived {
+    pub fn start(program: &Path, dir: &Path, instance: Instance) -> Result<Self, String> {
+        let prepare = || {
+            fs::create_dir_all(dir)?;
+            for name in PID_FILES.into_iter().chain([EVENTS_FILE]) {
+                // keepalived would take the process that has such a pid by now for another keepalived.
+                let _ = fs::remove_file(dir.join(name));
+            }
+            rustix::fs::mkfifoat(CWD, dir.join(EVENTS_FILE), Mode::RUSR | Mode::WUSR)?;
+            configure(dir, &instance)?;
+            io::Result::Ok((File::open(dir)?, child::output_file()?, serde_json::to_string(&instance)?))
+        };
+        let (directory, output, note) = prepare().map_err(cannot_write)?;
+        let flags = ["--dont-fork", "--dont-respawn", "--vrrp", "--log-console", "--no-syslog"].map(str::to_owned);
+        let files = [("use-file", CONFIG_FILE), ("pid", PID_FILES[0]), ("vrrp_pid", PID_FILES[1])];
+        let files = files.map(|(flag, name)| format!("--{flag}={}", passed(name)));
+        let launch = Launch {
+            argv: [program.display().to_string()].into_iter().chain(flags).chain(files).collect(),
+            passed: &[directory.as_fd()],
+            output: &output,
+            is_privileged: true,
+            namespace: None,
+            note,
+        };
+        let child = Child::spawn(&dir.join(PROCESS_FILE), launch)?;
+        Ok(Self::new(dir, child, instance, Some(output)))
+    }
+
+    pub fn adopt(dir: &Path) -> Option<Self> {
+        let (child, note) = Child::adopt(&dir.join(PROCESS_FILE))?;
+        Some(Self::new(dir, child, serde_json::from_str(&note).ok()?, None))
+    }
+
+    fn new(dir: &Path, child: Child, instance: Instance, output: Option<File>) -> Self {
+        let events = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(dir.join(EVENTS_FILE)).ok();
+        Self { instance, child, dir: dir.to_owned(), is_current: output.is_some(), output, events, kill_at: None }
+    }
+
+    /// A reload keeps the address. For any change but of the peers, this run ends.
+    pub fn follow(&mut self, now: Instant, instance: Instance) -> Result<(), String> {
+        if !self.instance.can_reload_as(&instance) {
+            self.stop(now);
+        } else if !self.is_stopping() && (!self.is_current || instance != self.instance) {
+            configure(&self.dir, &instance).map_err(cannot_write)?;
+            self.child.signal(libc::SIGHUP);
+            (self.instance, self.is_current) = (instance, true);
+        }
+        Ok(())
+    }
+
+    /// A holder tells its peers, and one of them takes over without waiting.
+    pub fn stop(&mut self, now: Instant) {
+        if !self.is_stopping() {
+            self.kill_at = Some(now + STOP_PATIENCE);
+            self.child.signal(libc::SIGTERM);
+        }
+    }
+
+    pub const fn is_stopping(&self) -> bool {
+        self.kill_at.is_some()
+    }
+
+    /// Also if it has had its time to stop.
+    pub fn has_ended(&self, now: Instant) -> bool {
+        !self.child.is_alive() || self.kill_at.is_some_and(|time| now >= time)
+    }
+
+    /// Why it has ended, unless it was told to.
+    pub fn failure(&self) -> Option<String> {
+        (!self.is_stopping()).then(|| explain(&self.output.as_ref().map(child::read_output).unwrap_or_default()))
+    }
+
+    /// Whether another node has held the address too since the last call, as when a partition has ended, and has lost to this one.
+    pub fn has_met_rival(&mut self) -> bool {
+        let mut lines = String::new();
+        // It fails when nothing more is there.
+        let _ = self.events.as_mut().map(|events| events.read_to_string(&mut lines));
+        lines.contains("MASTER_RX_LOWER_PRI")
+    }
+}
+
+impl Drop for Keepalived {
+    fn drop(&mut self) {
+        // Its child speaks VRRP. The group is usually gone already.
+        let _ = Pid::from_raw(self.child.pid()).map(|group| rustix::process::kill_process_group(group, Signal::KILL));
+        release(self.instance.address);
+    }
+}
+
+fn configure(dir: &Path, instance: &Instance) -> io::Result<()> {
+    let temporary = dir.join("new.conf");
+    fs::write(&temporary, instance.render(&passed(EVENTS_FILE)))?;
+    fs::rename(temporary, dir.join(CONFIG_FILE))
+}
+
+/// The path by which keepalived opens a file of the directory.
+fn passed(name: &str) -> String {
+    format!("/proc/self/fd/{}/{name}", spawn::FIRST_PASSED)
+}
+
+fn cannot_write(error: io::Error) -> String {
+    format!("cannot write the files of keepalived: {}", describe(&error))
+}
+
+/// Without times and pids, so that the node's report stays the same while keepalived keeps failing.
+fn explain(output: &str) -> String {
+    let messages = output.lines().map(|line| line.split_once(": ").map_or(line, |(_, message)| message));
+    let messages = Vec::from_iter(messages.filter(|it| !ROUTINE.iter().any(|start| it.trim().starts_with(start))));
+    match &messages[messages.len().saturating_sub(2)..] {
+        [] => "keepalived has ended".to_owned(),
+        last => format!("keepalived has ended after saying: {:.300}", last.join("; ")),
+    }
+}
+
+const CONFIG_FILE: &str = "keepalived.conf";
+const EVENTS_FILE: &str = "events";
+const PID_FILES: [&str; 2] = ["main.pid", "vrrp.pid"];
+const PROCESS_FILE: &str = "process";
+/// keepalived lingers for a second after it has given up the address.
+const STOP_PATIENCE: Duration = Duration::from_secs(2);
+/// The starts of messages that explain nothing.
+const ROUTINE: [&str; 9] =
+    ["Start", "Stop", "Reload", "Running on", "Command line", "'", "Configuration file /", "Script user", "pid "];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_explained_without_times_and_pids() {
+        let output = "Tue Dec 29 12:53:47 2026: Starting VRRP child process, pid=34
+Tue Dec 29 12:53:47 2026: Non-existent interface specified in configuration
+Tue Dec 29 12:53:47 2026: pid 34 exited with permanent error CONFIG. Terminating
+Tue Dec 29 12:53:47 2026: Stopped Keepalived v2.2.7 (01/16,2022)";
+        assert_eq!(
+            explain(output),
+            "keepalived has ended after saying: Non-existent interface specified in configuration"
+        );
+        assert_eq!(explain(""), "keepalived has ended");
+    }
+}

@@ -1,0 +1,221 @@
+//! The floating address: the entry nodes elect its holder with VRRP, which keepalived speaks.
+//!
+//! keepalived runs while the node serves and is not leaving. Stopping it hands the address over at once. The settings are kept in a
+//! file, so none of this needs a manager or the daemon.
+//!
+//! Not here: telling the address from the node's own (`linux::links`).
+//!
+//! Invariants: the address is on a link only while keepalived runs. The hook runs only while the address is on a link. A change of
+//! the peers, and a new shim, move nothing.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `instance` | decides keepalived's configuration, and renders it |
+//! | `keepalived` | one run of the program |
+//! | `hook` | the operator's program that tells a cloud where the address is |
+//! | `names` | looks up the entry nodes that have host names |
+
+mod hook;
+mod instance;
+mod keepalived;
+mod names;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use self::hook::Hook;
+use self::instance::Instance;
+use self::keepalived::Keepalived;
+use self::names::Names;
+use super::protocol::Plan;
+use crate::base::sys::error::describe;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::NodeId;
+use crate::base::types::workload::https::FloatingIp;
+use crate::base::types::workload::https::entry::{EntryCause, EntryFault, FloatingState};
+use crate::worker::linux::links;
+use crate::worker::network::files;
+
+pub struct Floating {
+    /// Exists only while there are settings or a keepalived.
+    dir: PathBuf,
+    settings: Option<Settings>,
+    names: Names,
+    keepalived: Option<Keepalived>,
+    hook: Option<Hook>,
+    /// Why the last keepalived has ended, until the next has lasted.
+    crash: Option<EntryFault>,
+    start_at: Instant,
+    served_at: Instant,
+    look_at: Instant,
+    state: Option<FloatingState>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Settings {
+    node: NodeId,
+    node_name: String,
+    ip: FloatingIp,
+    entry_nodes: BTreeMap<NodeId, String>,
+    is_leaving: bool,
+}
+
+impl Floating {
+    /// Takes over from the last shim. Call it before the shim kills the children that it does not know.
+    pub fn recover(dir: &Path) -> Self {
+        let saved = fs::read(dir.join(SETTINGS_FILE)).ok();
+        let settings = saved.and_then(|bytes| serde_json::from_slice::<Settings>(&bytes).ok());
+        let (keepalived, now) = (Keepalived::adopt(dir), monotonic());
+        if let (Some(settings), None) = (&settings, &keepalived) {
+            keepalived::release(settings.ip.address);
+        }
+        Self {
+            dir: dir.to_owned(),
+            settings,
+            names: Names::default(),
+            keepalived,
+            hook: None,
+            crash: None,
+            start_at: now,
+            served_at: now,
+            look_at: now,
+            state: None,
+        }
+    }
+
+    /// `None` if the node is no entry node any more, or the shim ends.
+    pub fn follow(&mut self, plan: Option<&Plan>) {
+        let settings = plan.and_then(|Plan { node, config, .. }| {
+            let (ip, entry_nodes) = (config.floating_ip.clone()?, config.entry_nodes.clone());
+            let (node_name, is_leaving) = (config.node_name.clone(), config.is_leaving);
+            Some(Settings { node: *node, node_name, ip, entry_nodes, is_leaving })
+        });
+        if settings == self.settings {
+            return;
+        }
+        let file = self.dir.join(SETTINGS_FILE);
+        let save = |settings| fs::create_dir_all(&self.dir).and_then(|()| files::save(&file, settings));
+        if let Some(Err(error)) = settings.as_ref().map(save) {
+            warn!("cannot write {}: {}", file.display(), describe(&error));
+        }
+        if settings.as_ref().map(|it| &it.ip) != self.settings.as_ref().map(|it| &it.ip) {
+            (self.hook, self.crash) = (None, None);
+        }
+        (self.settings, self.look_at) = (settings, monotonic());
+        self.forget_if_unused();
+    }
+
+    /// To be called several times a second. Returns `None` without a floating address.
+    pub fn step(&mut self, is_serving: bool) -> Option<FloatingState> {
+        let now = monotonic();
+        if is_serving {
+            self.served_at = now;
+        }
+        if now >= self.look_at {
+            self.look_at = now + LOOK_PAUSE;
+            self.reap(now);
+            let state = self.settings.clone().map(|settings| self.look(now, &settings, is_serving));
+            if state.is_none() {
+                self.keepalived.iter_mut().for_each(|keepalived| keepalived.stop(now));
+            }
+            match state.as_ref().filter(|_| state != self.state) {
+                Some(FloatingState::Standby) => info!("this node does not hold the floating address"),
+                Some(FloatingState::Holding { hook_error: None }) => info!("this node holds the floating address"),
+                Some(FloatingState::Holding { hook_error: Some(error) }) => warn!("{error}"),
+                Some(FloatingState::Failed(fault)) => warn!("cannot hold the floating address: {}", fault.detail),
+                None => {}
+            }
+            self.state = state;
+        }
+        self.state.clone()
+    }
+
+    /// No process is left, and no address.
+    pub const fn is_idle(&self) -> bool {
+        self.keepalived.is_none()
+    }
+
+    fn reap(&mut self, now: Instant) {
+        if let Some(ended) = self.keepalived.take_if(|keepalived| keepalived.has_ended(now)) {
+            if let Some(why) = ended.failure() {
+                (self.crash, self.start_at) = (Some(failed(why)), now + RESTART_PAUSE);
+            }
+            drop(ended);
+            self.forget_if_unused();
+        }
+        if self.keepalived.is_some() && now >= self.start_at {
+            self.crash = None;
+        }
+    }
+
+    fn forget_if_unused(&self) {
+        if self.settings.is_none() && self.keepalived.is_none() {
+            // What stays is deleted the next time.
+            let _ = fs::remove_dir_all(&self.dir);
+        }
+    }
+
+    fn look(&mut self, now: Instant, settings: &Settings, is_serving: bool) -> FloatingState {
+        let address = settings.ip.address;
+        let gives_up = settings.is_leaving || now.since(self.served_at) > SERVING_GRACE;
+        if let Some(keepalived) = self.keepalived.as_mut().filter(|it| gives_up || it.instance.address != address) {
+            keepalived.stop(now);
+        }
+        let fault = self.drive(now, settings, is_serving && !settings.is_leaving).err();
+        let is_present = || links::floating_addresses().is_ok_and(|all| all.iter().any(|(_, it)| it.addr() == address));
+        let Some(keepalived) = self.keepalived.as_mut().filter(|it| !it.is_stopping() && is_present()) else {
+            self.hook = None;
+            return fault.or_else(|| self.crash.clone()).map_or(FloatingState::Standby, FloatingState::Failed);
+        };
+        let has_met_rival = keepalived.has_met_rival();
+        let hook_error = settings.ip.hook.as_ref().and_then(|path| {
+            let hook = self.hook.get_or_insert_with(|| Hook::new(path, address, &settings.node_name));
+            if has_met_rival {
+                hook.repeat(now);
+            }
+            hook.step(now)
+        });
+        FloatingState::Holding { hook_error }
+    }
+
+    /// Starts keepalived, or changes its configuration. After an error, one that runs goes on as it is.
+    fn drive(&mut self, now: Instant, settings: &Settings, may_start: bool) -> Result<(), EntryFault> {
+        let program = keepalived::program()?;
+        let Some(hosts) = self.names.resolve(now, &settings.entry_nodes) else { return Ok(()) };
+        let own =
+            links::named_addresses().map_err(|it| failed(format!("cannot list the addresses: {}", describe(&it))))?;
+        let mut instance = Instance::of(settings.ip.address, settings.node, &hosts, &own).map_err(failed)?;
+        match &mut self.keepalived {
+            Some(keepalived) => {
+                // A peer that got no more adverts would take the address too.
+                if hosts.values().any(Vec::is_empty) {
+                    instance.peers.extend(&keepalived.instance.peers);
+                }
+                keepalived.follow(now, instance).map_err(failed)
+            }
+            None if may_start && now >= self.start_at => {
+                self.start_at = now + RESTART_PAUSE;
+                let started = Keepalived::start(&program, &self.dir, instance);
+                started
+                    .map(|it| self.keepalived = Some(it))
+                    .map_err(failed)
+                    .inspect_err(|it| self.crash = Some(it.clone()))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+const fn failed(detail: String) -> EntryFault {
+    EntryFault { cause: EntryCause::Failed, detail }
+}
+
+const SETTINGS_FILE: &str = "settings";
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
+const RESTART_PAUSE: Duration = Duration::from_secs(2);
+/// Clients wait in the backlog while HAProxy is started again, which costs them less than a move of the address.
+const SERVING_GRACE: Duration = Duration::from_millis(500);
