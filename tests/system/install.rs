@@ -93,6 +93,26 @@ fn missing_packages_are_installed_only_on_request() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn haproxy_comes_with_a_new_node_or_on_request_and_with_no_upgrade() {
+    let Some(lan) = Lan::start().filter(|_| needs::tool("haproxy") && needs::tool("keepalived")) else { return };
+    let m = machine(&lan, "m");
+    let remove = "mv /usr/sbin/haproxy /usr/sbin/keepalived /run; : >/run/calls";
+    m.sh(&format!("{remove}; mkdir -p /var/lib/dpkg/info; touch /var/lib/dpkg/info/dpkg.list")).ok();
+    program(&m, "apt-get", "for name; do case $name in haproxy|keepalived) mv /run/$name /usr/sbin; esac; done");
+    let unasked = sh(&m, "skep install; ! grep apt-get /run/calls");
+    says(&unasked, 0, &["before this node serves HTTPS, run `apt-get install haproxy`", "m is ready"]);
+    assert!(!unasked.stderr.contains("cannot run containers"));
+    says(&sh(&m, "skep install --install-packages; ! grep apt-get /run/calls"), 0, &["nothing was changed"]);
+    let asked = sh(&m, "skep install --https --floating; cat /run/calls; ! grep https /etc/skep/options");
+    says(&asked, 0, &["installing the packages haproxy keepalived", "systemctl disable --now haproxy.service"]);
+    assert!(!asked.stderr.contains("restarting"));
+
+    sh(&m, &format!("skep uninstall --purge --yes; {remove}")).ok();
+    sh(&m, "skep install --install-packages; [ -e /usr/sbin/haproxy ] && [ ! -e /usr/sbin/keepalived ]").ok();
+}
+
+#[test]
 fn under_sudo_ssh_uses_the_agent_of_the_user_and_else_the_key_of_root() {
     let Some(lan) = Lan::start().filter(|_| needs::tool("sshd")) else { return };
     let (m, w) = (machine(&lan, "m"), machine(&lan, "w"));
@@ -155,6 +175,13 @@ fn check_firewall(lan: &Lan, m: &Host, flags: &str, rules: &str, allow: &str) {
     assert!(!is_open(20001) && is_open(task_port.parse().unwrap()));
     m.sh(allow).ok();
     assert!(is_open(80) && !sh(m, "skep service update -d --publish-add 80:80 web").stderr.contains("no rule"));
+
+    m.spawn("site", "busybox httpd -f -p 443");
+    m.until("bash -c ': </dev/tcp/127.0.0.1/443'");
+    assert!(!is_open(443));
+    says(&sh(m, "skep install --https --floating"), 0, &["443/tcp for everybody", "VRRP for 10.90.0.0/24"]);
+    assert!(is_open(443) && m.sh(rules).ok().contains("vrrp"));
+    says(&sh(m, "skep install --https --floating"), 0, &["nothing was changed"]);
 
     sh(m, "skep uninstall --purge --yes").ok();
     let others = |rules: &str| {

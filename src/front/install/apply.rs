@@ -1,6 +1,6 @@
 //! `skep install`: writes what differs, starts the daemon, and rolls back if it does not start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -9,8 +9,9 @@ use std::{fs, io};
 use serde_json::json;
 
 use super::changes::Changes;
-use super::firewall::{FirewallChange, Source};
+use super::firewall::{FirewallChange, Purpose, Source};
 use super::options::{self, Flags};
+use super::packages::Package;
 use super::record::Record;
 use super::registries::RegistrySettings;
 use super::systemd::{self, Cursor, UnitState, systemctl};
@@ -39,8 +40,7 @@ pub fn install(common: &Common, args: &InstallArgs, out: &mut Output) -> Ended {
     let mut installation = Installation::prepare(common, args).map_err(attempted)?;
     let missing = requirements::missing(&installation.flags, Path::new("/"));
     missing.warnings.iter().for_each(|warning| warn(common.json, warning));
-    installation.has_new_packages =
-        packages::offer(&missing.packages, args.install_packages, common.json).map_err(attempted)?;
+    installation.add_packages(args, &missing.packages).map_err(attempted)?;
     let patience = if common.is_limited { common.timeout } else { READY_PATIENCE };
     let started = installation
         .write_files()
@@ -121,7 +121,9 @@ impl Installation {
         let firewall = before.plan_firewall(args, &record, &flags).map_err(bad_firewall)?;
         match &firewall {
             Some(plan) => record.firewall = Some(plan.opened.clone()),
-            None if args.open_firewall.is_some() => progress(common.json, "neither ufw nor firewalld closes any port"),
+            None if args.open_firewall.is_some() || args.https && !args.no_firewall => {
+                progress(common.json, "neither ufw nor firewalld closes any port")
+            }
             None => {}
         }
         Ok(Self {
@@ -137,6 +139,18 @@ impl Installation {
             has_new_packages: false,
             log_at_restart: None,
         })
+    }
+
+    /// Each new node is offered HAProxy, because it may become an entry node. An upgrade brings it only on request.
+    fn add_packages(&mut self, args: &InstallArgs, for_containers: &[Package]) -> Result<(), Failure> {
+        let is_new = !plan::is_member(self.before.phase) && self.flags.get("executor") != Some("none");
+        let mut for_https = requirements::missing_for_https(args.https || is_new, args.floating, Path::new("/"));
+        if args.https {
+            packages::offer(&std::mem::take(&mut for_https), true, self.json)?;
+        }
+        let is_installed = packages::offer(&[for_containers, &for_https].concat(), args.install_packages, self.json)?;
+        self.has_new_packages = is_installed && !for_containers.is_empty();
+        Ok(())
     }
 
     fn write_files(&mut self) -> Result<(), Failure> {
@@ -399,11 +413,15 @@ impl Before {
         let (opened, stored) = (record.firewall.as_ref(), options::read(&self.options).unwrap_or_default());
         let has_moved =
             opened.is_some() && ["listen", "advertise"].iter().any(|name| flags.get(name) != stored.get(name));
+        let for_swarm = args.open_firewall.is_some() || !plan::is_member(self.phase);
+        let asked = [(for_swarm, Purpose::Swarm), (args.https, Purpose::Https), (args.floating, Purpose::Vrrp)];
+        let mut purposes = BTreeSet::from_iter(asked.into_iter().filter(|it| it.0).map(|it| it.1));
+        purposes.extend(opened.filter(|_| has_moved).into_iter().flat_map(|opened| &opened.purposes));
         match opened {
             _ if args.no_firewall => Ok(None),
-            _ if args.open_firewall.is_some() || has_moved || !plan::is_member(self.phase) => {
+            _ if !purposes.is_empty() => {
                 let further = args.open_firewall.as_deref().unwrap_or_default();
-                FirewallChange::open(opened, flags, further)
+                FirewallChange::open(opened, flags, further, &purposes)
             }
             Some(opened) => FirewallChange::follow(opened, flags, &[]),
             None => Ok(None),
@@ -433,6 +451,8 @@ If other machines reach this one at another address:
     skep install --advertise ADDRESS
 To encrypt the traffic of tasks between machines, install wireguard-tools on each, and run:
     skep cluster update --encrypt-traffic
+To serve sites over HTTPS:
+    skep https enable --email ADDRESS
 To use the docker command with this swarm:
     export DOCKER_HOST=unix://{docker_socket}
 "

@@ -9,7 +9,7 @@
 //! | `apply` | the steps of an installation, and their rollback |
 //! | `options`, `units` | the contents of the options file and of the units |
 //! | `exceptions` | the files that make needrestart and the network managers leave skep alone |
-//! | `firewall` | the swarm's ports in ufw or firewalld |
+//! | `firewall` | the ports of the swarm and of an entry node in ufw or firewalld |
 //! | `registries` | the settings for registries that `node add` brings |
 //! | `packages`, `sudo` | missing packages, and the link that `sudo skep` needs |
 //! | `record` | what `uninstall` must know of all that |
@@ -55,9 +55,15 @@ pub struct InstallArgs {
     /// anything as root
     #[arg(long, value_name = "GROUP", conflicts_with = "socket_group")]
     group: Option<String>,
-    /// Install the packages that containers need, without asking
+    /// Install the packages that containers need, and on a new node HAProxy, without asking
     #[arg(long)]
     install_packages: bool,
+    /// Prepare an entry node for `skep https enable`: install HAProxy, and open ports 80 and 443 in ufw or firewalld
+    #[arg(long)]
+    https: bool,
+    /// With --https, prepare for a floating address too: install keepalived, and admit VRRP from the other nodes
+    #[arg(long, requires = "https")]
+    floating: bool,
     /// Open the swarm's ports in ufw or firewalld, as the first installation does; also for nodes at these addresses or in
     /// these subnets
     #[arg(long, value_name = "CIDR,...", num_args = 0..=1, value_delimiter = ',')]

@@ -17,6 +17,8 @@ pub enum Package {
     Iproute,
     Nftables,
     Catatonit,
+    Haproxy,
+    Keepalived,
 }
 
 /// Returns whether the packages were installed. If not, a warning has the command.
@@ -28,19 +30,36 @@ pub fn offer(packages: &[Package], is_requested: bool, json: bool) -> Result<boo
     let found = MANAGERS.iter().filter(is_in_use).find_map(|it| Some((it, programs::find(it.program).ok()?)));
     let names = Vec::from_iter(packages.iter().map(|package| package.name(found.as_ref().map(|it| it.0))));
     let (list, restart) = (names.join(" "), as_root("systemctl restart skep"));
-    let Some((manager, program)) = found else {
-        warn(json, &format!("this node cannot run containers yet: install the packages {list}, and run `{restart}`"));
+    let command = found.as_ref().map(|(it, _)| as_root(&format!("{} {} {list}", it.program, it.install)));
+    let is_for_https = |package: &Package| matches!(package, Package::Haproxy | Package::Keepalived);
+    let (is_only_https, needs) = match packages.iter().filter(|it| is_for_https(it)).count() {
+        0 => (false, "Containers need"),
+        count if count == packages.len() => (true, "HTTPS needs"),
+        _ => (false, "Containers and HTTPS need"),
+    };
+    let is_agreed = || is_requested || !json && agrees(&format!("{needs} the packages {list}. Install them? [Y/n]"));
+    let Some(((manager, program), command)) = found.zip(command.clone()).filter(|_| is_agreed()) else {
+        match (is_only_https, command) {
+            (true, None) => warn(json, &format!("before this node serves HTTPS, install the packages {list}")),
+            (true, Some(command)) => progress(json, &format!("before this node serves HTTPS, run `{command}`")),
+            (false, None) => warn(json, &format!("{NO_CONTAINERS}: install the packages {list}, and run `{restart}`")),
+            (false, Some(command)) => {
+                let remedy = format!("run `{command}` and `{restart}`, or repeat the command with --install-packages");
+                warn(json, &format!("{NO_CONTAINERS}: {remedy}"));
+            }
+        }
         return Ok(false);
     };
-    let command = as_root(&format!("{} {} {list}", manager.program, manager.install));
-    if !is_requested && (json || !agrees(&format!("Containers need the packages {list}. Install them? [Y/n]"))) {
-        let remedy = format!("run `{command}` and `{restart}`, or repeat the command with --install-packages");
-        warn(json, &format!("this node cannot run containers yet: {remedy}"));
-        return Ok(false);
-    }
     progress(json, &format!("installing the packages {list}"));
     let installed = manager.install(&program, &names);
-    installed.map(|()| true).map_err(|it| it.with_hint(format!("make `{command}` work, and repeat the command")))
+    installed.map_err(|it| it.with_hint(format!("make `{command}` work, and repeat the command")))?;
+    // Debian starts a service with the package, but the shim runs these programs itself.
+    for (_, name) in packages.iter().zip(names).filter(|(package, _)| is_for_https(package)) {
+        if let Err(failure) = systemd::systemctl(&["disable", "--now", &format!("{name}.service")]) {
+            warn(json, &failure.message);
+        }
+    }
+    Ok(true)
 }
 
 impl Package {
@@ -51,6 +70,8 @@ impl Package {
             Self::Iproute => manager.map_or("iproute2", |manager| manager.iproute),
             Self::Catatonit => "catatonit",
             Self::Nftables => "nftables",
+            Self::Haproxy => "haproxy",
+            Self::Keepalived => "keepalived",
         }
     }
 }
@@ -94,6 +115,7 @@ fn agrees(question: &str) -> bool {
         && ["", "y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str())
 }
 
+const NO_CONTAINERS: &str = "this node cannot run containers yet";
 const RPM_DATABASES: &[&str] = &["/var/lib/rpm", "/usr/lib/sysimage/rpm"];
 const MANAGERS: [Manager; 4] = [
     Manager {

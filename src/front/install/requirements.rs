@@ -46,6 +46,13 @@ pub fn missing(flags: &Flags, root: &Path) -> Missing {
     missing
 }
 
+/// Which of HAProxy and keepalived are wanted and not installed.
+pub fn missing_for_https(wants_proxy: bool, wants_floating: bool, root: &Path) -> Vec<Package> {
+    let programs = [(wants_proxy, "haproxy", Package::Haproxy), (wants_floating, "keepalived", Package::Keepalived)];
+    let lacks = |(is_wanted, program, package)| (is_wanted && !Machine(root).has(program)).then_some(package);
+    programs.into_iter().filter_map(lacks).collect()
+}
+
 struct Machine<'a>(&'a Path);
 
 impl Machine<'_> {

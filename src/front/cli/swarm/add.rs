@@ -35,7 +35,7 @@ pub struct AddArgs {
     /// The binary to install, for machines with another processor [default: this one]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Install the packages that containers need on each machine
+    /// Install the packages that containers and HTTPS need on each machine
     #[arg(long)]
     install_packages: bool,
     /// What to do with this machine's mirrors, insecure registries and certificates of registries [default: add; none for a

@@ -3,7 +3,8 @@
 //! A new node gets its rules unasked, and an existing one only on request. From then on they follow the node's flags. A rule that
 //! the operator has made is neither changed nor removed.
 //!
-//! Published ports stay the operator's to open, so [`warn_of_closed_ports`] says what to type.
+//! Published ports stay the operator's to open, so [`warn_of_closed_ports`] says what to type. Those of an entry node are opened only
+//! by `skep install --https`, which [`warn_of_closed_entry`] names.
 //!
 //! Not here: the forwarding of the packets of containers (`worker::network`).
 
@@ -15,11 +16,13 @@ use serde::{Deserialize, Serialize};
 
 use self::program::{Action, Firewall};
 use self::rules::Rule;
-pub use self::rules::Source;
+pub use self::rules::{Purpose, Source};
+use super::OPTIONS_FILE;
 use super::options::Flags;
 use super::sudo::as_root;
 use crate::base::sys::lookup;
 use crate::base::types::object::{EndpointSpec, PortConfig, Protocol, PublishMode};
+use crate::base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
 use crate::front::command::context::{CommandContext, SYSTEM_DATA_DIR};
 use crate::front::command::exit::Failure;
 use crate::front::command::output::warn;
@@ -36,6 +39,8 @@ mod rules;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Opened {
     firewall: Firewall,
+    #[serde(default = "only_swarm")]
+    pub purposes: BTreeSet<Purpose>,
     /// Where the swarm's nodes are.
     sources: BTreeSet<Source>,
     /// The ports of other programs in the range of task ports.
@@ -43,6 +48,10 @@ pub struct Opened {
     wanted: BTreeSet<Rule>,
     /// The wanted rules that the firewall did not have.
     added: BTreeSet<Rule>,
+}
+
+fn only_swarm() -> BTreeSet<Purpose> {
+    [Purpose::Swarm].into()
 }
 
 impl Opened {
@@ -65,8 +74,13 @@ pub struct FirewallChange {
 }
 
 impl FirewallChange {
-    /// Opens all that is closed, for the node's neighbours and `further` sources. `None` if no firewall is active.
-    pub fn open(before: Option<&Opened>, flags: &Flags, further: &[Source]) -> Result<Option<Self>, Failure> {
+    /// Opens all that is closed of the `asked` rules, for the node's neighbours and `further` sources. `None` if no firewall is active.
+    pub fn open(
+        before: Option<&Opened>,
+        flags: &Flags,
+        further: &[Source],
+        asked: &BTreeSet<Purpose>,
+    ) -> Result<Option<Self>, Failure> {
         let own = own_addresses(flags);
         let Some((firewall, _)) = Firewall::active(link_of(&own).as_deref(), &own) else { return Ok(None) };
         let subnets = node::addresses().unwrap_or_default().into_iter().filter(|it| own.contains(&it.addr()));
@@ -76,15 +90,18 @@ impl FirewallChange {
         let mut spared = &rules::used_task_ports(flags) - &shim::assigned_ports(Path::new(SYSTEM_DATA_DIR));
         spared.extend(before.iter().flat_map(|it| &it.spared));
         let sources = Source::merged(sources);
-        let wanted = rules::wanted(flags, &sources, &spared);
-        let opened = Opened { firewall, sources, spared, wanted, added: BTreeSet::new() };
-        Self::towards(before, opened, &BTreeSet::new()).map(Some)
+        let purposes = before.map_or_else(|| asked.clone(), |it| &it.purposes | asked);
+        let [wanted, renewed] = [&purposes, asked].map(|purposes| rules::wanted(purposes, flags, &sources, &spared));
+        // A rule for another purpose that the operator has deleted does not come back.
+        let settled = before.filter(|it| it.firewall == firewall).map(|it| &it.wanted - &renewed).unwrap_or_default();
+        let opened = Opened { firewall, purposes, sources, spared, wanted, added: BTreeSet::new() };
+        Self::towards(before, opened, &settled).map(Some)
     }
 
     /// Follows a change of the flags, or `further` sources. A rule that the operator has deleted does not come back.
     pub fn follow(before: &Opened, flags: &Flags, further: &[Source]) -> Result<Option<Self>, Failure> {
         let sources = Source::merged(before.sources.iter().chain(further).copied());
-        let wanted = rules::wanted(flags, &sources, &before.spared);
+        let wanted = rules::wanted(&before.purposes, flags, &sources, &before.spared);
         if wanted == before.wanted {
             return Ok(None);
         }
@@ -122,12 +139,14 @@ impl FirewallChange {
     }
 
     /// What stays closed, and what to type.
-    pub fn advice(&self) -> [String; 2] {
+    pub fn advice(&self) -> Vec<String> {
         let (admit, allow) = (admit_command("ADDRESS"), self.opened.firewall.allow_command("80/tcp"));
-        [
-            format!("for a node at any other address, run here: {admit}"),
-            format!("for each published port, such as that of `-p 80:80`, run here: {allow}"),
-        ]
+        let mut lines = vec![format!("for a node at any other address, run here: {admit}")];
+        if !self.opened.purposes.contains(&Purpose::Https) {
+            lines.push(format!("for each published port, such as that of `-p 80:80`, run here: {allow}"));
+            lines.push(format!("for HTTPS on an entry node, run here: {}", as_root("skep install --https")));
+        }
+        lines
     }
 }
 
@@ -143,12 +162,7 @@ pub fn warn_of_closed_ports<'a>(context: &CommandContext, endpoints: impl IntoIt
             .then_some((number, port.protocol))
     };
     let ports = BTreeSet::from_iter(endpoints.into_iter().flat_map(|endpoint| &endpoint.ports).filter_map(of));
-    if ports.is_empty() || !rustix::process::geteuid().is_root() || SshTarget::parse(&context.socket).is_some() {
-        return;
-    }
-    let Some((firewall, listing)) = Firewall::active(link_of(&own_addresses(&Flags::default())).as_deref(), &[]) else {
-        return;
-    };
+    let Some((firewall, listing)) = (!ports.is_empty()).then(|| local_firewall(context)).flatten() else { return };
     for (number, protocol) in
         ports.into_iter().filter(|(number, protocol)| !firewall.mentions(&listing, *number, *protocol))
     {
@@ -157,6 +171,29 @@ pub fn warn_of_closed_ports<'a>(context: &CommandContext, endpoints: impl IntoIt
         let remedy = format!("to let other machines in, run on each node with that firewall: {command}");
         warn(context.out.json, &format!("{firewall} has no rule for {port}; {remedy}"));
     }
+}
+
+/// As [`warn_of_closed_ports`], for what an entry node needs.
+pub fn warn_of_closed_entry(context: &CommandContext, has_floating_ip: bool) {
+    let Some((firewall, listing)) = local_firewall(context) else { return };
+    let ports = [HTTP_PORT, HTTPS_PORT].into_iter().filter(|port| !firewall.mentions(&listing, *port, Protocol::Tcp));
+    let mut closed = Vec::from_iter(ports.map(|port| format!("{port}/tcp")));
+    let admits_vrrp = listing.split([' ', '/', '"', '\n']).any(|word| word == "vrrp" || word == "112");
+    closed.extend((has_floating_ip && !admits_vrrp).then(|| "VRRP".to_owned()));
+    let command = as_root(if has_floating_ip { "skep install --https --floating" } else { "skep install --https" });
+    let remedy = match Path::new(OPTIONS_FILE).exists() {
+        true => format!("run on each entry node with that firewall: {command}"),
+        false => "add one on each entry node with that firewall".to_owned(),
+    };
+    if !closed.is_empty() {
+        warn(context.out.json, &format!("{firewall} has no rule for {}; {remedy}", closed.join(", ")));
+    }
+}
+
+/// With its listing.
+fn local_firewall(context: &CommandContext) -> Option<(Firewall, String)> {
+    let can_ask = rustix::process::geteuid().is_root() && SshTarget::parse(&context.socket).is_none();
+    can_ask.then(|| Firewall::active(link_of(&own_addresses(&Flags::default())).as_deref(), &[])).flatten()
 }
 
 /// Those at which other nodes reach this one, as the daemon will choose them.

@@ -11,7 +11,7 @@ use std::{fmt, fs};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::rules::Rule;
+use super::rules::{self, Rule};
 use crate::base::types::object::Protocol;
 use crate::front::command::exit::Failure;
 use crate::front::install::sudo::as_root;
@@ -105,14 +105,19 @@ impl Firewall {
 
     /// A rule without its verdict, in the form in which the firewall lists it.
     fn text(&self, rule: &Rule) -> String {
-        let protocol = protocol_name(rule.protocol);
+        let (protocol, is_vrrp) = (rule.protocol.name(), rule.protocol == rules::Protocol::Vrrp);
         match (self, rule.from) {
+            (Self::Ufw, Some(from)) if is_vrrp => format!("from {from} proto {protocol}"),
             (Self::Ufw, None) => format!("{}/{protocol}", rule.ports(':')),
             (Self::Ufw, Some(from)) => format!("from {from} to any port {} proto {protocol}", rule.ports(':')),
             (Self::Firewalld { .. }, from) => {
                 let source = from
                     .map(|it| format!(r#" family="ipv{}" source address="{it}""#, if it.is_ipv4() { 4 } else { 6 }));
-                format!(r#"rule{} port port="{}" protocol="{protocol}""#, source.unwrap_or_default(), rule.ports('-'))
+                let (source, ports) = (source.unwrap_or_default(), rule.ports('-'));
+                match is_vrrp {
+                    true => format!(r#"rule{source} protocol value="{protocol}""#),
+                    false => format!(r#"rule{source} port port="{ports}" protocol="{protocol}""#),
+                }
             }
         }
     }
@@ -137,8 +142,9 @@ impl Firewall {
             };
             name == protocol_name(protocol) && ports.split(',').any(contains)
         };
-        // skep's own rules admit only nodes.
-        let mut lines = listing.lines().map(str::trim).filter(|line| !line.ends_with("# skep"));
+        // skep's own rules with a source admit only nodes.
+        let is_for_nodes = |line: &str| line.ends_with("# skep") && !line.contains(" Anywhere");
+        let mut lines = listing.lines().map(str::trim).filter(|line| !is_for_nodes(line));
         match self {
             Self::Ufw => lines.filter_map(|line| line.split_once(" IN ")).any(|(to, _)| to.split(' ').any(has_port)),
             Self::Firewalld { .. } => lines.any(|line| match line.split_once(": ") {

@@ -1,7 +1,7 @@
 //! Which ports a node opens, and to whom.
 //!
-//! TLS and WireGuard authenticate the other end, so their ports are open to all. VXLAN and the ports of tasks do not, so they
-//! are open only to where the swarm's nodes are.
+//! TLS and WireGuard authenticate the other end, so their ports are open to all. VXLAN, VRRP and the ports of tasks do not, so
+//! they are open only to where the swarm's nodes are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -13,11 +13,10 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::complete;
-use crate::base::types::object::Protocol;
+use crate::base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
 use crate::base::types::workload::{addresses, tunnel};
 use crate::front::command::address;
 use crate::front::install::options::Flags;
-use crate::worker::executor::container::protocol_name;
 
 /// Admits packets to a range of ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -27,6 +26,34 @@ pub struct Rule {
     pub first: u16,
     pub last: u16,
     pub protocol: Protocol,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Protocol {
+    Tcp,
+    Udp,
+    /// It has no ports.
+    Vrrp,
+}
+
+/// What a group of rules is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Purpose {
+    Swarm,
+    Https,
+    Vrrp,
+}
+
+impl Protocol {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Tcp => "tcp",
+            Self::Udp => "udp",
+            Self::Vrrp => "vrrp",
+        }
+    }
 }
 
 impl Rule {
@@ -104,8 +131,23 @@ impl fmt::Display for Source {
     }
 }
 
+pub fn wanted(
+    purposes: &BTreeSet<Purpose>,
+    flags: &Flags,
+    sources: &BTreeSet<Source>,
+    spared: &BTreeSet<u16>,
+) -> BTreeSet<Rule> {
+    let one = |from, port, protocol| Rule { from, first: port, last: port, protocol };
+    let rules = |purpose: &Purpose| match purpose {
+        Purpose::Swarm => of_swarm(flags, sources, spared),
+        Purpose::Https => [HTTP_PORT, HTTPS_PORT].map(|port| one(None, port, Protocol::Tcp)).into(),
+        Purpose::Vrrp => sources.iter().map(|from| one(Some(*from), 0, Protocol::Vrrp)).collect(),
+    };
+    purposes.iter().flat_map(rules).collect()
+}
+
 /// A worker gets the port of a manager too, because it may be promoted.
-pub fn wanted(flags: &Flags, sources: &BTreeSet<Source>, spared: &BTreeSet<u16>) -> BTreeSet<Rule> {
+fn of_swarm(flags: &Flags, sources: &BTreeSet<Source>, spared: &BTreeSet<u16>) -> BTreeSet<Rule> {
     let listen = flags.get("listen").map(complete).unwrap_or_default();
     if listen.starts_with("localhost:") || listen.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback()) {
         return BTreeSet::new();
@@ -156,7 +198,10 @@ fn task_ports(flags: &Flags) -> RangeInclusive<u16> {
 pub fn describe(rules: &BTreeSet<Rule>) -> impl Iterator<Item = String> + use<> {
     let mut ports = BTreeMap::<_, Vec<String>>::new();
     for rule in rules {
-        ports.entry(rule.from).or_default().push(format!("{}/{}", rule.ports('-'), protocol_name(rule.protocol)));
+        ports.entry(rule.from).or_default().push(match rule.protocol {
+            Protocol::Vrrp => "VRRP".to_owned(),
+            protocol => format!("{}/{}", rule.ports('-'), protocol.name()),
+        });
     }
     ports
         .into_iter()
@@ -186,7 +231,7 @@ mod tests {
     fn check(flags: &str, own: &str, further: &[&str], spared: &[u16]) -> Vec<String> {
         let flags = Flags::of_run(shlex::split(flags).unwrap()).unwrap();
         let sources = further.iter().map(|it| it.parse().unwrap()).chain(Source::of_neighbours(own.parse().unwrap()));
-        describe(&wanted(&flags, &Source::merged(sources), &spared.iter().copied().collect())).collect()
+        describe(&of_swarm(&flags, &Source::merged(sources), &spared.iter().copied().collect())).collect()
     }
 
     #[test]
