@@ -31,7 +31,11 @@ pub fn head(config: &EntryConfig, routes: &Routes, ports: &[u16], capacity: Capa
         listeners.push("tcp-request connection expect-proxy layer4 if is_proxy".to_owned());
     }
     // A relay behind the tunnel closes its connections when its shim is upgraded, and a request on an idle one would be lost.
-    let reuse: &[&str] = if is_tunnelled { &["option http-server-close", "http-reuse never", "default-server max-reuse 0"] } else { &[] };
+    let reuse: &[&str] = if is_tunnelled {
+        &["option http-server-close", "http-reuse never", "default-server max-reuse 0"]
+    } else {
+        &[]
+    };
     // A client's time-out is set before its route is known, and also ends a silent stream.
     let client_timeout_ms = routes.values().filter_map(|route| route.timeout_ms).fold(TIMEOUT_MS, u64::max);
     let values = [
@@ -47,7 +51,10 @@ pub fn head(config: &EntryConfig, routes: &Routes, ports: &[u16], capacity: Capa
         ("listeners", indented(&listeners)),
         ("clients", indented(&clients(config))),
         ("health_path", HEALTH_PATH.to_owned()),
-        ("or_forwarded_https", if has_proxies { " || is_trusted { req.hdr(x-forwarded-proto) -i https }" } else { "" }.to_owned()),
+        (
+            "or_forwarded_https",
+            if has_proxies { " || is_trusted { req.hdr(x-forwarded-proto) -i https }" } else { "" }.to_owned(),
+        ),
     ];
     let maps = ["flags", "guards", "folded", "routes", "hosts"].into_iter().zip(MAPS.map(map_path));
     let fill = |text: String, (name, value): (&str, String)| text.replace(&format!("@{name}@"), &value);
@@ -70,12 +77,17 @@ fn clients(config: &EntryConfig) -> Vec<String> {
     for names in ["forwarded", "x-forwarded- -m beg", "x_forwarded -m beg", "x-forwarded_ -m beg", "x_real_ip"] {
         lines.push(format!("http-request del-header {names}{unless_trusted}"));
     }
-    lines.extend(["x-forwarded-for", "x-real-ip"].map(|name| format!("http-request set-header {name} %[var(txn.client)]")));
+    lines.extend(
+        ["x-forwarded-for", "x-real-ip"].map(|name| format!("http-request set-header {name} %[var(txn.client)]")),
+    );
     for (name, value) in [("x-forwarded-proto", "https"), ("x-forwarded-host", "%[req.fhdr(host)]")] {
         // A trusted proxy's stays. On port 80 its absence decides on the redirect.
         let condition = if has_proxies { format!(" !{{ req.fhdr({name}) -m found }}") } else { String::new() };
         let condition = if value == "https" { format!(" {{ ssl_fc }}{condition}") } else { condition };
-        lines.push(format!("http-request set-header {name} {value}{}{condition}", if condition.is_empty() { "" } else { " if" }));
+        lines.push(format!(
+            "http-request set-header {name} {value}{}{condition}",
+            if condition.is_empty() { "" } else { " if" }
+        ));
     }
     lines
 }

@@ -89,7 +89,9 @@ impl Entry {
     pub fn answer(&mut self, request: Request) -> Response {
         match request {
             Request::Traffic => return Response::Traffic(lock(&self.log).traffic.clone()),
-            Request::AccessLog { from, limit, routes } => return Response::AccessLog(lock(&self.log).page(from, limit, &routes)),
+            Request::AccessLog { from, limit, routes } => {
+                return Response::AccessLog(lock(&self.log).page(from, limit, &routes));
+            }
             Request::Apply { plan, certificates } if self.close_ms.is_none() => {
                 if let Some((id, certificates)) = certificates {
                     self.given.certificates_id = Some(id);
@@ -130,7 +132,8 @@ impl Entry {
         if self.close_ms.is_some() {
             return;
         }
-        let was_leaving = self.given.plan.as_mut().is_some_and(|(_, plan)| std::mem::replace(&mut plan.config.is_leaving, true));
+        let was_leaving =
+            self.given.plan.as_mut().is_some_and(|(_, plan)| std::mem::replace(&mut plan.config.is_leaving, true));
         let must_wait = !was_leaving && self.fleet.serving.is_some();
         self.close_ms = Some(uptime_ms() + if must_wait { LEAVE_MS } else { 0 });
         self.is_behind = true;
@@ -172,7 +175,8 @@ impl Entry {
         let Some((_, plan)) = &self.given.plan else { return };
         let file = ProgramFile::find();
         // One that was unfit may have lacked a library, or have been half installed.
-        let is_retry_due = |result: &Result<Program, EntryFault>| result.is_err() && (now_ms / CHECK_MS).is_multiple_of(10);
+        let is_retry_due =
+            |result: &Result<Program, EntryFault>| result.is_err() && (now_ms / CHECK_MS).is_multiple_of(10);
         if self.program.as_ref().is_none_or(|(probed, result)| *probed != file || is_retry_due(result)) {
             let result = Program::probe(file.clone());
             if self.program.replace((file.clone(), result)).is_some_and(|(probed, _)| probed != file) {
@@ -201,7 +205,9 @@ impl Entry {
         match self.probing.as_ref().map(Receiver::try_recv) {
             Some(Err(TryRecvError::Empty)) => return,
             Some(Ok(results)) => {
-                results.into_iter().for_each(|((key, probe), result)| self.health.on_probed(key, &probe, result, now_ms));
+                results
+                    .into_iter()
+                    .for_each(|((key, probe), result)| self.health.on_probed(key, &probe, result, now_ms));
                 self.health.judge(now_ms);
             }
             _ => {}
@@ -210,9 +216,11 @@ impl Entry {
         let (down, due) = (self.health.down(), self.health.due(now_ms));
         self.is_behind |= down != self.down;
         self.down = down;
-        let can_dial = self.fleet.serving.is_some() && self.namespace.as_ref().is_some_and(|it| it.place != Place::Nowhere);
+        let can_dial =
+            self.fleet.serving.is_some() && self.namespace.as_ref().is_some_and(|it| it.place != Place::Nowhere);
         if let Some((_, plan)) = self.given.plan.as_ref().filter(|_| can_dial && !due.is_empty()) {
-            let ((sender, receiver), wake, namespace) = (crossbeam_channel::bounded(1), self.wake.clone(), plan.namespace.clone());
+            let ((sender, receiver), wake, namespace) =
+                (crossbeam_channel::bounded(1), self.wake.clone(), plan.namespace.clone());
             let run = move || {
                 let probes = Vec::from_iter(due.iter().map(|(_, probe)| probe.clone()));
                 let results: Probed = due.into_iter().zip(probe::run_all(&probes, namespace.as_deref())).collect();
@@ -226,7 +234,10 @@ impl Entry {
     }
 
     fn follow(&mut self) {
-        let (Some((_, plan)), Some((_, program)), Some(namespace)) = (&self.given.plan, &self.program, &self.namespace) else { return };
+        let (Some((_, plan)), Some((_, program)), Some(namespace)) = (&self.given.plan, &self.program, &self.namespace)
+        else {
+            return;
+        };
         if self.is_behind {
             let mut routes = self.routes.clone();
             for servers in routes.values_mut().filter_map(|route| route.servers.as_mut()) {
@@ -256,7 +267,10 @@ impl Entry {
     fn status(&self) -> Status {
         let plan = self.given.plan.as_ref();
         let program = self.program.as_ref().map(|(_, program)| program.as_ref());
-        let closed = |why| EntryFault { cause: EntryCause::Failed, detail: format!("no task is dialled without the tunnel: {why}") };
+        let closed = |why| EntryFault {
+            cause: EntryCause::Failed,
+            detail: format!("no task is dialled without the tunnel: {why}"),
+        };
         let fault = program.and_then(Result::err).cloned().or_else(|| self.fleet.fault());
         let servers = self.fleet.all().flat_map(Generation::servers);
         let report = EntryReport {

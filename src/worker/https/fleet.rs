@@ -58,7 +58,8 @@ pub struct Namespace {
 impl Namespace {
     pub fn open(plan: &Plan) -> Self {
         let Some(path) = &plan.namespace else { return Self { place: Place::Host, file: None, error: None } };
-        let open = || File::open(path).and_then(|file| Ok((file.metadata()?.ino(), file))).map_err(|error| describe(&error));
+        let open =
+            || File::open(path).and_then(|file| Ok((file.metadata()?.ino(), file))).map_err(|error| describe(&error));
         match in_namespace(path, open) {
             Ok((inode, file)) => Self { place: Place::Namespace(inode), file: Some(file), error: None },
             Err(error) => Self { place: Place::Nowhere, file: None, error: Some(error) },
@@ -94,7 +95,8 @@ impl Fleet {
             self.failure = None;
         } else if let Some(frame) = frame.as_ref().filter(|_| self.may_start(note.place)) {
             let table = Table::new(routes, &plan.config);
-            let started = self.bind(&note).and_then(|()| self.start(frame, &note, &table, listings(keys), keys, namespace));
+            let started =
+                self.bind(&note).and_then(|()| self.start(frame, &note, &table, listings(keys), keys, namespace));
             self.on_start(started);
         }
         if plan.namespace.is_some() {
@@ -105,7 +107,9 @@ impl Fleet {
         serving.follow_keys(keys, listings);
         // Elsewhere the addresses mean something else.
         let (none, is_in_place) = (Routes::new(), serving.note.place == note.place);
-        serving.change(|table| [table.set_flags(&plan.config), table.follow(if is_in_place { routes } else { &none })].concat());
+        serving.change(|table| {
+            [table.set_flags(&plan.config), table.follow(if is_in_place { routes } else { &none })].concat()
+        });
         is_current && serving.state.frame.is_some()
     }
 
@@ -113,7 +117,8 @@ impl Fleet {
     fn may_start(&self, place: Place) -> bool {
         let now_ms = uptime_ms();
         let is_urgent = self.serving.as_ref().is_none_or(|serving| serving.note.place != place);
-        now_ms >= self.retry_ms && (is_urgent || self.formers.iter().filter(|it| it.takes_requests(now_ms)).count() < MAX_RECENT)
+        now_ms >= self.retry_ms
+            && (is_urgent || self.formers.iter().filter(|it| it.takes_requests(now_ms)).count() < MAX_RECENT)
     }
 
     /// For a new plan, which may mend what has failed.
@@ -132,9 +137,15 @@ impl Fleet {
                 Err(error) => {
                     // The serving generation may have the port itself: on a wider address, or from a killed shim.
                     let overlaps = |own: &SocketAddr| {
-                        own == address || own.port() == address.port() && (own.ip().is_unspecified() || address.ip().is_unspecified())
+                        own == address
+                            || own.port() == address.port()
+                                && (own.ip().is_unspecified() || address.ip().is_unspecified())
                     };
-                    let is_own = self.listeners.keys().chain(self.serving.iter().flat_map(|it| &it.note.listeners)).any(overlaps);
+                    let is_own = self
+                        .listeners
+                        .keys()
+                        .chain(self.serving.iter().flat_map(|it| &it.note.listeners))
+                        .any(overlaps);
                     if !is_own || error.kind() != std::io::ErrorKind::AddrInUse {
                         return Err(ports::explain(&error, *address));
                     }
@@ -161,12 +172,14 @@ impl Fleet {
         namespace: &Namespace,
     ) -> Result<Generation, EntryFault> {
         let fault = |detail| EntryFault { cause: EntryCause::Failed, detail };
-        let failed = |error: std::io::Error| fault(format!("cannot prepare the start of haproxy: {}", describe(&error)));
+        let failed =
+            |error: std::io::Error| fault(format!("cannot prepare the start of haproxy: {}", describe(&error)));
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(failed)?;
         let number = self.all().map(|it| it.number + 1).max().unwrap_or(1);
         let sockets = self.log.take().map_or_else(log::sockets, Ok).map_err(failed)?;
         let log = self.log.insert(sockets).each_ref().map(OwnedFd::as_fd);
-        let listeners = Vec::from_iter(note.listeners.iter().filter_map(|address| Some(self.listeners.get(address)?.as_fd())));
+        let listeners =
+            Vec::from_iter(note.listeners.iter().filter_map(|address| Some(self.listeners.get(address)?.as_fd())));
         let (listeners, namespace) = (&listeners[..], namespace.file.as_ref().map(File::as_fd));
         loop {
             let start = Start { frame, note, table, listings: &listings, keys, log, listeners, namespace };
@@ -201,7 +214,8 @@ impl Fleet {
     }
 
     fn back_off(&mut self) {
-        self.retry_ms = uptime_ms() + if self.failures == 0 { 0 } else { (125 << self.failures.min(10)).min(MAX_RETRY_MS) };
+        self.retry_ms =
+            uptime_ms() + if self.failures == 0 { 0 } else { (125 << self.failures.min(10)).min(MAX_RETRY_MS) };
         self.failures += 1;
         // A load balancer notices a closed port sooner than a silent one.
         if self.serving.is_none() && self.failures > MAX_QUIET_FAILURES {
@@ -247,9 +261,14 @@ impl Fleet {
         self.formers.iter_mut().chain(&mut self.serving).for_each(|generation| generation.observe(now_ms));
         self.formers.retain(|former| former.child.is_alive() && former.state.kill_ms.is_none_or(|time| now_ms < time));
         let lasting = || self.formers.iter().enumerate().filter(|(_, former)| !former.takes_requests(now_ms));
-        if lasting().count() > MAX_LASTING && let Some((index, _)) = lasting().min_by_key(|(_, former)| former.state.connections) {
+        if lasting().count() > MAX_LASTING
+            && let Some((index, _)) = lasting().min_by_key(|(_, former)| former.state.connections)
+        {
             let former = self.formers.remove(index);
-            warn!("ended a former haproxy and its {} connections, because {MAX_LASTING} others remain", former.state.connections);
+            warn!(
+                "ended a former haproxy and its {} connections, because {MAX_LASTING} others remain",
+                former.state.connections
+            );
         }
         ended.is_some() || self.serving.as_ref().is_some_and(|serving| serving.state.frame.is_none())
     }
@@ -257,7 +276,10 @@ impl Fleet {
     /// Whether no former generation does what the report cannot show: send in the clear, or to tasks that only a killed shim knew.
     pub fn is_accounted_for(&self, plan: &Plan) -> bool {
         let is_unknown = |former: &Generation| former.state.table.is_none() && former.takes_requests(uptime_ms());
-        !self.formers.iter().any(|former| is_unknown(former) || plan.namespace.is_some() && former.note.place == Place::Host)
+        !self
+            .formers
+            .iter()
+            .any(|former| is_unknown(former) || plan.namespace.is_some() && former.note.place == Place::Host)
     }
 
     pub fn fault(&self) -> Option<EntryFault> {

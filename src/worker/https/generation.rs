@@ -104,7 +104,8 @@ impl Generation {
         for map in MAPS {
             tables.push(memfd("map", &start.table.render_map(map))?);
         }
-        let mut pems = vec![memfd("pem", &placeholder().map_err(|error| format!("cannot make a certificate: {error}"))?)?];
+        let mut pems =
+            vec![memfd("pem", &placeholder().map_err(|error| format!("cannot make a certificate: {error}"))?)?];
         for listing in start.listings {
             pems.push(memfd("pem", &start.keys.pem(&listing.digest).unwrap_or_default())?);
         }
@@ -129,10 +130,13 @@ impl Generation {
         drop(listener);
         let (frame, table) = (Some(start.frame.clone()), Some(start.table.clone()));
         let state = State { frame, table, listings, started_ms: now_ms, ..State::default() };
-        let mut new = Self { number, child, note: start.note.clone(), state, admin: None, socket, output: Some(output) };
+        let mut new =
+            Self { number, child, note: start.note.clone(), state, admin: None, socket, output: Some(output) };
         match Admin::connect(&new.socket, START_PATIENCE) {
             Ok(admin) => new.admin = Some(admin),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(format!("haproxy has not started within {START_PATIENCE:?}")),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                return Err(format!("haproxy has not started within {START_PATIENCE:?}"));
+            }
             Err(_) => return Err(format!("haproxy does not start{}", new.last_words())),
         }
         Ok(new)
@@ -140,8 +144,11 @@ impl Generation {
 
     /// The processes that earlier shims have started, the oldest first.
     pub fn adopt_all(dir: &Path) -> Vec<Self> {
-        let names = fs::read_dir(dir).into_iter().flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok());
-        let numbers = BTreeSet::from_iter(names.filter_map(|name| name.strip_prefix("haproxy-")?.split('.').next()?.parse::<u64>().ok()));
+        let names =
+            fs::read_dir(dir).into_iter().flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok());
+        let numbers = BTreeSet::from_iter(
+            names.filter_map(|name| name.strip_prefix("haproxy-")?.split('.').next()?.parse::<u64>().ok()),
+        );
         let adopt = |number| {
             let (file, socket) = files(dir, number);
             let found = Child::adopt(&file).and_then(|(child, note)| Some((child, serde_json::from_str(&note).ok()?)));
@@ -149,7 +156,15 @@ impl Generation {
                 // There may be none.
                 let _ = fs::remove_file(&socket);
             }
-            found.map(|(child, note)| Self { number, child, note, state: State::default(), admin: None, socket, output: None })
+            found.map(|(child, note)| Self {
+                number,
+                child,
+                note,
+                state: State::default(),
+                admin: None,
+                socket,
+                output: None,
+            })
         };
         numbers.into_iter().filter_map(adopt).collect()
     }
@@ -157,7 +172,8 @@ impl Generation {
     /// Its first alerts after a colon, without the pid, or nothing.
     pub fn last_words(&self) -> String {
         let output = self.output.as_ref().map(child::read_output).unwrap_or_default();
-        let alerts = output.lines().filter(|line| line.starts_with("[ALERT]")).filter_map(|line| line.split_once(" : "));
+        let alerts =
+            output.lines().filter(|line| line.starts_with("[ALERT]")).filter_map(|line| line.split_once(" : "));
         let first = alerts.map(|(_, text)| text).next().or_else(|| output.lines().find(|line| !line.starts_with('[')));
         first.map(|text| format!(": {:.300}", text.replace(char::is_control, " "))).unwrap_or_default()
     }
@@ -197,7 +213,11 @@ impl Generation {
                 for listing in listings.difference(&loaded) {
                     state.stores += 1;
                     let store = format!("store{}", state.stores);
-                    match admin.add_certificate(&store, &keys.pem(&listing.digest).unwrap_or_default(), &listing.hosts)? {
+                    match admin.add_certificate(
+                        &store,
+                        &keys.pem(&listing.digest).unwrap_or_default(),
+                        &listing.hosts,
+                    )? {
                         Ok(()) => state.listings.push((listing.clone(), store)),
                         Err(reason) => {
                             keys.refuse(&listing.digest, reason);
@@ -260,8 +280,11 @@ impl Generation {
 
     /// Ends the requests that wait for these servers, if they are out of rotation.
     pub fn abandon(&mut self, servers: &BTreeSet<Server>) {
-        let positions = self.state.table.iter().flat_map(Table::draining).filter(|(_, server)| servers.contains(server));
-        let commands = Vec::from_iter(positions.map(|((backend, slot), _)| format!("shutdown sessions server b{backend}/s{slot}")));
+        let positions =
+            self.state.table.iter().flat_map(Table::draining).filter(|(_, server)| servers.contains(server));
+        let commands = Vec::from_iter(
+            positions.map(|((backend, slot), _)| format!("shutdown sessions server b{backend}/s{slot}")),
+        );
         if !commands.is_empty() {
             self.with_admin(|admin, _| admin.run(&commands));
         }

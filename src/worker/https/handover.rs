@@ -46,7 +46,14 @@ pub fn save(entry: &Entry, log: &Log) -> io::Result<Vec<OwnedFd>> {
         io::Result::Ok(number)
     };
     let (fleet, faults) = (&entry.fleet, entry.health.faults.clone());
-    let mut saved = Saved { given: &entry.given, generations: BTreeMap::new(), listeners: Vec::new(), log_sockets: None, log, faults };
+    let mut saved = Saved {
+        given: &entry.given,
+        generations: BTreeMap::new(),
+        listeners: Vec::new(),
+        log_sockets: None,
+        log,
+        faults,
+    };
     for generation in fleet.all() {
         let admin = generation.admin.as_ref().map(|admin| keep(admin.0.as_fd())).transpose()?;
         saved.generations.insert(generation.number, (&generation.state, admin));
@@ -71,7 +78,8 @@ pub fn recover(entry: &mut Entry, inherited: &mut Vec<OwnedFd>) {
             let (state, admin) = saved.generations.remove(&generation.number).unwrap_or_default();
             (generation.state, generation.admin) = (state, admin.and_then(&mut take).map(|it| Admin(it.into())));
         }
-        entry.fleet.listeners = saved.listeners.into_iter().filter_map(|(address, it)| Some((address, take(it)?.into()))).collect();
+        entry.fleet.listeners =
+            saved.listeners.into_iter().filter_map(|(address, it)| Some((address, take(it)?.into()))).collect();
         entry.fleet.log = saved.log_sockets.and_then(|[writer, reader]| Some([take(writer)?, take(reader)?]));
         (entry.given, entry.health.faults, *lock(&entry.log)) = (saved.given, saved.faults, saved.log);
         entry.on_given();
@@ -87,20 +95,26 @@ pub fn recover(entry: &mut Entry, inherited: &mut Vec<OwnedFd>) {
 
 fn load(inherited: &mut Vec<OwnedFd>) -> Option<Saved<Given, State, Log>> {
     let is_state = |it: &mut OwnedFd| {
-        fs::read_link(config::path(it.as_raw_fd())).is_ok_and(|target| target.to_string_lossy().starts_with(&format!("/memfd:{NAME}")))
+        fs::read_link(config::path(it.as_raw_fd()))
+            .is_ok_and(|target| target.to_string_lossy().starts_with(&format!("/memfd:{NAME}")))
     };
     let file = File::from(inherited.extract_if(.., is_state).next()?);
     let bytes = Zeroizing::new(fs::read(config::path(file.as_raw_fd())).ok()?);
     // The error could quote a key.
-    serde_json::from_slice(&bytes).inspect_err(|_| warn!("cannot read the proxy's state; the daemon sends it again")).ok()
+    serde_json::from_slice(&bytes)
+        .inspect_err(|_| warn!("cannot read the proxy's state; the daemon sends it again"))
+        .ok()
 }
 
 fn copy_sockets(generation: &Generation, fleet: &mut Fleet) {
     let copy = |number| generation.child.copy_descriptor(number).map(Socket::from);
     for (number, address) in (config::FIRST_LISTENER..).zip(&generation.note.listeners) {
-        fleet.listeners.extend(copy(number).filter(|socket| ports::is_listener(socket, *address)).map(|it| (*address, it)));
+        fleet
+            .listeners
+            .extend(copy(number).filter(|socket| ports::is_listener(socket, *address)).map(|it| (*address, it)));
     }
-    let log = |number| copy(number).filter(|socket| socket.r#type().is_ok_and(|it| it == Type::DGRAM)).map(OwnedFd::from);
+    let log =
+        |number| copy(number).filter(|socket| socket.r#type().is_ok_and(|it| it == Type::DGRAM)).map(OwnedFd::from);
     fleet.log = log(config::LOG_WRITER).zip(log(config::LOG_READER)).map(<[OwnedFd; 2]>::from);
 }
 

@@ -47,7 +47,8 @@ impl Health {
             let Target::Port { port, scheme, .. } = site.route.target else { continue };
             let keys = Vec::from_iter(site.servers.iter().map(|server| (*server, scheme)));
             for key in &keys {
-                let new = || Watch { host: site.route.host.replace('*', "www"), due_ms: Some(now_ms), ..Watch::default() };
+                let new =
+                    || Watch { host: site.route.host.replace('*', "www"), due_ms: Some(now_ms), ..Watch::default() };
                 self.watches.entry(*key).or_insert_with(|| before.remove(key).unwrap_or_else(new));
             }
             self.groups.entry((site.service, port, scheme)).or_default().extend(&keys);
@@ -58,10 +59,14 @@ impl Health {
 
     /// The probes that have waited longest.
     pub fn due(&self, now_ms: u64) -> Vec<(Key, Probe)> {
-        let mut due = Vec::from_iter(self.watches.iter().filter(|(_, watch)| watch.due_ms.is_some_and(|due| due <= now_ms)));
+        let mut due =
+            Vec::from_iter(self.watches.iter().filter(|(_, watch)| watch.due_ms.is_some_and(|due| due <= now_ms)));
         due.sort_by_key(|(_, watch)| watch.due_ms);
         let probe = |(key, watch): (&Key, &Watch)| {
-            (*key, Probe { address: key.0.address, scheme: key.1, host: (!watch.is_proven).then(|| watch.host.clone()) })
+            (
+                *key,
+                Probe { address: key.0.address, scheme: key.1, host: (!watch.is_proven).then(|| watch.host.clone()) },
+            )
         };
         due.into_iter().take(MAX_PROBES).map(probe).collect()
     }
@@ -73,7 +78,8 @@ impl Health {
         watch.is_proven |= result.is_ok() && probe.host.is_some();
         // A task does not notice a connect that fails, but logs what it cannot read.
         let longest_ms = if watch.is_down() { 1000 } else { 10_000 };
-        watch.due_ms = (result.is_err() || !watch.is_proven).then(|| now_ms + (now_ms - since_ms).clamp(250, longest_ms));
+        watch.due_ms =
+            (result.is_err() || !watch.is_proven).then(|| now_ms + (now_ms - since_ms).clamp(250, longest_ms));
     }
 
     pub fn on_signs(&mut self, signs: &Signs, now_ms: u64) {
@@ -110,7 +116,10 @@ impl Health {
         for ((server, _), watch) in &mut self.watches {
             let Some(Requests { open, total }) = requests.get(server).copied() else { continue };
             // Until it has been silent for a while, its new requests stay new.
-            if now_ms >= watch.answered_ms + SILENCE_MS && std::mem::replace(&mut watch.total_requests, total) != total && open > 0 {
+            if now_ms >= watch.answered_ms + SILENCE_MS
+                && std::mem::replace(&mut watch.total_requests, total) != total
+                && open > 0
+            {
                 watch.doubt(now_ms);
             }
         }
@@ -135,8 +144,10 @@ impl Health {
             if keys.is_empty() || watches().any(|watch| watch.is_proven && watch.failure.is_none()) {
                 continue;
             }
-            let lasting = |watch: &Watch| watch.failure.filter(|(_, since)| now_ms.min(watch.probed_ms) >= since + GRACE_MS);
-            let failures = watches().map(|watch| lasting(watch).map(|(failure, _)| failure)).collect::<Option<Vec<_>>>();
+            let lasting =
+                |watch: &Watch| watch.failure.filter(|(_, since)| now_ms.min(watch.probed_ms) >= since + GRACE_MS);
+            let failures =
+                watches().map(|watch| lasting(watch).map(|(failure, _)| failure)).collect::<Option<Vec<_>>>();
             let fault = failures.and_then(|all| all.into_iter().max()).map(|failure| match failure {
                 Failure::Unreachable => BackendFault::Unreachable,
                 Failure::Refused | Failure::Closed => BackendFault::Refused,

@@ -32,7 +32,9 @@ impl Keys {
     pub fn replace(&mut self, certificates: Vec<Certificate>) {
         let digest = |it: &Certificate| {
             let mut context = ring::digest::Context::new(&ring::digest::SHA256);
-            [it.name.as_bytes(), it.chain.as_bytes(), it.private_key.0.as_slice()].into_iter().for_each(|part| context.update(part));
+            [it.name.as_bytes(), it.chain.as_bytes(), it.private_key.0.as_slice()]
+                .into_iter()
+                .for_each(|part| context.update(part));
             context.finish().as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect::<String>()
         };
         self.certificates = certificates.into_iter().map(|it| (digest(&it), it)).collect();
@@ -47,7 +49,8 @@ impl Keys {
 
     pub fn listings<'a>(&self, hosts: impl Iterator<Item = &'a str>, now: Timestamp) -> BTreeSet<Listing> {
         let mut by_name = BTreeMap::<&str, Vec<(&String, &Certificate)>>::new();
-        for (digest, certificate) in self.certificates.iter().filter(|(digest, _)| !self.refused.contains_key(*digest)) {
+        for (digest, certificate) in self.certificates.iter().filter(|(digest, _)| !self.refused.contains_key(*digest))
+        {
             certificate.hosts.iter().for_each(|name| by_name.entry(name).or_default().push((digest, certificate)));
         }
         let mut served = BTreeMap::<&String, Vec<&str>>::new();
@@ -61,7 +64,9 @@ impl Keys {
         }
         let mut listings = BTreeSet::new();
         for (digest, hosts) in served {
-            listings.extend(hosts.chunks(HOSTS_PER_LINE).map(|hosts| Listing { digest: digest.clone(), hosts: hosts.join(" ") }));
+            listings.extend(
+                hosts.chunks(HOSTS_PER_LINE).map(|hosts| Listing { digest: digest.clone(), hosts: hosts.join(" ") }),
+            );
         }
         listings
     }
@@ -76,7 +81,8 @@ impl Keys {
     pub fn pem(&self, digest: &str) -> Option<Zeroizing<String>> {
         let certificate = self.certificates.get(digest)?;
         let lines = certificate.chain.lines().chain(str::from_utf8(&certificate.private_key.0).ok()?.lines());
-        let mut pem = Zeroizing::new(String::with_capacity(certificate.chain.len() + certificate.private_key.0.len() + 2));
+        let mut pem =
+            Zeroizing::new(String::with_capacity(certificate.chain.len() + certificate.private_key.0.len() + 2));
         for line in lines.map(str::trim).filter(|line| !line.is_empty()) {
             consists_of(line, "+/=- ").then(|| pem.extend([line, "\n"]))?;
         }
@@ -103,7 +109,8 @@ impl Keys {
 
     /// The reasons, by name.
     pub fn refusals(&self) -> BTreeMap<String, String> {
-        let named = |(digest, reason): (&String, &String)| Some((self.certificates.get(digest)?.name.clone(), reason.clone()));
+        let named =
+            |(digest, reason): (&String, &String)| Some((self.certificates.get(digest)?.name.clone(), reason.clone()));
         self.refused.iter().filter_map(named).collect()
     }
 }

@@ -82,7 +82,11 @@ impl Log {
             None => (&found[found.len().saturating_sub(limit)..], &[][..]),
         };
         let lines = shown.iter().map(|(_, line)| (*line).clone()).collect();
-        AccessPage { lines, next: rest.first().map_or(self.next, |(number, _)| *number), missed: first.saturating_sub(start) }
+        AccessPage {
+            lines,
+            next: rest.first().map_or(self.next, |(number, _)| *number),
+            missed: first.saturating_sub(start),
+        }
     }
 
     /// `None` for a line of another format, such as that of a failed handshake.
@@ -94,10 +98,12 @@ impl Log {
         let (ip, port) = (fields.next()?.parse::<IpAddr>().ok(), fields.next()?.parse::<u16>().ok());
         let server = ip.zip(port).map(SocketAddr::from).filter(|server| self.tasks.contains_key(server));
         let client = fields.next()?.parse::<IpAddr>().map_or_else(|_| "-".to_owned(), |ip| ip.to_string());
-        let route = fields.next()?.split_once('|').map(|(_, route)| route).filter(|route| self.traffic.contains_key(*route));
+        let route =
+            fields.next()?.split_once('|').map(|(_, route)| route).filter(|route| self.traffic.contains_key(*route));
         let mut text = || fields.next().map(printable).unwrap_or_default();
         let (method, host, path) = (text(), text(), text());
-        let (status, duration_ms) = (status.filter(|it| (100..600).contains(it)).unwrap_or(0), duration_ms.unwrap_or(0));
+        let (status, duration_ms) =
+            (status.filter(|it| (100..600).contains(it)).unwrap_or(0), duration_ms.unwrap_or(0));
         if let Some((route, traffic)) = route.and_then(|route| Some((route, self.traffic.get_mut(route)?))) {
             let latency_ms = head_ms.map_or(duration_ms, |ms| ms.saturating_add(connect_ms.unwrap_or(0)));
             if status != 0 {
@@ -177,7 +183,8 @@ pub fn sockets() -> io::Result<[OwnedFd; 2]> {
     let (writer, reader) = UnixDatagram::pair()?;
     writer.set_nonblocking(true)?;
     // Only root may exceed `wmem_max`.
-    sockopt::set_socket_send_buffer_size_force(&writer, QUEUE_BYTES).or_else(|_| sockopt::set_socket_send_buffer_size(&writer, QUEUE_BYTES))?;
+    sockopt::set_socket_send_buffer_size_force(&writer, QUEUE_BYTES)
+        .or_else(|_| sockopt::set_socket_send_buffer_size(&writer, QUEUE_BYTES))?;
     Ok([writer.into(), reader.into()])
 }
 
@@ -195,7 +202,9 @@ impl Reader {
             let mut line = [0; 2048];
             while !must_stop.load(Ordering::SeqCst) {
                 let (mut log, now_ms, mut count) = (lock(&log), wall_ms(), 0);
-                while count < BATCH_LINES && let Ok((length, _)) = rustix::net::recv(&socket, &mut line[..], RecvFlags::DONTWAIT) {
+                while count < BATCH_LINES
+                    && let Ok((length, _)) = rustix::net::recv(&socket, &mut line[..], RecvFlags::DONTWAIT)
+                {
                     log.record(&line[..length], now_ms);
                     count += 1;
                 }

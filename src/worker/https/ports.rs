@@ -18,7 +18,8 @@ use crate::worker::network::proxy::listener;
 pub fn addresses(plan: &Plan) -> BTreeSet<SocketAddr> {
     let floating = plan.config.floating_ip.iter().map(|floating| floating.address);
     let all = BTreeSet::from_iter(plan.listen_ips.iter().copied().chain(floating));
-    let covers = |wide: &IpAddr, ip: &IpAddr| *wide == Ipv6Addr::UNSPECIFIED || *wide == Ipv4Addr::UNSPECIFIED && ip.is_ipv4();
+    let covers =
+        |wide: &IpAddr, ip: &IpAddr| *wide == Ipv6Addr::UNSPECIFIED || *wide == Ipv4Addr::UNSPECIFIED && ip.is_ipv4();
     let ips = all.iter().filter(|ip| !all.iter().any(|wide| wide != *ip && covers(wide, ip)));
     ips.flat_map(|ip| [HTTP_PORT, HTTPS_PORT].map(|port| SocketAddr::new(*ip, port))).collect()
 }
@@ -29,7 +30,8 @@ pub fn bind(address: SocketAddr) -> io::Result<Socket> {
 
 /// Whether a socket of another process is what [`bind`] has made.
 pub fn is_listener(socket: &Socket, address: SocketAddr) -> bool {
-    socket.is_listener().is_ok_and(|is| is) && listener::adopt(socket, &[address.ip()]) == Some((Protocol::Tcp, address))
+    socket.is_listener().is_ok_and(|is| is)
+        && listener::adopt(socket, &[address.ip()]) == Some((Protocol::Tcp, address))
 }
 
 /// It may search all processes.
@@ -41,7 +43,9 @@ pub fn explain(error: &io::Error, address: SocketAddr) -> EntryFault {
             Some((pid, name)) => (EntryCause::PortInUse, format!("{name} (pid {pid}) has it")),
             None => (EntryCause::PortInUse, listener::explain(error, Protocol::Tcp, address)),
         },
-        io::ErrorKind::PermissionDenied => (EntryCause::NotPermitted, "that takes root or CAP_NET_BIND_SERVICE".to_owned()),
+        io::ErrorKind::PermissionDenied => {
+            (EntryCause::NotPermitted, "that takes root or CAP_NET_BIND_SERVICE".to_owned())
+        }
         _ => (EntryCause::Failed, describe(error)),
     };
     EntryFault { cause, detail: format!("cannot listen on port {port}: {why}") }
@@ -49,7 +53,8 @@ pub fn explain(error: &io::Error, address: SocketAddr) -> EntryFault {
 
 /// The pid and the name of the oldest process that listens on the port. The others are usually its workers.
 fn holder(port: u16) -> Option<(i32, String)> {
-    let tables = ["tcp", "tcp6"].map(|name| fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default());
+    let tables =
+        ["tcp", "tcp6"].map(|name| fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default());
     let link = |line: &str| {
         let fields = Vec::from_iter(line.split_ascii_whitespace());
         let is_match = fields.get(1)?.ends_with(&format!(":{port:04X}")) && *fields.get(3)? == LISTENING;

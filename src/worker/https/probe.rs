@@ -46,14 +46,18 @@ impl Probe {
         let answer = self.greet(self.scheme, host)?;
         // A server that speaks TLS answers plain HTTP with 400, and so does one that dislikes the request.
         let is_doubtful = |answer: &[u8]| self.scheme == Scheme::Http && answer.get(9..12) == Some(b"400".as_slice());
-        let speaks_instead = |scheme: Scheme| scheme != self.scheme && self.greet(scheme, host).is_ok_and(|it| it.is_some_and(|it| speaks(scheme, &it)));
+        let speaks_instead = |scheme: Scheme| {
+            scheme != self.scheme && self.greet(scheme, host).is_ok_and(|it| it.is_some_and(|it| speaks(scheme, &it)))
+        };
         match answer {
             // It is slow, which is no fault of the route.
             None => Ok(()),
             Some(answer) if is_doubtful(&answer) && speaks_instead(Scheme::Https) => Err(Failure::WrongScheme),
             Some(answer) if speaks(self.scheme, &answer) => Ok(()),
             Some(answer) if !answer.is_empty() => Err(Failure::WrongScheme),
-            Some(_) if [Scheme::Http, Scheme::Https, Scheme::H2c].into_iter().any(speaks_instead) => Err(Failure::WrongScheme),
+            Some(_) if [Scheme::Http, Scheme::Https, Scheme::H2c].into_iter().any(speaks_instead) => {
+                Err(Failure::WrongScheme)
+            }
             Some(_) => Err(Failure::Closed),
         }
     }
@@ -69,7 +73,10 @@ impl Probe {
     fn greet(&self, scheme: Scheme, host: &str) -> Result<Option<Vec<u8>>, Failure> {
         let (mut stream, mut answer) = (self.connect()?, [0; 1024]);
         let greeting = match scheme {
-            Scheme::Http => format!("HEAD {PATH} HTTP/1.1\r\nhost: {host}\r\nuser-agent: skep\r\nconnection: close\r\n\r\n").into_bytes(),
+            Scheme::Http => {
+                format!("HEAD {PATH} HTTP/1.1\r\nhost: {host}\r\nuser-agent: skep\r\nconnection: close\r\n\r\n")
+                    .into_bytes()
+            }
             Scheme::Https => client_hello(host).unwrap_or_default(),
             Scheme::H2c => b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec(),
         };
@@ -91,6 +98,7 @@ fn speaks(scheme: Scheme, answer: &[u8]) -> bool {
     }
 }
 
+#[allow(deprecated, reason = "ring lacks post-quantum key exchange, but is the provider that skep has")]
 fn client_hello(host: &str) -> Option<Vec<u8>> {
     let builder = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
     let builder = builder.with_safe_default_protocol_versions().ok()?;

@@ -41,7 +41,8 @@ impl Program {
         let file = file.ok_or_else(missing)?;
         user::check_privileges().map_err(|why| fault(EntryCause::NotPermitted, why))?;
         let run = |args: &[&str], input| programs::run_within(NAME, args, input, PATIENCE);
-        let version = run(&["-vv"], "").and_then(|text| judge(&text)).map_err(|why| fault(EntryCause::ProgramUnfit, why))?;
+        let version =
+            run(&["-vv"], "").and_then(|text| judge(&text)).map_err(|why| fault(EntryCause::ProgramUnfit, why))?;
         let machine = rustix::system::sysinfo();
         let memory_bytes = (machine.totalram as u64).saturating_mul(machine.mem_unit.into());
         let capacity = Capacity {
@@ -78,7 +79,8 @@ fn connections(open_files: u64, memory_bytes: u64) -> u64 {
 
 const NAME: &str = "haproxy";
 /// A check binds no port.
-const IDLE_CLOSE: &str = "frontend probe\n mode http\n bind 127.0.0.1:80\n timeout client 1s\n option idle-close-on-response\n";
+const IDLE_CLOSE: &str =
+    "frontend probe\n mode http\n bind 127.0.0.1:80\n timeout client 1s\n option idle-close-on-response\n";
 /// Each has pools of its own, and they share one lock for the log.
 const MAX_THREADS: usize = 8;
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -89,7 +91,8 @@ mod tests {
 
     #[test]
     fn an_old_or_incomplete_haproxy_is_unfit() {
-        let check = |version, features| judge(&format!("HAProxy version {version} 2026/10/17\nFeature list : {features}"));
+        let check =
+            |version, features| judge(&format!("HAProxy version {version} 2026/10/17\nFeature list : {features}"));
         let all = "+LIBCRYPT +OPENSSL +THREAD";
         assert_eq!(check("2.4.0-1ubuntu", all), Ok("2.4.0".to_owned()));
         assert_eq!(check("3.10-dev2", all), Ok("3.10".to_owned()));
@@ -100,6 +103,9 @@ mod tests {
 
     #[test]
     fn the_connections_fit_the_descriptors_and_the_memory() {
-        assert_eq!([connections(1024, 8 << 30), connections(1 << 18, 512 << 20), connections(1 << 18, 1 << 40)], [384, 2048, 50_000]);
+        assert_eq!(
+            [connections(1024, 8 << 30), connections(1 << 18, 512 << 20), connections(1 << 18, 1 << 40)],
+            [384, 2048, 50_000]
+        );
     }
 }

@@ -45,7 +45,12 @@ pub struct Handover<'a> {
 impl Https {
     /// Adopts the processes that are recorded in `dir`, so it must be called before the shim kills unknown children. `on_end` is
     /// called when the thread ends.
-    pub fn recover(dir: PathBuf, socket: &Path, inherited: &mut Vec<OwnedFd>, on_end: impl Fn() + Send + Sync + 'static) -> io::Result<Self> {
+    pub fn recover(
+        dir: PathBuf,
+        socket: &Path,
+        inherited: &mut Vec<OwnedFd>,
+        on_end: impl Fn() + Send + Sync + 'static,
+    ) -> io::Result<Self> {
         // An earlier shim's socket. If it cannot be deleted, `bind` says so.
         let _ = fs::remove_file(socket);
         let (listener, wake) = (UnixListener::bind(socket)?, Wake::new()?);
@@ -59,7 +64,17 @@ impl Https {
         let (is_running, must_clear, must_shut_down) = Default::default();
         let (is_in_use, log, on_end) = (AtomicBool::new(!entry.is_idle()), entry.log.clone(), Box::new(on_end));
         let entry = Mutex::new(entry);
-        Ok(Self(Arc::new(Shared { listener, entry, log, wake, on_end, is_running, is_in_use, must_clear, must_shut_down })))
+        Ok(Self(Arc::new(Shared {
+            listener,
+            entry,
+            log,
+            wake,
+            on_end,
+            is_running,
+            is_in_use,
+            must_clear,
+            must_shut_down,
+        })))
     }
 
     /// Starts the thread if it has work.
@@ -81,7 +96,8 @@ impl Https {
 
     /// Stops the proxy, for a node that leaves its swarm.
     pub fn clear(&self) {
-        self.0.must_clear.store(true, Ordering::SeqCst);
+        // Without a thread the order would wait for the next proxy.
+        self.0.must_clear.store(self.is_in_use(), Ordering::SeqCst);
         self.0.wake.wake();
     }
 
@@ -124,7 +140,8 @@ impl Shared {
             }
             let serving = entry.fleet.serving.as_ref().and_then(|it| it.child.descriptor()?.try_clone_to_owned().ok());
             drop((entry, stream));
-            let watched = [self.listener.as_fd(), self.wake.as_fd()].into_iter().chain(serving.as_ref().map(OwnedFd::as_fd));
+            let watched =
+                [self.listener.as_fd(), self.wake.as_fd()].into_iter().chain(serving.as_ref().map(OwnedFd::as_fd));
             is_readable(&Vec::from_iter(watched), TICK);
             self.wake.wait(None, Duration::ZERO);
         }
@@ -153,7 +170,8 @@ impl Shared {
         let mut line = Zeroizing::new(Vec::new());
         BufReader::new(stream.take(MAX_REQUEST_BYTES)).read_until(b'\n', &mut line)?;
         // The error's own text could quote a key.
-        let unreadable = |error: serde_json::Error| io::Error::other(format!("it cannot be read from byte {}", error.column()));
+        let unreadable =
+            |error: serde_json::Error| io::Error::other(format!("it cannot be read from byte {}", error.column()));
         let request = serde_json::from_slice(&line).map_err(unreadable)?;
         let mut entry = self.entry();
         // The shim must not exit while it starts HAProxy.

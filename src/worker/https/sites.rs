@@ -63,7 +63,10 @@ pub fn routes(sites: &[Site]) -> Routes {
             is_protected: route.auth_secret.is_some() || !route.allowed.is_empty(),
             timeout_ms: route.timeout_ms.filter(|_| shape.is_some()),
             servers: shape.as_ref().and(route.port()).map(|_| site.servers.iter().copied().collect()),
-            shape: shape.unwrap_or_else(|| Shape { rules: "    http-request deny deny_status 503\n".to_owned(), users: String::new() }),
+            shape: shape.unwrap_or_else(|| Shape {
+                rules: "    http-request deny deny_status 503\n".to_owned(),
+                users: String::new(),
+            }),
         }
     };
     let valid = sites.iter().filter(|site| is_host(&site.route.host) && is_path(&site.route.path));
@@ -77,7 +80,9 @@ pub fn maps(routes: &Routes, backends: &BTreeMap<&str, usize>) -> BTreeMap<Map, 
     let [mut guards, mut folded, mut paths, mut hosts] = <[Entries; 4]>::default();
     for (address, Route { host, .. }) in routes {
         hosts.insert(host.clone(), host.clone());
-        paths.extend(backends.get(address.as_str()).map(|number| (format!("{address}/"), format!("b{number}|{address}"))));
+        paths.extend(
+            backends.get(address.as_str()).map(|number| (format!("{address}/"), format!("b{number}|{address}"))),
+        );
         if with_paths.contains(host) {
             guards.insert(host.clone(), if guarded.contains(host) { "guarded" } else { "paths" }.to_owned());
             let lower = guarded.contains(host).then(|| address.to_ascii_lowercase());
@@ -92,7 +97,9 @@ fn shape(site: &Site) -> Option<Shape> {
     let (route, mut lines, mut users) = (&site.route, Vec::new(), String::new());
     if !route.allowed.is_empty() {
         lines.extend(route.allowed.iter().map(|network| format!("acl is_allowed var(txn.client) -m ip {network}")));
-        lines.push(format!("http-request return status 403 content-type text/plain string {FORBIDDEN} unless is_allowed"));
+        lines.push(format!(
+            "http-request return status 403 content-type text/plain string {FORBIDDEN} unless is_allowed"
+        ));
     }
     if route.auth_secret.is_some() {
         let (list, mut names) = (format!("u{}", hex(route.address().as_bytes())), BTreeSet::new());
@@ -122,7 +129,9 @@ fn shape(site: &Site) -> Option<Shape> {
     }
     if let Some(ms) = route.timeout_ms {
         // HAProxy takes 0 for no limit, and refuses more than 24 days.
-        (1..=1 << 30).contains(&ms).then(|| lines.extend([format!("timeout server {ms}"), format!("timeout tunnel {ms}")]))?;
+        (1..=1 << 30)
+            .contains(&ms)
+            .then(|| lines.extend([format!("timeout server {ms}"), format!("timeout tunnel {ms}")]))?;
     }
     match &route.target {
         Target::Redirect { url, status } => {
@@ -163,7 +172,9 @@ pub fn consists_of(text: &str, others: &str) -> bool {
 
 /// One word of the configuration.
 fn word(text: &[u8]) -> String {
-    text.iter().map(|byte| if byte.is_ascii_alphanumeric() { char::from(*byte).into() } else { format!("\\x{byte:02x}") }).collect()
+    text.iter()
+        .map(|byte| if byte.is_ascii_alphanumeric() { char::from(*byte).into() } else { format!("\\x{byte:02x}") })
+        .collect()
 }
 
 /// A log-format string that yields the text.

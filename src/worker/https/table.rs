@@ -61,7 +61,9 @@ impl Table {
             let _ = write!(text, "\n{}backend b{number}\n{}", shape.users, shape.rules);
             for (index, slot) in slots.iter().enumerate() {
                 let _ = match slot {
-                    Slot::Ready(Server { address, .. }) => writeln!(text, "    server s{index} {}:{}", address.ip(), address.port()),
+                    Slot::Ready(Server { address, .. }) => {
+                        writeln!(text, "    server s{index} {}:{}", address.ip(), address.port())
+                    }
                     _ => writeln!(text, "    server s{index} 127.0.0.1:1 disabled"),
                 };
             }
@@ -106,7 +108,11 @@ impl Table {
             let free = slots.iter_mut().enumerate().filter(|(_, slot)| **slot == Slot::Free);
             for ((index, slot), server) in free.zip(missing) {
                 *slot = Slot::Ready(server);
-                commands.push(format!("set server b{number}/s{index} addr {} port {}", server.address.ip(), server.address.port()));
+                commands.push(format!(
+                    "set server b{number}/s{index} addr {} port {}",
+                    server.address.ip(),
+                    server.address.port()
+                ));
                 commands.push(format!("set server b{number}/s{index} state ready"));
             }
         }
@@ -127,9 +133,12 @@ impl Table {
         for (map, new) in maps {
             let (old, path) = (self.maps.entry(map).or_default(), map_path(map));
             for (key, value) in new.iter().rev().filter(|(key, value)| old.get(*key) != Some(*value)) {
-                commands.push(format!("{} map {path} {key} {value}", if old.contains_key(key) { "set" } else { "add" }));
+                commands
+                    .push(format!("{} map {path} {key} {value}", if old.contains_key(key) { "set" } else { "add" }));
             }
-            deletions.extend(old.keys().rev().filter(|key| !new.contains_key(*key)).map(|key| format!("del map {path} {key}")));
+            deletions.extend(
+                old.keys().rev().filter(|key| !new.contains_key(*key)).map(|key| format!("del map {path} {key}")),
+            );
             *old = new;
         }
         commands.extend(deletions.into_iter().rev());
@@ -138,14 +147,18 @@ impl Table {
 
     /// The backend of each route: its own, or else a spare one.
     fn placement<'a>(&self, routes: &'a Routes) -> Option<BTreeMap<&'a str, usize>> {
-        let is_spare = |it: &Backend| it.route.is_none() && it.shape == Shape::default() && it.slots.iter().all(|slot| *slot == Slot::Free);
+        let is_spare = |it: &Backend| {
+            it.route.is_none() && it.shape == Shape::default() && it.slots.iter().all(|slot| *slot == Slot::Free)
+        };
         let mut spares = Vec::from_iter((0..self.backends.len()).filter(|number| is_spare(&self.backends[*number])));
         spares.sort_by_key(|number| self.backends[*number].slots.len());
         let numbers = self.numbers();
         let place = |(address, route): (&'a String, &Route)| {
             let number = numbers.get(address.as_str()).copied().or_else(|| spares.pop())?;
             let Backend { shape, slots, .. } = &self.backends[number];
-            let is_usable = |slot: &&Slot| slot.server().is_none_or(|it| route.servers.as_ref().is_some_and(|all| all.contains(&it)));
+            let is_usable = |slot: &&Slot| {
+                slot.server().is_none_or(|it| route.servers.as_ref().is_some_and(|all| all.contains(&it)))
+            };
             let has_room = slots.iter().filter(is_usable).count() >= route.servers.as_ref().map_or(0, BTreeSet::len);
             (*shape == route.shape && has_room).then_some((address.as_str(), number))
         };
@@ -154,7 +167,11 @@ impl Table {
 
     /// The backend of each route.
     pub fn numbers(&self) -> BTreeMap<&str, usize> {
-        self.backends.iter().enumerate().filter_map(|(number, backend)| Some((backend.route.as_deref()?, number))).collect()
+        self.backends
+            .iter()
+            .enumerate()
+            .filter_map(|(number, backend)| Some((backend.route.as_deref()?, number)))
+            .collect()
     }
 
     fn slots(&self) -> impl Iterator<Item = (Position, Slot)> {
@@ -168,7 +185,8 @@ impl Table {
     }
 
     pub fn draining(&self) -> impl Iterator<Item = (Position, Server)> {
-        self.slots().filter_map(|(position, slot)| if let Slot::Draining(it) = slot { Some((position, it)) } else { None })
+        self.slots()
+            .filter_map(|(position, slot)| if let Slot::Draining(it) = slot { Some((position, it)) } else { None })
     }
 
     /// For a draining server that has no request.

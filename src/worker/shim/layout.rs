@@ -43,6 +43,11 @@ impl Layout {
         self.root.join("jobs.socket")
     }
 
+    /// Exists while an entry node's programs run.
+    pub fn https(&self) -> PathBuf {
+        self.root.join("https")
+    }
+
     pub fn https_socket(&self) -> PathBuf {
         self.root.join("https.socket")
     }
@@ -122,6 +127,7 @@ impl Layout {
         self.routes().exists()
             || self.network().networks().exists()
             || self.network().tunnel().exists()
+            || self.https().exists()
             || self.task_ids().is_ok_and(|ids| !ids.is_empty())
             || !self.container_ids().is_empty()
     }

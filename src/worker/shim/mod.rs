@@ -20,6 +20,8 @@
 //!                   runtime/      the OCI runtime's state of the built-in containers
 //!                   trash/        files of containers that are being deleted
 //!                   jobs.socket   privileged work for the daemon (`jobs`)
+//!                   https.socket  what an entry node serves (`https`); `entry` exists while the daemon may have sent any
+//!                   https/        the pids and admin sockets of HAProxy, and no configuration or key
 //!                   containers/ID the ports and files of a container (`calls`)
 //!                   docker.sock   what containers mount as the Docker socket
 //!                   api-ro.sock   the same, read-only

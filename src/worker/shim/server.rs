@@ -28,6 +28,7 @@ use super::supervisor::Supervisor;
 use crate::base::sys::limits::{allow_open_files, forbid_core_dumps};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::workload::ProxyCounts;
+use crate::worker::https::Https;
 use crate::worker::linux::budget::{Budget, Claim, Pool};
 use crate::worker::linux::guard::Guard;
 use crate::worker::linux::{cgroup, procfs, spawn, user};
@@ -60,7 +61,7 @@ pub fn serve(data_dir: &Path, options: ServeOptions) -> io::Result<()> {
     let lock =
         lock.ok_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, "another shim runs on this data directory"))?;
     let dns_sockets = Inherited::take(&std::env::var(Handover::VARIABLE).unwrap_or_default(), &mut inherited);
-    let mut server = Server::new(lock, options.stays, dns_sockets)?;
+    let mut server = Server::new(lock, options.stays, dns_sockets, &mut inherited)?;
     server.containers.recover_api(&mut inherited);
     server.proxy.recover(inherited);
     server.listen()?;
@@ -83,7 +84,7 @@ pub fn stop(data_dir: &Path) -> io::Result<()> {
     let mut has_signalled = false;
     loop {
         if let Some(lock) = Lock::acquire(&path, &mut Vec::new())? {
-            let mut server = Server::new(lock, false, Inherited::default())?;
+            let mut server = Server::new(lock, false, Inherited::default(), &mut Vec::new())?;
             server.shut_down();
             return server.run();
         }
@@ -133,6 +134,7 @@ struct Server {
     proxy: Proxy,
     firewall: Firewall,
     networks: Networks,
+    https: Https,
     peers: Report,
     /// The path that this shim was started from.
     program: PathBuf,
@@ -161,7 +163,7 @@ struct Daemon {
 }
 
 impl Server {
-    fn new(lock: Lock, stays: bool, dns_sockets: Inherited) -> io::Result<Self> {
+    fn new(lock: Lock, stays: bool, dns_sockets: Inherited, inherited: &mut Vec<OwnedFd>) -> io::Result<Self> {
         let (layout, poll) = (Layout::current(), Poll::new()?);
         let (signals, writer) = UnixStream::pair()?;
         signals.set_nonblocking(true)?;
@@ -177,6 +179,8 @@ impl Server {
         let waker = Arc::new(Waker::new(poll.registry(), PROXY)?);
         // If waking fails, the next tick does the work.
         let wake = move || drop(waker.wake());
+        let https = Https::recover(layout.https(), &layout.https_socket(), inherited, wake.clone())?;
+        register(&poll, &https, HTTPS, Interest::READABLE)?;
         let budget = Budget::current();
         let descriptors = budget.descriptors.clone();
         let mut supervisor = Supervisor::recover(layout.clone(), poll.registry().try_clone()?, descriptors.clone())?;
@@ -192,6 +196,7 @@ impl Server {
             layout,
             poll,
             networks,
+            https,
             signals,
             is_terminated,
             listener: None,
@@ -246,7 +251,7 @@ impl Server {
     }
 
     fn is_done(&self) -> bool {
-        if self.networks.is_in_use() && !self.is_stopping {
+        if self.https.is_in_use() || self.networks.is_in_use() && !self.is_stopping {
             return false;
         }
         self.supervisor.is_idle()
@@ -275,7 +280,11 @@ impl Server {
                 }
                 self.supervisor.reap();
             }
-            PROXY => self.proxy.maintain(),
+            PROXY => {
+                self.proxy.maintain();
+                self.https.maintain();
+            }
+            HTTPS => self.https.maintain(),
             LISTENER => self.accept(),
             JOBS => self.jobs.iter().for_each(Jobs::accept),
             DAEMON => self.daemon.iter_mut().for_each(|daemon| daemon.is_readable = true),
@@ -298,6 +307,7 @@ impl Server {
             }
         }
         self.proxy.maintain();
+        self.https.maintain();
         self.supervisor.maintain();
         self.guard_containers();
         self.guards.values_mut().for_each(|(guard, _)| guard.maintain());
@@ -321,6 +331,7 @@ impl Server {
     fn shut_down(&mut self) {
         if !std::mem::replace(&mut self.is_stopping, true) {
             info!("stopping all tasks");
+            self.https.shut_down();
             self.proxy.clear();
             self.containers.retain(&BTreeSet::new(), self.supervisor.ports());
             self.supervisor.stop_all();
@@ -343,10 +354,11 @@ impl Server {
         }
     }
 
-    /// Executes the new binary. It gets the daemon's connection, the lock, the published ports, the DNS sockets, the locks of
-    /// the tasks' directories, and the FIFOs, which lose their contents when nobody has them open.
+    /// Executes the new binary. It gets the daemon's connection, the lock, the published ports, the DNS sockets, the state of
+    /// HTTPS, the locks of the tasks' directories, and the FIFOs, which lose their contents when nobody has them open.
     fn upgrade(&mut self, daemon: &UnixStream) -> io::Result<std::convert::Infallible> {
         info!("executing the new {}", self.program.display());
+        let https = self.https.handover()?;
         self.proxy.pause();
         self.supervisor.checkpoint();
         let mut command = Command::new(&self.program);
@@ -357,6 +369,7 @@ impl Server {
         let guards = self.guards.values().filter_map(|(guard, _)| guard.descriptor());
         let kept =
             self.supervisor.kept_descriptors().chain(guards).chain(self.proxy.sockets()).chain(dns.descriptors());
+        let kept = kept.chain(https.descriptors.iter().map(OwnedFd::as_fd));
         let kept = Vec::from_iter(kept.chain(self.containers.sockets()).chain([self.lock.as_fd()]));
         // Copies would need as many descriptors again.
         let set = |flags| kept.iter().try_for_each(|descriptor| fcntl_setfd(descriptor, flags));
@@ -484,6 +497,7 @@ impl Server {
                 self.proxy.clear();
                 self.supervisor.remove_all();
                 self.networks.clear();
+                self.https.clear();
                 self.firewall.retain(|_| false);
             }
         }
@@ -507,6 +521,7 @@ const LISTENER: Token = Token(1);
 const DAEMON: Token = Token(2);
 const PROXY: Token = Token(3);
 const JOBS: Token = Token(4);
+const HTTPS: Token = Token(5);
 /// How often the shim checks that its directory exists, and retries ports.
 const TICK: Duration = Duration::from_secs(1);
 /// The loop turns at least once in a tick. After a pause this long, the shim takes itself to have hung.

@@ -44,7 +44,7 @@ mod dialer;
 mod header;
 pub mod host_ports;
 mod inlet;
-mod listener;
+pub mod listener;
 mod overload;
 mod pktinfo;
 mod probes;

@@ -1,0 +1,326 @@
+//! The table, the choice of certificates, the log and the health of servers, and one run of the real HAProxy.
+
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeSet;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::fd::{AsFd as _, OwnedFd};
+
+use super::admin::Requests;
+use super::config;
+use super::generation::{Frame, Generation, Note, Place, Start};
+use super::health::Health;
+use super::keys::Keys;
+use super::log::{self, Log, Signs};
+use super::probe::{Failure, Probe};
+use super::program::{Program, ProgramFile};
+use super::protocol::{Server, Site};
+use super::sites::{Map, routes};
+use super::table::Table;
+use crate::base::types::object::Sensitive;
+use crate::base::types::workload::https::certificate::Certificate;
+use crate::base::types::workload::https::entry::{BackendFault, EntryConfig};
+use crate::base::types::workload::https::route::{BasicUser, HttpRoute, Scheme, Target};
+use crate::base::types::{ObjectId, Timestamp};
+
+fn server(port: u16) -> Server {
+    Server { task: ObjectId(port.into()), address: ([127, 0, 0, 1], port).into() }
+}
+
+fn site(address: &str, ports: &[u16]) -> Site {
+    let (host, path) = address.split_at(address.find('/').unwrap_or(address.len()));
+    let route = HttpRoute { host: host.to_owned(), path: path.to_owned(), ..HttpRoute::default() };
+    Site { route, servers: ports.iter().copied().map(server).collect(), ..Site::default() }
+}
+
+fn with(mut site: Site, change: impl FnOnce(&mut HttpRoute)) -> Site {
+    change(&mut site.route);
+    site
+}
+
+fn table(sites: &[Site]) -> Table {
+    Table::new(&routes(sites), &EntryConfig::default())
+}
+
+#[test]
+fn a_new_task_comes_in_before_the_old_one_goes_and_that_keeps_its_slot() {
+    let mut table = table(&[site("a.test", &[1])]);
+    let commands = table.follow(&routes(&[site("a.test", &[2])]));
+    assert_eq!(
+        commands,
+        ["set server b0/s1 addr 127.0.0.1 port 2", "set server b0/s1 state ready", "set server b0/s0 state maint"]
+    );
+    assert_eq!(Vec::from_iter(table.draining()), [((0, 0), server(1))]);
+    let three = routes(&[site("a.test", &[2, 3, 4])]);
+    assert!(!table.fits(&three));
+    table.release((0, 0));
+    assert!(table.fits(&three));
+}
+
+#[test]
+fn a_route_without_options_takes_a_spare_backend_and_gives_it_back() {
+    let mut table = table(&[]);
+    for round in 0..100 {
+        let added = routes(&[site(&format!("h{round}.test"), &[1])]);
+        assert!(table.fits(&added));
+        assert!(
+            table.follow(&added).last().unwrap().starts_with(&format!("add map {} ", config::map_path(Map::Hosts)))
+        );
+        table.follow(&routes(&[]));
+        let (position, _) = table.draining().next().unwrap();
+        table.release(position);
+    }
+    assert_eq!(table.render_map(Map::Routes), "");
+}
+
+#[test]
+fn no_route_appears_without_the_protected_one_below_it_or_outlasts_it() {
+    let sites = routes(&[
+        site("a.test", &[1]),
+        with(site("a.test/admin", &[1]), |it| it.auth_secret = Some("users".to_owned())),
+    ]);
+    let mut empty = table(&[]);
+    assert!(!empty.fits(&sites) && empty.follow(&sites).is_empty());
+    let commands = Table::new(&sites, &EntryConfig::default()).follow(&routes(&[]));
+    let prefix = format!("del map {} ", config::map_path(Map::Routes));
+    assert_eq!(Vec::from_iter(commands.iter().filter_map(|it| it.strip_prefix(&prefix))), ["a.test/", "a.test/admin/"]);
+}
+
+fn certificate(name: &str, host: &str, valid: std::ops::Range<u64>) -> Certificate {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let chain = rcgen::CertificateParams::new([host.to_owned()]).unwrap().self_signed(&key).unwrap().pem();
+    Certificate {
+        name: name.to_owned(),
+        hosts: vec![host.to_owned()],
+        chain,
+        private_key: Sensitive(key.serialize_pem().into_bytes()),
+        not_before: Timestamp(valid.start),
+        not_after: Timestamp(valid.end),
+        ..Certificate::default()
+    }
+}
+
+#[test]
+fn a_host_gets_the_best_certificate_of_the_moment_that_is_not_refused() {
+    let mut keys = Keys::default();
+    keys.replace(vec![certificate("wide", "*.a.test", 0..100), certificate("later", "x.a.test", 50..200)]);
+    let listings = |keys: &Keys, now| {
+        Vec::from_iter(keys.listings(["x.a.test", "y.a.test", "b.test"].into_iter(), Timestamp(now)))
+    };
+    let hosts = |keys: &Keys, now| BTreeSet::from_iter(listings(keys, now).into_iter().map(|it| it.hosts));
+    assert_eq!(hosts(&keys, 10), ["x.a.test y.a.test".to_owned()].into());
+    assert_eq!(hosts(&keys, 60), ["x.a.test".to_owned(), "y.a.test".to_owned()].into());
+    assert!(keys.has_turned(Timestamp(10), Timestamp(60)) && !keys.has_turned(Timestamp(60), Timestamp(70)));
+    let later = listings(&keys, 60).into_iter().find(|it| it.hosts == "x.a.test").unwrap();
+    keys.refuse(&later.digest, "bad".to_owned());
+    assert_eq!(hosts(&keys, 60), hosts(&keys, 10));
+    assert_eq!(keys.refusals(), [("later".to_owned(), "bad".to_owned())].into());
+}
+
+#[test]
+fn the_log_counts_requests_keeps_text_printable_and_says_what_was_missed() {
+    let mut log = Log::default();
+    log.set_sites(&[site("a.test", &[1])]);
+    log.note_servers([(server(1).address, server(1).task)].into_iter(), 0);
+    for junk in ["", "= ", "= 200 1", "127.0.0.1:5 [date] entry/2: SSL handshake failure"] {
+        assert_eq!(log.record(junk.as_bytes(), 0), None);
+    }
+    for _ in 0..2010 {
+        log.record(b"= 204 9 12 1 6 -- 0 127.0.0.1 1 ::1 b0|a.test 474554 612E74657374 2F1B0AFF\n", 7).unwrap();
+    }
+    log.record(b"= 404 9 0 -1 -1 LR 0 - - ::1 - 474554 - -\n", 7).unwrap();
+    let traffic = &log.traffic["a.test"];
+    assert_eq!((traffic.responses, traffic.latency[2]), ([0, 2010, 0, 0, 0], 2010));
+    let page = log.page(Some(0), 1, &[]);
+    assert_eq!(
+        (page.missed, page.next, page.lines[0].path.as_str(), page.lines[0].task),
+        (11, 12, "/%1B%0A%FF", Some(server(1).task))
+    );
+    assert_eq!(log.page(None, 1, &[]).lines[0].error.as_deref(), Some("no route"));
+    assert_eq!(log.page(None, 1, &["a.test".to_owned()]).lines[0].status, 204);
+}
+
+/// Answers the probes of these seconds. Returns how many there were.
+fn probe(health: &mut Health, seconds: std::ops::Range<u64>, result: impl Fn(u16) -> Result<(), Failure>) -> usize {
+    let mut count = 0;
+    for now_ms in (seconds.start * 1000..seconds.end * 1000).step_by(250) {
+        for (key, probe) in health.due(now_ms) {
+            health.on_probed(key, &probe, result(probe.address.port()), now_ms);
+            count += 1;
+        }
+        health.judge(now_ms);
+    }
+    count
+}
+
+#[test]
+fn a_fault_begins_late_outlasts_new_tasks_and_ends_when_one_answers() {
+    let mut health = Health::default();
+    let faults = |health: &Health| Vec::from_iter(health.faults.iter().map(|it| it.2));
+    health.follow(&[site("a.test", &[1])], 0);
+    probe(&mut health, 0..2, |_| Err(Failure::Closed));
+    assert_eq!(faults(&health), []);
+    probe(&mut health, 2..6, |_| Err(Failure::Closed));
+    assert_eq!(faults(&health), [BackendFault::Refused]);
+    health.follow(&[site("a.test", &[2])], 6000);
+    probe(&mut health, 6..7, |_| Err(Failure::Refused));
+    assert_eq!(faults(&health), [BackendFault::Refused]);
+    assert_eq!(probe(&mut health, 7..600, |_| Ok(())), 1);
+    assert_eq!(faults(&health), []);
+}
+
+#[test]
+fn a_server_whose_requests_hang_is_probed_left_out_and_comes_back() {
+    let mut health = Health::default();
+    health.follow(&[site("a.test", &[1, 2])], 0);
+    probe(&mut health, 0..10, |_| Ok(()));
+    let signs = Signs {
+        answered: [server(1).address].into(),
+        routes: [("a.test".to_owned(), false)].into(),
+        ..Signs::default()
+    };
+    health.on_signs(&signs, 10_000);
+    health.on_requests(&[1, 2].map(|port| (server(port), Requests { open: 1, total: 5 })).into(), 10_000);
+    probe(&mut health, 10..11, |_| Err(Failure::Unreachable));
+    assert_eq!((health.down(), health.lost()), ([server(2)].into(), [].into()));
+    probe(&mut health, 11..20, |_| Err(Failure::Unreachable));
+    assert_eq!((health.lost(), health.faults.len()), ([server(2)].into(), 0));
+    probe(&mut health, 20..22, |_| Ok(()));
+    assert_eq!(health.down(), [].into());
+}
+
+/// Answers each connection with what `answer` makes of its first bytes.
+fn serve(answer: fn(&[u8]) -> Vec<u8>) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let mut request = [0; 4096];
+            let length = stream.read(&mut request).unwrap_or(0);
+            let _ = stream.write_all(&answer(&request[..length]));
+        }
+    });
+    address
+}
+
+fn echo(request: &[u8]) -> Vec<u8> {
+    [format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", request.len()).as_bytes(), request]
+        .concat()
+}
+
+#[test]
+fn a_probe_tells_a_relay_that_closes_from_a_wrong_scheme() {
+    let check = |address, scheme| Probe { address, scheme, host: Some("a.test".to_owned()) }.run();
+    let tls = serve(|request| {
+        if request.starts_with(&[0x16]) { vec![0x16, 3, 3] } else { b"HTTP/1.0 400 Bad Request\r\n\r\n".to_vec() }
+    });
+    assert_eq!([check(serve(echo), Scheme::Http), check(tls, Scheme::Https)], [Ok(()); 2]);
+    assert_eq!(
+        [check(serve(echo), Scheme::Https), check(serve(echo), Scheme::H2c), check(tls, Scheme::Http)],
+        [Err(Failure::WrongScheme); 3]
+    );
+    assert_eq!(check(serve(|_| Vec::new()), Scheme::Http), Err(Failure::Closed));
+}
+
+#[test]
+#[allow(clippy::print_stderr)]
+fn haproxy_keeps_hostile_values_as_values() {
+    let Ok(program) = Program::probe(ProgramFile::find()) else {
+        return eprintln!("skipped: no fit haproxy is installed");
+    };
+    let (task, hostile) = ([serve(echo).port()], r#"a  "$HOME" ${PATH} %[src] %ci # \x41 \ ' ; if"#);
+    let mut admin = with(site("a.test/admin", &task), |it| it.auth_secret = Some("users".to_owned()));
+    let user = |name: &str, hash: &str| BasicUser { name: name.to_owned(), hash: Sensitive(hash.into()) };
+    // The hash is that of `pw`.
+    admin.users = vec![
+        user("a $b#", "$5$s$5q1vwNY3iR1Qgd9lUFfMdREJ4JkWtNyPttU1A0FAzQ1"),
+        user("x\nbackend y", "z"),
+        user("q", "$6$ \" #"),
+    ];
+    let sites = [
+        with(site("a.test", &task), |it| it.headers = vec![("x#$'".to_owned(), hostile.to_owned())]),
+        admin,
+        with(site("a.test/api", &task), |it| {
+            it.target = Target::Port { port: 80, scheme: Scheme::Http, strips_path: true }
+        }),
+        with(site("a.test/broken", &task), |it| it.headers = vec![("x".to_owned(), "1\n    bind :1".to_owned())]),
+        with(site("a.test/far", &task), |it| it.allowed = vec!["192.0.2.0/24".parse().unwrap()]),
+        with(site("a.test/nobody", &task), |it| it.auth_secret = Some("missing".to_owned())),
+        with(site("*.a.test", &[]), |it| {
+            it.target = Target::Redirect { url: "https://b.test/%[src]$X'\"".to_owned(), status: 302 }
+        }),
+        site("empty.a.test", &[]),
+        site("b.test b0\nc.test", &task),
+    ];
+    let config = EntryConfig { trusted_proxies: vec!["127.0.0.1".parse().unwrap()], ..EntryConfig::default() };
+    let (routes, dir, sockets) = (routes(&sites), tempfile::tempdir().unwrap(), log::sockets().unwrap());
+    let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let mut keys = Keys::default();
+    let start = Start {
+        frame: &Frame {
+            head: config::head(&config, &routes, &[80, 443], program.capacity, false),
+            program: program.file,
+        },
+        note: &Note { place: Place::Host, listeners: Vec::new() },
+        table: &Table::new(&routes, &config),
+        listings: &BTreeSet::new(),
+        keys: &keys,
+        log: sockets.each_ref().map(OwnedFd::as_fd),
+        listeners: &listeners.each_ref().map(TcpListener::as_fd),
+        namespace: None,
+    };
+    let mut haproxy = Generation::start(dir.path(), 1, &start, 0).unwrap();
+    let get = |host: &str, path: &str, more: &str| {
+        let (mut stream, mut answer) = (TcpStream::connect(listeners[0].local_addr().unwrap()).unwrap(), String::new());
+        let request = format!(
+            "GET {path} HTTP/1.1\r\nhost: {host}\r\nx-forwarded-proto: https\r\nconnection: close\r\n{more}\r\n"
+        );
+        stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut answer)).map(|_| answer).unwrap()
+    };
+    let status = |host, path, more| get(host, path, more)[9..12].to_owned();
+    assert!(get("A.test.:80", "/", "").contains(&format!("x#$': {hostile}\r\n")));
+    assert!(get("x.a.test", "/p?q", "").contains("location: https://b.test/%[src]$X'\"/p?q\r\n"));
+    let stripped = get("a.test", "/api/a%2Fb//c?q", "x-forwarded-for: 192.0.2.9, 192.0.2.1\r\n");
+    assert!(
+        ["GET /a%2Fb//c?q ", "x-forwarded-prefix: /api\r", "x-real-ip: 192.0.2.1\r"]
+            .iter()
+            .all(|it| stripped.contains(it)),
+        "{stripped}"
+    );
+    assert_eq!(
+        ["/admin", "/nobody", "/far", "/broken", "/admins"].map(|path| status("a.test", path, "")),
+        ["401", "401", "403", "503", "200"]
+    );
+    assert_eq!(status("a.test", "/admin", "authorization: Basic YSAkYiM6cHc=\r\n"), "200");
+    for path in [
+        "//admin",
+        "/x/../admin",
+        "/%61dmin",
+        "/admin%2f",
+        "/ADMIN",
+        "/./admin",
+        "/admin;x",
+        "/%5cadmin",
+        "/x/..;/admin",
+    ] {
+        assert_eq!(status("a.test", path, ""), "400", "{path}");
+    }
+    assert_eq!(
+        ["empty.a.test", "b.test", "c.test", "x.y.a.test"].map(|host| status(host, "/", "")),
+        ["503", "404", "404", "404"]
+    );
+
+    let mismatched = Certificate {
+        private_key: certificate("", "a.test", 0..9).private_key,
+        ..certificate("mismatched", "a.test", 0..9)
+    };
+    let commands =
+        Certificate { chain: "\n\nshutdown frontend entry;\n".to_owned(), ..certificate("commands", "a.test", 0..9) };
+    keys.replace(vec![mismatched, commands, certificate("good", "a.test", 0..5)]);
+    haproxy.follow_keys(&mut keys, |keys| keys.listings(["a.test"].into_iter(), Timestamp(1)));
+    assert_eq!(Vec::from_iter(keys.refusals().into_keys()), ["commands", "mismatched"]);
+    let hello =
+        Probe { address: listeners[1].local_addr().unwrap(), scheme: Scheme::Https, host: Some("a.test".to_owned()) };
+    assert!(haproxy.state.frame.is_some() && hello.run().is_ok());
+}
