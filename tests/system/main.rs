@@ -21,6 +21,7 @@ mod engines;
 mod explaining;
 mod flushed_firewall;
 mod guests;
+mod https;
 mod install;
 mod isolation;
 mod mounted_files;

@@ -1,0 +1,74 @@
+//! Guarantee 20, under POSTs that are never repeated.
+
+use super::{A_DAY, Site, three_managers, upgrade};
+
+#[test]
+#[ignore = "slow"]
+fn updates_changes_of_routes_killed_daemons_and_an_upgrade_fail_no_request() {
+    let Some(swarm) = three_managers() else { return };
+    let Some(site) = Site::enable(&swarm, A_DAY) else { return };
+    let (m, [_, h2, h3]) = (site.manager(), &swarm.hosts);
+    site.serve_containers("shop", "--replicas 3 --update-parallelism 0");
+    site.serve_processes("chat", "");
+    site.serve_processes("other", "");
+    let loads = site.loads("shop.test");
+    let mut sockets = site.clients().map(|client| client.websocket("chat.test"));
+    let mut check = |during: &str| {
+        loads.check(during);
+        sockets.iter_mut().for_each(|socket| socket.check(during));
+    };
+    let update = |version: u32| format!("service update -q --env-add VERSION={version} shop");
+    let await_version = |version: u32| {
+        for client in site.clients() {
+            assert!(client.post("shop.test").unwrap().starts_with(&format!("{version} ")));
+        }
+    };
+
+    for version in 2..=21 {
+        m.skep(&update(version)).ok();
+        check(&format!("the update to version {version}"));
+    }
+    await_version(21);
+
+    for change in 1..=20 {
+        m.skep(&format!("service update -q --route-add 'host=other.test,port=80,header=X-Change: {change}' other"))
+            .ok();
+        for host in &swarm.hosts {
+            let ask = format!("{} -I --resolve other.test:443:{} https://other.test", site.curl(), host.address);
+            site.outside().until(&format!("{ask} | grep -i '^x-change: {change}'"));
+        }
+        check(&format!("change {change} of another route"));
+    }
+
+    // It outlasts the 2 s for which a node waits for connections.
+    let [client, ..] = site.clients();
+    let slow = std::thread::spawn(move || client.post("shop.test/slow?8000"));
+    m.skep(&update(22)).ok();
+    slow.join().unwrap().unwrap();
+
+    for host in &swarm.hosts {
+        host.kill("node", "KILL");
+        check(&format!("the death of the daemon of {}", host.name));
+        host.start_node(host.container_flags());
+        check(&format!("the return of the daemon of {}", host.name));
+    }
+
+    // An entry node that hears nothing of an update goes on with the old tasks, so these must wait for it.
+    m.skep("service update -q --constraint-add node.hostname!=h3 shop").ok();
+    h3.kill("node", "KILL");
+    m.skep(&update(23).replace(" -q ", " -d ")).ok();
+    m.until_eq(true, || site.clients()[1].post("shop.test").is_ok_and(|body| body.starts_with("23 ")));
+    (0..5).for_each(|_| check("an update that an entry node misses"));
+    assert!(site.clients()[2].post("shop.test").unwrap().starts_with("22 "));
+    h3.start_node(h3.container_flags());
+    h2.until_eq(3, || swarm.containers("shop").len());
+    check("the end of that update");
+    await_version(23);
+
+    upgrade(&swarm);
+    check("an upgrade");
+    m.skep(&update(24)).ok();
+    check("an update after the upgrade");
+    await_version(24);
+    println!("{} requests were answered", loads.answers());
+}
