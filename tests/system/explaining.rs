@@ -78,7 +78,8 @@ fn the_faults_of_names_and_backends_are_told_apart() {
     ];
     let label = |(number, (host, fields, _))| format!("--label 'skep.route.r{number}=host={host},{fields}'");
     let labels = Vec::from_iter(routes.into_iter().enumerate().map(label)).join(" ");
-    m.skep(&format!("service create -q --name shop --constraint node.role==worker {labels} {}", WebApp::process())).ok();
+    m.skep(&format!("service create -q --name shop --constraint node.role==worker {labels} {}", WebApp::process()))
+        .ok();
     routes.into_iter().for_each(|(host, _, state)| until_state(&m, host, state));
 
     for (name, fields, program, state) in [

@@ -19,6 +19,7 @@ mod disclosure;
 mod draining;
 mod engines;
 mod explaining;
+mod floating_ip;
 mod flushed_firewall;
 mod guests;
 mod https;
