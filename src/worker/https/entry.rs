@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::config::map_path;
 use super::fleet::{Fleet, Namespace, Wanted};
+use super::floating::Floating;
 use super::generation::{Generation, Place};
 use super::health::{Health, Key};
 use super::keys::Keys;
@@ -31,6 +32,7 @@ pub struct Entry {
     pub fleet: Fleet,
     pub health: Health,
     pub log: Arc<Mutex<Log>>,
+    floating: Floating,
     reader: Option<Reader>,
     /// The last probe of HAProxy, and the file that it was of.
     program: Option<(Option<ProgramFile>, Result<Program, EntryFault>)>,
@@ -68,6 +70,7 @@ impl Entry {
     pub fn new(dir: PathBuf, wake: Wake) -> Self {
         Self {
             given: Given::default(),
+            floating: Floating::recover(&dir.join("floating")),
             fleet: Fleet::new(dir),
             health: Health::default(),
             log: Arc::default(),
@@ -111,6 +114,7 @@ impl Entry {
     /// Derives what follows from [`Self::given`].
     pub fn on_given(&mut self) {
         let Some((_, plan)) = &self.given.plan else { return };
+        self.floating.follow(Some(plan));
         self.routes = sites::routes(&plan.sites);
         self.tasks = plan.sites.iter().flat_map(|site| &site.servers).map(|server| server.task).collect();
         self.health.follow(&plan.sites, uptime_ms());
@@ -122,6 +126,7 @@ impl Entry {
 
     /// Forgets the plan and the keys. Requests have until `limit_ms` from now.
     pub fn stop(&mut self, limit_ms: u64) {
+        self.floating.follow(None);
         self.fleet.stop(limit_ms);
         (self.given, self.health, self.routes, self.tasks, self.down) = Default::default();
         (self.program, self.namespace, self.probing) = (None, None, None);
@@ -134,6 +139,7 @@ impl Entry {
         }
         let was_leaving =
             self.given.plan.as_mut().is_some_and(|(_, plan)| std::mem::replace(&mut plan.config.is_leaving, true));
+        self.floating.follow(None);
         let must_wait = !was_leaving && self.fleet.serving.is_some();
         self.close_ms = Some(uptime_ms() + if must_wait { LEAVE_MS } else { 0 });
         self.is_behind = true;
@@ -143,7 +149,7 @@ impl Entry {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.given.plan.is_none() && self.fleet.all().next().is_none()
+        self.given.plan.is_none() && self.fleet.all().next().is_none() && self.floating.is_idle()
     }
 
     /// Does what is due. To be called several times a second.
@@ -164,6 +170,8 @@ impl Entry {
             // After a killed shim, nothing can be started on them.
             self.fleet.listeners.clear();
         }
+        let can_dial = self.namespace.as_ref().is_none_or(|it| it.place != Place::Nowhere);
+        self.floating.step(self.fleet.serving.is_some() && can_dial);
         if self.is_idle() && self.fleet.log.take().is_some() {
             (self.reader, *lock(&self.log)) = (None, Log::default());
             heap::trim();
@@ -282,7 +290,7 @@ impl Entry {
             has_lossy_reloads: program.and_then(Result::ok).is_some_and(|program| !program.capacity.has_idle_close),
             backend_faults: self.health.faults.clone(),
             refused_certificates: self.given.keys.refusals(),
-            floating: None,
+            floating: self.floating.state(),
         };
         Status { plan_id: plan.map(|(id, _)| *id), certificates_id: self.given.certificates_id, report }
     }

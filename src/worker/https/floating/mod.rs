@@ -109,8 +109,8 @@ impl Floating {
         self.forget_if_unused();
     }
 
-    /// To be called several times a second. Returns `None` without a floating address.
-    pub fn step(&mut self, is_serving: bool) -> Option<FloatingState> {
+    /// To be called several times a second.
+    pub fn step(&mut self, is_serving: bool) {
         let now = monotonic();
         if is_serving {
             self.served_at = now;
@@ -131,6 +131,10 @@ impl Floating {
             }
             self.state = state;
         }
+    }
+
+    /// `None` without a floating address.
+    pub fn state(&self) -> Option<FloatingState> {
         self.state.clone()
     }
 
