@@ -87,11 +87,12 @@ fn the_faults_of_names_and_backends_are_told_apart() {
         ("plain", "port=80,scheme=https", WebApp::process(), "wrong_scheme"),
     ] {
         let flags = format!("--name {name} --constraint node.role==worker --label skep.route=host={name}.lan,{fields}");
-        m.skep(&format!("service create -q {flags} {program}")).ok();
-        w.until(&format!("curl -sk --resolve {name}.lan:443:127.0.0.1 https://{name}.lan/"));
+        let said = m.skep(&format!("service create {flags} {program}")).stderr;
+        assert!(said.contains(&format!("https://{name}.lan does not work")), "{said}");
+        w.sh(&format!("curl -sk --resolve {name}.lan:443:127.0.0.1 https://{name}.lan/")).ok();
         until_state(&m, &format!("{name}.lan"), state);
     }
-    assert!(m.skep("route logs deaf.lan").ok().contains(" 503 "));
+    m.until_says("route logs deaf.lan", " 503 ");
     assert!(w.skep("doctor").stdout.contains("this entry node serves"));
     assert!(m.skep("doctor").stdout.contains("the tasks of deaf refuse connections to port 80"));
 }

@@ -26,6 +26,7 @@ impl Rules for EntryReport {
             version: _,
             has_lossy_reloads: _,
             backend_faults: _,
+            unproven_backends: _,
             refused_certificates: _,
             floating: _,
         } = &self;

@@ -136,6 +136,14 @@ impl Health {
         self.watches.iter().filter(|(_, watch)| is_lost(watch)).map(|(key, _)| key.0).collect()
     }
 
+    /// The services and ports without a fault whose servers have never answered.
+    pub fn unproven(&self) -> Vec<(ObjectId, u16)> {
+        let is_proven = |key: &Key| self.watches.get(key).is_some_and(|watch| watch.is_proven);
+        let groups = self.groups.iter().filter(|(_, keys)| !keys.is_empty() && !keys.iter().any(is_proven));
+        let has_fault = |group: &(ObjectId, u16)| self.faults.iter().any(|it| (it.0, it.1) == *group);
+        groups.map(|(group, _)| (group.0, group.1)).filter(|it| !has_fault(it)).take(MAX_UNPROVEN).collect()
+    }
+
     /// A fault begins when all servers have failed for a while. It lasts until one works, so new tasks do not make it flap.
     pub fn judge(&mut self, now_ms: u64) {
         let before = std::mem::take(&mut self.faults);
@@ -173,6 +181,8 @@ impl Watch {
 
 /// Each is a thread.
 const MAX_PROBES: usize = 32;
+/// A report has a limited size.
+const MAX_UNPROVEN: usize = 100;
 const DOUBT_PAUSE_MS: u64 = 2000;
 const SILENCE_MS: u64 = 1000;
 /// Longer than a client keeps an idle connection.

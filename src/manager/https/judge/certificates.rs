@@ -46,9 +46,9 @@ pub(super) fn problem(judge: &Judge<'_>, host: &str, served: Option<&Certificate
         return problem(severity, (cause, format!("{what}, and skep does not renew it"), replace()))
             .filter(|_| is_near);
     }
-    // A renewal begins with a third of the lifetime left.
+    // A renewal begins with a third of the lifetime left, or after a change of the authority.
     match obstacle(judge, host) {
-        Some(obstacle) if left_ms <= lifetime_ms / 3 => {
+        Some(obstacle) if left_ms <= lifetime_ms / 3 || judge.facts.orders.contains_key(host) => {
             problem(severity, because(format!("{what}, and is not renewed"), obstacle))
         }
         None if left_ms <= lifetime_ms / 6 => {
@@ -87,7 +87,7 @@ fn obstacle(judge: &Judge<'_>, host: &str) -> Option<Obstacle> {
         OrderCause::PortClosed => (
             Cause::PortClosed,
             "port 80 of its address is closed",
-            "open TCP port 80 to the internet, in the firewalls of the entry nodes and of the provider".to_owned(),
+            "open TCP ports 80 and 443 at the provider, and on each entry node with `skep install --https`".to_owned(),
         ),
         OrderCause::RateLimited => (
             Cause::RateLimited,

@@ -120,10 +120,14 @@ fn current_report<'a>(facts: &'a Facts<'_>, node: &Node) -> Result<&'a EntryRepo
 
 /// `program` is also the name of its package.
 fn of_fault(node: &str, program: &str, fault: &EntryFault) -> Problem {
+    let flags = if program == "keepalived" { "--https --floating" } else { "--https" };
     let (cause, hint) = match fault.cause {
-        EntryCause::ProgramMissing => {
-            (Cause::ProgramMissing, format!("on {node}, run `apt-get install {program}` or `dnf install {program}`"))
-        }
+        EntryCause::ProgramMissing => (
+            Cause::ProgramMissing,
+            format!(
+                "on {node}, run `skep install {flags}`, or only `apt-get install {program}` or `dnf install {program}`"
+            ),
+        ),
         EntryCause::ProgramUnfit => (Cause::ProgramUnfit, format!("install a current package {program} on {node}")),
         EntryCause::PortInUse => (Cause::PortInUse, format!("stop that program on {node}, or give it another port")),
         EntryCause::NotPermitted => (Cause::NotPermitted, format!("run skep as root on {node}")),
@@ -146,7 +150,7 @@ fn of_holders(nodes: &[EntryStatus], address: IpAddr) -> Option<Problem> {
         _ => Some(error(
             Cause::FloatingIpSplit,
             format!("several entry nodes hold the floating address {address}: {}", holders.join(", ")),
-            "they do not hear each other: let VRRP (IP protocol 112) through the firewalls between them",
+            "let VRRP (IP protocol 112) pass between them; `skep install --https --floating` opens it in a node's firewall",
         )),
     }
 }

@@ -156,14 +156,18 @@ impl<'a> Judge<'a> {
             report.backend_faults.iter().find(|it| (it.0, it.1) == (service.id, port)).map(|it| it.2)
         };
         let faults = Vec::from_iter(self.serving().filter_map(|(node, report)| Some((node, fault_of(report)?))));
-        let (node, fault) = *faults.first()?;
-        // Only a path can fail for some entry nodes alone. The others have had no request that would show a wrong port.
+        let Some(&(node, fault)) = faults.first() else {
+            let is_unproven = self.serving().map(|(_, it)| it.unproven_backends.contains(&(service.id, port))).min()?;
+            let text = format!("no task of {name} has answered on port {port} yet");
+            return is_unproven.then(|| problem(Cause::BackendPending, Severity::Pending, text, String::new()));
+        };
+        // Only the path to the tasks differs between entry nodes.
         let is_partial = fault == BackendFault::Unreachable && faults.len() < self.serving().count();
         let (cause, text, hint) = match fault {
             BackendFault::Refused => (
                 Cause::WrongPort,
                 format!("the tasks of {name} refuse connections to port {port}"),
-                "give the route the port that they listen on, and let them listen on 0.0.0.0".to_owned(),
+                "unless they are still starting, give the route the port on which they listen, at 0.0.0.0".to_owned(),
             ),
             BackendFault::BadResponse => (
                 Cause::WrongScheme,

@@ -110,7 +110,7 @@ fn each_reason_for_a_missing_certificate_is_told_apart() {
     for (cause, expected, words) in [
         (OrderCause::NoAddress, "no_address", "points to the entry nodes (10.0.0.1, 10.0.0.2)"),
         (OrderCause::PointsElsewhere, "points_elsewhere", "another server (so it said)"),
-        (OrderCause::PortClosed, "port_80_closed", "open TCP port 80"),
+        (OrderCause::PortClosed, "port_80_closed", "open TCP ports 80"),
         (OrderCause::RateLimited, "rate_limited", "the next attempt is at 1972-09-27T00:10:00Z, in 10m"),
         (OrderCause::NameRefused, "name_refused", "CAA"),
         (OrderCause::AuthorityUnreachable, "authority_unreachable", "--acme-ca"),
@@ -131,9 +131,9 @@ fn each_reason_for_a_missing_certificate_is_told_apart() {
 }
 
 #[test]
-fn a_certificate_is_a_problem_only_near_its_end() {
+fn a_certificate_is_a_problem_near_its_end_or_after_a_failed_renewal() {
     for (source, days_left, is_failing, expected, words) in [
-        (Source::Acme, 31, true, "ready", ""),
+        (Source::Acme, 80, true, "Warning port_80_closed", "is not renewed"),
         (Source::Acme, 29, false, "ready", ""),
         (Source::Acme, 29, true, "Warning port_80_closed", "expires in 29d, and is not renewed"),
         (Source::Acme, 14, false, "Warning not_renewed", "overdue"),
@@ -158,6 +158,9 @@ fn a_certificate_is_a_problem_only_near_its_end() {
 #[test]
 fn each_fault_of_a_backend_is_told_apart() {
     check("Error no_ready_task", "503", |it| it.backing.ready_tasks = 0);
+    let await_backend = |it: &mut EntryReport| it.unproven_backends = vec![(Service::default().id, 80)];
+    check("Pending backend_pending", "on port 80 yet", |it| it.reports.iter_mut().for_each(await_backend));
+    check("ready", "", |it| await_backend(&mut it.reports[0]));
     check("Error wrong_port", "refuse connections to port 80", |it| it.fail_backend(1, 80, BackendFault::Refused));
     check("Error wrong_scheme", "do not answer in http", |it| it.fail_backend(1, 80, BackendFault::BadResponse));
     check("Warning backend_unreachable", "entry node n1", |it| it.fail_backend(1, 80, BackendFault::Unreachable));

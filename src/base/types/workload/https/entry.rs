@@ -42,6 +42,8 @@ pub struct EntryReport {
     pub has_lossy_reloads: bool,
     /// By service and port of the routes: no task answers there properly.
     pub backend_faults: Vec<(ObjectId, u16, BackendFault)>,
+    /// As `backend_faults`, where no task has answered yet, and it is too early to call that a fault.
+    pub unproven_backends: Vec<(ObjectId, u16)>,
     /// The certificates that HAProxy has refused, by name, each with its reason.
     pub refused_certificates: BTreeMap<String, String>,
     /// `None` without a floating address.

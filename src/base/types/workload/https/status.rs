@@ -147,6 +147,7 @@ pub enum Cause {
     CertificateRefused,
 
     NoReadyTask,
+    BackendPending,
     WrongPort,
     WrongScheme,
     BackendUnreachable,

@@ -18,6 +18,7 @@ use crate::front::command::context::CommandContext;
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::output::{tell, warn};
 use crate::front::command::text::TextFile;
+use crate::front::install::firewall::warn_of_closed_entry;
 
 #[derive(Clone, Debug, Args)]
 pub struct EnableArgs {
@@ -68,6 +69,7 @@ enum Setting {
 pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
     let is_json = context.out.json;
     let settings = write(context, args).map_err(cannot("enable", "HTTPS"))?;
+    warn_of_closed_entry(context, settings.floating_ip.is_some());
     if settings.email.is_none() {
         let private = PRIVATE_DOMAINS.join(", .");
         warn(

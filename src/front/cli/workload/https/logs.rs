@@ -119,8 +119,6 @@ impl Reader {
             match self.next.insert(node, page.next) {
                 Some(before) if page.next < before => {
                     round.warnings.push(format!("the log of node {name} has begun anew, so requests may be missing"));
-                    self.next.insert(node, 0);
-                    continue;
                 }
                 Some(_) if page.missed > 0 => {
                     round.warnings.push(format!(
@@ -202,8 +200,7 @@ mod tests {
         assert_eq!(check(page(&[], 2, 0), lost()), "no requests from node b: it is down");
         assert_eq!(check(page(&[7], 9, 6), lost()), "a7; node a dropped 6 requests from its log before they were read");
         let again = "node b answers again; the log of node b has begun anew, so requests may be missing";
-        assert_eq!(check(page(&[], 9, 0), page(&[], 1, 0)), again);
-        assert_eq!(reader.next[&NodeId(2)], 0);
+        assert_eq!(check(page(&[], 9, 0), page(&[8], 1, 0)), format!("b8; {again}"));
     }
 
     #[test]
