@@ -289,6 +289,7 @@ impl Entry {
             version: program.and_then(Result::ok).map(|program| program.version.clone()),
             has_lossy_reloads: program.and_then(Result::ok).is_some_and(|program| !program.capacity.has_idle_close),
             backend_faults: self.health.faults.clone(),
+            unproven_backends: self.health.unproven(),
             refused_certificates: self.given.keys.refusals(),
             floating: self.floating.state(),
         };
