@@ -24,6 +24,7 @@ use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
 use crate::manager::https::certificates::{Issuer, Threads};
 use crate::manager::orchestrator::{self, EventLog};
 use crate::manager::volumes::Surveys;
+use crate::worker::image::SettingsDirs;
 
 /// If the controllers find no work twice within this time, store changes do not wake the thread for this long.
 /// Otherwise every write that is unrelated to tasks would run the controllers.
@@ -105,8 +106,8 @@ impl Runner {
             controllers.push(Box::new(StatusWriter::new(self.statuses.clone())));
             controllers.push(Box::new(SchedulingObserver::new(&self.metrics)));
             controllers.push(Box::new(EventLog::to_log()));
-            let threads =
-                Threads::new(self.mailbox.waiter.weak_notifier(), self.metrics.gauge("skep_certificate_jobs"));
+            let (wake, jobs) = (self.mailbox.waiter.weak_notifier(), self.metrics.gauge("skep_certificate_jobs"));
+            let threads = Threads::new(wake, || SettingsDirs::from_environment().proxies(), jobs);
             controllers.push(Box::new(Issuer::new(Box::new(threads))));
             let machine = Machine::new(leadership.term, self.next_token, OsEntropy.next_u128(), controllers);
             self.current = Some((leadership.term, machine));

@@ -38,6 +38,11 @@ impl SettingsDirs {
         let docker_cli = variable("DOCKER_CONFIG").map(PathBuf::from).or_else(home);
         Self { dirs: std::env::split_paths(&dirs).collect(), docker_cli, proxies: Proxies::from_environment() }
     }
+
+    /// Those that a pull would use. If a file cannot be read, those of the environment.
+    pub fn proxies(&self) -> Proxies {
+        PullSettings::read(self).map_or_else(|_| self.proxies.clone(), |settings| settings.proxies)
+    }
 }
 
 #[derive(Debug, Default)]

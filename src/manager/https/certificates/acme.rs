@@ -38,17 +38,17 @@ pub fn new_account() -> Result<AcmeAccount, Failure> {
 pub struct Server {
     pub authority: Authority,
     agent: ureq::Agent,
-    proxies: Proxies,
+    proxies: fn() -> Proxies,
     directory: OnceLock<Directory>,
     /// The newest is last.
     nonces: Mutex<Vec<String>>,
 }
 
 impl Server {
-    pub fn new(authority: Authority) -> Self {
+    pub fn new(authority: Authority, proxies: fn() -> Proxies) -> Self {
         let roots = CertificateDer::pem_slice_iter(authority.roots.as_deref().unwrap_or_default().as_bytes());
         let trust = std::sync::Arc::new(tls::trusting(Some(roots.flatten().collect())).with_no_client_auth());
-        let (agent, proxies) = (outbound::agent(trust, TIMEOUT), Proxies::from_environment());
+        let agent = outbound::agent(trust, TIMEOUT);
         Self { authority, agent, proxies, directory: OnceLock::new(), nonces: Mutex::default() }
     }
 
@@ -193,7 +193,7 @@ impl Server {
         let malformed = || unreachable(format!("{:?} is not an HTTPS URL", printable(url))).losing(Loss::Order);
         let uri = uri.ok_or_else(malformed)?;
         let host = uri.authority().map_or_else(String::new, ToString::to_string);
-        let proxy = self.proxies.choose(&host, false).map_err(unreachable)?;
+        let proxy = (self.proxies)().choose(&host, false).map_err(unreachable)?;
         let request = Request::builder().method(method).uri(uri);
         let sent = match body {
             Some(body) => self.run(request.header("Content-Type", "application/jose+json").body(body), proxy.clone()),

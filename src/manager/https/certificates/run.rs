@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use super::acme::{self, Server};
 use super::check::check;
 use super::jobs::{Authority, Failure, Job, Outcome, Runner, Subject};
+use crate::base::outbound::proxy::Proxies;
 use crate::base::pki::site;
 use crate::base::sys::entropy::OsEntropy;
 use crate::base::sys::metrics::Gauge;
@@ -23,13 +24,21 @@ struct Shared {
     /// Jobs share its connections, directory and nonces.
     server: Mutex<Option<Arc<Server>>>,
     wake: Box<dyn Fn() + Send + Sync>,
+    /// Reads the machine's present settings.
+    proxies: fn() -> Proxies,
     running: Gauge,
 }
 
 impl Threads {
     /// `wake` is called when a job has ended. It must not keep the controllers' thread alive.
-    pub fn new(wake: impl Fn() + Send + Sync + 'static, running: Gauge) -> Self {
-        Self(Arc::new(Shared { ended: Mutex::default(), server: Mutex::default(), wake: Box::new(wake), running }))
+    pub fn new(wake: impl Fn() + Send + Sync + 'static, proxies: fn() -> Proxies, running: Gauge) -> Self {
+        Self(Arc::new(Shared {
+            ended: Mutex::default(),
+            server: Mutex::default(),
+            wake: Box::new(wake),
+            proxies,
+            running,
+        }))
     }
 }
 
@@ -73,7 +82,7 @@ impl Shared {
     fn server(&self, authority: Authority) -> Arc<Server> {
         let mut server = lock(&self.server);
         server.take_if(|server| server.authority != authority);
-        server.get_or_insert_with(|| Arc::new(Server::new(authority))).clone()
+        server.get_or_insert_with(|| Arc::new(Server::new(authority, self.proxies))).clone()
     }
 
     fn end(&self, subject: Subject, outcome: Outcome) {
