@@ -10,7 +10,12 @@ use crate::base::types::workload::https::certificate::{Order, OrderCause, OrderF
 /// An attempt has failed. `expires_at` is of the certificate that it was to renew.
 pub fn fail(order: &mut Order, failure: &Failure, expires_at: Option<Timestamp>, now: Timestamp) {
     order.failures = order.failures.saturating_add(1);
-    order.failure = Some(OrderFailure { cause: failure.cause, detail: failure.detail.clone(), at: now });
+    // Some authorities report a name without an address as a failed connection.
+    let cause = match (failure.cause, order.verdict) {
+        (OrderCause::PortClosed, Some(OrderCause::NoAddress)) => OrderCause::NoAddress,
+        (cause, _) => cause,
+    };
+    order.failure = Some(OrderFailure { cause, detail: failure.detail.clone(), at: now });
     order.placed.take_if(|_| failure.loss != Loss::Nothing);
     if failure.loss == Loss::Validation {
         order.failed_validations.push(now);

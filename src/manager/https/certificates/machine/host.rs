@@ -256,7 +256,8 @@ fn apply(
         Outcome::Checked(Some(_))
             if order.failure.is_none() && now_ms < *progress.doubted_ms.get_or_insert(now_ms) + GRACE_MS =>
         {
-            progress.paused_until_ms = now_ms + SHORTEST_POLL_MS + (now_ms - progress.doubted_ms.unwrap_or(now_ms)) / 2;
+            let since_ms = progress.doubted_ms.unwrap_or(now_ms);
+            progress.paused_until_ms = (now_ms + SHORTEST_POLL_MS + (now_ms - since_ms) / 2).min(since_ms + GRACE_MS);
         }
         Outcome::Checked(fault) => {
             progress.checked_ms = Some(now_ms);

@@ -70,6 +70,7 @@ fn a_mended_name_gets_its_certificate_within_a_minute() {
     for broken_ms in [4 * SECOND, MINUTE, 30 * MINUTE, 70 * MINUTE, DAY] {
         let swarm = &mut Swarm::new();
         swarm.break_name(SHOP, Some(NoAddress));
+        swarm.outside().seen_by_authority.insert(SHOP.to_owned(), PortClosed);
         swarm.route(SHOP);
         swarm.run(broken_ms);
         assert_eq!(swarm.cause(SHOP), Some(NoAddress));
