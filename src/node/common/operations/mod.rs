@@ -18,6 +18,7 @@ use crate::base::types::access::Permission::{
 use crate::base::types::api::{Admin, Call, LeaveRequest, Query, QueryKind, WatchRequest, Write, WriteRequest};
 use crate::base::types::record::{Edit, Record as _, RecordRead, RecordWrite};
 use crate::base::types::workload::https::HttpsSettings;
+use crate::base::types::workload::https::certificate::{Certificate, Order};
 use crate::base::types::workload::stream::{EntryAction, Request, TaskAction, VolumeAction};
 use crate::base::types::workload::survey::Adoption;
 use crate::base::types::workload::volumes::transfer::{self, Step};
@@ -199,6 +200,12 @@ fn workload_write(write: WorkloadWrite) -> Rule {
             Edit::Update { .. } => does(write_permission(&kind), "updates", "the settings of HTTPS"),
             Edit::Remove => does(write_permission(&kind), "disables", "HTTPS"),
         },
+        WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == Certificate::KIND => {
+            named(write_permission(&kind), if edit == Edit::Remove { "removes" } else { "adds" }, "certificate", key)
+        }
+        WorkloadWrite::Record(RecordWrite { kind, key, edit: Edit::Update { .. }, .. }) if kind == Order::KIND => {
+            named(write_permission(&kind), "retries", "the order for", key)
+        }
         WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) => {
             let verb = match edit {
                 Edit::Put(_) => "stores",
