@@ -66,6 +66,7 @@ const HELP: &[(&str, &str)] = &[
     ("skep_apply_batch_seconds", "Time to apply a batch of committed entries."),
     ("skep_apply_entries_total", "Log entries applied to the store."),
     ("skep_certificate_expiry_timestamp_seconds", "When the certificate that is served for a host expires."),
+    ("skep_certificate_jobs", "Checks, requests and signatures for certificates that the leader has under way."),
     ("skep_controller_backlog", "Keys that wait for one of the leader's controllers."),
     ("skep_controller_step_seconds", "Time of one step of all the leader's controllers."),
     ("skep_disk_free_bytes", "Free space on the log's file system."),
