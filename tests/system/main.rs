@@ -13,6 +13,7 @@ mod frame;
 mod needs;
 
 mod audit;
+mod certificates;
 mod conduct;
 mod databases;
 mod disclosure;
