@@ -51,15 +51,15 @@ fn a_name_that_points_elsewhere_a_closed_port_and_a_wrong_backend_port_are_told_
         m.skep(&format!("service create -d --name {name} --mode global --route {name}.test:{port} {app}")).ok();
     }
     let state = |name: &str| m.rows(&format!("route ls --filter host={name}.test"))[0]["state"].clone();
-    for (name, expected) in [
-        ("unknown", "no_address"),
-        ("elsewhere", "points_elsewhere"),
-        ("closed", "port_80_closed"),
-        ("port", "wrong_port"),
+    for (name, expected, words) in [
+        ("unknown", "no_address", "unknown.test"),
+        ("elsewhere", "points_elsewhere", "elsewhere.test"),
+        ("closed", "port_80_closed", "closed.test"),
+        ("port", "wrong_port", "refuse connections to port 81"),
     ] {
         m.until_eq(expected, || state(name));
         for line in [&format!("service why {name}"), "https status", "doctor"] {
-            m.until_says(line, &format!("{name}.test"));
+            m.until_says(line, words);
         }
     }
     site.point("elsewhere.test");

@@ -9,7 +9,7 @@ mod updates;
 
 use std::time::Duration;
 
-use crate::frame::{Containers, Host, Https, Image, Load, Pebble, Runtime, Swarm, WebApp};
+use crate::frame::{Containers, Host, Https, Image, Load, Pebble, Runtime, Swarm, WebApp, binary};
 use crate::needs;
 
 const START_FIRST: &str = "--update-order start-first --update-monitor 1ms";
@@ -24,6 +24,8 @@ struct Site<'a> {
 fn three_managers() -> Option<Swarm> {
     let kinds = [Containers::Builtin(Runtime::Crun), Containers::Builtin(Runtime::Runc), Containers::Engine];
     let swarm = needs::tool("haproxy").then(|| Swarm::prepare(kinds))??;
+    // The shim executes its own path in an upgrade, so that must be no link.
+    swarm.hosts.iter().for_each(|host| host.install(&binary()));
     swarm.form("manager");
     swarm.hosts.iter().for_each(Host::install_webapp);
     Some(swarm)
@@ -119,7 +121,7 @@ impl Loads {
 #[track_caller]
 fn upgrade(swarm: &Swarm) {
     let newer = swarm.lan.outside.path().join("newer");
-    std::fs::write(&newer, [std::fs::read(crate::frame::binary()).unwrap(), b"other".to_vec()].concat()).unwrap();
+    std::fs::write(&newer, [std::fs::read(binary()).unwrap(), b"other".to_vec()].concat()).unwrap();
     for host in &swarm.hosts {
         host.install(&newer);
         host.restart_node("");
