@@ -127,7 +127,9 @@ impl Row {
 }
 
 fn field_name(key: &str) -> String {
-    key.split('_').map(|word| if word == "id" { "ID".to_owned() } else { rows::capitalized(word) }).collect()
+    key.split('_')
+        .map(|word| if ["id", "url"].contains(&word) { word.to_uppercase() } else { rows::capitalized(word) })
+        .collect()
 }
 
 /// Pads the cells that end in a tab, with the measures of Docker's tables.
