@@ -29,6 +29,7 @@ fn facts(label: &Label) -> impl Iterator<Item = String> {
     let change = match label.on_change {
         OnChange::Keeps => "keeps the tasks",
         OnChange::Replaces => "replaces the tasks",
+        OnChange::ReplacesIfPortIsNew => "replaces the tasks only if they lack the port",
         OnChange::ReplacesIfProxied => "replaces the tasks if the service has an ingress port, from feature level 5",
     };
     let node = label.node.map(|(level, _)| format!(", {level} on the task's node")).unwrap_or_default();

@@ -309,7 +309,8 @@ mod tests {
                 });
                 old != new
             });
-            let expected = [label.on_change == OnChange::Replaces, label.on_change != OnChange::Keeps];
+            let needs_no_port = matches!(label.on_change, OnChange::Replaces | OnChange::ReplacesIfPortIsNew);
+            let expected = [needs_no_port, label.on_change != OnChange::Keeps];
             assert_eq!(replaces, expected, "{}", label.key);
             assert!(label.node.is_none() || replaces[0], "{}: a node would keep its old copy", label.key);
         }

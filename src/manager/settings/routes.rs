@@ -9,7 +9,7 @@ use super::limits::MAX_PORTS;
 use super::{TaskTemplate, ports, proxy_protocol, update_config};
 use crate::base::types::labels::STOPPED;
 use crate::base::types::object::{Endpoint, PortConfig, Protocol, PublishMode, ServiceMode, ServiceSpec, UpdateOrder};
-use crate::base::types::workload::https::route::{self, HttpRoute, MAX_PER_SERVICE};
+use crate::base::types::workload::https::route::{self, MAX_PER_SERVICE};
 use crate::base::types::workload::volumes;
 use crate::base::types::{Code, Status};
 
@@ -77,9 +77,7 @@ pub fn check(spec: &ServiceSpec) -> Result<(), Status> {
 pub fn update_warning(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Option<String> {
     let is_served = |spec: &&ServiceSpec| {
         let labels = &spec.annotations.labels;
-        route::of(labels).iter().any(|it: &HttpRoute| it.port().is_some())
-            && !STOPPED.of(labels)
-            && spec.mode != ServiceMode::Replicated { replicas: 0 }
+        !route::ports(labels).is_empty() && !STOPPED.of(labels) && spec.mode != ServiceMode::Replicated { replicas: 0 }
     };
     let (old, name) = (old.filter(is_served), &Some(new).filter(is_served)?.annotations.name);
     let starts_first = |spec: &ServiceSpec| update_config(spec.update).order == UpdateOrder::StartFirst;

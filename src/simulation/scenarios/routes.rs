@@ -49,6 +49,10 @@ fn report(world: &mut World, number: usize, busy: &BTreeSet<ObjectId>) {
     write_report(world, number, &report).unwrap();
 }
 
+fn report_idle(world: &mut World) {
+    [1, 2].into_iter().for_each(|node| report(world, node, &BTreeSet::new()));
+}
+
 fn write_report(world: &mut World, number: usize, report: &EntryReport) -> Result<(), Status> {
     let record = ReportedRecord { kind: EntryReport::KIND.to_owned(), json: report.to_json() };
     let operations = requests::report(&world.state(), NodeId(number as u128), &record)?;
@@ -63,7 +67,7 @@ fn served(seed: u64, spec: &Spec) -> (World, BTreeSet<ObjectId>) {
     let mut world = swarm(seed);
     world.create(spec);
     world.settle();
-    [1, 2].into_iter().for_each(|node| report(&mut world, node, &BTreeSet::new()));
+    report_idle(&mut world);
     let tasks = world.serving("a");
     (world, tasks)
 }
@@ -95,12 +99,16 @@ fn entry_nodes_get_all_routes_and_only_a_port_that_tasks_lack_replaces_them() {
         assert_eq!((routes.as_str(), world.serving("a")), (addresses, first.clone()));
     }
     world.update(&site("a", "c.test:81"));
-    world.settle_watching(|world| assert!(!backends(world, 1).is_empty(), "the old task serves with its own port"));
+    world.settle_watching(|world| {
+        report_idle(world);
+        assert!(!backends(world, 1).is_empty(), "the old task serves with its own port");
+    });
     assert!(world.serving("a").is_disjoint(&first) && backends(&mut world, 1) == world.serving("a"));
     // The old task must not answer for a port that it does not have.
     let second = world.serving("a");
     world.update(&site("a", "c.test:81").label("skep.route.admin", "admin.test:82"));
     world.settle_watching(|world| {
+        report_idle(world);
         let of_admin = told(world, 1)[0].backends.get(&82).cloned().unwrap_or_default();
         assert!(of_admin.iter().all(|it| !second.contains(&it.task)));
     });
@@ -131,7 +139,7 @@ fn a_task_stops_only_after_every_entry_node_has_let_go_of_it() {
         });
         assert!((10_000..12_000).contains(&lasted_ms), "promise 20: the task ran for {lasted_ms} ms");
         let revision = world.state().revision();
-        lifetime_ms(&mut world, &old, |world| [1, 2].into_iter().for_each(|node| report(world, node, &none)));
+        lifetime_ms(&mut world, &old, report_idle);
         assert_eq!(world.state().revision(), revision, "a settled swarm writes nothing");
     }
 }

@@ -44,6 +44,8 @@ pub enum OnChange {
     Replaces,
     /// Only for [`PROXY_PROTOCOL`]. Older tasks have stale copies of it, so `manager::settings::proxy_protocol` tracks it.
     ReplacesIfProxied,
+    /// Only for [`ROUTE`]. It is read from the service, but a task cannot get another port.
+    ReplacesIfPortIsNew,
 }
 
 /// Turns the text of a label into its value.

@@ -28,11 +28,11 @@ table! {
         reader: Reader::family(route::syntax::parse, Vec::new),
         level: https::LEVEL,
         node: None,
-        on_change: OnChange::Keeps,
+        on_change: OnChange::ReplacesIfPortIsNew,
         syntax: "HOST:PORT|host=HOST,port=PORT[,path=PATH][,OPTION=VALUE]...",
         example: "shop.example.com:80",
         default: "no route",
-        help: "Entry nodes pass HTTPS requests for the host to this port of the tasks. A port that is new replaces the tasks.",
+        help: "Entry nodes pass HTTPS requests for the host to this port of the tasks.",
         set_by: Some("`--route`"),
         page: Some("https.md#routes"),
     };
