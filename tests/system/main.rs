@@ -36,6 +36,7 @@ mod orchestration;
 mod page;
 mod reach;
 mod registries;
+mod routed_tasks;
 mod runtimes;
 mod shop;
 mod stores;
