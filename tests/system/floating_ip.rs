@@ -8,6 +8,7 @@ use crate::needs;
 
 const ADDRESS: &str = "10.90.0.100";
 const HOOK: &str = "/etc/skep/take-address";
+const KEEPALIVED: &str = "[^ ]*keepalived --dont-fork.*";
 const LIMIT: Duration = Duration::from_secs(5);
 
 struct Entry {
@@ -29,6 +30,8 @@ impl Entry {
             host.write(HOOK, format!("#!/bin/sh\n[ ! -e /run/down ] || {{ echo no API >&2; exit 1; }}\n{note}\n"));
             host.sh(&format!("chmod 755 {HOOK}; ip address add fd00::{}/64 dev eth0 nodad", &host.name[1..])).ok();
         }
+        // A shim executes the path again at which it has found its file.
+        hosts[0].install(&binary());
         hosts[0].start_node(&flags(&hosts[0]));
         hosts[0].skep(&format!("https enable --floating-ip {address} --floating-ip-hook {HOOK}")).ok();
         let entry = Self { hosts, lan, address: address.parse().unwrap() };
@@ -127,7 +130,8 @@ fn the_address_leaves_a_node_that_cannot_serve_and_is_never_left_behind() {
     let h1 = &entry.hosts[0];
     let drained =
         entry.moves("a drain", |it| drop(h1.skep(&format!("node update --availability drain {}", it.name)).ok()));
-    drained.until_eq(0, || drained.processes(".*keepalived --dont-fork.*"));
+    assert!(entry.holder().processes(KEEPALIVED) > 0);
+    drained.until_eq(0, || drained.processes(KEEPALIVED));
     h1.skep(&format!("node update --availability active {}", drained.name)).ok();
     entry.await_standby(drained);
 
@@ -152,7 +156,7 @@ fn the_address_leaves_a_node_that_cannot_serve_and_is_never_left_behind() {
     entry.hosts.iter().for_each(|host| drop(host.until("skep https status")));
     stopped.kill("node", "TERM");
     stopped.skep("shim --stop").ok();
-    assert!(!entry.holds(stopped) && stopped.processes(".*keepalived --dont-fork.*") == 0);
+    assert!(!entry.holds(stopped) && stopped.processes(KEEPALIVED) == 0);
     let other = entry.hosts.iter().find(|host| host.name != stopped.name).unwrap();
     other.until_says("https status", "no API");
     entry.hosts.iter().for_each(|host| drop(host.sh("rm /run/down").ok()));
@@ -161,7 +165,7 @@ fn the_address_leaves_a_node_that_cannot_serve_and_is_never_left_behind() {
     other.skep("https disable").ok();
     for host in &entry.hosts {
         host.until("[ ! -e data/shim/https/floating ]");
-        assert!(!entry.holds(host) && host.processes(".*keepalived --dont-fork.*") == 0);
+        assert!(!entry.holds(host) && host.processes(KEEPALIVED) == 0);
     }
 }
 
