@@ -31,11 +31,8 @@ pub fn head(config: &EntryConfig, routes: &Routes, ports: &[u16], capacity: Capa
         listeners.push("tcp-request connection expect-proxy layer4 if is_proxy".to_owned());
     }
     // A relay behind the tunnel closes its connections when its shim is upgraded, and a request on an idle one would be lost.
-    let reuse: &[&str] = if is_tunnelled {
-        &["option http-server-close", "http-reuse never", "default-server max-reuse 0"]
-    } else {
-        &[]
-    };
+    let reuse: &[&str] =
+        if is_tunnelled { &["option http-server-close", "default-server pool-max-conn 0"] } else { &[] };
     // A client's time-out is set before its route is known, and also ends a silent stream.
     let client_timeout_ms = routes.values().filter_map(|route| route.timeout_ms).fold(TIMEOUT_MS, u64::max);
     let values = [
