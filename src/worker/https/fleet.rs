@@ -113,12 +113,13 @@ impl Fleet {
         is_current && serving.state.frame.is_some()
     }
 
-    /// Reloads wait while many former generations have idle clients, and so come in batches.
+    /// While many former generations have idle clients, reloads come in batches.
     fn may_start(&self, place: Place) -> bool {
         let now_ms = uptime_ms();
-        let is_urgent = self.serving.as_ref().is_none_or(|serving| serving.note.place != place);
-        now_ms >= self.retry_ms
-            && (is_urgent || self.formers.iter().filter(|it| it.takes_requests(now_ms)).count() < MAX_RECENT)
+        let is_crowded = self.formers.iter().filter(|it| it.takes_requests(now_ms)).count() >= MAX_RECENT;
+        let is_fresh =
+            |serving: &Generation| serving.note.place == place && now_ms < serving.state.started_ms + BATCH_MS;
+        now_ms >= self.retry_ms && !(is_crowded && self.serving.as_ref().is_some_and(is_fresh))
     }
 
     /// For a new plan, which may mend what has failed.
@@ -288,8 +289,10 @@ impl Fleet {
     }
 }
 
-/// Former generations that may have idle clients, and those that only have long requests, such as WebSockets.
-const MAX_RECENT: usize = 6;
+/// Beyond this many former generations that may have idle clients, there is one start in [`BATCH_MS`].
+const MAX_RECENT: usize = 4;
+const BATCH_MS: u64 = 1000;
+/// Former generations that only have long requests, such as WebSockets.
 const MAX_LASTING: usize = 8;
 const MAX_QUIET_FAILURES: u32 = 4;
 const MAX_RETRY_MS: u64 = 10_000;
