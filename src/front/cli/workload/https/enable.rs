@@ -106,7 +106,7 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
     DONE
 }
 
-/// Writes also if nothing changes, so that each entry node tries again and answers anew.
+/// Writes also if nothing changes, so that each entry node answers anew.
 fn write(context: &mut CommandContext, args: &EnableArgs) -> Result<HttpsSettings, Failure> {
     let acme_ca = args.acme_ca.as_deref().map(|path| TextFile::read(path, MAX_CA_BYTES)).transpose()?;
     let stored = context.client.record::<HttpsSettings>(HttpsSettings::KEY, false, context.timeout)?;
@@ -156,11 +156,14 @@ fn given_or<T: Clone>(given: &[T], stored: Vec<T>) -> Vec<T> {
 }
 
 fn await_nodes(context: &mut CommandContext, waits: bool) -> Result<HttpsStatus, Failure> {
-    let deadline = monotonic() + if context.is_limited { context.timeout } else { PATIENCE };
+    let began = monotonic();
+    let deadline = began + if context.is_limited { context.timeout } else { PATIENCE };
     loop {
         let status = context.client.https_status(false, context.timeout)?;
         let is_reported = status.all_problems().all(|it| it.severity != Severity::Pending);
-        if !waits || is_reported && !blocker(&status).is_some_and(is_awaited) || monotonic() >= deadline {
+        let may_pass =
+            |it: &Problem| is_awaited(it) || it.cause == Cause::PortInUse && monotonic() < began + PORT_PATIENCE;
+        if !waits || is_reported && !blocker(&status).is_some_and(may_pass) || monotonic() >= deadline {
             return Ok(status);
         }
         std::thread::sleep(POLL);
@@ -181,6 +184,8 @@ fn is_awaited(problem: &Problem) -> bool {
 }
 
 const PATIENCE: Duration = Duration::from_secs(30);
+/// A node tries a port every 2 s, so it may still report one that the operator has just freed.
+const PORT_PATIENCE: Duration = Duration::from_secs(4);
 const POLL: Duration = Duration::from_millis(100);
 const MAX_CA_BYTES: usize = 48 << 10;
 
