@@ -68,7 +68,7 @@ impl Hook {
     }
 
     fn note(&mut self, now: Instant, outcome: Result<(), String>) {
-        self.error = outcome.err().map(|why| format!("the hook {} {why}", self.path.display()));
+        self.error = outcome.err().map(|why| format!("{} {why}", self.path.display()));
         self.start_at = self.error.is_some().then(|| now + self.pause);
         self.pause = if self.error.is_some() { LONGEST_PAUSE.min(2 * self.pause) } else { FIRST_PAUSE };
     }
@@ -153,7 +153,7 @@ mod tests {
     fn a_hook_that_fails_is_repeated_with_growing_pauses() {
         let mut hook = hook("/bin/false");
         assert_eq!(starts(&mut hook, 0, 200), [0, 1, 3, 7, 15, 31, 63, 123, 183]);
-        assert_eq!(hook.step(at(200)).unwrap(), "the hook /bin/false has failed (exit status: 1)");
+        assert_eq!(hook.step(at(200)).unwrap(), "/bin/false has failed (exit status: 1)");
     }
 
     #[test]
@@ -169,7 +169,7 @@ mod tests {
         let mut hook = hook("/bin/yes");
         assert_eq!(hook.step(at(0)), None);
         let pid = hook.run.as_ref().unwrap().child.id();
-        assert_eq!(hook.step(at(30)).unwrap(), "the hook /bin/yes has not ended within 30 s");
+        assert_eq!(hook.step(at(30)).unwrap(), "/bin/yes has not ended within 30 s");
         assert!(!Path::new(&format!("/proc/{pid}")).exists());
     }
 

@@ -172,9 +172,20 @@ const PID_FILES: [&str; 2] = ["main.pid", "vrrp.pid"];
 const PROCESS_FILE: &str = "process";
 /// keepalived lingers for a second after it has given up the address.
 const STOP_PATIENCE: Duration = Duration::from_secs(2);
-/// The starts of messages that explain nothing.
-const ROUTINE: [&str; 9] =
-    ["Start", "Stop", "Reload", "Running on", "Command line", "'", "Configuration file /", "Script user", "pid "];
+/// The starts of messages that explain nothing. The last is about the adverts that a node without peers sends to itself.
+const ROUTINE: [&str; 11] = [
+    "Start",
+    "Stop",
+    "Reload",
+    "Running on",
+    "Command line",
+    "'",
+    "Configuration file /",
+    "Script user",
+    "pid ",
+    "(skep) Entering",
+    "(skep) WARNING - equal priority",
+];
 
 #[cfg(test)]
 mod tests {

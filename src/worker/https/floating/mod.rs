@@ -125,7 +125,9 @@ impl Floating {
             match state.as_ref().filter(|_| state != self.state) {
                 Some(FloatingState::Standby) => info!("this node does not hold the floating address"),
                 Some(FloatingState::Holding { hook_error: None }) => info!("this node holds the floating address"),
-                Some(FloatingState::Holding { hook_error: Some(error) }) => warn!("{error}"),
+                Some(FloatingState::Holding { hook_error: Some(error) }) => {
+                    warn!("this node holds the floating address, but its hook {error}")
+                }
                 Some(FloatingState::Failed(fault)) => warn!("cannot hold the floating address: {}", fault.detail),
                 None => {}
             }
