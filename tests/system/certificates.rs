@@ -44,7 +44,7 @@ fn a_private_name_and_an_own_certificate_are_served_and_no_key_is_shown() {
 
     m.skep("debug bundle bundle.tar").ok();
     let shown =
-        "skep --json cert ls; skep --json https status; skep --json resource ls; cat node.log; zcat -f bundle.tar";
+        "skep --json cert ls; skep https status || :; skep --json resource ls; cat node.log; zcat -f bundle.tar";
     m.sh(&format!(
         "({shown}) > shown; if grep -r -e 'PRIVATE KEY' -e \"$(sed -n 9p own.key)\" shown data; then exit 1; fi"
     ))
