@@ -158,7 +158,7 @@ impl Entry {
         if self.close_ms.is_some_and(|time| now_ms >= time) {
             self.stop(SHUTDOWN_MS);
         }
-        self.is_behind |= self.fleet.observe();
+        self.is_behind |= self.fleet.observe(&self.routes);
         if self.given.plan.is_some() && self.given.certificates_id.is_some() {
             if now_ms >= self.checked_ms + CHECK_MS {
                 self.checked_ms = now_ms;
@@ -259,7 +259,7 @@ impl Entry {
             let wanted = Wanted { plan, routes: &routes, program: program.as_ref(), namespace };
             self.is_behind = !self.fleet.follow(&wanted, &mut self.given.keys);
             // A server that was just taken out is usually idle.
-            self.is_behind |= self.fleet.observe();
+            self.is_behind |= self.fleet.observe(&self.routes);
         }
         // A generation that cannot be replaced still follows the servers.
         let is_stuck = program.is_err() || self.fleet.fault().is_some();

@@ -248,7 +248,7 @@ impl Fleet {
     }
 
     /// Notices ends, and finished requests. Returns whether a new generation is needed.
-    pub fn observe(&mut self) -> bool {
+    pub fn observe(&mut self, routes: &Routes) -> bool {
         let now_ms = uptime_ms();
         let ended = self.serving.take_if(|serving| !serving.child.is_alive());
         if let Some(ended) = &ended {
@@ -259,7 +259,7 @@ impl Fleet {
         if self.failure.is_none() && self.serving.as_ref().is_some_and(|it| now_ms > it.state.started_ms + STABLE_MS) {
             (self.failures, self.crashes) = (0, None);
         }
-        self.formers.iter_mut().chain(&mut self.serving).for_each(|generation| generation.observe(now_ms));
+        self.formers.iter_mut().chain(&mut self.serving).for_each(|generation| generation.observe(routes, now_ms));
         self.formers.retain(|former| former.child.is_alive() && former.state.kill_ms.is_none_or(|time| now_ms < time));
         let lasting = || self.formers.iter().enumerate().filter(|(_, former)| !former.takes_requests(now_ms));
         if lasting().count() > MAX_LASTING

@@ -18,7 +18,7 @@ use super::config::{self, KEEP_ALIVE_MS};
 use super::keys::{Keys, Listing};
 use super::program::ProgramFile;
 use super::protocol::Server;
-use super::sites::MAPS;
+use super::sites::{MAPS, Routes};
 use super::table::Table;
 use crate::base::sys::error::describe;
 
@@ -251,16 +251,16 @@ impl Generation {
         self.state.kill_ms = Some(self.state.kill_ms.map_or(time_ms, |earlier| earlier.min(time_ms)));
     }
 
-    /// Whether it may read a new request: a former generation reads one more on each idle connection.
+    /// Whether it may have idle clients: a former generation reads one more request on each connection.
     pub fn takes_requests(&self, now_ms: u64) -> bool {
         self.state.retired_ms.is_none_or(|retired| now_ms < retired + KEEP_ALIVE_MS + 500)
     }
 
     /// Frees the slots of the servers that have finished their requests, and lets a former generation without clients end.
-    pub fn observe(&mut self, now_ms: u64) {
+    pub fn observe(&mut self, routes: &Routes, now_ms: u64) {
         if self.state.retired_ms.is_some() {
             if !self.takes_requests(now_ms) {
-                self.state.table.iter_mut().for_each(Table::drain);
+                self.change(|table| table.turn_away(routes));
             }
             match self.with_admin(|admin, _| admin.connections()) {
                 Some(0) => (self.admin, self.state.connections) = (None, 0),

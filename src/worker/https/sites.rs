@@ -37,7 +37,7 @@ pub struct Shape {
 /// In the order in which they get a new entry, so that a route is complete when its host is found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Map {
-    /// `leaving` and `thumbprint`.
+    /// `leaving` and `thumbprint`, and in a former generation the backends that are outdated.
     Flags,
     /// From a host with paths to `paths`, or to `guarded` if one of its routes is protected.
     Guards,

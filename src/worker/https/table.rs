@@ -194,15 +194,41 @@ impl Table {
         self.backends[number].slots[index] = Slot::Free;
     }
 
-    /// For a former generation that reads no more requests.
-    pub fn drain(&mut self) {
-        for slot in self.backends.iter_mut().flat_map(|backend| &mut backend.slots) {
-            *slot = slot.server().map_or(Slot::Free, Slot::Draining);
+    /// For a former generation whose idle clients have gone. A client of a long response may still send one more request. If its
+    /// route has changed, the returned commands make HAProxy redirect it to the same URL, and so to the serving generation.
+    pub fn turn_away(&mut self, routes: &Routes) -> Vec<String> {
+        let numbers = self.numbers();
+        let is_same = |address: &str, route: &Route| {
+            numbers.get(address).is_some_and(|number| self.backends[*number].shape == route.shape)
+        };
+        // A new route takes requests from the others of its host.
+        let changed = routes.iter().filter(|(address, route)| !is_same(address, route));
+        let changed_hosts = BTreeSet::from_iter(changed.map(|(_, route)| route.host.as_str()));
+        let mut commands = Vec::new();
+        for (number, Backend { route, slots, .. }) in self.backends.iter_mut().enumerate() {
+            let Some(now) = route.as_ref().map(|address| routes.get(address)) else { continue };
+            let is_current = now.is_some_and(|now| {
+                let is_wanted = |server: &Server| now.servers.iter().any(|servers| servers.contains(server));
+                let ready = Vec::from_iter(slots.iter().filter_map(|slot| slot.ready()));
+                !changed_hosts.contains(now.host.as_str())
+                    && ready.iter().all(is_wanted)
+                    && (now.servers.is_none() || !ready.is_empty())
+            });
+            if !is_current {
+                *route = None;
+                slots.iter_mut().for_each(|slot| *slot = slot.server().map_or(Slot::Free, Slot::Draining));
+                commands.push(format!("add map {} b{number} 1", map_path(Map::Flags)));
+            }
         }
+        commands
     }
 }
 
 impl Slot {
+    const fn ready(self) -> Option<Server> {
+        if let Self::Ready(server) = self { Some(server) } else { None }
+    }
+
     const fn server(self) -> Option<Server> {
         match self {
             Self::Free => None,
