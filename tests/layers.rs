@@ -13,6 +13,7 @@ const LAYERED: &[&str] = &[
     "node",
     "worker/linux",
     "worker/network",
+    "worker/https",
     "worker/image",
     "worker/oci",
     "worker/data",

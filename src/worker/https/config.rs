@@ -67,13 +67,26 @@ fn clients(config: &EntryConfig) -> Vec<String> {
     }
     let has_proxies = !lines.is_empty();
     for hop in (1..=MAX_PROXIES).filter(|_| has_proxies) {
-        lines.push(format!("http-request set-var(txn.client) req.hdr_ip(x-forwarded-for,-{hop}) if is_relayed"));
+        // After an entry that is no address, the next one is the client's own word.
+        let is_unreadable = format!(
+            "{{ req.hdr(x-forwarded-for,-{hop}) -m found }} !{{ req.hdr_ip(x-forwarded-for,-{hop}) -m found }}"
+        );
+        lines.push(format!("http-request set-var(txn.is_unknown) bool(1) if is_relayed {is_unreadable}"));
+        lines.push(format!(
+            "http-request set-var(txn.client) req.hdr_ip(x-forwarded-for,-{hop}) if is_relayed !is_unknown"
+        ));
+    }
+    if has_proxies {
+        lines.insert(0, "acl is_unknown var(txn.is_unknown) -m found".to_owned());
+        lines.push("http-request set-var(txn.client) ipv4(0.0.0.0) if is_unknown".to_owned());
     }
     let unless_trusted = if has_proxies { " unless is_trusted" } else { "" };
-    // CGI and its heirs read an underscore as a hyphen.
-    for names in ["forwarded", "x-forwarded- -m beg", "x_forwarded -m beg", "x-forwarded_ -m beg", "x_real_ip"] {
-        lines.push(format!("http-request del-header {names}{unless_trusted}"));
-    }
+    lines.extend(
+        ["forwarded", "x-forwarded- -m beg"].map(|names| format!("http-request del-header {names}{unless_trusted}")),
+    );
+    // CGI and its heirs read an underscore as a hyphen, and a trusted proxy passes such headers on unseen.
+    let lookalikes = ["x_forwarded -m beg", "x-forwarded_ -m beg", "x_real_ip", "x-real_ip", "x_real-ip"];
+    lines.extend(lookalikes.map(|names| format!("http-request del-header {names}")));
     lines.extend(
         ["x-forwarded-for", "x-real-ip"].map(|name| format!("http-request set-header {name} %[var(txn.client)]")),
     );

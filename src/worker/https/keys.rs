@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 
 use super::sites::consists_of;
 use crate::base::types::Timestamp;
-use crate::base::types::workload::https::certificate::Certificate;
+use crate::base::types::workload::https::certificate::{Certificate, Source};
 
 /// The certificates that the daemon has sent, and what HAProxy has said of them.
 #[derive(Default, Serialize, Deserialize)]
@@ -63,10 +63,19 @@ impl Keys {
             }
         }
         let mut listings = BTreeSet::new();
-        for (digest, hosts) in served {
-            listings.extend(
-                hosts.chunks(HOSTS_PER_LINE).map(|hosts| Listing { digest: digest.clone(), hosts: hosts.join(" ") }),
-            );
+        for (digest, hosts) in &served {
+            let listing = |hosts: String| Listing { digest: (*digest).clone(), hosts };
+            let (wildcards, exact): (Vec<&str>, Vec<&str>) = hosts.iter().partition(|host| host.starts_with('*'));
+            listings.extend(exact.chunks(HOSTS_PER_LINE).map(|hosts| listing(hosts.join(" "))));
+            for wildcard in wildcards {
+                // HAProxy prefers a wildcard's ECDSA key to a host's own RSA key, unless the wildcard excludes the host.
+                let own = served
+                    .iter()
+                    .filter(|(other, _)| *other != digest && self.certificates[**other].source == Source::Own);
+                let is_below = |host: &&&str| host.split_once('.').is_some_and(|(_, parent)| parent == &wildcard[2..]);
+                let excluded = own.flat_map(|(_, hosts)| hosts).filter(is_below).take(HOSTS_PER_LINE);
+                listings.insert(listing(excluded.fold(wildcard.to_owned(), |line, host| format!("{line} !{host}"))));
+            }
         }
         listings
     }

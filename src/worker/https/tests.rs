@@ -19,7 +19,7 @@ use super::protocol::{Server, Site};
 use super::sites::{Map, routes};
 use super::table::Table;
 use crate::base::types::object::Sensitive;
-use crate::base::types::workload::https::certificate::Certificate;
+use crate::base::types::workload::https::certificate::{Certificate, Source};
 use crate::base::types::workload::https::entry::{BackendFault, EntryConfig};
 use crate::base::types::workload::https::route::{BasicUser, HttpRoute, Scheme, Target};
 use crate::base::types::{ObjectId, Timestamp};
@@ -85,6 +85,27 @@ fn no_route_appears_without_the_protected_one_below_it_or_outlasts_it() {
     let commands = Table::new(&sites, &EntryConfig::default()).follow(&routes(&[]));
     let prefix = format!("del map {} ", config::map_path(Map::Routes));
     assert_eq!(Vec::from_iter(commands.iter().filter_map(|it| it.strip_prefix(&prefix))), ["a.test/", "a.test/admin/"]);
+}
+
+#[test]
+fn a_former_generation_keeps_only_the_routes_that_are_unchanged() {
+    let before = ["a.test", "b.test", "c.test", "d.test"].map(|host| site(host, &[1]));
+    let mut former = table(&before);
+    assert!(former.turn_away(&routes(&before)).is_empty() && former.draining().count() == 0);
+    let now = routes(&[site("a.test", &[1, 2]), site("b.test", &[2]), site("c.test", &[1]), site("c.test/x", &[1])]);
+    assert_eq!(former.turn_away(&now).len(), 3);
+    assert_eq!(Vec::from_iter(former.draining().map(|((backend, _), _)| backend)), [1, 2, 3]);
+    assert!(former.turn_away(&now).is_empty());
+}
+
+#[test]
+fn a_wildcard_excludes_the_hosts_that_have_a_certificate_of_the_users_own() {
+    let mut keys = Keys::default();
+    let own = Certificate { source: Source::Own, ..certificate("own", "a.x.test", 0..9) };
+    keys.replace(vec![own, certificate("any", "*.x.test", 0..9)]);
+    let listings = keys.listings(["*.x.test", "a.x.test", "b.x.test"].into_iter(), Timestamp(1));
+    let lines = BTreeSet::from_iter(listings.iter().map(|listing| listing.hosts.as_str()));
+    assert_eq!(lines, ["*.x.test !a.x.test", "a.x.test", "b.x.test"].into());
 }
 
 fn certificate(name: &str, host: &str, valid: std::ops::Range<u64>) -> Certificate {
@@ -281,9 +302,9 @@ fn haproxy_keeps_hostile_values_as_values() {
     let status = |host, path, more| get(host, path, more)[9..12].to_owned();
     assert!(get("A.test.:80", "/", "").contains(&format!("x#$': {hostile}\r\n")));
     assert!(get("x.a.test", "/p?q", "").contains("location: https://b.test/%[src]$X'\"/p?q\r\n"));
-    let stripped = get("a.test", "/api/a%2Fb//c?q", "x-forwarded-for: 192.0.2.9, 192.0.2.1\r\n");
+    let stripped = get("a.test", "/api/a%2Fb/c?q", "x-forwarded-for: 192.0.2.9, 192.0.2.1\r\n");
     assert!(
-        ["GET /a%2Fb//c?q ", "x-forwarded-prefix: /api\r", "x-real-ip: 192.0.2.1\r"]
+        ["GET /a%2Fb/c?q ", "x-forwarded-prefix: /api\r", "x-real-ip: 192.0.2.1\r"]
             .iter()
             .all(|it| stripped.contains(it)),
         "{stripped}"
@@ -303,6 +324,9 @@ fn haproxy_keeps_hostile_values_as_values() {
         "/admin;x",
         "/%5cadmin",
         "/x/..;/admin",
+        "//x/admin",
+        "/\\x/admin",
+        "/api//x/admin",
     ] {
         assert_eq!(status("a.test", path, ""), "400", "{path}");
     }
@@ -310,6 +334,18 @@ fn haproxy_keeps_hostile_values_as_values() {
         ["empty.a.test", "b.test", "c.test", "x.y.a.test"].map(|host| status(host, "/", "")),
         ["503", "404", "404", "404"]
     );
+
+    for host in ["a.test:1@b.test", "a.test:443\\admin?"] {
+        assert_eq!(status(host, "/", ""), "400", "{host}");
+    }
+    for (chain, expected) in [("192.0.2.1", "200"), ("192.0.2.1, unknown", "403"), ("192.0.2.1, ?, 127.0.0.1", "403")] {
+        assert_eq!(&get("a.test", "/far", &format!("x-forwarded-for: {chain}\r\n"))[9..12], expected, "{chain}");
+    }
+    let disguised = "connection: upgrade\r\nupgrade: h2c\r\nx-real_ip: forged\r\nx_forwarded_for: forged\r\n";
+    let passed = get("a.test", "/", disguised);
+    assert!(passed.contains("GET / ") && !passed.contains("h2c") && !passed.contains("forged"), "{passed}");
+    haproxy.change(|table| table.turn_away(&super::sites::routes(&sites[..1])));
+    assert_eq!(["/", "/api"].map(|path| status("a.test", path, "")), ["200", "307"]);
 
     let mismatched = Certificate {
         private_key: certificate("", "a.test", 0..9).private_key,
