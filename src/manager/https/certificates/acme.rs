@@ -81,7 +81,7 @@ impl Server {
     pub fn place(&self, account: &AcmeAccount, host: &str) -> Result<PlacedOrder, Failure> {
         let request = json!({ "identifiers": [{ "type": "dns", "value": host }] });
         let answer = Session::new(self, account)?.post(&self.directory()?.new_order, Some(&request))?;
-        Ok(PlacedOrder { url: answer.location()?, private_key: site::generate_key() })
+        Ok(PlacedOrder { url: answer.location()?, private_key: site::generate_key(), doubts: 0 })
     }
 
     pub fn advance(
@@ -249,6 +249,10 @@ impl<'a> Session<'a> {
                     Err(_) if self.post(url, None)?.json::<Authorization>()?.status != "pending" => Ok(None),
                     answered => Ok(answered?.retry_after_ms()),
                 }
+            }
+            // step-ca leaves a failed challenge pending, and tries again only when it is answered again.
+            ("pending", Some(Challenge { status, error: Some(error), .. })) if status == "pending" => {
+                Err(error.of_validation())
             }
             ("pending", Some(_)) => Ok(answer.retry_after_ms()),
             ("invalid", _) => Err(challenges.into_iter().find_map(|it| it.error).unwrap_or_default().of_validation()),

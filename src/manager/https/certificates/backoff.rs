@@ -16,13 +16,17 @@ pub fn fail(order: &mut Order, failure: &Failure, expires_at: Option<Timestamp>,
         (cause, _) => cause,
     };
     order.failure = Some(OrderFailure { cause, detail: failure.detail.clone(), at: now });
-    order.placed.take_if(|_| failure.loss != Loss::Nothing);
+    order.placed.take_if(|placed| {
+        placed.doubts += u32::from(failure.loss == Loss::Doubt);
+        placed.doubts > MAX_DOUBTS || !matches!(failure.loss, Loss::Nothing | Loss::Doubt)
+    });
     if failure.loss == Loss::Validation {
         order.failed_validations.push(now);
         order.failed_validations.drain(..order.failed_validations.len().saturating_sub(REMEMBERED_VALIDATIONS));
     }
     let doubled = |longest_ms: u64| (SHORTEST_PAUSE_MS << (order.failures - 1).min(20)).min(longest_ms);
     let pause_ms = match failure.cause {
+        _ if failure.loss == Loss::Doubt && order.placed.is_some() => doubled(MINUTE_MS),
         OrderCause::RateLimited if failure.retry_after_ms.is_some() => doubled(MINUTE_MS),
         OrderCause::RateLimited => HOUR_MS,
         _ if failure.loss == Loss::Validation => match order.failed_validations.len() {
@@ -90,6 +94,8 @@ fn allowed_at(order: &Order, limit: usize) -> Timestamp {
     order.failed_validations.iter().rev().nth(limit - 1).map_or(Timestamp(0), |at| Timestamp(at.0 + HOUR_MS + 1))
 }
 
+/// They take two minutes or more. The authority may have issued the certificate, and allows only five of a name in a week.
+const MAX_DOUBTS: u32 = 6;
 const BLIND_VALIDATIONS: usize = 3;
 const REMEMBERED_VALIDATIONS: usize = 12;
 /// How long a failed check delays an order.

@@ -84,6 +84,8 @@ pub struct Failure {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
     Nothing,
+    /// The order, if this keeps happening. Let's Encrypt reads from replicas, which may not have a new object yet.
+    Doubt,
     Order,
     /// The order, and one of the failed validations that the authority allows.
     Validation,

@@ -33,7 +33,8 @@ impl Problem {
                 (AccountRefused, Loss::Nothing)
             }
             ("accountDoesNotExist" | "unauthorized", _) => (Other, Loss::Registration),
-            ("", 404 | 410) => (Other, Loss::Order),
+            ("orderNotReady", _) | (_, 404) => (Other, Loss::Doubt),
+            ("", 410) => (Other, Loss::Order),
             // It comes from a proxy or a firewall.
             ("", _) => (AuthorityUnreachable, Loss::Nothing),
             _ => (Other, Loss::Order),

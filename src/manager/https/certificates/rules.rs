@@ -65,8 +65,11 @@ impl Rules for Order {
 
     fn redacted(self) -> Self {
         let Self { host, failures, failure, retry_at, verdict, failed_validations, settings_digest, placed } = self;
-        let placed =
-            placed.map(|PlacedOrder { url, private_key: _ }| PlacedOrder { url, private_key: Sensitive::default() });
+        let placed = placed.map(|PlacedOrder { url, private_key: _, doubts }| PlacedOrder {
+            url,
+            private_key: Sensitive::default(),
+            doubts,
+        });
         Self { host, failures, failure, retry_at, verdict, failed_validations, settings_digest, placed }
     }
 

@@ -158,6 +158,9 @@ pub struct PlacedOrder {
     pub url: String,
     /// PEM: the key of the coming certificate.
     pub private_key: Sensitive,
+    /// How often the authority has answered that it does not know this order, or that it is not ready.
+    #[serde(default)]
+    pub doubts: u32,
 }
 
 impl Record for Order {

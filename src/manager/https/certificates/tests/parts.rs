@@ -5,6 +5,7 @@ use std::net::TcpListener;
 
 use serde_json::json;
 
+use super::super::backoff;
 use super::super::check::check;
 use super::super::jobs::Loss;
 use super::super::problem::{Problem, retry_after_ms};
@@ -14,7 +15,19 @@ use crate::base::sys::entropy::OsEntropy;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::Timestamp;
 use crate::base::types::record::{Edit, Keys, RecordRead, RecordWrite};
+use crate::base::types::workload::https::certificate::PlacedOrder;
 use crate::manager::records::{Rules as _, requests};
+
+#[test]
+fn an_order_that_the_authority_does_not_find_is_kept_for_two_minutes() {
+    let placed = PlacedOrder { url: "1".to_owned(), private_key: site::generate_key(), doubts: 0 };
+    let (mut order, mut now) = (Order { placed: Some(placed), ..Order::default() }, Timestamp(0));
+    while order.placed.is_some() && now.0 < DAY {
+        now = order.retry_at.unwrap_or(now);
+        backoff::fail(&mut order, &Problem::default().of_request(404, None), None, now);
+    }
+    assert_eq!(now.0, 122_000);
+}
 
 #[test]
 fn no_client_reads_a_key() {
@@ -80,7 +93,9 @@ fn a_refusal_has_the_cause_that_an_operator_acts_on() {
         ("serverInternal", 500, (AuthorityUnreachable, Loss::Nothing)),
         ("invalidContact", 400, (AccountRefused, Loss::Nothing)),
         ("accountDoesNotExist", 400, (Other, Loss::Registration)),
-        ("malformed", 404, (Other, Loss::Order)),
+        ("malformed", 400, (Other, Loss::Order)),
+        ("malformed", 404, (Other, Loss::Doubt)),
+        ("orderNotReady", 403, (Other, Loss::Doubt)),
     ] {
         let failure = problem(document(kind)).of_request(status, None);
         assert_eq!(((failure.cause, failure.loss), failure.detail.as_str()), (expected, "the authority says: a b"));

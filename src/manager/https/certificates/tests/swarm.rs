@@ -222,7 +222,9 @@ impl Outside {
     fn perform(&mut self, job: Job) -> Outcome {
         let now = Timestamp(self.now_ms);
         match job {
-            Job::CreateRoot => Outcome::Root(PrivateRoot { certificate: now.to_string(), private_key: key() }),
+            Job::CreateRoot => {
+                Outcome::Root(PrivateRoot { certificate: now.to_string(), private_key: key(), doubts: 0 })
+            }
             Job::Sign { host, .. } => Outcome::Issued(certificate(&host, Source::Private, now, 90 * DAY)),
             Job::CreateAccount => {
                 Outcome::Account(AcmeAccount { thumbprint: now.to_string(), private_key: key(), registration: None })
