@@ -108,11 +108,11 @@
 //! | `manager/constraint` | placement constraints |
 //! | `manager/settings` | what a service's spec means: defaults, `skep.` labels, equality in effect |
 //! | `manager/records` | typed state in hidden resources: the registry of kinds, and their reads, writes and delivery |
-//! | `manager/https` | entry nodes, the routes of services, and certificates |
 //! | `manager/images` | the images that were pushed: their names in the store, and their blobs on disk |
 //! | `manager/volumes` | the claims that keep tasks with their named volumes |
 //! | `manager/allocator` | gives out published ports, subnets and addresses |
 //! | `manager/encryption` | which tasks need a tunnel, and which nodes can have one |
+//! | `manager/https` | entry nodes, the routes of services, and certificates |
 //! | `manager/scheduler` | gives pending tasks to nodes |
 //! | `manager/orchestrator` | makes, replaces, stops and deletes the tasks of services and jobs |
 //! | `manager/control` | the service behind the command line: validation, changes, queries, redaction |

@@ -10,15 +10,14 @@ use super::sites::Sites;
 use crate::base::sys::time::Instant;
 use crate::base::types::labels::DRAIN;
 use crate::base::types::object::{NodeState, Task};
+use crate::base::types::workload::https::LONGEST_HOLD_MS;
 use crate::base::types::workload::https::entry::{EntryCause, EntryReport};
 use crate::base::types::{NodeId, ObjectId, Revision};
 use crate::consensus::store::State;
 use crate::manager::controller::Changed;
 use crate::manager::records;
 
-/// The longest hold, unless `skep.drain` is longer.
-pub const LIMIT_MS: u64 = 30_000;
-/// The same without another backend. The routes fail until a successor runs, and waiting lengthens that.
+/// The longest hold without another backend. The routes fail until a successor runs, and waiting lengthens that.
 const LAST_BACKEND_LIMIT_MS: u64 = 2000;
 
 /// The tasks that are [leaving](Sites::is_leaving), of all streams. A hold outlives its stream, so a reconnect does not prolong it.
@@ -56,7 +55,7 @@ impl Stops {
         hold.is_over |= reports.iter().all(|it| it.applied >= hold.revision && !it.busy.contains(&task.id));
         let routes = task.service_id.and_then(|id| sites.routes(id));
         let has_other = routes.iter().flat_map(|it| it.backends.values().flatten()).any(|it| it.task != task.id);
-        let limit_ms = if has_other { LIMIT_MS } else { LAST_BACKEND_LIMIT_MS };
+        let limit_ms = if has_other { LONGEST_HOLD_MS } else { LAST_BACKEND_LIMIT_MS };
         hold.limit = Duration::from_millis(limit_ms.max(DRAIN.of(&task.service_annotations.labels).unwrap_or(0)));
         !hold.is_over
     }

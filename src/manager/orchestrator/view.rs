@@ -12,12 +12,12 @@ use crate::base::types::object::{
 };
 use crate::base::types::workload::devices::{Device, HostAccess};
 use crate::base::types::workload::facts::ExecutorState;
+use crate::base::types::workload::https::LONGEST_HOLD_MS;
 use crate::base::types::workload::https::route;
 use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
 use crate::manager::constraint::{Constraint, has_platform};
 use crate::manager::controller::Clock;
-use crate::manager::dispatcher::stops;
 use crate::manager::scheduler::{holds_resources, slot_tasks};
 use crate::manager::settings::{self, Settings, TaskTemplate};
 use crate::manager::volumes;
@@ -146,7 +146,7 @@ impl<'a> View<'a> {
             // The dispatcher holds back the stop of a routed task, and the node's drain follows.
             let is_held = route::is_routed(&self.service.spec.annotations.labels)
                 && self.update_config().order == UpdateOrder::StopFirst;
-            let hold_ms = if is_held { drain_ms.max(stops::LIMIT_MS) } else { 0 };
+            let hold_ms = if is_held { drain_ms.max(LONGEST_HOLD_MS) } else { 0 };
             self.has_passed(began_ms, deadline_ms.saturating_add(hold_ms + drain_ms))
         }
     }

@@ -120,13 +120,11 @@ fn current_report<'a>(facts: &'a Facts<'_>, node: &Node) -> Result<&'a EntryRepo
 
 /// `program` is also the name of its package.
 fn of_fault(node: &str, program: &str, fault: &EntryFault) -> Problem {
-    let flags = if program == "keepalived" { "--https --floating" } else { "--https" };
+    let install = if program == "keepalived" { "`skep install --https --floating`" } else { "`skep install --https`" };
     let (cause, hint) = match fault.cause {
         EntryCause::ProgramMissing => (
             Cause::ProgramMissing,
-            format!(
-                "on {node}, run `skep install {flags}`, or only `apt-get install {program}` or `dnf install {program}`"
-            ),
+            format!("on {node}, run {install}, or only `apt-get install {program}` or `dnf install {program}`"),
         ),
         EntryCause::ProgramUnfit => (Cause::ProgramUnfit, format!("install a current package {program} on {node}")),
         EntryCause::PortInUse => (Cause::PortInUse, format!("stop that program on {node}, or give it another port")),

@@ -27,6 +27,8 @@ pub const HTTP_PORT: u16 = 80;
 pub const HTTPS_PORT: u16 = 443;
 /// Each entry node answers it on port 80, for any host: 200, or 503 while the node should get no new clients.
 pub const HEALTH_PATH: &str = "/.well-known/skep/health";
+/// How long the stop of a routed task waits for the entry nodes at most, unless `skep.drain` is longer.
+pub const LONGEST_HOLD_MS: u64 = 30_000;
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// What `skep https enable` has set. HTTPS is on while this record exists.
