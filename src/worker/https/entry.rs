@@ -178,7 +178,7 @@ impl Entry {
         }
     }
 
-    /// Notices what changes without a word from the daemon: the package, the namespace, the time, and lost nodes.
+    /// Notices what changes without a word from the daemon: the package, the namespace, the time, a hang, and lost nodes.
     fn check(&mut self, now_ms: u64) {
         let Some((_, plan)) = &self.given.plan else { return };
         let file = ProgramFile::find();
@@ -198,7 +198,10 @@ impl Entry {
         self.is_behind |= self.given.keys.has_turned(self.chosen_at, Timestamp(wall_ms()));
         let servers = self.fleet.all().flat_map(Generation::servers);
         lock(&self.log).note_servers(servers.map(|(_, server)| (server.address, server.task)), now_ms);
-        if let Some(serving) = &mut self.fleet.serving {
+        // One that hangs fails this command, and is replaced.
+        if let Some(serving) = &mut self.fleet.serving
+            && serving.with_admin(|admin, _| admin.connections()).is_some()
+        {
             let requests = serving.requests(self.health.active_routes());
             self.health.on_requests(&requests, now_ms);
             serving.abandon(&self.health.lost());

@@ -21,6 +21,8 @@ use super::protocol::Server;
 use super::sites::{MAPS, Routes};
 use super::table::Table;
 use crate::base::sys::error::describe;
+use crate::base::types::workload::https::LONGEST_HOLD_MS;
+use crate::worker::linux::procfs::uptime_ms;
 
 pub struct Generation {
     pub number: u64,
@@ -51,7 +53,7 @@ pub enum Place {
     Nowhere,
 }
 
-/// What the next binary learns of a generation. Times are [`uptime_ms`](crate::worker::linux::procfs::uptime_ms).
+/// What the next binary learns of a generation. Times are [`uptime_ms`].
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct State {
@@ -191,8 +193,14 @@ impl Generation {
                 Some(result)
             }
             Err(error) => {
+                let has_hung = error.kind() == io::ErrorKind::WouldBlock;
                 if self.state.frame.take().is_some() && self.state.retired_ms.is_none() {
-                    warn!("haproxy (pid {}) has failed a command: {error}", self.child.pid());
+                    let why = if has_hung { "it does not answer".to_owned() } else { error.to_string() };
+                    warn!("haproxy (pid {}) has failed a command: {why}", self.child.pid());
+                }
+                // Nobody can learn any more when its requests end, so the stops of its tasks would wait for ever.
+                if has_hung {
+                    self.kill_by(uptime_ms() + LONGEST_HOLD_MS);
                 }
                 None
             }

@@ -159,7 +159,7 @@ fn error(end: &str, status: u64, has_server: bool) -> Option<&'static str> {
         ([b'L' | b'P', _], 401) => "no valid user and password",
         ([b'L' | b'P', _], 403) => "the route does not admit the address",
         ([b'L' | b'P', _], 404) => "no route",
-        (b"LR", 400) => "the path is ambiguous",
+        (b"LR", 400) => "the path is ambiguous, or the host malformed",
         ([b'P', _], _) => "the proxy has refused the request",
         ([b'R' | b'I', _], _) => "the proxy lacks memory or descriptors",
         _ => return None,
