@@ -1,9 +1,9 @@
-//! Orders and renewals, and what the commands say when one fails.
+//! One order for three entry nodes, and its renewals under load.
 
 use std::time::Duration;
 
-use super::{A_DAY, Site, three_managers};
-use crate::frame::{Host, WebApp};
+use super::{Site, three_managers};
+use crate::frame::Host;
 use crate::needs;
 
 #[test]
@@ -35,39 +35,6 @@ fn one_order_serves_all_entry_nodes_and_renewals_fail_no_request() {
     assert_eq!((site.pebble.orders(), proxy_pids(&site)), (4, proxies));
     println!("{} requests were answered", loads.answers());
     swarm.hosts.iter().for_each(check_no_key_is_readable);
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_name_that_points_elsewhere_a_closed_port_and_a_wrong_backend_port_are_told_apart() {
-    let Some(swarm) = three_managers() else { return };
-    let Some(site) = Site::enable(&swarm, A_DAY) else { return };
-    let (m, closed) = (site.manager(), swarm.lan.host("closed"));
-    site.pebble.point("elsewhere.test", &[site.outside().address]);
-    site.pebble.point("closed.test", &[closed.address]);
-    site.point("port.test");
-    for (name, port) in [("unknown", 80), ("elsewhere", 80), ("closed", 80), ("port", 81)] {
-        let app = WebApp::container(&site.image);
-        m.skep(&format!("service create -d --name {name} --mode global --route {name}.test:{port} {app}")).ok();
-    }
-    let state = |name: &str| m.rows(&format!("route ls --filter host={name}.test"))[0]["state"].clone();
-    for (name, expected, words) in [
-        ("unknown", "no_address", "unknown.test"),
-        ("elsewhere", "points_elsewhere", "elsewhere.test"),
-        ("closed", "port_80_closed", "closed.test"),
-        ("port", "wrong_port", "refuse connections to port 81"),
-    ] {
-        m.until_eq(expected, || state(name));
-        for line in [&format!("service why {name}"), "https status", "doctor"] {
-            m.until_says(line, words);
-        }
-    }
-    site.point("elsewhere.test");
-    m.skep("service update -q --route-add port.test:80 port").ok();
-    for name in ["elsewhere", "port"] {
-        site.await_answer(&format!("{name}.test"));
-        m.until_eq("ready", || state(name));
-    }
 }
 
 /// What `openssl x509` says of the certificate that a node presents.

@@ -98,6 +98,26 @@ fn grpc_streams_large_uploads_and_tasks_that_speak_tls_work() {
     }
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_proxy_that_is_killed_or_frozen_is_replaced_without_a_daemon() {
+    let Some(lan) = Lan::start().filter(|_| needs::tool("haproxy")) else { return };
+    let m = lan.host("m");
+    m.start_node("");
+    m.install_webapp();
+    m.skep("https enable").ok();
+    m.skep(&format!("service create -q --name shop --route shop.lan:80 {}", WebApp::process())).ok();
+    let curl = Curl::new(&lan, &m);
+    lan.outside.until(&format!("{} -f https://shop.lan", curl.command));
+    m.kill("node", "KILL");
+    for signal in ["KILL", "STOP"] {
+        let pid = m.until("[ $(pgrep -cx haproxy) = 1 ]; pgrep -x haproxy");
+        m.sh(&format!("kill -s {signal} {pid}")).ok();
+        assert_eq!(curl.status("-m 25 https://shop.lan"), "200", "after SIG{signal}");
+        m.until(&format!("[ ! -e /proc/{pid} ]"));
+    }
+}
+
 /// curl on the outside, for which every name is the node.
 struct Curl<'a> {
     outside: &'a Host,

@@ -40,14 +40,15 @@ fn of_requests_and_new_routes() {
     let ratio = haproxy / traefik;
     println!("PSS: HAProxy {haproxy:.1} MiB (the shim {shim:.1}), Traefik {traefik:.1} MiB, ratio {ratio:.2}");
 
+    // A route with an option needs a new process.
     let add = |number: usize| {
-        let began = Instant::now();
-        m.skep(&format!("service update -d --route-add new{number}.lan:80 shop")).ok();
+        let (began, option) = (Instant::now(), if number.is_multiple_of(2) { "" } else { ",timeout=1m" });
+        m.skep(&format!("service update -d --route-add host=new{number}.lan,port=80{option} shop")).ok();
         while client.post(&format!("new{number}.lan")).is_err() {
             assert!(began.elapsed() < m.patience, "route {number} does not answer");
             std::thread::sleep(Duration::from_millis(10));
         }
-        println!("route {number} answers after {} ms, with its certificate", began.elapsed().as_millis());
+        println!("route {number}{option} answers after {} ms, with its certificate", began.elapsed().as_millis());
     };
     (2..=4).for_each(add);
     for service in 0..29 {
@@ -56,7 +57,7 @@ fn of_requests_and_new_routes() {
     }
     m.until_eq(497, || m.rows("route ls --filter state=ready").len());
     m.until_eq(true, || client.post("site28-16.lan").is_ok());
-    (498..=500).for_each(add);
+    (498..=501).for_each(add);
     println!("PSS of HAProxy with 500 routes: {:.1} MiB", pss_mib(&m, "[h]aproxy"));
 }
 
