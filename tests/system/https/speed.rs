@@ -36,9 +36,9 @@ fn of_requests_and_new_routes() {
         let (skep, traefik) = (rate(443), rate(8443));
         println!("round {round}: skep {skep:.0}/s, Traefik {traefik:.0}/s, ratio {:.2}", skep / traefik);
     }
-    let [haproxy, shim, traefik] = ["[h]aproxy", "[s]kep shim", "[t]raefik"].map(|pattern| pss_mib(&m, pattern));
+    let [haproxy, traefik] = ["[h]aproxy", "[t]raefik"].map(|pattern| pss_mib(&m, pattern));
     let ratio = haproxy / traefik;
-    println!("PSS: HAProxy {haproxy:.1} MiB (the shim {shim:.1}), Traefik {traefik:.1} MiB, ratio {ratio:.2}");
+    println!("PSS: HAProxy {haproxy:.1} MiB, Traefik {traefik:.1} MiB, ratio {ratio:.2}");
 
     // A route with an option needs a new process.
     let add = |number: usize| {
