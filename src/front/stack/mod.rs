@@ -26,6 +26,7 @@ mod environment;
 mod existing;
 mod expand;
 mod fields;
+mod guards;
 mod load;
 mod merge;
 mod node;

@@ -172,6 +172,7 @@ impl DeployPlan {
         prune: bool,
         warnings: &mut Warnings,
     ) -> Result<Self, Status> {
+        super::guards::check_moves(&stack.services, &existing.services)?;
         let mut planner = Planner { stack, existing, plan: Self::default(), versions: BTreeMap::new() };
         for network in &stack.networks {
             planner.network(network, warnings)?;

@@ -77,7 +77,7 @@ impl<'a> Trial<'a> {
             if !holder.is_some_and(|holder| self.pending.contains(holder)) {
                 return Err(error.with_hint(status.hint));
             }
-            let hint = "services cannot swap routes in one deploy: deploy once without this route, and then with it";
+            let hint = "that service cannot be written first: deploy once without this route, and then with it";
             return Ok(Attempt::Waits(error.with_hint(hint)));
         }
         let former = self.endpoints.get(name).copied();

@@ -60,7 +60,7 @@ pub fn routes(sites: &[Site]) -> Routes {
         Route {
             host: route.host.clone(),
             has_path: !route.path.is_empty(),
-            is_protected: route.auth_secret.is_some() || !route.allowed.is_empty(),
+            is_protected: route.is_protected(),
             timeout_ms: route.timeout_ms.filter(|_| shape.is_some()),
             servers: shape.as_ref().and(route.port()).map(|_| site.servers.iter().copied().collect()),
             shape: shape.unwrap_or_else(|| Shape {

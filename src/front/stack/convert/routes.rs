@@ -1,5 +1,7 @@
 //! The labels of routes in a file.
 
+use std::collections::BTreeMap;
+
 use super::{Converter, refused_at, undeclared};
 use crate::base::types::object::{Runtime, ServiceSpec};
 use crate::base::types::workload::https::route;
@@ -17,7 +19,10 @@ impl Converter<'_> {
             nodes.into_iter().flatten().find_map(|labels| labels.get(key)).unwrap_or(service)
         };
         if let Runtime::Container(container) = &mut spec.task.runtime {
-            for (key, text) in container.labels.extract_if(.., |key, _| route::name_in(key).is_some()) {
+            let (routes, others): (BTreeMap<_, _>, _) =
+                std::mem::take(&mut container.labels).into_iter().partition(|(key, _)| route::name_in(key).is_some());
+            container.labels = others;
+            for (key, text) in routes {
                 if labels.insert(key.clone(), text.clone()).is_some_and(|other| other != text) {
                     let why = format!("deploy.labels has the label {key:.80} too, with another value");
                     return Err(place(&key).error(why).with_hint("keep one, or name one skep.route.NAME"));

@@ -271,3 +271,23 @@ fn a_route_follows_the_versions_of_its_secret_and_moves_between_services() {
         load(&[&file("a", "b", "ann").replace("ann.htpasswd", "key")]).is_err_and(|it| it.contains("no NAME:HASH"))
     );
 }
+
+#[test]
+fn a_protected_route_does_not_move_while_an_open_one_would_take_its_requests() {
+    let mut swarm = FakeSwarm::default();
+    let file = |root: &str, holder: &str| {
+        let admin = "skep.route: 'host=a.test,path=/admin,port=80,allow=10.0.0.0/8'";
+        format!(
+            "services:\n  site: {{image: i, labels: {{skep.route: '{root}'}}}}\n  {holder}: {{image: i, labels: {{{admin}}}}}"
+        )
+    };
+    let (open, closed) = ("a.test:80", "host=a.test,port=80,allow=10.0.0.0/8");
+    let moved = |root| file(root, "new") + "\n  old: {image: i}";
+    swarm.deploy(&file(open, "old")).unwrap();
+    for root in [open, closed] {
+        assert!(swarm.deploy(&moved(root)).unwrap_err().contains("from s_old, a.test would serve it to all"));
+    }
+    for text in [file(closed, "old"), moved(closed), moved(open)] {
+        swarm.deploy(&text).unwrap();
+    }
+}

@@ -115,6 +115,10 @@ impl HttpRoute {
         format!("https://{}", self.address())
     }
 
+    pub const fn is_protected(&self) -> bool {
+        self.auth_secret.is_some() || !self.allowed.is_empty()
+    }
+
     /// `None` for a redirect.
     pub const fn port(&self) -> Option<u16> {
         match self.target {

@@ -1,0 +1,42 @@
+//! Keeps a deploy from opening a protected route for a while.
+//!
+//! A route moves between two services in two writes. In between, its requests take the route above it, and a deploy that fails there
+//! leaves it so.
+
+use super::ServiceDefinition;
+use crate::base::types::Status;
+use crate::base::types::object::Service;
+use crate::base::types::workload::https::route::{self, HttpRoute};
+
+/// `existing` are all services of the swarm, also those that the deploy prunes.
+pub(super) fn check_moves(services: &[ServiceDefinition], existing: &[Service]) -> Result<(), Status> {
+    let held = existing.iter().map(|it| &it.spec.annotations);
+    let before = Vec::from_iter(held.flat_map(|it| route::of(&it.labels).into_iter().map(|route| (&it.name, route))));
+    let after =
+        services.iter().flat_map(|it| route::of(&it.spec.annotations.labels).into_iter().map(move |route| (it, route)));
+    let after = Vec::from_iter(after);
+    for (service, moved) in after.iter().filter(|(_, route)| route.is_protected()) {
+        let is_same = |route: &HttpRoute| (&route.host, &route.path) == (&moved.host, &moved.path);
+        let former = before.iter().find(|(name, route)| is_same(route) && **name != service.spec.annotations.name);
+        let Some((former, _)) = former else { continue };
+        let states = [Vec::from_iter(before.iter().map(|it| &it.1)), Vec::from_iter(after.iter().map(|it| &it.1))];
+        if let Some(open) = states.iter().filter_map(|routes| above(moved, routes)).find(|it| !it.is_protected()) {
+            let (moved, open) = (moved.address(), open.address());
+            let why =
+                format!("while the protected route {moved} moves here from {former}, {open} would serve it to all");
+            let hint =
+                format!("deploy once with its auth= or allow= on {open} too, then move it, and then open {open} again");
+            return Err(service.location.error(why).with_hint(hint));
+        }
+    }
+    Ok(())
+}
+
+/// The route that gets the requests of `route` without it.
+fn above<'a>(route: &HttpRoute, all: &[&'a HttpRoute]) -> Option<&'a HttpRoute> {
+    let others = || all.iter().copied().filter(|it| it.address() != route.address());
+    let wildcard = format!("*.{}", route.host.split_once('.').unwrap_or_default().1);
+    let host = if others().any(|it| it.host == route.host) { &route.host } else { &wildcard };
+    let covers = |it: &&HttpRoute| it.host == *host && format!("{}/", route.path).starts_with(&format!("{}/", it.path));
+    others().filter(covers).max_by_key(|it| it.path.len())
+}
