@@ -23,6 +23,9 @@ fn a_site_is_explained_from_enabling_to_disabling() {
     assert_eq!(created.ok().lines().count(), 1);
     m.skep("https enable --constraint node.labels.entry==true").refused_with_hint(3, &["no node matches"]);
     m.skep(&format!("https enable --floating-ip {}", m.address)).refused_with_hint(3, &["an address of node m"]);
+    for (address, why) in [("10.90.0.254", "a machine answers"), ("10.90.0.255", "the whole network")] {
+        m.skep(&format!("https enable --floating-ip {address}")).refused_with_hint(3, &[why, "--force"]);
+    }
 
     m.spawn("squatter", "busybox httpd -f -p 80");
     m.until("curl -s 127.0.0.1");

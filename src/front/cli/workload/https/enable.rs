@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::super::service::cannot;
-use super::status;
+use super::{status, vacancy};
 use crate::base::sys::time::monotonic;
 use crate::base::types::workload::https::certificate::PRIVATE_DOMAINS;
 use crate::base::types::workload::https::status::{Cause, HttpsStatus, Problem, Severity};
@@ -19,6 +19,7 @@ use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::output::{tell, warn};
 use crate::front::command::text::TextFile;
 use crate::front::install::firewall::warn_of_closed_entry;
+use crate::transport::client::SshTarget;
 
 #[derive(Clone, Debug, Args)]
 pub struct EnableArgs {
@@ -46,6 +47,9 @@ pub struct EnableArgs {
     /// A program on each entry node, which runs as root when the node takes the floating address
     #[arg(long, value_name = "PATH")]
     floating_ip_hook: Option<String>,
+    /// Take the floating address although another machine answers at it
+    #[arg(long, requires = "floating_ip")]
+    force: bool,
     /// Return a setting to its default; may be repeated
     #[arg(long, value_name = "SETTING", value_delimiter = ',')]
     unset: Vec<Setting>,
@@ -111,6 +115,10 @@ fn write(context: &mut CommandContext, args: &EnableArgs) -> Result<HttpsSetting
     let acme_ca = args.acme_ca.as_deref().map(|path| TextFile::read(path, MAX_CA_BYTES)).transpose()?;
     let stored = context.client.record::<HttpsSettings>(HttpsSettings::KEY, false, context.timeout)?;
     let before = stored.as_ref().map(|stored| stored.value.clone()).unwrap_or_default();
+    let is_new = |address: &IpAddr| before.floating_ip.as_ref().is_none_or(|it| it.address != *address);
+    // Over ssh this machine is on another network.
+    let is_tried = !args.force && SshTarget::parse(&context.socket).is_none();
+    args.floating_ip.filter(|address| is_tried && is_new(address)).map_or(Ok(()), vacancy::check)?;
     let settings = args.apply(before, acme_ca.map(|file| file.pem()))?;
     match stored {
         Some(stored) => context.client.update_record(stored, |it| it.clone_from(&settings), context.timeout)?,

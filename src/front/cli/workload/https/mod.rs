@@ -4,6 +4,7 @@ mod enable;
 mod logs;
 mod routes;
 mod status;
+mod vacancy;
 
 use clap::Subcommand;
 
@@ -67,7 +68,7 @@ fn disable(context: &mut CommandContext, is_confirmed: bool) -> Ended {
         context.client.remove_record::<HttpsSettings>(HttpsSettings::KEY, Some(stored.version), context.timeout)?;
     }
     match stored {
-        _ if is_json => drop(context.out.document(&serde_json::json!({ "enabled": false }))?),
+        _ if is_json => _ = context.out.document(&serde_json::json!({ "enabled": false }))?,
         Some(_) => tell("HTTPS is off; the services keep their routes, and the swarm its certificates"),
         None => tell("HTTPS is off already"),
     }

@@ -1,0 +1,52 @@
+//! Keeps a mistyped floating address from cutting off another machine of the network.
+
+use std::io::{ErrorKind, Read as _};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
+use std::time::Duration;
+
+use crate::base::sys::time::monotonic;
+use crate::base::types::Code;
+use crate::base::types::workload::https::HTTP_PORT;
+use crate::front::command::exit::Failure;
+use crate::worker::linux::links;
+use crate::worker::network::icmp;
+
+/// Only an address on a link of this machine is tried: a provider moves the others. A machine that drops everything is not found.
+pub fn check(address: IpAddr) -> Result<(), Failure> {
+    let networks = Vec::from_iter(links::addresses().unwrap_or_default().into_iter().map(|(_, network)| network));
+    // The leader refuses a node's own address.
+    let is_own = networks.iter().any(|it| it.addr() == address);
+    let Some(network) = networks.iter().find(|it| it.contains(&address) && !is_own) else { return Ok(()) };
+    let has_broadcast = address.is_ipv4() && network.prefix_len() < 31;
+    let why = match address {
+        _ if has_broadcast && [network.network(), network.broadcast()].contains(&address) => {
+            format!("{address} stands for the whole network {}", network.trunc())
+        }
+        IpAddr::V4(address) if answers_echo(address) => format!("a machine answers at {address}"),
+        _ if answers_connect(address) => format!("a machine answers at {address}"),
+        _ => return Ok(()),
+    };
+    Err(Failure::refused(Code::FailedPrecondition, format!("--floating-ip: {why}"))
+        .with_hint("give an address that no machine has, or add --force to take this one"))
+}
+
+fn answers_echo(address: Ipv4Addr) -> bool {
+    let Ok(mut socket) = icmp::open() else { return false };
+    let (deadline, mut packet) = (monotonic() + PATIENCE, [0; 128]);
+    let is_sent = socket.send_to(&icmp::ECHO_REQUEST, &SocketAddr::from((address, 0)).into()).is_ok();
+    while is_sent && monotonic() < deadline {
+        match socket.read(&mut packet) {
+            Ok(length) if icmp::replier(&packet[..length]) == Some(address) => return true,
+            Ok(_) => {}
+            Err(_) => std::thread::sleep(PATIENCE / 50),
+        }
+    }
+    false
+}
+
+fn answers_connect(address: IpAddr) -> bool {
+    let connected = TcpStream::connect_timeout(&(address, HTTP_PORT).into(), PATIENCE);
+    connected.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
+}
+
+const PATIENCE: Duration = Duration::from_millis(500);
