@@ -48,7 +48,9 @@ pub(super) fn problem(judge: &Judge<'_>, host: &str, served: Option<&Certificate
     }
     // A renewal begins with a third of the lifetime left, or after a change of the authority.
     match obstacle(judge, host) {
-        Some(obstacle) if left_ms <= lifetime_ms / 3 || judge.facts.orders.contains_key(host) => {
+        Some(obstacle)
+            if left_ms <= lifetime_ms / 3 || obstacle.0 == Cause::NoEmail || judge.facts.orders.contains_key(host) =>
+        {
             problem(severity, because(format!("{what}, and is not renewed"), obstacle))
         }
         None if left_ms <= lifetime_ms / 6 => {
@@ -87,7 +89,10 @@ fn obstacle(judge: &Judge<'_>, host: &str) -> Option<Obstacle> {
         OrderCause::PortClosed => (
             Cause::PortClosed,
             "port 80 of its address is closed",
-            "open TCP ports 80 and 443 at the provider, and on each entry node with `skep install --https`".to_owned(),
+            format!(
+                "remove its A and AAAA records that do not lead to {addresses}; \
+                 open TCP ports 80 and 443 at the provider, and on each entry node with `skep install --https`"
+            ),
         ),
         OrderCause::RateLimited => (
             Cause::RateLimited,

@@ -5,6 +5,7 @@
 
 mod certificates;
 mod entry;
+mod exposure;
 #[cfg(test)]
 pub(super) mod tests;
 
@@ -121,6 +122,7 @@ impl<'a> Judge<'a> {
         let mut status = RouteStatus {
             address: route.address(),
             url: route.url(),
+            is_protected: route.is_protected(),
             service: service.spec.annotations.name.clone(),
             service_id: service.id,
             certificate: served.map(|it| ServedCertificate {
@@ -141,6 +143,7 @@ impl<'a> Judge<'a> {
             }
         }
         status.problems.extend(auth_problem(route, backing));
+        status.problems.extend(exposure::problem(service, route));
         status.problems.sort_by_key(|problem| Reverse(problem.severity));
         status
     }

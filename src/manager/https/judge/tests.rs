@@ -124,6 +124,7 @@ fn each_reason_for_a_missing_certificate_is_told_apart() {
     }
     check("Pending certificate_pending", "is being ordered", |it| it.certificate = None);
     check("Error wildcard_uncovered", "skep cert add", |it| it.host = "*.example.com");
+    check("Warning no_email", "is not renewed", |it| it.settings = Some(HttpsSettings::default()));
     check("Error no_email", "--email", |it| (it.certificate, it.settings) = (None, Some(HttpsSettings::default())));
     check("Pending certificate_pending", "is being made", |it| {
         (it.host, it.settings) = ("*.a.lan", Some(HttpsSettings::default()))
@@ -174,7 +175,8 @@ fn each_fault_of_a_backend_is_told_apart() {
 fn a_route_fails_only_with_its_last_entry_node() {
     check("Error https_off", "skep https enable", |it| (it.settings, it.certificate) = (None, None));
     check("Error no_entry_node", "no node matches", |it| it.nodes.clear());
-    let changes: [(&str, &str, fn(&mut Swarm)); 5] = [
+    type Change = fn(&mut Swarm);
+    let changes: [(&str, &str, Change); 5] = [
         ("node_down", "n1 is down", |it| it.nodes[0].status.state = NodeState::Down),
         ("node_too_old", "upgrade it", |it| it.nodes[0].description.update_facts(|it| it.feature_level = Some(4))),
         ("no_executors", "runs no executors", |it| it.nodes[0].description.update_facts(|it| it.executors.clear())),

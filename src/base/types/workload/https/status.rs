@@ -52,6 +52,8 @@ pub struct RouteStatus {
     pub scheme: Option<Scheme>,
     pub ready_tasks: Option<u64>,
     pub redirect: Option<String>,
+    /// It has `auth=` or `allow=`.
+    pub is_protected: bool,
     /// The entry nodes that serve have seen the service and its ready tasks as they are. A change that concerns no route does
     /// not reach them, so this may stay false.
     pub is_applied: bool,
@@ -153,6 +155,8 @@ pub enum Cause {
     BackendUnreachable,
     NobodyAdmitted,
     CostlyHash,
+    Bypassed,
+    TraefikGuardIgnored,
 
     /// Only a later version knows it.
     #[serde(other)]

@@ -113,7 +113,13 @@ pub fn scale(context: &mut CommandContext, targets: &[(String, u64)], args: &Cha
 
 pub fn rollback(context: &mut CommandContext, service: &str, args: &ChangeArgs) -> Result<(), CommandError> {
     let writes = vec![(service, WorkloadWrite::RollbackService { service: service.to_owned() })];
-    write_and_wait(context, "roll back service", writes, &Goal::Update, args)
+    write_and_wait(context, "roll back service", writes, &Goal::Update, args)?;
+    let found = context.client.service(service, true, context.timeout).ok().map(|it| it.service);
+    if let Some(service) = found.filter(|it| route::is_routed(&it.spec.annotations.labels)) {
+        let filter = Filter { id_prefixes: vec![service.id.to_string()], ..Filter::default() };
+        sites::announce(context, &filter, args.waits(), args.wait.quiet);
+    }
+    Ok(())
 }
 
 pub fn rebalance(

@@ -38,7 +38,7 @@ pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool,
     for route in routes.iter().filter(|_| !is_quiet) {
         match is_json {
             true => tell_json(&json!({ "url": route.url, "service": route.service, "state": state(&route.problems) })),
-            false => tell(&clean(&format!("{}: {} {}", route.service, route.url, outlook(&route.problems)))),
+            false => tell(&clean(&format!("{}: {} {}", route.service, route.url, outlook(route)))),
         }
     }
     let mut told = BTreeSet::new();
@@ -46,9 +46,11 @@ pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool,
     lasting.filter(|it| told.insert(it.text.clone())).for_each(|problem| warn(is_json, &problem.sentence()));
 }
 
-fn outlook(problems: &[Problem]) -> String {
-    match problems.iter().max_by_key(|problem| problem.severity) {
-        None | Some(Problem { severity: Severity::Warning, .. }) => "is served".to_owned(),
+fn outlook(route: &RouteStatus) -> String {
+    match route.problems.iter().max_by_key(|problem| problem.severity) {
+        None | Some(Problem { severity: Severity::Warning, .. }) => {
+            format!("is served{}", if route.is_protected { " to those whom it admits" } else { "" })
+        }
         Some(Problem { severity: Severity::Pending, text, .. }) => {
             format!("is not served yet: {text}; see `skep route ls`")
         }

@@ -24,6 +24,7 @@ impl<const UPDATE: bool> Additions<UPDATE> {
     pub(super) fn apply(&self, spec: &mut ServiceSpec, variables: &[String]) -> Result<(), Failure> {
         limits::check_port_count(self.publish.iter().map(Ports::count).sum())?;
         spec.annotations.labels.extend(self.label.iter().cloned());
+        routes::check_guards(&spec.annotations.labels, &self.route)?;
         routes::add(&mut spec.annotations.labels, &self.route);
         edit_access(spec, |access| self.device.iter().for_each(|device| access.add(device.clone())));
         edit(&mut spec.endpoint, EndpointSpec::default(), |endpoint| {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::types::Code;
 use crate::base::types::workload::https::route::{self, HttpRoute, syntax};
+use crate::front::command::exit::Failure;
 
 type Labels = BTreeMap<String, String>;
 
@@ -21,6 +23,22 @@ pub fn add(labels: &mut Labels, texts: &[String]) {
         let key = keys.find(|key| !labels.contains_key(key)).expect("there are more numbers than labels");
         labels.insert(key, text.clone());
     }
+}
+
+/// Refuses routes that would replace a stored one and leave out its password or its addresses.
+pub fn check_guards(labels: &Labels, texts: &[String]) -> Result<(), Failure> {
+    let stored = route::of(labels);
+    for new in texts.iter().flat_map(|text| syntax::parse(text).unwrap_or_default()) {
+        let address = new.address();
+        let lost = match stored.iter().find(|old| old.address() == address) {
+            Some(old) if old.auth_secret.is_some() && new.auth_secret.is_none() => "auth=",
+            Some(old) if !old.allowed.is_empty() && new.allowed.is_empty() => "allow=",
+            _ => continue,
+        };
+        return Err(Failure::refused(Code::InvalidArgument, format!("the route {address} would lose its {lost}"))
+            .with_hint(format!("repeat {lost} in --route-add, or add `--route-rm {address}` to drop it")));
+    }
+    Ok(())
 }
 
 /// Removes a route by `HOST[/PATH]`, by its URL, by the text that added it, or by the name of its label. False if there is none.
@@ -51,6 +69,15 @@ fn remove_addresses(labels: &mut Labels, addresses: &[String]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_route_does_not_lose_its_guard_by_omission() {
+        let labels = Labels::from([(route::key(""), "host=a.test,port=80,auth=staff,allow=10.0.0.0/8".to_owned())]);
+        let check = |text: &str| check_guards(&labels, &[text.to_owned()]).map_err(|failure| failure.message);
+        assert_eq!(check("a.test:81"), Err("the route a.test would lose its auth=".to_owned()));
+        assert_eq!(check("host=a.test,port=80,auth=b"), Err("the route a.test would lose its allow=".to_owned()));
+        assert_eq!([check("host=a.test,port=81,auth=b,allow=::1"), check("b.test:80")], [Ok(()), Ok(())]);
+    }
 
     #[test]
     fn a_route_is_named_by_its_host_and_path() {
