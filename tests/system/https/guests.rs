@@ -1,5 +1,7 @@
 //! A site on the two lived-in virtual machines, with their firewalls and their own versions of HAProxy and keepalived.
 
+use std::process::Command;
+
 use crate::frame::{Guest, Mirror, binary};
 
 const FLOATING: &str = "198.51.100.50";
@@ -64,14 +66,16 @@ fn start_pebble(on: &Guest, other: &Guest) {
     let config = r#"{"pebble": {"listenAddress": ":14000", "managementListenAddress": ":15000",
         "certificate": "/pebble.pem", "privateKey": "/pebble.key", "httpPort": 80, "tlsPort": 443}}"#;
     on.write("/pebble.json", config);
+    // The guests have no openssl.
+    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -subj /CN=pebble";
     let extensions = format!("-addext subjectAltName=IP:{} -addext basicConstraints=CA:FALSE", on.address);
-    let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout /pebble.key";
-    on.root(&format!(
-        "apt-get update; apt-get install -y pebble; ufw allow 14000/tcp
-         openssl req -x509 {key} -subj /CN=pebble {extensions} -out /pebble.pem
-         systemd-run -E PEBBLE_VA_NOSLEEP=1 pebble -config /pebble.json"
-    ))
-    .ok();
+    let made = Command::new("openssl").args(request.split(' ')).args(extensions.split(' ')).output().unwrap();
+    let pem = String::from_utf8(made.stdout).unwrap();
+    let (key, certificate) = pem.split_at(pem.find("-----BEGIN CERT").expect("openssl has made a certificate"));
+    on.write("/pebble.key", key);
+    on.write("/pebble.pem", certificate);
+    on.root("apt-get update; apt-get install -y pebble; ufw allow 14000/tcp").ok();
+    on.root("systemd-run -E PEBBLE_VA_NOSLEEP=1 pebble -config /pebble.json").ok();
     on.until(&format!("curl -fsS --cacert /pebble.pem -o /root.pem https://{}:15000/roots/0", on.address));
     for file in ["/pebble.pem", "/root.pem"] {
         other.write(file, &on.root(&format!("cat {file}")).ok());

@@ -41,7 +41,7 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
     match format.get(is_quiet) {
         Some(format) => return format.print_own(out, &COLUMNS, &rows),
         None if is_quiet && !out.json => all.iter().try_for_each(|it| out.line(&it.name).map(drop))?,
-        None => drop(out.rows(&COLUMNS, &rows)?),
+        None => _ = out.rows(&COLUMNS, &rows)?,
     }
     out.flush().and(DONE)
 }

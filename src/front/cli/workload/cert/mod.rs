@@ -85,7 +85,7 @@ fn remove(context: &mut CommandContext, names: &[String]) -> Ended {
         removal.map(|_| removed.push(name))
     });
     match context.out.json {
-        true => drop(context.out.document(&removed.iter().map(|name| json!({ "name": name })).collect())?),
+        true => _ = context.out.document(&removed.iter().map(|name| json!({ "name": name })).collect())?,
         false => removed.iter().try_for_each(|name| context.out.line(name).map(drop))?,
     }
     context.out.flush()?;

@@ -222,9 +222,7 @@ impl Outside {
     fn perform(&mut self, job: Job) -> Outcome {
         let now = Timestamp(self.now_ms);
         match job {
-            Job::CreateRoot => {
-                Outcome::Root(PrivateRoot { certificate: now.to_string(), private_key: key(), doubts: 0 })
-            }
+            Job::CreateRoot => Outcome::Root(PrivateRoot { certificate: now.to_string(), private_key: key() }),
             Job::Sign { host, .. } => Outcome::Issued(certificate(&host, Source::Private, now, 90 * DAY)),
             Job::CreateAccount => {
                 Outcome::Account(AcmeAccount { thumbprint: now.to_string(), private_key: key(), registration: None })
@@ -240,7 +238,7 @@ impl Outside {
             _ if !self.knows_account => Outcome::Failed(Failure::new(OrderCause::Other, "").losing(Loss::Registration)),
             Job::Place { .. } => {
                 self.orders += 1;
-                Outcome::Placed(PlacedOrder { url: self.orders.to_string(), private_key: key() })
+                Outcome::Placed(PlacedOrder { url: self.orders.to_string(), private_key: key(), doubts: 0 })
             }
             Job::Advance { is_answered: false, .. } => Outcome::Pending { retry_after_ms: Some(SECOND) },
             Job::Advance { authority, host, .. } => match self.seen_by_authority.get(&host) {
