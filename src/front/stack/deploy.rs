@@ -10,9 +10,11 @@ use super::storage::{self, Facts, NewClaim, StoragePlan};
 use super::{DataSpec, NAMESPACE_LABEL, Stack, travel};
 use crate::base::types::api::{Filter, Write};
 use crate::base::types::object::{ConfigSpec, SecretSpec, Service};
+use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::stream::VolumeAction;
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, Kind, Object, ObjectId, Status};
+use crate::manager::https::{claims, is_entry};
 use crate::transport::client::{Client, ClientError, Written};
 
 /// A connection to the swarm. Reads are linearizable.
@@ -53,12 +55,34 @@ impl Swarm<'_> {
         let (mut facts, has_unknown_image) = self.name_image_volumes(stack, &existing.services, warnings)?;
         existing::adapt(stack, &existing.services, &existing.networks, &surroundings, warnings)
             .map_err(ClientError::Refused)?;
+        self.check_entry_ports(stack, &existing.services)?;
         // Those two steps may have added volumes and pins.
         facts.ask(self.client, stack, &existing.services, self.timeout);
         let storage = StoragePlan::new(stack, &existing.services, &facts, options.skips_silent_nodes, warnings);
         let mut plan = DeployPlan::new(stack, &existing, options.prunes, warnings).map_err(ClientError::Refused)?;
         travel::remove_unused(stack, &existing, &mut plan);
         Ok(DeployPlan { storage: StoragePlan { has_unknown_image, ..storage }, ..plan })
+    }
+
+    /// The leader would refuse such a service too, but only after the steps before it.
+    fn check_entry_ports(&mut self, stack: &Stack, services: &[Service]) -> Result<(), ClientError> {
+        if stack.services.iter().all(|it| claims::entry_ports(&it.spec).is_empty()) {
+            return Ok(());
+        }
+        let settings = match self.client.record::<HttpsSettings>(HttpsSettings::KEY, false, self.timeout) {
+            Ok(Some(stored)) => stored.value,
+            // An older swarm has no HTTPS.
+            Ok(None) | Err(ClientError::Refused(_)) => return Ok(()),
+            Err(error) => return Err(error),
+        };
+        let as_node = |object: Object| if let Object::Node(node) = object { Some(*node) } else { None };
+        let nodes = self.client.list_as(Kind::Node, &Filter::default(), false, self.timeout, as_node)?;
+        let entry_nodes = Vec::from_iter(nodes.iter().flatten().filter(|node| is_entry(&settings, node)));
+        stack.services.iter().try_for_each(|new| {
+            let old = services.iter().map(|it| &it.spec).find(|it| it.annotations.name == new.spec.annotations.name);
+            let located = |status: Status| new.location.error(status.message).with_hint(status.hint);
+            claims::check_ports(&entry_nodes, old, &new.spec).map_err(|status| ClientError::Refused(located(status)))
+        })
     }
 
     /// After a deploy with [`StoragePlan::has_unknown_image`]: the nodes have pulled it by now.

@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::users::{self, MAX_USERS};
 use crate::base::types::limits::MAX_LABEL_BYTES;
-use crate::base::types::object::{PortConfig, Protocol, PublishMode, Service, ServiceSpec};
+use crate::base::types::object::{Node, PortConfig, Protocol, PublishMode, Service, ServiceSpec};
 use crate::base::types::workload::https::route::{self, HttpRoute, MAX_PER_SWARM};
 use crate::base::types::workload::https::{HTTP_PORT, HTTPS_PORT, HttpsSettings};
+use crate::base::types::workload::network::HOST_NETWORK_ID;
 use crate::base::types::workload::volumes::STACK_LABEL;
 use crate::base::types::{Code, Expect, Kind, Operation, Selector, Status};
 use crate::consensus::store::State;
@@ -20,7 +21,9 @@ use crate::manager::settings;
 
 /// Adds the indices of the routes to `service`, after those of its ports. Returns the demands that must precede its write.
 pub fn claim(state: &State, old: Option<&Service>, service: &mut Service) -> Result<Vec<Operation>, Status> {
-    check_ports(state, old, &service.spec)?;
+    if !entry_ports(&service.spec).is_empty() && super::settings(state).is_some() {
+        check_ports(&super::entry_nodes(state), old.map(|old| &old.spec), &service.spec)?;
+    }
     let routes = route::of(&service.spec.annotations.labels);
     if routes.is_empty() {
         return Ok(Vec::new());
@@ -61,9 +64,9 @@ pub fn users_of_secret(name: &str) -> Selector {
 
 /// The services that publish a port of the entry nodes, each with that port.
 pub fn publishers<'a>(state: &'a State, settings: &HttpsSettings) -> Vec<(&'a Service, u16)> {
+    let entry_nodes = Vec::from_iter(state.nodes().filter(|node| super::is_entry(settings, node)));
     let of_service = |service: &'a Service| {
-        let ports =
-            settings::ports(&service.spec).iter().filter(|it| is_in_the_way(state, settings, &service.spec, it));
+        let ports = entry_ports(&service.spec).into_iter().filter(|it| is_in_the_way(&entry_nodes, &service.spec, it));
         Vec::from_iter(ports.map(|port| (service, port.published_port as u16)))
     };
     state.services().flat_map(of_service).collect()
@@ -152,32 +155,50 @@ impl<'a> Holders<'a> {
     }
 }
 
-/// A port that the service has already must not stop it from being scaled or updated.
-fn check_ports(state: &State, old: Option<&Service>, spec: &ServiceSpec) -> Result<(), Status> {
-    let key = |port: &PortConfig| (port.protocol, port.published_port, port.publish_mode);
-    let held = old.map_or(&[][..], |old| settings::ports(&old.spec));
-    let mut new = settings::ports(spec)
-        .iter()
-        .filter(|port| is_of_entry_nodes(port) && !held.iter().any(|it| key(it) == key(port)));
-    let is_refused =
-        |port: &&PortConfig| super::settings(state).is_some_and(|it| is_in_the_way(state, &it, spec, port));
-    let Some(port) = new.find(is_refused) else { return Ok(()) };
-    let hint =
-        format!("give the service the label skep.route=HOST:{} instead, or publish another port", port.target_port);
+/// Refuses a new use of port 80 or 443 while HTTPS is on. One that the service has must not stop it from being scaled or updated.
+pub fn check_ports(entry_nodes: &[&Node], old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Result<(), Status> {
+    let held = old.map(entry_ports).unwrap_or_default();
+    let is_new = |port: &PortConfig| {
+        !held.iter().any(|it| (it.published_port, it.publish_mode) == (port.published_port, port.publish_mode))
+    };
+    let found = entry_ports(spec).into_iter().find(|port| is_new(port) && is_in_the_way(entry_nodes, spec, port));
+    let Some(port) = found else { return Ok(()) };
+    let hint = if is_on_host(spec) {
+        "on the network host, the program must listen on another port; or take the service off that network".to_owned()
+    } else if route::is_routed(&spec.annotations.labels) {
+        "a route needs no published port: remove it from `ports` or --publish".to_owned()
+    } else {
+        format!("remove the port, and give the service the label skep.route=HOST:{} instead", port.target_port)
+    };
     Err(invalid(format!("port {}/tcp is in use by HTTPS on the entry nodes", port.published_port)).with_hint(hint))
 }
 
-fn is_of_entry_nodes(port: &PortConfig) -> bool {
-    port.protocol == Protocol::Tcp && [HTTP_PORT, HTTPS_PORT].map(u32::from).contains(&port.published_port)
+/// The ports 80 and 443 of nodes that a spec takes. On the network `host`, the port of a route is the node's own, and HAProxy would
+/// send the requests to itself.
+pub fn entry_ports(spec: &ServiceSpec) -> Vec<PortConfig> {
+    let own = |port: u16| PortConfig {
+        published_port: port.into(),
+        target_port: port.into(),
+        publish_mode: PublishMode::Host,
+        ..PortConfig::default()
+    };
+    let routed = if is_on_host(spec) { route::of(&spec.annotations.labels) } else { Vec::new() };
+    let all = settings::ports(spec).iter().cloned().chain(routed.iter().filter_map(HttpRoute::port).map(own));
+    all.filter(|it| it.protocol == Protocol::Tcp && [HTTP_PORT, HTTPS_PORT].map(u32::from).contains(&it.published_port))
+        .collect()
+}
+
+/// A process is given a free port wherever it runs.
+fn is_on_host(spec: &ServiceSpec) -> bool {
+    spec.task.networks.iter().any(|network| network.target == HOST_NETWORK_ID)
+        && spec.task.container().is_some_and(|container| !container.is_host())
 }
 
 /// A port in host mode is not, if the constraints keep the tasks off the entry nodes.
-fn is_in_the_way(state: &State, settings: &HttpsSettings, spec: &ServiceSpec, port: &PortConfig) -> bool {
-    let may_run_there = || {
-        let constraints = Constraint::of(&spec.task);
-        state.nodes().any(|node| super::is_entry(settings, node) && constraints.iter().all(|it| it.holds(node)))
-    };
-    is_of_entry_nodes(port) && (port.publish_mode == PublishMode::Ingress || may_run_there())
+fn is_in_the_way(entry_nodes: &[&Node], spec: &ServiceSpec, port: &PortConfig) -> bool {
+    let constraints = Constraint::of(&spec.task);
+    port.publish_mode == PublishMode::Ingress
+        || entry_nodes.iter().any(|node| constraints.iter().all(|it| it.holds(node)))
 }
 
 fn require_secrets(state: &State, routes: &[HttpRoute]) -> Result<Vec<Operation>, Status> {

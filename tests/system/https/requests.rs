@@ -1,6 +1,6 @@
 //! What routes do to requests, on one host with the private root.
 
-use crate::frame::{Host, Https, Lan, WebApp, quote};
+use crate::frame::{Host, Https, IMAGE, Lan, WebApp, quote};
 use crate::needs;
 
 #[test]
@@ -14,6 +14,13 @@ fn a_label_is_all_that_a_site_needs() {
     m.skep("https enable").refused(4, &["busybox"]);
     m.kill("squatter", "TERM");
     m.until("skep https enable");
+
+    let web = format!("image: {IMAGE}, depends_on: [db], labels: {{skep.route: 'web.lan:80'}}");
+    for (more, hint) in [("ports: ['80:80']", "needs no published port"), ("network_mode: host", "another port")] {
+        m.write("site/compose.yaml", format!("services: {{db: {{image: {IMAGE}}}, web: {{{web}, {more}}}}}"));
+        m.sh("cd site; skep stack deploy --compose").refused(3, &["port 80/tcp is in use by HTTPS", hint]);
+        assert!(m.rows("service ls").is_empty());
+    }
 
     m.sh("echo \"ann:$(openssl passwd -6 open)\" | skep secret create staff -").ok();
     let routes = [
