@@ -127,7 +127,12 @@ fn of_fault(node: &str, program: &str, fault: &EntryFault) -> Problem {
             format!("on {node}, run {install}, or only `apt-get install {program}` or `dnf install {program}`"),
         ),
         EntryCause::ProgramUnfit => (Cause::ProgramUnfit, format!("install a current package {program} on {node}")),
-        EntryCause::PortInUse => (Cause::PortInUse, format!("stop that program on {node}, or give it another port")),
+        EntryCause::PortInUse => (
+            Cause::PortInUse,
+            format!(
+                "give that program on {node} another port, or stop it for good: `systemctl disable --now UNIT`, which `systemctl status PID` names"
+            ),
+        ),
         EntryCause::NotPermitted => (Cause::NotPermitted, format!("run skep as root on {node}")),
         EntryCause::NoShim => (Cause::NoShim, format!("see `skep doctor` on {node}")),
         EntryCause::Failed => (Cause::ProgramFailed, format!("see the shim's log on {node}")),
