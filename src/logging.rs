@@ -88,8 +88,8 @@ const MOVED: &[(&str, &str)] = &[
     ("worker::network::overlay", "overlay"),
     ("worker::network::peers", "shim::peers"),
     ("worker::network::proxy", "shim::proxy"),
-    ("worker::network::proxy::resolver", "shim::proxy::resolver"),
     ("worker::network::proxy::run", "shim::proxy::run"),
+    ("worker::network::resolver", "shim::proxy::resolver"),
     ("worker::shim::client", "shim::executor"),
 ];
 

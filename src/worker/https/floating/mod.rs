@@ -34,6 +34,7 @@ use self::names::Names;
 use super::protocol::Plan;
 use crate::base::sys::error::describe;
 use crate::base::sys::time::{Instant, monotonic};
+use crate::base::sys::tree;
 use crate::base::types::NodeId;
 use crate::base::types::workload::https::FloatingIp;
 use crate::base::types::workload::https::entry::{EntryCause, EntryFault, FloatingState};
@@ -161,7 +162,7 @@ impl Floating {
     fn forget_if_unused(&self) {
         if self.settings.is_none() && self.keepalived.is_none() {
             // What stays is deleted the next time.
-            let _ = fs::remove_dir_all(&self.dir);
+            let _ = tree::remove(&self.dir);
         }
     }
 

@@ -456,8 +456,9 @@ const fn port(route: &Route) -> Port {
     (route.protocol, route.published_port)
 }
 
-const fn is_published(route: &Route) -> bool {
-    route.published_port != 0
+/// The others are the inlets of routed tasks, which exist only while traffic is encrypted.
+fn is_published(route: &Route) -> bool {
+    route.published_port != 0 || route.encryption == Encryption::Off
 }
 
 /// A routed task is reached in the tunnel at the port that it has on its node.
