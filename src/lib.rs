@@ -113,6 +113,7 @@
 //! | `manager/allocator` | gives out published ports, subnets and addresses |
 //! | `manager/encryption` | which tasks need a tunnel, and which nodes can have one |
 //! | `manager/https` | entry nodes, the routes of services, and certificates |
+//! | `manager/backup` | decides what is saved when, and orders the nodes to do it |
 //! | `manager/scheduler` | gives pending tasks to nodes |
 //! | `manager/orchestrator` | makes, replaces, stops and deletes the tasks of services and jobs |
 //! | `manager/control` | the service behind the command line: validation, changes, queries, redaction |

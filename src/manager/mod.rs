@@ -1,6 +1,7 @@
 //! What a manager does with the replicated state: it answers requests, and the leader runs the control loops.
 
 pub(crate) mod allocator;
+pub(crate) mod backup;
 pub mod ca;
 pub(crate) mod constraint;
 pub mod control;

@@ -14,6 +14,7 @@ use super::{NodeId, ObjectId};
 
 pub(crate) mod addresses;
 pub(crate) mod archive;
+pub(crate) mod backup;
 pub(crate) mod change;
 pub(crate) mod defaults;
 pub(crate) mod details;

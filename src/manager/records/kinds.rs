@@ -3,6 +3,7 @@
 use super::rules::{Entry, Limit, Rules, Series};
 use crate::base::types::Status;
 use crate::base::types::access::Permission;
+use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
 use crate::base::types::workload::defaults::ServiceDefaults;
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot};
@@ -14,6 +15,10 @@ use crate::consensus::store::State;
 
 pub(super) static KINDS: &[Entry] = &[
     Entry::of::<AcmeAccount>(),
+    Entry::of::<BackupRequest>(),
+    Entry::of::<BackupSettings>(),
+    Entry::of::<BackupState>(),
+    Entry::of::<Standby>(),
     Entry::of::<Certificate>(),
     Entry::of::<Order>(),
     Entry::of::<PrivateRoot>(),

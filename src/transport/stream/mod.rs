@@ -10,6 +10,7 @@
 //!
 //! Not here: how a stream is opened (`client`), accepted (`net`) and served (`node`, `worker`).
 
+pub mod backup;
 mod keeper;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::pushed::Blob;
 use super::volumes::transfer;
 use crate::base::types::access::Principal;
+use crate::base::types::object::Sensitive;
 use crate::base::types::{NodeId, ObjectId, Status};
 
 /// The feature level from which a node knows streams and pushed images.
@@ -107,6 +108,11 @@ pub enum Request {
     Entry {
         node: NodeId,
         action: EntryAction,
+    },
+    /// The JSON of an [`Order`](super::backup::order::Order). Sent only at feature level 5.
+    Backup {
+        node: NodeId,
+        order: Sensitive,
     },
 }
 

@@ -16,7 +16,9 @@ use crate::base::types::access::Permission::{
     self, Administer, Attach, Deploy, Exec, Manager, Node, Operate, Push, Read, ReadKeys, View,
 };
 use crate::base::types::api::{Admin, Call, LeaveRequest, Query, QueryKind, WatchRequest, Write, WriteRequest};
+use crate::base::types::object::Sensitive;
 use crate::base::types::record::{Edit, Record as _, RecordRead, RecordWrite};
+use crate::base::types::workload::backup::order::{self, Job};
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{Certificate, Order};
 use crate::base::types::workload::stream::{EntryAction, Request, TaskAction, VolumeAction};
@@ -66,8 +68,17 @@ pub fn of_stream(request: &Request) -> Operation {
         }
         Request::Entry { action: EntryAction::Traffic, .. } => ("reading the traffic of routes", (View, None)),
         Request::Entry { action: EntryAction::AccessLog(_), .. } => ("reading the access log", (Read, None)),
+        Request::Backup { order, .. } => ("a job on backups", backup_job(order)),
     };
     Operation { name: name.into(), permission, action }
+}
+
+fn backup_job(order: &Sensitive) -> Rule {
+    match order::Order::from_json(order).map(|order| order.job) {
+        Some(Job::Restore { subject, .. }) => named(Administer, "restores", "the volume", subject.name),
+        Some(Job::Load { copy, .. }) => named(Administer, "loads a dump into", "the volume", copy.name),
+        _ => (Administer, None),
+    }
 }
 
 fn rule_of_call(call: Call, body: &[u8]) -> Result<Rule, DecodeError> {

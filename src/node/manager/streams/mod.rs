@@ -44,6 +44,7 @@ use crate::base::types::workload::stream::{Message, Request};
 use crate::base::types::workload::wire::Assignment;
 use crate::base::types::{Code, NodeId, Role, Standing, Status};
 use crate::consensus::store::Store;
+use crate::manager::backup;
 use crate::manager::images::blobs::Blobs;
 use crate::manager::volumes::Surveys;
 use crate::node::common::description::non_member_hello;
@@ -191,6 +192,10 @@ impl Server {
             Request::Blob { digest, offset } => self.send_blob(stream, &digest, offset, &by),
             Request::Task { node, .. } | Request::Volumes { node, .. } | Request::Entry { node, .. } => {
                 self.reach_node(stream, node, &request, by)
+            }
+            Request::Backup { node, order } => {
+                let order = self.store.view(|state| backup::with_access(state, &order))?;
+                self.reach_node(stream, node, &Request::Backup { node, order }, by)
             }
             Request::Usage { nodes, timeout_ms } => {
                 let (_session, timeout) = (self.claim_session()?, Duration::from_millis(timeout_ms.into()));

@@ -9,9 +9,9 @@ use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::access::Principal;
 use crate::base::types::object::NodeState;
-use crate::base::types::workload::https;
 use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskUsage};
 use crate::base::types::workload::wire::Assignment;
+use crate::base::types::workload::{backup, https};
 use crate::base::types::{Code, NodeId, Status};
 use crate::manager::https::entry_nodes;
 use crate::transport::access::audit::{self, Action};
@@ -117,6 +117,7 @@ impl Server {
         let needed = match request {
             Request::Volumes { action, .. } => action.level(),
             Request::Entry { .. } => https::LEVEL,
+            Request::Backup { .. } => backup::LEVEL,
             _ => LEVEL,
         };
         let level = self.store.view(|state| state.node(node)?.description.feature_level());

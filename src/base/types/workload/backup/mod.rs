@@ -1,0 +1,250 @@
+//! Backups with restic: the swarm's settings, and what the leader knows of each thing that is saved.
+//!
+//! ```text
+//! BackupSettings, BackupRequest, claims, labels -> leader -> Order, on a stream -> a helper of the node's shim -> restic
+//! backup ls, doctor, metrics <- BackupState records <- leader <- Event ----------------'
+//! ```
+//!
+//! Everything here travels as JSON, so each type can gain fields.
+
+pub mod order;
+pub mod repository;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use self::repository::{Listed, Location, Part, RecoveryKey};
+use crate::base::types::record::Record;
+use crate::base::types::{NodeId, Timestamp};
+
+/// The feature level of managers and nodes that make backups.
+pub const LEVEL: u32 = 5;
+/// How long the writers of a volume stay frozen at most, unless a label allows more.
+pub const DEFAULT_PAUSE_MS: u64 = 15_000;
+
+/// What `skep backup enable` has set. Backups are on while this record exists.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupSettings {
+    pub location: Location,
+    pub key: RecoveryKey,
+    /// Five cron fields. `None` is daily.
+    pub schedule: Option<String>,
+    /// `None` is UTC.
+    pub time_zone: Option<String>,
+    /// When the data is read back. `None` is weekly.
+    pub check_schedule: Option<String>,
+    pub keep: Retention,
+    pub limits: Limits,
+}
+
+impl BackupSettings {
+    pub const KEY: &'static str = "swarm";
+}
+
+impl Record for BackupSettings {
+    const KIND: &'static str = " skep.backup";
+
+    fn key(&self) -> String {
+        Self::KEY.to_owned()
+    }
+}
+
+/// How many good copies stay, with the meaning of restic's `--keep-*` flags. The newest always does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Retention {
+    pub last: u32,
+    pub hourly: u32,
+    pub daily: u32,
+    pub weekly: u32,
+    pub monthly: u32,
+    pub yearly: u32,
+}
+
+impl Default for Retention {
+    /// `last` keeps a backup by hand from replacing the one that was made just before a mishap.
+    fn default() -> Self {
+        Self { last: 5, hourly: 24, daily: 7, weekly: 4, monthly: 6, yearly: 0 }
+    }
+}
+
+/// What restic may take of a node. `None` is the node's default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Limits {
+    pub memory_bytes: Option<u64>,
+    /// For a whole backup or check.
+    pub timeout_ms: Option<u64>,
+}
+
+/// How a copy is made consistent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Method {
+    /// It is not: the files are read while their writers run.
+    Live,
+    #[default]
+    Freeze,
+    Stop,
+    /// The copy is the output of a command in the task.
+    Dump,
+}
+
+/// What the leader knows of the backups of one part.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupState {
+    pub part: Part,
+    /// Since when it is to be saved.
+    pub since: Timestamp,
+    pub last_good: Option<Listed>,
+    /// The last backup that has ended.
+    pub last_save: Option<Attempt>,
+    /// Backups that have failed since the last good one.
+    pub failures: u32,
+    pub last_check: Option<Attempt>,
+    pub running: Option<Running>,
+    /// From this generation of its claim on, the volume was emptied for a dump that has not been loaded. It is not saved.
+    pub awaits_load_from: Option<u64>,
+}
+
+impl Record for BackupState {
+    const KIND: &'static str = " skep.backup-state";
+
+    fn key(&self) -> String {
+        self.part.to_string()
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Attempt {
+    pub began: Timestamp,
+    pub ended: Timestamp,
+    pub fault: Option<Fault>,
+    /// The copy is good, but old ones were not removed.
+    pub retention_fault: Option<Fault>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Running {
+    pub work: Work,
+    pub node: NodeId,
+    pub began: Timestamp,
+    pub progress: order::Progress,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Work {
+    #[default]
+    Save,
+    Check,
+}
+
+/// `skep backup now` or `check`, for one part. The leader removes it in the change that stores the outcome of a run which began
+/// after it was written.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupRequest {
+    pub part: Part,
+    pub work: Work,
+    /// Saves a volume also if it has become empty, or awaits a dump.
+    pub is_forced: bool,
+}
+
+impl Record for BackupRequest {
+    const KIND: &'static str = " skep.backup-request";
+
+    fn key(&self) -> String {
+        format!("{} {}", if self.work == Work::Save { "save" } else { "check" }, self.part)
+    }
+}
+
+/// Exists in a swarm that was restored from a repository, until `skep backup resume` has ended. Such a swarm may be a drill
+/// beside the living one, so it starts no task, orders no certificate, takes no floating address and makes no backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Standby {
+    /// Of the copy that was restored.
+    pub saved_at: Timestamp,
+    /// The lineage that made that copy.
+    pub lineage: String,
+    /// The nodes of that swarm, with their names.
+    pub former_nodes: BTreeMap<NodeId, String>,
+}
+
+impl Standby {
+    pub const KEY: &'static str = "swarm";
+}
+
+impl Record for Standby {
+    const KIND: &'static str = " skep.standby";
+
+    fn key(&self) -> String {
+        Self::KEY.to_owned()
+    }
+}
+
+/// Why a job has failed. The texts are for people, and hold no credentials.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Fault {
+    pub cause: Cause,
+    pub message: String,
+    /// What to type or set.
+    pub hint: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// The node lacks restic, or has one before 0.14.
+    NoRestic,
+    /// The repository does not answer, or refuses the credentials.
+    Unreachable,
+    NoRepository,
+    WrongKey,
+    Locked,
+    TimedOut,
+    OutOfMemory,
+    DiskFull,
+    /// Some files could not be read.
+    Incomplete,
+    /// The volume is gone, or has become empty.
+    Vanished,
+    PauseTooLong,
+    /// A writer cannot be frozen or stopped, or has begun meanwhile.
+    Writer,
+    DumpFailed,
+    /// A check has found an error.
+    Damaged,
+    /// The node runs another job.
+    Busy,
+    /// The node, its daemon or the leader went away.
+    Interrupted,
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+impl Fault {
+    pub fn new(cause: Cause, message: impl Into<String>) -> Self {
+        Self { cause, message: message.into(), hint: None }
+    }
+
+    pub fn with_hint(self, hint: impl Into<String>) -> Self {
+        Self { hint: Some(hint.into()), ..self }
+    }
+}
+
+impl From<Fault> for crate::base::types::Status {
+    fn from(Fault { cause, message, hint }: Fault) -> Self {
+        use crate::base::types::Code;
+        let code = if cause == Cause::Interrupted { Code::Aborted } else { Code::FailedPrecondition };
+        Self::new(code, message).with_hint(hint.unwrap_or_default())
+    }
+}

@@ -1,0 +1,76 @@
+//! Who may read and write the records of backups.
+
+use crate::base::types::Status;
+use crate::base::types::access::Permission;
+use crate::base::types::workload::backup::repository::{Location, RecoveryKey};
+use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, LEVEL, Standby};
+use crate::consensus::store::State;
+use crate::manager::records::{Limit, Rules};
+
+impl Rules for BackupSettings {
+    const NOUN: &'static str = "backup setting";
+    const LEVEL: u32 = LEVEL;
+    const LIMIT: Limit = Limit { count: 1, bytes: 128 << 10, hint: "give only the variables that restic needs" };
+    const READ: Permission = Permission::View;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { location, key: _, schedule: _, time_zone: _, check_schedule: _, keep: _, limits: _ } = &self;
+        let location = Location { shown: location.shown.clone(), ..Location::default() };
+        Self { location, key: RecoveryKey::default(), ..self }
+    }
+
+    fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
+        Ok(())
+    }
+}
+
+impl Rules for BackupState {
+    const NOUN: &'static str = "backup state";
+    const LEVEL: u32 = LEVEL;
+    const LIMIT: Limit = Limit { count: 4000, bytes: 64 << 10, hint: "`skep volume rm` deletes a volume" };
+    const READ: Permission = Permission::Read;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        self
+    }
+
+    fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
+        Ok(())
+    }
+}
+
+impl Rules for BackupRequest {
+    const NOUN: &'static str = "requested backup";
+    const LEVEL: u32 = LEVEL;
+    const LIMIT: Limit = Limit { count: 4002, bytes: 1 << 10, hint: "wait for those that are under way" };
+    const READ: Permission = Permission::Read;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { part: _, work: _, is_forced: _ } = &self;
+        self
+    }
+
+    fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
+        Ok(())
+    }
+}
+
+impl Rules for Standby {
+    const NOUN: &'static str = "standby";
+    const LEVEL: u32 = LEVEL;
+    const LIMIT: Limit = Limit { count: 1, bytes: 512 << 10, hint: "`skep backup resume` ends it" };
+    const READ: Permission = Permission::View;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { saved_at: _, lineage: _, former_nodes: _ } = &self;
+        self
+    }
+
+    fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
+        Ok(())
+    }
+}
