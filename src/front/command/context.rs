@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use super::args::{Common, WriteArgs};
 use super::exit::Failure;
-use super::output::Output;
+use super::output::{Output, warn};
 use crate::base::sys::time::monotonic;
 use crate::base::types::Code;
 use crate::base::types::api::{Admin, Answer, Call, QueryKind, Write};
+use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::wire::WorkloadWrite;
+use crate::manager::backup::standby;
 use crate::transport::client::{Client, ClientError, SshTarget, Written};
 
 /// One command's dealings with a manager.
@@ -51,6 +53,14 @@ impl CommandContext {
     /// A read, linearizable unless `--stale`.
     pub fn query(&mut self, what: QueryKind) -> Result<Answer, Failure> {
         Ok(self.client.query(what, self.stale, self.timeout)?)
+    }
+
+    /// For a list that looks wrong without a reason. A manager that cannot say has no standby.
+    pub fn warn_of_standby(&mut self) {
+        let read = self.client.record::<Standby>(Standby::KEY, self.stale, self.timeout);
+        if read.is_ok_and(|found| found.is_some_and(|standby| !standby.value.is_drill)) {
+            warn(self.out.json, standby::NOTICE);
+        }
     }
 
     /// A write, or with `--change-id` an earlier one again.

@@ -1,6 +1,7 @@
 //! Decides what is saved when, and orders the nodes to do it.
 
 mod rules;
+pub mod standby;
 
 use crate::base::types::object::Sensitive;
 use crate::base::types::workload::backup::order::{Access, Job, Order};

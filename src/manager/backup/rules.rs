@@ -66,11 +66,11 @@ impl Rules for Standby {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { saved_at: _, lineage: _, former_nodes: _ } = &self;
         self
     }
 
-    fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
-        Ok(())
+    fn check_write(_: &State, old: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
+        let refusal = || Status::new(crate::base::types::Code::FailedPrecondition, "the swarm is not on standby");
+        old.map(drop).ok_or_else(refusal)
     }
 }

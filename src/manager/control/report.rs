@@ -194,6 +194,7 @@ fn list_voters(state: &State, context: &Context, which: impl Fn(&Member) -> bool
 
 fn warnings(state: &State, context: &Context) -> Vec<String> {
     let mut warnings = context.raft.alarms.clone();
+    warnings.extend(crate::manager::backup::standby::notice(state).map(str::to_owned));
     warnings.extend_from_slice(&context.notices);
     if context.joining() {
         warnings.push("a member without a log yet: waiting for the leader to send it".to_owned());

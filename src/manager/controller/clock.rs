@@ -32,6 +32,8 @@ pub struct Clock {
     /// The monotonic clock at the beginning of the term; `None` before it.
     origin_ms: Option<u64>,
     stepped_to_ms: u64,
+    /// When a standby last changed.
+    resumed_ms: u64,
     /// By [`CREATED`], [`ENTERED`] and [`UPDATED`]: the stored time, and the steady one.
     times: BTreeMap<Key, [(Timestamp, u64); 3]>,
 }
@@ -64,9 +66,14 @@ impl Clock {
         self.stepped_to_ms
     }
 
-    /// When a deadline that began at the steady time `began_ms` counts from: it begins again under a new leader.
+    /// When a deadline that began at the steady time `began_ms` counts from: it begins again under a new leader, and after a
+    /// standby.
     pub fn restarted_ms(&self, began_ms: u64) -> u64 {
-        began_ms.max(self.term_began_ms)
+        began_ms.max(self.term_began_ms).max(self.resumed_ms)
+    }
+
+    pub(super) const fn restart_deadlines(&mut self) {
+        self.resumed_ms = self.now_ms;
     }
 
     pub fn created_ms(&self, task: &Task) -> u64 {

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::{Batch, Changed, Clock, Controller, Now};
 use crate::base::codec::{digest128, envelope};
 use crate::base::types::workload::WORKLOAD_LEVEL;
+use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::change::TaskChange;
 use crate::base::types::{Change, ChangeId, Revision, Term, Timestamp};
 use crate::consensus::store::{Cursor, State, Store};
@@ -125,7 +126,7 @@ impl Machine {
         state
     }
 
-    /// False if the watch ring no longer has all events.
+    /// False if the watch ring no longer has all events, or if the standby has changed, which concerns everything.
     fn show_events(&mut self, store: &Store, mut cursor: Cursor, state: &State) -> bool {
         while cursor.seen() < state.revision() {
             let behind = usize::try_from(state.revision().0 - cursor.seen().0).unwrap_or(usize::MAX);
@@ -134,6 +135,10 @@ impl Machine {
                 return false;
             }
             for change in batches.iter().flat_map(|batch| &*batch.events).filter_map(Changed::of) {
+                if matches!(change, Changed::Record { old, new } if new.or(old).is_some_and(|it| it.is::<Standby>())) {
+                    self.clock.restart_deadlines();
+                    return false;
+                }
                 self.clock.changed(change);
                 self.loops.iter_mut().for_each(|it| it.controller.changed(state, change));
             }

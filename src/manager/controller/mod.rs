@@ -32,7 +32,8 @@ pub use machine::{Machine, Proposal};
 
 /// A function of its events: no clock, no I/O, no randomness.
 pub trait Controller: Send {
-    /// Forgets everything and marks all of `state` dirty. Called first, and whenever events were missed.
+    /// Forgets everything and marks all of `state` dirty. Called first, whenever events were missed, and when the
+    /// `Standby` record has changed.
     fn rebuild(&mut self, state: &State);
 
     /// Takes one event. `state` includes it, and perhaps later events that follow before the next `reconcile`.

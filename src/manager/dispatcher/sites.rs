@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::address::changes_routes;
 use crate::base::codec::digest128;
 use crate::base::types::object::{Availability, Node, Sensitive, Service, Task, TaskState};
+use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::https::certificate::AcmeAccount;
 use crate::base::types::workload::https::entry::EntryConfig;
 use crate::base::types::workload::https::route::{self, ServiceRoutes};
@@ -12,6 +13,7 @@ use crate::base::types::workload::https::{HttpsSettings, LEVEL};
 use crate::base::types::workload::wire::Assignment;
 use crate::base::types::{NodeId, ObjectId, Revision};
 use crate::consensus::store::State;
+use crate::manager::backup::is_on_standby;
 use crate::manager::constraint::host;
 use crate::manager::controller::Changed;
 use crate::manager::https::{self, backends, users};
@@ -82,7 +84,7 @@ impl Sites {
         let is_routed = |service: &&Service| route::is_routed(&service.spec.annotations.labels);
         match (change, &self.settings) {
             (Changed::Record { old, new }, _) => {
-                self.stale.everything |= new.or(old).is_some_and(|record| record.is::<HttpsSettings>());
+                self.stale.everything |= new.or(old).is_some_and(|it| it.is::<HttpsSettings>() || it.is::<Standby>());
                 self.stale.entries |= new.or(old).is_some_and(|record| record.is::<AcmeAccount>());
             }
             (_, None) | (Changed::Network { .. }, _) => {}
@@ -119,6 +121,7 @@ impl Sites {
         }
         if everything {
             self.settings = https::settings(&state);
+            self.settings.iter_mut().filter(|_| is_on_standby(&state)).for_each(|it| it.floating_ip = None);
             services.extend(self.settings.iter().flat_map(|_| state.services()).map(|service| service.id));
         }
         if everything || entries {

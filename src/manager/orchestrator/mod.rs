@@ -28,10 +28,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::types::object::{Node, Service, ServiceMode, Task, TaskState};
+use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::change::TaskEdit;
 use crate::base::types::{NodeId, ObjectId, Selector};
 use crate::consensus::store::State;
 use crate::manager::allocator::Allocator;
+use crate::manager::backup::standby;
 use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::manager::scheduler::Scheduler;
 use crate::manager::volumes;
@@ -93,6 +95,7 @@ struct Orchestrator {
     abandoned: Dirty<ObjectId>,
     /// The services that any change of a node concerns.
     global: BTreeSet<ObjectId>,
+    standby: Option<Standby>,
 }
 
 /// What a pass leaves for the next one.
@@ -103,7 +106,7 @@ enum Memo {
 
 impl Controller for Orchestrator {
     fn rebuild(&mut self, state: &State) {
-        *self = Self::default();
+        *self = Self { standby: standby::get(state), ..Self::default() };
         state.services().for_each(|service| self.changed(state, Changed::Service { old: None, new: Some(service) }));
         let is_abandoned = |task: &&Task| task.service_id.is_some_and(|id| state.service(id).is_none());
         self.abandoned.extend(state.all_tasks().filter(is_abandoned).map(|task| task.id));
@@ -234,6 +237,9 @@ impl Orchestrator {
     fn reconcile_services(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
         self.services.drain(clock.now_ms(), batch, |id, batch| {
             self.agendas.remove(&id);
+            if self.standby.as_ref().is_some_and(|standby| !standby.admits(Some(id))) {
+                return None;
+            }
             let view = View::at(clock, state, state.service(id)?);
             #[cfg(test)]
             let check = audit::expect(&view, batch);

@@ -10,6 +10,7 @@ use crate::base::types::object::{Service, ServiceMode, Task, TaskState, UpdateSt
 use crate::base::types::workload::details::TaskCause;
 use crate::base::types::workload::{Convergence, ReasonKind, ServiceSummary};
 use crate::consensus::store::State;
+use crate::manager::backup::standby;
 use crate::manager::{scheduler, volumes};
 
 /// Why a slot has no running task, or why its task is about to be replaced.
@@ -80,6 +81,9 @@ pub fn summary(now_ms: u64, state: &State, service: &Service) -> ServiceSummary 
         let completed = slots.values().filter(|_| service.spec.mode.is_job()).filter(is_done).count() as u64;
         let (service, update) = (service.clone(), Convergence::Converged);
         return ServiceSummary { service, running, desired: completed, completed, up_to_date, tasks, update };
+    }
+    if standby::holds(state, service) {
+        standby::NOTICE.clone_into(&mut obstacle);
     }
     let is_settled = is_settled && occupied == desired || service.awaits_first_run();
     let tasks = match failed {

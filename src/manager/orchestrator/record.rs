@@ -35,7 +35,8 @@ pub struct Record {
     pub is_lost: bool,
     /// A rebalance wants the task replaced.
     pub must_move: bool,
-    /// It was its slot's newest task when the service was stopped, or a hold of its volume has stopped it.
+    /// It was its slot's newest task when the service was stopped, a hold of its volume has stopped it, or it ran
+    /// when the restored swarm was saved.
     pub was_stopped: bool,
     pub is_global_job: bool,
     /// The task's node was asked to pull the image of the spec with this version.
@@ -123,6 +124,13 @@ impl Record {
         }
         labels
     }
+}
+
+/// The task with the mark that gives its slot another one, whatever the restart policy says.
+pub fn to_be_replaced(task: &Task) -> Task {
+    let mut task = task.clone();
+    task.annotations.labels.insert(WAS_STOPPED.to_owned(), "1".to_owned());
+    task
 }
 
 /// The most attempts that a restart policy with a window may allow: their times must fit into a task's labels.

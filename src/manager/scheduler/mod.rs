@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 
 use crate::base::types::object::{ContainerSpec, GenericResource, NodeState, Service, Task, TaskState, TaskStatus};
+use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::change::TaskEdit;
 use crate::base::types::workload::details::TaskCause;
 use crate::base::types::workload::legacy::sentences::NEEDS_STOP_FIRST;
@@ -17,6 +18,7 @@ use crate::base::types::workload::status::DetailedStatus;
 use crate::base::types::workload::volumes::Claim;
 use crate::base::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
 use crate::consensus::store::State;
+use crate::manager::backup::standby;
 use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::manager::records;
 use crate::manager::volumes::search::Search;
@@ -53,6 +55,7 @@ pub struct Scheduler {
     /// Something was freed, or a node changed.
     retry_all: bool,
     inquiries: Inquiries,
+    standby: Option<Standby>,
 }
 
 /// Tasks with one spec: their service and its version.
@@ -60,7 +63,7 @@ type Group = (Option<ObjectId>, Option<Revision>);
 
 impl Controller for Scheduler {
     fn rebuild(&mut self, state: &State) {
-        *self = Self { inquiries: self.inquiries.emptied(), ..Self::default() };
+        *self = Self { inquiries: self.inquiries.emptied(), standby: standby::get(state), ..Self::default() };
         state.nodes().for_each(|node| self.loads.list(node.id, true));
         state.all_tasks().for_each(|task| self.task_changed(None, Some(task)));
         self.held = HeldRoom::of_state(state, &mut self.loads);
@@ -110,6 +113,9 @@ impl Controller for Scheduler {
             volumes: BTreeSet::new(),
         };
         self.dirty.drain(now_ms, batch, |group, batch| {
+            if self.standby.as_ref().is_some_and(|standby| !standby.admits(group.0)) {
+                return None;
+            }
             let next = || {
                 let key = *self.untried.range((group, ObjectId(0))..=(group, ObjectId(u128::MAX))).next()?;
                 self.tried.extend(self.untried.take(&key));

@@ -413,6 +413,10 @@ impl Handler for NodeHandler {
         same_history(hello, member.lineage, member.store.revision())
     }
 
+    fn dialled_by(&mut self, node: NodeId) -> Result<(), Status> {
+        self.check_standby(node)
+    }
+
     fn worker_connected(&mut self, worker: NodeId) {
         if let Some(member) = &self.member {
             member.requests.service().attendance.connected(&member.store, worker);

@@ -30,6 +30,7 @@ mod restarts;
 mod routes;
 mod scale;
 mod shutdowns;
+mod standby;
 mod tools;
 mod unplaced;
 mod updates;

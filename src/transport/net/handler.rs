@@ -132,6 +132,10 @@ pub trait Handler: Send {
         let _ = hello;
         Ok(())
     }
+    /// Accepts or refuses a node that has dialled, before its role, its standing and its hello count.
+    fn dialled_by(&mut self, _node: NodeId) -> Result<(), Status> {
+        Ok(())
+    }
     /// A worker has completed its handshake.
     fn worker_connected(&mut self, _worker: NodeId) {}
     /// A peer refused this node's hello, or ended the connection with a reason.

@@ -204,6 +204,9 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
                 })
                 .collect();
             context.out.rows(objects::columns(Kind::Node), &rows)?;
+            if objects.iter().any(|it| matches!(it, Object::Node(node) if node.status.addr.is_empty())) {
+                context.warn_of_standby();
+            }
             show_tolerance(context, &members)?;
             DONE
         }

@@ -14,6 +14,7 @@ use crate::base::types::workload::{Convergence, DOCKER_EXECUTOR, Explanation, Re
 use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
 use crate::manager::allocator::{TaskPorts, fixed_address, links, networks, port_name};
+use crate::manager::backup::standby;
 use crate::manager::https::judge;
 use crate::manager::orchestrator::progress::{self, CrashLoop, Holdup};
 use crate::manager::scheduler::{self, Loads, Needs, Obstacle};
@@ -49,6 +50,11 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Findings
         let mut explainer = Explainer::new(state, now_ms);
         progress::holdups(now_ms, state, service).into_iter().for_each(|(task, it)| explainer.add_holdup(task, it));
         return explainer.finish(format!("{name}: is stopped; `skep stack start` or a deploy starts it"));
+    }
+    if standby::holds(state, service) {
+        let mut explainer = Explainer::new(state, now_ms);
+        explainer.add(None, standby::NOTICE.to_owned());
+        return explainer.finish(format!("{name}: {} of {} tasks running", counts.running, counts.desired));
     }
     if service.awaits_first_run() {
         return Explainer::new(state, now_ms).finish(format!("{name}: waits for the first time of its schedule"));
@@ -90,6 +96,10 @@ pub(super) fn task(state: &State, now_ms: u64, task: &Task) -> Findings {
     let summary = format!("{}: {}{place} for {age}", short_name(task), status.state.name());
     let mut explainer = Explainer::new(state, now_ms);
     let service = task.service_id.and_then(|id| state.service(id));
+    if task.is_wanted() && service.is_some_and(|it| standby::holds(state, it)) {
+        explainer.add(None, standby::NOTICE.to_owned());
+        return explainer.finish(summary);
+    }
     let holdups = service.map(|service| progress::holdups(now_ms, state, service)).unwrap_or_default();
     // Include the holdups of other tasks in the slot, because a task that is being replaced waits for its successor.
     let is_related = |other: &Task| other.id == task.id || task.is_wanted() && other.slot_name() == task.slot_name();

@@ -11,6 +11,7 @@ use self::host::{Look, Next, Progress};
 use super::jobs::{Authority, Failure, Job, Loss, Outcome, Runner, Subject};
 use crate::base::types::object::Service;
 use crate::base::types::record::{Record as _, StoredRecord};
+use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot, Source};
 use crate::base::types::workload::https::{HttpsSettings, route};
 use crate::consensus::store::State;
@@ -39,6 +40,7 @@ pub struct Issuer {
     /// The settings of the last job of the account.
     registering_with: Option<Authority>,
     deadline_ms: Option<u64>,
+    is_on_standby: bool,
 }
 
 /// Jobs of one lane never wait for those of another.
@@ -75,6 +77,7 @@ impl Issuer {
             is_contact_unchecked: false,
             registering_with: None,
             deadline_ms: None,
+            is_on_standby: false,
         }
     }
 
@@ -223,6 +226,7 @@ impl Issuer {
 impl Controller for Issuer {
     /// Jobs under way and their outcomes stay, because each may have cost an order.
     fn rebuild(&mut self, state: &State) {
+        self.is_on_standby = records::get::<Standby>(state, Standby::KEY).is_some();
         (self.routed, self.own) = Default::default();
         self.mark_where(|_, _| true);
         state.services().for_each(|service| self.count_routes(Some(service), 1));
@@ -282,7 +286,7 @@ impl Controller for Issuer {
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        if self.runner.has_ended() { Some(0) } else { self.deadline_ms }
+        if self.runner.has_ended() { Some(0) } else { self.deadline_ms.filter(|_| !self.is_on_standby) }
     }
 }
 

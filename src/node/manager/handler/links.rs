@@ -1,6 +1,7 @@
 //! Handles events on the links to other managers: hellos, rejections, connection changes and pings.
 
 use super::*;
+use crate::manager::backup::standby;
 use crate::manager::roles::level;
 
 /// How long this node must be leaderless before it stops because of a rejection by a manager whose node id is unknown,
@@ -30,6 +31,23 @@ impl NodeHandler {
             self.hints.insert(hello.node_id, hello.advertise.clone());
         }
         Ok(())
+    }
+
+    /// Turns away the nodes that a swarm on standby does not serve. `skep status` names the former workers among them.
+    pub(super) fn check_standby(&mut self, node: NodeId) -> Result<(), Status> {
+        let Some(member) = &self.member else { return Ok(()) };
+        let Some(status) = member.store.view(|state| standby::refusal(state, node)) else { return Ok(()) };
+        let name = |state: &crate::consensus::store::State| {
+            Some(state.node(node).filter(|it| it.role == Role::Worker)?.description.hostname.clone())
+        };
+        if let Some(name) = member.store.view(name) {
+            let told = format!(
+                "the former worker {name} is alive, and is turned away; unless this is a drill, `skep backup resume \
+                 --keep {name}` takes it back with its volumes"
+            );
+            self.refusals.insert(Some(node), (monotonic(), told));
+        }
+        Err(status)
     }
 
     /// Handles a manager's rejection of this node. `peer` is `None` if the manager is known only by address.

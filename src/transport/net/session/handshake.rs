@@ -43,6 +43,12 @@ impl<H: Handler> Net<H> {
         let class = pki::classify(tls.peer_certificates(), wall_ms());
         self.meters.handshakes.add(1);
         let dialled = connection.dial.as_ref().map(|dial| dial.peer);
+        if let (pki::Class::Valid(identity) | pki::Class::Expired(identity), None) = (&class, dialled)
+            && identity.cluster_id == self.settings.cluster_id
+            && let Err(status) = self.handler.dialled_by(identity.node_id)
+        {
+            return self.refuse(id, &status);
+        }
         match (class, dialled) {
             (pki::Class::Valid(identity) | pki::Class::Expired(identity), _)
                 if identity.cluster_id != self.settings.cluster_id =>

@@ -10,13 +10,13 @@
 pub mod order;
 pub mod repository;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use self::repository::{Listed, Location, Part, RecoveryKey};
 use crate::base::types::record::Record;
-use crate::base::types::{NodeId, Timestamp};
+use crate::base::types::{NodeId, ObjectId, Timestamp};
 
 /// The feature level of managers and nodes that make backups.
 pub const LEVEL: u32 = 5;
@@ -175,10 +175,33 @@ pub struct Standby {
     pub lineage: String,
     /// The nodes of that swarm, with their names.
     pub former_nodes: BTreeMap<NodeId, String>,
+    /// Their addresses, which the nodes themselves no longer have.
+    pub former_hosts: BTreeSet<String>,
+    /// What that lineage was restored or recovered from, newest first.
+    pub ancestors: Vec<String>,
+    /// Later copies of volumes are not restored.
+    pub until: Option<Timestamp>,
+    /// The former workers that have survived, and may reconnect.
+    pub kept_nodes: BTreeSet<NodeId>,
+    /// The services that run already, so that their dumps can be loaded.
+    pub admitted: BTreeSet<ObjectId>,
+    /// The node that an earlier `resume` has chosen for each former one.
+    pub successors: BTreeMap<NodeId, NodeId>,
+    /// All services run.
+    pub is_drill: bool,
 }
 
 impl Standby {
     pub const KEY: &'static str = "swarm";
+
+    /// Whether the tasks of a service may be started and stopped.
+    pub fn admits(&self, service: Option<ObjectId>) -> bool {
+        self.is_drill || service.is_some_and(|id| self.admitted.contains(&id))
+    }
+
+    pub fn is_lost(&self, node: NodeId) -> bool {
+        self.former_nodes.contains_key(&node) && !self.kept_nodes.contains(&node)
+    }
 }
 
 impl Record for Standby {

@@ -34,6 +34,9 @@ pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failu
     } else {
         let row = if context.out.json { rows::service } else { service_for_people };
         context.out.rows(&SERVICE_COLUMNS, &services.iter().map(row).collect::<Vec<_>>())?;
+        if services.iter().any(|it| it.running < it.desired) {
+            context.warn_of_standby();
+        }
     }
     context.out.flush().map(drop)
 }
