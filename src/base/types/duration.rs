@@ -32,6 +32,11 @@ pub fn short_duration(ms: u64) -> String {
     }
 }
 
+/// Like `3h ago`.
+pub fn ago(then: super::Timestamp, now: super::Timestamp) -> String {
+    format!("{} ago", short_duration(now.0.saturating_sub(then.0) / 1000 * 1000))
+}
+
 /// `M` is no unit: it could mean minutes or months.
 const UNITS: &[CustomTimeUnit<'_>] = &[
     CustomTimeUnit::with_default(TimeUnit::NanoSecond, &["ns", "nsec", "nanos"]),

@@ -24,10 +24,12 @@
 //! | `labels` | `--label-rm` |
 //! | `nodes` | questions about nodes |
 //! | `steps` | list, inspect, write, remove |
+//! | `backup_jobs` | jobs with restic on a node |
 
 pub mod address;
 pub mod advertise;
 pub mod args;
+pub mod backup_jobs;
 pub mod context;
 pub mod escape;
 pub mod exit;

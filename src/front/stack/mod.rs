@@ -52,6 +52,7 @@ pub use plan::{Action, DeployPlan, Step, keep_digest};
 pub use project::Project;
 use project::check_service_count;
 pub use storage::{MountRow, StoragePlan};
+pub use variables::read_credentials;
 
 use crate::base::types::object::{Annotations, Driver, Mount, NetworkSpec, Sensitive, ServiceSpec};
 use crate::base::types::{Kind, Status};

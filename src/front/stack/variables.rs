@@ -23,12 +23,24 @@ pub struct Variables {
     /// The files that `include` and `extends` name, each with the variables of its project.
     pub of_files: Vec<(Rc<str>, Self)>,
     dialect: Dialect,
+    /// Files refer to no variables.
+    is_literal: bool,
     pub budget: Budget,
+}
+
+/// Reads a file of credentials in the `.env` format. Shells, systemd and Compose disagree about a `$` outside single quotes,
+/// so it is refused.
+pub fn read_credentials(source: &Source, environment: Values, warnings: &mut Warnings) -> Result<Values, Status> {
+    let mut variables =
+        Variables { is_literal: true, ..Variables::new(environment, Dialect::Stack, Budget::default()) };
+    variables.read_dotenv(source, warnings)?;
+    Ok(variables.into_file_values())
 }
 
 impl Variables {
     pub fn new(environment: Values, dialect: Dialect, budget: Budget) -> Self {
-        Self { outer: vec![environment.into()], from_files: Rc::default(), of_files: Vec::new(), dialect, budget }
+        let outer = vec![environment.into()];
+        Self { outer, from_files: Rc::default(), of_files: Vec::new(), dialect, is_literal: false, budget }
     }
 
     /// For an included project, whose files all of these override.
@@ -122,6 +134,10 @@ impl Variables {
             };
             let template = dotenv_value(value, lines.by_ref().map(|(_, line)| line), is_compose);
             let template = template.map_err(|why| location.error(why))?;
+            if self.is_literal && template.contains('$') && !value.trim_start().starts_with('\'') {
+                let hint = "put the value in single quotes; variables are not substituted in this file";
+                return Err(location.error("the value has a $").with_hint(hint));
+            }
             let value = self.substitute(&template, &location, 0, warnings)?;
             // A value that refers to variables may build on the earlier one.
             let is_lost = !template.contains('$') && self.from_files.get(name) != Some(&value);

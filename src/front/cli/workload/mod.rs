@@ -9,10 +9,12 @@
 //! | `stack` | `skep stack` |
 //! | `image` | `skep image` |
 //! | `volume` | `skep volume` |
+//! | `backup` | `skep backup enable`, `disable`, `now`, `ls` and `check` |
 //! | `https` | `skep https` and `skep route` |
 //! | `cert` | `skep cert` |
 //! | `reach` | `skep exec`, `skep port-forward` and `skep top` |
 
+pub mod backup;
 pub mod cert;
 pub mod https;
 pub mod image;

@@ -1,0 +1,3 @@
+//! The commands for backups with restic.
+
+pub mod source;

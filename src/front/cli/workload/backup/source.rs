@@ -1,0 +1,214 @@
+//! The flags that say how a repository is reached and opened. No message quotes a value, because it may be a credential.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use zeroize::Zeroizing;
+
+use crate::base::sys::error::describe;
+use crate::base::types::Code;
+use crate::base::types::object::Sensitive;
+use crate::base::types::workload::backup::repository::{Location, RecoveryKey};
+use crate::front::command::context::read_data;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::warn;
+use crate::front::command::text::TextFile;
+use crate::front::stack::{Source, Warnings, read_credentials};
+
+#[derive(Clone, Debug, Default, Args)]
+pub struct SourceArgs {
+    /// The file with the recovery key, which opens all backups
+    #[arg(long, value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+    /// A file with restic's variables for the repository, such as AWS_ACCESS_KEY_ID=...
+    #[arg(long, value_name = "FILE")]
+    pub env_file: Option<PathBuf>,
+    /// An option of restic, such as s3.region=eu-west-1; may be repeated
+    #[arg(long, value_name = "K=V", value_parser = option)]
+    pub option: Vec<String>,
+}
+
+impl SourceArgs {
+    pub fn location(&self, address: &str, is_json: bool) -> Result<Location, Failure> {
+        let address = address.trim();
+        check_address(address)?;
+        let shown = without_login(address);
+        if shown != address {
+            warn(is_json, &login_warning(address));
+        }
+        Ok(Location { address: Sensitive(address.into()), shown, ..self.credentials(is_json)? })
+    }
+
+    /// A location without an address.
+    pub fn credentials(&self, is_json: bool) -> Result<Location, Failure> {
+        let (mut location, mut warnings) = (Location::default(), Vec::new());
+        if let Some(path) = &self.env_file {
+            if path == Path::new("-") && self.key_file == self.env_file {
+                return Err(Failure::usage("--key-file and --env-file cannot both be standard input"));
+            }
+            location = read_variables(&TextFile::read(path, MAX_FILE_BYTES)?, &mut warnings)?;
+        }
+        warnings.iter().for_each(|warning| warn(is_json, warning));
+        Ok(Location { options: self.option.clone(), ..location })
+    }
+
+    pub fn key_path(&self) -> Result<&Path, Failure> {
+        self.key_file.as_deref().ok_or_else(|| {
+            Failure::usage("--key-file is missing").with_hint("name the file with the recovery key: --key-file FILE")
+        })
+    }
+
+    pub fn key(&self) -> Result<RecoveryKey, Failure> {
+        let key = RecoveryKey::of_file(&Zeroizing::new(read_data(self.key_path()?, MAX_FILE_BYTES)?));
+        if key.0.0.is_empty() { Err(invalid("the key file is empty")) } else { Ok(key) }
+    }
+}
+
+/// The directory, if the repository is one on the node itself.
+pub fn local_path(address: &str) -> Option<&str> {
+    Some(address.strip_prefix("local:").unwrap_or(address)).filter(|path| path.starts_with('/'))
+}
+
+fn check_address(address: &str) -> Result<(), Failure> {
+    let (scheme, rest) = address.split_once(':').unwrap_or(("local", address));
+    if address.is_empty() || address.contains(char::is_control) {
+        Err(invalid("the repository's address is empty, or has a control character").with_hint(EXAMPLES))
+    } else if local_path(address).is_some() || SCHEMES.contains(&scheme) && !rest.is_empty() {
+        Ok(())
+    } else if scheme == "local" {
+        Err(invalid("the repository is a relative path").with_hint(format!("each node opens it itself; {EXAMPLES}")))
+    } else {
+        Err(invalid("restic knows no such kind of repository").with_hint(EXAMPLES))
+    }
+}
+
+fn without_login(address: &str) -> String {
+    if address.starts_with("rclone:") && address.contains('=') {
+        return "rclone:(a connection string)".to_owned();
+    }
+    let Some((start, rest)) = address.split_once("://") else { return address.to_owned() };
+    let Some((login, place)) = rest.rsplit_once('@') else { return address.to_owned() };
+    // A password may have a slash, and a path an @.
+    let is_login = match login.split_once('/') {
+        Some((first, _)) => first.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_err()),
+        None => start != "sftp" || login.contains(':'),
+    };
+    if is_login { format!("{start}://{place}") } else { address.to_owned() }
+}
+
+fn login_warning(address: &str) -> String {
+    let instead = match address.split(':').next() {
+        Some("rest") => "set RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD in --env-file",
+        Some("s3") => "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in --env-file",
+        Some("rclone") => "set RCLONE_CONFIG_* in --env-file",
+        _ => "give each node a key for ssh",
+    };
+    format!("the login in the address shows in the shell's history and the list of processes; {instead} instead")
+}
+
+fn read_variables(file: &TextFile, warnings: &mut Vec<String>) -> Result<Location, Failure> {
+    let (name, mut of_reader, mut location) = (file.name(), Warnings::default(), Location::default());
+    let own = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    let values = read_credentials(&Source { name: name.to_owned(), text: file.text() }, own.collect(), &mut of_reader)?;
+    warnings.extend(of_reader.messages());
+    warnings.extend(values.is_empty().then(|| format!("{name} sets no variable")));
+    for (variable, value) in values {
+        if variable.starts_with("RESTIC_PASSWORD") || variable.starts_with("RESTIC_REPOSITORY") {
+            warnings.push(format!("{name}: {variable} is left out; skep sets it from the address and the key file"));
+        } else if value.is_empty() {
+            warnings.extend(variable.starts_with(char::is_uppercase).then(|| format!("{name}: {variable} is empty")));
+        } else if NAMING_FILES.contains(&variable.as_str()) {
+            let unread = |why| invalid(format!("{name}: cannot read the file that {variable} names: {why}"));
+            let contents = read_named(&value).map_err(unread)?;
+            location.files.insert(variable, contents);
+        } else {
+            location.environment.insert(variable, Sensitive(value.into_bytes()));
+        }
+    }
+    Ok(location)
+}
+
+fn read_named(path: &str) -> Result<Sensitive, String> {
+    let mut contents = Sensitive::default();
+    let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES as u64).read_to_end(&mut contents.0));
+    match read.map_err(|error| describe(&error))? {
+        MAX_FILE_BYTES => Err(format!("it must be smaller than {} KiB", MAX_FILE_BYTES >> 10)),
+        _ => Ok(contents),
+    }
+}
+
+fn option(text: &str) -> Result<String, String> {
+    let is_valid = text.split_once('=').is_some_and(|(key, _)| key.contains('.') && !key.starts_with('-'));
+    if is_valid { Ok(text.to_owned()) } else { Err("expected KEY=VALUE, such as s3.region=eu-west-1".to_owned()) }
+}
+
+fn invalid(why: impl Into<String>) -> Failure {
+    Failure::refused(Code::InvalidArgument, why)
+}
+
+const SCHEMES: [&str; 8] = ["s3", "sftp", "rest", "b2", "azure", "gs", "swift", "rclone"];
+const EXAMPLES: &str =
+    "write it like s3:https://HOST/BUCKET, sftp:USER@HOST:/PATH, rest:https://HOST/PATH or /ABSOLUTE/PATH";
+/// The nodes lack these files, so their contents travel.
+const NAMING_FILES: [&str; 4] =
+    ["GOOGLE_APPLICATION_CREDENTIALS", "RESTIC_CACERT", "AWS_SHARED_CREDENTIALS_FILE", "RESTIC_TLS_CLIENT_CERT"];
+const MAX_FILE_BYTES: usize = 48 << 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The variables and files as `NAME=VALUE`, and the warnings.
+    fn check(text: &str) -> Result<(Vec<String>, Vec<String>), String> {
+        let mut warnings = Vec::new();
+        let file = TextFile::decode("f".to_owned(), text.as_bytes()).map_err(|it| it.text())?;
+        let location = read_variables(&file, &mut warnings).map_err(|it| it.text())?;
+        let all = location.environment.iter().chain(&location.files);
+        Ok((all.map(|(name, value)| format!("{name}={}", String::from_utf8_lossy(&value.0))).collect(), warnings))
+    }
+
+    #[test]
+    fn an_env_file_is_read_as_people_write_it() {
+        let text =
+            "\u{feff}# S3\r\nexport A = \"a/b+c=\" # id\r\n\r\nB='p$w#d'\r\nC=x#y \r\nRESTIC_PASSWORD=hunter2\r\n";
+        let (variables, warnings) = check(text).expect("variables");
+        assert_eq!(variables, ["A=a/b+c=", "B=p$w#d", "C=x#y"]);
+        assert_eq!(warnings, ["f: RESTIC_PASSWORD is left out; skep sets it from the address and the key file"]);
+    }
+
+    #[test]
+    fn a_bad_line_is_refused_without_its_value() {
+        for text in
+            ["A=p$hunter2", "A=\"${hunter2}\"", "A=hunter2$$", "A hunter2", "A='hunter2", "RESTIC_CACERT=/hunter2"]
+        {
+            let error = check(text).expect_err(text);
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_file_that_a_variable_names_travels() -> std::io::Result<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        std::fs::write(file.path(), "root")?;
+        let read = check(&format!("RESTIC_CACERT={}", file.path().display()));
+        assert_eq!(read, Ok((vec!["RESTIC_CACERT=root".to_owned()], Vec::new())));
+        Ok(())
+    }
+
+    #[test]
+    fn an_address_is_shown_without_its_login() {
+        for address in ["rest:https://u:p@h:80/a", "rest:https://u:p/@q@h:80/a", "rest:https://token@h:80/a"] {
+            assert_eq!(without_login(address), "rest:https://h:80/a");
+        }
+        for address in
+            ["sftp:u@h:/a", "sftp://u@h:22//a", "rest:http://h:80/u@example.com", "s3:h/b", "/a@b", "local:/a"]
+        {
+            assert_eq!((check_address(address), without_login(address)), (Ok(()), address.to_owned()));
+        }
+        for address in ["", "backups", "./a", "local:a", "~/a", "https://h/b", "s3:", "u@h:/a"] {
+            assert!(check_address(address).is_err(), "{address}");
+        }
+    }
+}

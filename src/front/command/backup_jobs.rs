@@ -1,0 +1,167 @@
+//! A client's side of a job with restic on a node (`base::types::workload::backup::order`).
+
+use std::time::Duration;
+
+use super::context::CommandContext;
+use super::exit::Failure;
+use crate::base::types::api::Filter;
+use crate::base::types::object::{Node, NodeState};
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::backup::order::{Access, Event, Job, Order, Outcome, Phase, Progress, Reply};
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{Cause, Fault, LEVEL};
+use crate::base::types::workload::stream::{Message, Request};
+use crate::base::types::{Code, Kind, NodeId, Object, Role, Status, record};
+use crate::transport::client::{Dialer, of_manager};
+use crate::transport::stream::backup::interrupted;
+use crate::transport::stream::{Stream, unexpected};
+
+/// A node that is asked to run jobs. Any thread may use a clone.
+#[derive(Clone)]
+pub struct Runner {
+    pub id: NodeId,
+    pub hostname: String,
+    dialer: Dialer,
+    /// That of the manager. An older one would drop the connection without a word.
+    feature_level: u32,
+    timeout: Duration,
+}
+
+/// A job that a node has accepted. It ends when the last clone is dropped.
+#[derive(Clone)]
+pub struct OpenJob {
+    pub stream: Stream,
+}
+
+impl Runner {
+    pub fn new(context: &CommandContext, id: NodeId, hostname: &str) -> Self {
+        let (dialer, feature_level) = (context.client.dialer(), context.client.hello().feature_level);
+        Self { id, hostname: hostname.to_owned(), dialer, feature_level, timeout: context.timeout }
+    }
+
+    /// Without `access`, the manager takes the swarm's settings.
+    pub fn open(&self, job: Job, access: Option<Access>) -> Result<OpenJob, Status> {
+        record::check_protocol(self.feature_level)?;
+        let request = Request::Backup { node: self.id, order: Order { job, access }.to_json() };
+        let stream = self.dialer.request(request, self.timeout)?;
+        match stream.receive().map_err(of_manager)? {
+            Message::Accepted => Ok(OpenJob { stream }),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// For a job that asks for no reply.
+    pub fn run(&self, job: Job, access: Option<Access>) -> Result<Outcome, Fault> {
+        self.open(job, access).map_err(not_accepted)?.finish(|_| {})
+    }
+
+    /// The good copies, oldest first.
+    pub fn list(&self, part: &Part, access: Option<Access>) -> Result<Vec<Listed>, Fault> {
+        self.open(Job::List { part: part.clone() }, access).map_err(not_accepted)?.copies()
+    }
+}
+
+impl OpenJob {
+    pub fn next(&self) -> Result<Event, Fault> {
+        self.stream.receive_event()
+    }
+
+    pub fn reply(&self, reply: &Reply) -> Result<(), Fault> {
+        self.stream.send_reply(reply)
+    }
+
+    /// Waits for the end of a job that asks for no further reply.
+    pub fn finish(&self, mut on_progress: impl FnMut(Progress)) -> Result<Outcome, Fault> {
+        loop {
+            match self.next()? {
+                Event::Progress(progress) => on_progress(progress),
+                Event::Ended(result) => return result,
+                _ => return Err(interrupted(unexpected())),
+            }
+        }
+    }
+
+    fn copies(&self) -> Result<Vec<Listed>, Fault> {
+        let (mut json, malformed) = (Vec::new(), || interrupted(unexpected()));
+        loop {
+            match self.stream.receive().map_err(interrupted)? {
+                Message::Data(data) if json.len() < MAX_LIST_BYTES => json.extend(data),
+                Message::End => {}
+                Message::Json(event) => match serde_json::from_str(&event).map_err(|_| malformed())? {
+                    Event::Ended(Ok(_)) => return serde_json::from_slice(&json).map_err(|_| malformed()),
+                    Event::Ended(Err(fault)) if fault.cause == Cause::NoRepository => return Ok(Vec::new()),
+                    Event::Ended(Err(fault)) => return Err(fault),
+                    _ => {}
+                },
+                _ => return Err(malformed()),
+            }
+        }
+    }
+}
+
+/// The good copies of a part, oldest first, from the first node that can run restic.
+pub fn list_copies(context: &mut CommandContext, part: &Part) -> Result<Vec<Listed>, Failure> {
+    let (mut first, mut unreachable) = (None, 0);
+    for node in nodes(context)?.iter().filter(|node| can_be_asked(node)) {
+        let runner = Runner::new(context, node.id, &node.description.hostname);
+        let fault = match runner.open(Job::List { part: part.clone() }, None).map(|job| job.copies()) {
+            Ok(Ok(copies)) => return Ok(copies),
+            Ok(Err(fault)) => fault,
+            Err(status) if status.code == Code::PermissionDenied => return Err(status.into()),
+            Err(status) if status == crate::manager::backup::not_enabled() => return Err(status.into()),
+            Err(status) => not_accepted(status),
+        };
+        // Each attempt at a repository that hangs takes long, so a second node is the last.
+        if !matches!(fault.cause, Cause::NoRestic | Cause::Interrupted | Cause::Busy) {
+            unreachable += 1;
+            first = None;
+        }
+        first.get_or_insert_with(|| failure_on(&runner.hostname, fault));
+        if unreachable == 2 {
+            break;
+        }
+    }
+    Err(first.unwrap_or_else(|| Failure::refused(Code::Unavailable, "no node that can run restic is ready")))
+}
+
+/// All nodes: the one that answers, the other managers, and then the workers.
+pub fn nodes(context: &mut CommandContext) -> Result<Vec<Node>, Failure> {
+    let objects = context.client.list(Kind::Node, &Filter::default(), context.stale, context.timeout)?;
+    let nodes = objects.into_iter().filter_map(|it| if let Object::Node(node) = it { Some(node) } else { None });
+    let (mut nodes, here) = (Vec::from_iter(nodes.map(|node| *node)), context.client.hello().node_id);
+    nodes.sort_by_cached_key(|node| (node.id != here, node.role != Role::Manager, node.description.hostname.clone()));
+    Ok(nodes)
+}
+
+pub fn can_be_asked(node: &Node) -> bool {
+    node.status.state != NodeState::Down && node.description.feature_level() >= Some(LEVEL)
+}
+
+pub fn failure_on(hostname: &str, fault: Fault) -> Failure {
+    Status::from(Fault { message: format!("node {hostname}: {}", fault.message), ..fault }).into()
+}
+
+/// Like `copying, 12 MiB of 1 GiB`.
+pub fn describe_progress(progress: &Progress) -> String {
+    let phase = match progress.phase {
+        Phase::Opening => "opening the repository",
+        Phase::Copying => "copying",
+        Phase::Paused => "copying with the writers paused",
+        Phase::Dumping => "dumping",
+        Phase::Forgetting => "removing old copies",
+        Phase::Checking => "reading data back",
+        Phase::Restoring => "restoring",
+        Phase::Loading => "loading the dump",
+    };
+    match (progress.done_bytes, progress.total_bytes) {
+        (0, 0) => phase.to_owned(),
+        (done, total) if total < done => format!("{phase}, {}", binary_size(done)),
+        (done, total) => format!("{phase}, {} of {}", binary_size(done), binary_size(total)),
+    }
+}
+
+fn not_accepted(status: Status) -> Fault {
+    Fault { cause: Cause::Interrupted, message: status.message, hint: Some(status.hint).filter(|it| !it.is_empty()) }
+}
+
+const MAX_LIST_BYTES: usize = 256 << 20;
