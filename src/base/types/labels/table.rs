@@ -10,6 +10,8 @@ use super::schedule::{self, Schedule};
 use super::{Label, OnChange, Reader, duration};
 use crate::base::types::duration::any_duration;
 use crate::base::types::size;
+use crate::base::types::workload::backup::labels::Choice;
+use crate::base::types::workload::backup::{self, Retention};
 use crate::base::types::workload::devices::{self, Device, PortAddress};
 use crate::base::types::workload::https::{self, route};
 use crate::base::types::workload::{WORKLOAD_LEVEL, docker_socket, volumes};
@@ -133,6 +135,132 @@ table! {
         help: "Bind mounts that every node has, by their sources or targets. They tie the service to no node.",
         set_by: None,
         page: Some("compose.md#where-a-service-runs"),
+    };
+
+    BACKUP: Choice = Label {
+        key: "skep.backup",
+        reader: Reader::new(Choice::parse, || Choice::Unset),
+        level: backup::LEVEL,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "freeze|stop|live|dump|none",
+        example: "stop",
+        default: "freeze",
+        help: "How the volumes that the service writes to are kept consistent while they are saved.",
+        set_by: None,
+        page: Some("backups.md"),
+    };
+
+    BACKUP_DUMP: Option<String> = Label {
+        key: "skep.backup.dump",
+        reader: Reader::new(backup::labels::command, || None),
+        level: backup::LEVEL,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "COMMAND",
+        example: "pg_dump -U postgres",
+        default: "the files are saved",
+        help: "Runs in the task with `sh -c`. Its output is saved instead of the volume's files.",
+        set_by: None,
+        page: Some("backups.md"),
+    };
+
+    BACKUP_LOAD: Option<String> = Label {
+        key: "skep.backup.load",
+        reader: Reader::new(backup::labels::command, || None),
+        level: backup::LEVEL,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "COMMAND",
+        example: "psql -U postgres -v ON_ERROR_STOP=1",
+        default: "none; a dump needs it",
+        help: "Runs in the task with `sh -c` after a restore has emptied the volume. Its input is the dump.",
+        set_by: None,
+        page: Some("backups.md"),
+    };
+
+    BACKUP_DUMP_VOLUME: Option<String> = Label {
+        key: "skep.backup.dump.volume",
+        reader: Reader::new(|text| mount(text, true).map(Some), || None),
+        level: backup::LEVEL,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "NAME|TARGET",
+        example: "/var/lib/postgresql/data",
+        default: "the only volume that the service writes to",
+        help: "The volume that the dump stands for. The service's other volumes are frozen.",
+        set_by: None,
+        page: Some("backups.md"),
+    };
+
+    BACKUP_SCHEDULE: Option<String> = Label {
+        key: "skep.backup.schedule",
+        reader: Reader::new(|text| Schedule::parse(text).map(|_| Some(text.to_owned())), || None),
+        level: backup::LEVEL,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "MINUTE HOUR DAY MONTH WEEKDAY",
+        example: "0 * * * *",
+        default: "the swarm's schedule",
+        help: "When the service's volumes are saved, in the time zone of the swarm's backups.",
+        set_by: None,
+        page: Some("backups.md"),
+    };
+
+    BACKUP_KEEP: Option<Retention> = Label {
+        key: "skep.backup.keep",
+        reader: Reader::new(|text| text.parse().map(Some), || None),
+        level: backup::LEVEL,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "last|hourly|daily|weekly|monthly|yearly=COUNT,...",
+        example: "daily=7,weekly=4",
+        default: "the swarm's retention",
+        help: "How many good copies of the service's volumes stay.",
+        set_by: None,
+        page: Some("backups.md"),
+    };
+
+    BACKUP_MAX_PAUSE: Option<u64> = Label {
+        key: "skep.backup.max-pause",
+        reader: Reader::new(backup::labels::pause_ms, || None),
+        level: backup::LEVEL,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "DURATION",
+        example: "2m",
+        default: "15s, and 5m with `stop`",
+        help: "A backup fails if the service would be frozen or stopped for longer.",
+        set_by: None,
+        page: Some("backups.md"),
+    };
+
+    BACKUP_PATHS: BTreeSet<String> = Label {
+        key: "skep.backup.paths",
+        reader: Reader::new(|text| mount_list(text, false), BTreeSet::new),
+        level: backup::LEVEL,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "PATH,...",
+        example: "/srv/uploads",
+        default: "only paths below the project's directory",
+        help: "Claimed bind mounts that are saved too, by their sources or targets.",
+        set_by: None,
+        page: Some("backups.md"),
+    };
+
+    BACKUP_EXCLUDE: BTreeSet<String> = Label {
+        key: "skep.backup.exclude",
+        reader: Reader::new(|text| mount_list(text, true), BTreeSet::new),
+        level: backup::LEVEL,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "NAME|PATH,...",
+        example: "/var/cache/app",
+        default: "nothing is left out",
+        help: "Volumes and bind mounts that get no backup, by their sources or targets.",
+        set_by: None,
+        page: Some("backups.md"),
     };
 
     SECRET_ARCHIVES: bool = Label {
@@ -398,11 +526,14 @@ fn addresses(text: &str) -> Result<BTreeSet<Ipv4Addr>, String> {
 }
 
 fn mount_list(text: &str, takes_names: bool) -> Result<BTreeSet<String>, String> {
-    let item = |item: &str| match item.starts_with('/') || takes_names && volumes::is_name(item) {
+    text.split(',').map(|item| mount(item.trim(), takes_names)).collect()
+}
+
+fn mount(item: &str, takes_names: bool) -> Result<String, String> {
+    match item.starts_with('/') || takes_names && volumes::is_name(item) {
         true => Ok(item.to_owned()),
         false => Err(format!("{item:.80?} is not an absolute path; name the mount by its path in the container")),
-    };
-    text.split(',').map(str::trim).map(item).collect()
+    }
 }
 
 /// For each service, whether it must be healthy or have completed, and not only have started.

@@ -7,6 +7,8 @@
 //!
 //! Everything here travels as JSON, so each type can gain fields.
 
+pub mod coverage;
+pub mod labels;
 pub mod order;
 pub mod repository;
 
@@ -22,6 +24,8 @@ use crate::base::types::{NodeId, ObjectId, Timestamp};
 pub const LEVEL: u32 = 5;
 /// How long the writers of a volume stay frozen at most, unless a label allows more.
 pub const DEFAULT_PAUSE_MS: u64 = 15_000;
+/// How long they stay stopped at most.
+pub const DEFAULT_STOP_MS: u64 = 300_000;
 
 /// What `skep backup enable` has set. Backups are on while this record exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +112,20 @@ pub struct BackupState {
     pub running: Option<Running>,
     /// From this generation of its claim on, the volume was emptied for a dump that has not been loaded. It is not saved.
     pub awaits_load_from: Option<u64>,
+    /// The dump that it awaits.
+    pub awaited_dump: Option<Listed>,
+    /// Why a backup that is due cannot begin, such as a node that is down.
+    pub blocked: Option<Fault>,
+    /// Stands for the repository and the key that all this is about.
+    pub repository: String,
+    /// The labels of its services ask for no backup. This and `keep` count once no service mounts it.
+    pub is_left_out: bool,
+    /// What the labels of its services keep.
+    pub keep: Option<Retention>,
+    /// Of the swarm's part: the present lineage, and then those that it was restored or recovered from.
+    pub lineages: Vec<String>,
+    /// Of the swarm's part: stands for the services, secrets and images in the last good copy.
+    pub contents: Option<String>,
 }
 
 impl Record for BackupState {
@@ -249,6 +267,11 @@ pub enum Cause {
     Busy,
     /// The node, its daemon or the leader went away.
     Interrupted,
+    NodeDown,
+    /// A move, an import or a restore holds the volume.
+    Held,
+    /// The volume was emptied for a dump that has not been loaded.
+    AwaitsLoad,
     #[default]
     #[serde(other)]
     Other,

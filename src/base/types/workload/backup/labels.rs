@@ -1,0 +1,120 @@
+//! The values of the labels `skep.backup` and `skep.backup.*`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use super::{Method, Retention};
+use crate::base::types::labels::{BACKUP, BACKUP_DUMP, BACKUP_LOAD, duration};
+
+/// The value of `skep.backup`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Choice {
+    Unset,
+    None,
+    By(Method),
+}
+
+impl Choice {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        Ok(match text {
+            "freeze" => Self::By(Method::Freeze),
+            "stop" => Self::By(Method::Stop),
+            "live" => Self::By(Method::Live),
+            "dump" => Self::By(Method::Dump),
+            "none" => Self::None,
+            _ => return Err("it must be freeze, stop, live, dump or none".into()),
+        })
+    }
+
+    /// Of a service with these labels. The commands of a dump imply `dump`.
+    pub fn of(labels: &BTreeMap<String, String>) -> Self {
+        match BACKUP.of(labels) {
+            Self::Unset if BACKUP_DUMP.of(labels).or(BACKUP_LOAD.of(labels)).is_some() => Self::By(Method::Dump),
+            choice => choice,
+        }
+    }
+}
+
+pub fn command(text: &str) -> Result<Option<String>, String> {
+    let is_valid = (1..=MAX_COMMAND_BYTES).contains(&text.len()) && !text.contains('\0');
+    is_valid.then(|| Some(text.to_owned())).ok_or(format!("it must be a command of 1 to {MAX_COMMAND_BYTES} bytes"))
+}
+
+pub fn pause_ms(text: &str) -> Result<Option<u64>, String> {
+    let pause_ms = duration::label_ms(text).ok().filter(|ms| (1000..=86_400_000).contains(ms));
+    pause_ms.map(Some).ok_or_else(|| "it must be a duration from 1s to 24h, such as 2m".into())
+}
+
+impl Retention {
+    pub const NOTHING: Self = Self { last: 0, hourly: 0, daily: 0, weekly: 0, monthly: 0, yearly: 0 };
+    pub const MAX_COUNT: u32 = 10_000;
+
+    /// Keeps whatever one of the two keeps.
+    pub fn union(mut self, other: Self) -> Self {
+        self.counts_mut().into_iter().zip(other.counts()).for_each(|((_, own), (_, other))| *own = other.max(*own));
+        self
+    }
+
+    pub fn check(self) -> Result<Self, String> {
+        let is_valid = self != Self::NOTHING && self.counts().iter().all(|(_, count)| *count <= Self::MAX_COUNT);
+        is_valid.then_some(self).ok_or(format!("one count must be above 0, and none above {}", Self::MAX_COUNT))
+    }
+
+    pub fn counts(mut self) -> [(&'static str, u32); 6] {
+        self.counts_mut().map(|(name, count)| (name, *count))
+    }
+
+    fn counts_mut(&mut self) -> [(&'static str, &mut u32); 6] {
+        let Self { last, hourly, daily, weekly, monthly, yearly } = self;
+        [
+            ("last", last),
+            ("hourly", hourly),
+            ("daily", daily),
+            ("weekly", weekly),
+            ("monthly", monthly),
+            ("yearly", yearly),
+        ]
+    }
+}
+
+/// `daily=7,weekly=4`. A period that is not named keeps nothing.
+impl FromStr for Retention {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut keep = Self::NOTHING;
+        for item in text.split(',').map(str::trim) {
+            let (name, number) = item.split_once('=').unwrap_or((item, ""));
+            let count = keep.counts_mut().into_iter().find(|(known, _)| *known == name.trim());
+            let Some(((_, count), number)) = count.zip(number.trim().parse().ok()) else {
+                return Err(format!("{item:.40?} is not last, hourly, daily, weekly, monthly or yearly with =COUNT"));
+            };
+            *count = number;
+        }
+        keep.check()
+    }
+}
+
+impl fmt::Display for Retention {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kept = self.counts().into_iter().filter(|(_, count)| *count > 0);
+        f.pad(&Vec::from_iter(kept.map(|(name, count)| format!("{name}={count}"))).join(","))
+    }
+}
+
+const MAX_COMMAND_BYTES: usize = 4096;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retention_keeps_only_the_periods_that_it_names() {
+        assert_eq!("daily=7, weekly=4".parse(), Ok(Retention { daily: 7, weekly: 4, ..Retention::NOTHING }));
+        assert_eq!(Retention::default().to_string().parse(), Ok(Retention::default()));
+        for text in ["", "7", "daily", "daily=-1", "daily=0", "dayly=7", "daily=7,", "last=10001"] {
+            assert!(text.parse::<Retention>().is_err(), "{text}");
+        }
+    }
+}
