@@ -1,11 +1,11 @@
-//! The holds with which a move or an import keeps tasks off volumes, and the end of those that nobody renews.
+//! The holds with which a move, an import or a backup keeps tasks off volumes, and the end of those that nobody renews.
 //!
 //! The orchestrator stops the tasks of a held claim, and the scheduler places none. The lease is on the leader's steady clock,
 //! and begins anew under a new leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{claims, find, holders, places};
+use super::{claims, find, holders, mounts, places};
 use crate::base::types::object::{NodeState, Task};
 use crate::base::types::record::{Record as _, StoredRecord};
 use crate::base::types::workload::volumes::Claim;
@@ -65,10 +65,11 @@ pub fn held(record: StoredRecord<'_>) -> Option<Claim> {
     (record.kind() == Claim::KIND).then(|| record.decode::<Claim>()).flatten().filter(|claim| claim.hold.is_some())
 }
 
-/// Whether a task has to stop for a hold.
+/// Whether a task has to stop for a hold. That of a backup stops only the writers.
 pub fn must_stop(state: &State, task: &Task) -> bool {
     let may_run = task.node_id.is_some() && !task.status.state.is_terminal();
-    may_run && claims(state, task).iter().any(|claim| claim.hold.is_some())
+    let stops = |claim: &Claim| claim.backup_hold().is_none() || mounts::can_write(task, &claim.name);
+    may_run && claims(state, task).iter().any(|claim| claim.hold.is_some() && stops(claim))
 }
 
 /// The tasks that may still use a claim's volume. Those of a node that is down are never reported.
@@ -142,6 +143,10 @@ pub fn retired(state: &State, name: &str, node: NodeId, generation: u64) -> Resu
 /// Refuses to change a claim that is held, or to bind it to a node with an outdated copy.
 pub(super) fn check_free(state: &State, name: &str, node: Option<NodeId>) -> Result<(), Status> {
     let Some(record) = places::history(state, name) else { return Ok(()) };
+    if record.backup_hold().is_some() {
+        return Err(Status::new(Code::Aborted, format!("a backup has stopped the tasks of {name}"))
+            .with_hint("run the command again when it has ended"));
+    }
     if record.hold.is_some() {
         return Err(under_way(name));
     }

@@ -17,6 +17,7 @@
 
 pub mod holds;
 mod keeper;
+pub mod mounts;
 mod places;
 pub mod search;
 mod servers;
@@ -260,16 +261,18 @@ pub fn sample(service: &Service, slot: u64) -> Task {
 
 /// A name whose template fails is left out. The node rejects such a task.
 fn expanded_names(task: &Task, node: &NodeFields) -> Vec<String> {
-    let expand = |mount: &Mount| {
-        let mut spec = ContainerSpec { mounts: vec![mount.clone()], ..ContainerSpec::default() };
-        Context::new(task, node).expand_spec(&mut spec).ok().map(|()| spec.mounts.remove(0).source)
-    };
     let mounts = task.spec.container().into_iter().flat_map(ContainerSpec::local_volumes);
     let mounts = mounts.filter(|it| !volumes::is_disposable(&task.service_annotations.labels, it));
-    let names = mounts.filter_map(|it| {
-        if it.source.contains("{{") { expand(it).map(Cow::Owned) } else { Some((&*it.source).into()) }
-    });
-    BTreeSet::<Cow<'_, str>>::from_iter(names).into_iter().map(Cow::into_owned).collect()
+    let names = mounts.filter_map(|mount| expanded_name(task, node, mount));
+    BTreeSet::from_iter(names).into_iter().map(Cow::into_owned).collect()
+}
+
+fn expanded_name<'a>(task: &Task, node: &NodeFields, mount: &'a Mount) -> Option<Cow<'a, str>> {
+    if !mount.source.contains("{{") {
+        return Some(Cow::Borrowed(&mount.source));
+    }
+    let mut spec = ContainerSpec { mounts: vec![mount.clone()], ..ContainerSpec::default() };
+    Context::new(task, node).expand_spec(&mut spec).ok().map(|()| spec.mounts.remove(0).source.into())
 }
 
 const PAGE_CLAIMS: usize = 500;

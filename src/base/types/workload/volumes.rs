@@ -1,5 +1,6 @@
 //! Claims, which bind a local named volume, or a path that a stack mounts, to one node.
 
+pub mod system;
 pub mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,8 @@ pub const PLACE_PREFIX: char = '~';
 pub const EXISTING_LABEL: &str = "skep.existing-volumes";
 /// The label that names the stack of a service, and of each volume that the stack has created.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
+/// The label of a service that names its project's directory. Compose gives its containers the same.
+pub const DIRECTORY_LABEL: &str = "com.docker.compose.project.working_dir";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
@@ -74,6 +77,16 @@ struct ListedClaim {
 impl Claim {
     pub fn is_place(&self) -> bool {
         self.name.starts_with(PLACE_PREFIX)
+    }
+
+    /// The hold with which a backup stops the writers. It makes no new copy, so it has no generation.
+    pub fn backup_hold(&self) -> Option<Hold> {
+        self.hold.filter(|hold| hold.generation == 0)
+    }
+
+    /// As a move, an import or a restore sees it. Its hold replaces that of a backup.
+    pub fn without_backup_hold(self) -> Self {
+        if self.backup_hold().is_some() { Self { hold: None, ..self } } else { self }
     }
 }
 

@@ -7,12 +7,10 @@ use super::Situation;
 use super::sources::Source;
 use crate::base::types::object::{Mount, MountKind, ServiceSpec};
 use crate::base::types::workload::survey::AnonymousVolume;
+pub use crate::base::types::workload::volumes::DIRECTORY_LABEL;
 use crate::base::types::workload::volumes::{STACK_LABEL, path_name};
 use crate::base::types::{Code, NodeId, Status};
 use crate::front::stack::node::Warnings;
-
-/// The label of a service that names its project's directory. Compose gives its containers the same.
-pub const DIRECTORY_LABEL: &str = "com.docker.compose.project.working_dir";
 
 impl Situation<'_> {
     /// The stack `shop` with `db_data` and the stack `shop_db` with `data` arrive at one name.

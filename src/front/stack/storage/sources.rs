@@ -9,6 +9,7 @@ use crate::base::types::object::{Mount, MountKind, Runtime, Service, ServiceMode
 use crate::base::types::workload::devices::HostAccess;
 use crate::base::types::workload::network::HOST_NETWORK_ID;
 use crate::base::types::workload::survey::{self, SourceKind};
+pub(super) use crate::base::types::workload::volumes::system::{is_data, is_on_every_node};
 use crate::base::types::workload::volumes::{self, Claim};
 use crate::front::stack::{ServiceDefinition, Stack};
 use crate::manager::records::Rules as _;
@@ -218,41 +219,3 @@ fn device_of(mount: &Mount) -> Option<&String> {
     let is_bind = options.get("o")?.split(',').any(|word| ["bind", "rbind"].contains(&word));
     options.get("device").filter(|device| is_bind && device.starts_with('/'))
 }
-
-/// Whether a bind mount has the user's files, and not those of the system. Only those may be claimed, and so moved.
-pub(super) fn is_data(mount: &Mount) -> bool {
-    let path = Path::new(&mount.source);
-    let is_system = SYSTEM_DIRECTORIES.iter().any(|it| path == Path::new(it))
-        || ENGINE_DIRECTORIES.iter().any(|it| path.starts_with(it))
-        || mount.read_only && SYSTEM_TREES.iter().any(|it| path.starts_with(it));
-    !is_system && !is_on_every_node(mount)
-}
-
-pub(super) fn is_on_every_node(mount: &Mount) -> bool {
-    let path = Path::new(&mount.source);
-    ON_EVERY_NODE.iter().any(|it| path.starts_with(it)) && !REMOVABLE_MEDIA.iter().any(|it| path.starts_with(it))
-}
-
-const ON_EVERY_NODE: [&str; 9] =
-    ["/dev", "/proc", "/sys", "/run", "/var/run", "/lib/modules", "/etc/localtime", "/etc/timezone", "/etc/machine-id"];
-const REMOVABLE_MEDIA: [&str; 2] = ["/run/media", "/var/run/media"];
-const SYSTEM_DIRECTORIES: [&str; 15] = [
-    "/",
-    "/boot",
-    "/etc",
-    "/etc/group",
-    "/etc/hosts",
-    "/etc/passwd",
-    "/etc/resolv.conf",
-    "/home",
-    "/root",
-    "/tmp",
-    "/usr",
-    "/var",
-    "/var/lib",
-    "/var/log",
-    "/var/tmp",
-];
-const ENGINE_DIRECTORIES: [&str; 3] = ["/var/lib/docker", "/var/lib/containerd", "/var/lib/containers"];
-/// What a container writes in these is its own.
-const SYSTEM_TREES: [&str; 8] = ["/bin", "/boot", "/etc", "/lib", "/lib64", "/sbin", "/usr", "/var/log"];

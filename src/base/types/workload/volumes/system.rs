@@ -1,0 +1,43 @@
+//! Tells the bind mounts of a machine's own files from those of the user's data.
+
+use std::path::Path;
+
+use crate::base::types::object::Mount;
+
+/// Whether a bind mount has the user's files, and not those of the system. Only those may be claimed, and so moved.
+pub fn is_data(mount: &Mount) -> bool {
+    let path = Path::new(&mount.source);
+    let is_system = SYSTEM_DIRECTORIES.iter().any(|it| path == Path::new(it))
+        || ENGINE_DIRECTORIES.iter().any(|it| path.starts_with(it))
+        || mount.read_only && SYSTEM_TREES.iter().any(|it| path.starts_with(it));
+    !is_system && !is_on_every_node(mount)
+}
+
+pub fn is_on_every_node(mount: &Mount) -> bool {
+    let path = Path::new(&mount.source);
+    ON_EVERY_NODE.iter().any(|it| path.starts_with(it)) && !REMOVABLE_MEDIA.iter().any(|it| path.starts_with(it))
+}
+
+const ON_EVERY_NODE: [&str; 9] =
+    ["/dev", "/proc", "/sys", "/run", "/var/run", "/lib/modules", "/etc/localtime", "/etc/timezone", "/etc/machine-id"];
+const REMOVABLE_MEDIA: [&str; 2] = ["/run/media", "/var/run/media"];
+const SYSTEM_DIRECTORIES: [&str; 15] = [
+    "/",
+    "/boot",
+    "/etc",
+    "/etc/group",
+    "/etc/hosts",
+    "/etc/passwd",
+    "/etc/resolv.conf",
+    "/home",
+    "/root",
+    "/tmp",
+    "/usr",
+    "/var",
+    "/var/lib",
+    "/var/log",
+    "/var/tmp",
+];
+const ENGINE_DIRECTORIES: [&str; 3] = ["/var/lib/docker", "/var/lib/containerd", "/var/lib/containers"];
+/// What a container writes in these is its own.
+const SYSTEM_TREES: [&str; 8] = ["/bin", "/boot", "/etc", "/lib", "/lib64", "/sbin", "/usr", "/var/log"];
