@@ -2,6 +2,7 @@
 //!
 //! [`limits`] bounds its size, and [`warnings`] lists what a valid spec says without effect.
 
+pub mod backup;
 pub mod limits;
 pub mod proxy_protocol;
 pub mod routes;

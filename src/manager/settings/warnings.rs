@@ -20,6 +20,7 @@ use crate::manager::constraint::Key;
 pub fn of_service(spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = Warnings::default();
     warnings.labels(spec);
+    warnings.0.extend(super::backup::warnings(spec));
     warnings.policies(spec);
     warnings.task(spec);
     warnings.unsupported(spec);

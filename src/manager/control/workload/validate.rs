@@ -50,6 +50,7 @@ pub(crate) fn service(spec: &ServiceSpec) -> Checked {
     update_config("rollback", spec.rollback)?;
     spec.endpoint.as_ref().map_or(Ok(()), endpoint)?;
     settings::routes::check(spec)?;
+    settings::backup::dump(spec)?;
     spec.task.resources.as_ref().map_or(Ok(()), resources)?;
     spec.task.placement.as_ref().map_or(Ok(()), placement)?;
     let restart = spec.task.restart.unwrap_or_default();

@@ -1,0 +1,109 @@
+//! What the labels `skep.backup` and `skep.backup.*` mean for the mounts of one service.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use crate::base::types::labels::{
+    BACKUP, BACKUP_DUMP, BACKUP_DUMP_VOLUME, BACKUP_EXCLUDE, BACKUP_LOAD, BACKUP_MAX_PAUSE, BACKUP_PATHS,
+};
+use crate::base::types::object::{Mount, MountKind, ServiceSpec};
+use crate::base::types::workload::backup::Method;
+use crate::base::types::workload::backup::coverage::Commands;
+use crate::base::types::workload::backup::labels::Choice;
+use crate::base::types::workload::volumes::{self, DIRECTORY_LABEL, STACK_LABEL, system};
+use crate::base::types::{Code, Status};
+
+/// The mount that the service's dump stands for, and the commands. Refuses labels that contradict each other.
+pub fn dump(spec: &ServiceSpec) -> Result<Option<(&Mount, Commands)>, Status> {
+    let labels = &spec.annotations.labels;
+    let refuse = |key: &str, why: &str, hint: &str| {
+        Err(Status::new(Code::InvalidArgument, format!("label {key}: {why}")).with_hint(hint))
+    };
+    let (choice, volume) = (Choice::of(labels), BACKUP_DUMP_VOLUME.of(labels));
+    let (dump, load) = match (BACKUP_DUMP.of(labels), BACKUP_LOAD.of(labels)) {
+        (Some(dump), Some(load)) => (dump, load),
+        (Some(_), None) => {
+            let hint = "set skep.backup.load to the command that reads the dump from its standard input";
+            return refuse(BACKUP_DUMP.key, "a dump cannot be restored without skep.backup.load", hint);
+        }
+        (None, load) if load.is_some() || volume.is_some() || choice == Choice::By(Method::Dump) => {
+            let hint = "set it to the command that writes the dump to its standard output";
+            return refuse(BACKUP_DUMP.key, "it is missing, and the service's other labels need it", hint);
+        }
+        (None, _) => return Ok(None),
+    };
+    match choice {
+        Choice::None => return Ok(None),
+        Choice::By(Method::Dump) if spec.mode.is_job() => {
+            return refuse(BACKUP_DUMP.key, "a job has no task in which a dump could run", "remove the label");
+        }
+        Choice::By(Method::Dump) => {}
+        Choice::By(_) | Choice::Unset => {
+            return refuse(BACKUP.key, "it contradicts skep.backup.dump", "remove one of the two");
+        }
+    }
+    let mut found = written(spec);
+    found.retain(|mount| volume.as_ref().is_none_or(|volume| is_named(labels, volume, mount)));
+    let hint = "set skep.backup.dump.volume to the path in the task of the volume that the dump stands for";
+    match found.first() {
+        Some(first) if found.iter().any(|other| other.source != first.source) => {
+            refuse(BACKUP_DUMP.key, "the service writes to several volumes", hint)
+        }
+        None if volume.is_some() => refuse(BACKUP_DUMP_VOLUME.key, "the service writes to no such volume", hint),
+        first => Ok(first.map(|mount| (*mount, Commands { service: spec.annotations.name.clone(), dump, load }))),
+    }
+}
+
+pub fn is_excluded(labels: &BTreeMap<String, String>, mount: &Mount) -> bool {
+    BACKUP_EXCLUDE.of(labels).iter().any(|item| is_named(labels, item, mount))
+}
+
+/// Whether a bind mount lies below the directory of the service's project, or has opted in.
+pub fn is_wanted_path(labels: &BTreeMap<String, String>, mount: &Mount) -> bool {
+    let is_in_project = labels.get(DIRECTORY_LABEL).is_some_and(|it| Path::new(&mount.source).starts_with(it));
+    let is_dumped = BACKUP_DUMP_VOLUME.of(labels).is_some_and(|item| is_named(labels, &item, mount));
+    is_in_project || is_dumped || BACKUP_PATHS.of(labels).iter().any(|item| is_named(labels, item, mount))
+}
+
+pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
+    let (labels, mut warnings) = (&spec.annotations.labels, Vec::new());
+    let Some(first) = labels.keys().find(|key| key.starts_with(BACKUP.key)) else { return warnings };
+    let mut ignored = |what: &str, why: &str| warnings.push(format!("label {what:.120} has no effect: {why}"));
+    let (choice, mounts) = (Choice::of(labels), spec.task.container().map_or(&[][..], |it| &it.mounts));
+    if choice == Choice::None {
+        let others = labels.keys().filter(|key| key.starts_with("skep.backup."));
+        others.for_each(|key| ignored(key, "skep.backup is none"));
+        return warnings;
+    }
+    let lists: [(_, BTreeSet<String>); 2] = [BACKUP_EXCLUDE, BACKUP_PATHS].map(|label| (label.key, label.of(labels)));
+    for (key, items) in lists {
+        for item in items.iter().filter(|item| !mounts.iter().any(|mount| is_named(labels, item, mount))) {
+            ignored(&format!("{key}={item}"), "the service has no such mount");
+        }
+    }
+    if spec.mode.is_global() && first != BACKUP_EXCLUDE.key {
+        ignored(first, "the volumes of a global service have no backup");
+    } else if matches!(choice, Choice::By(_)) && written(spec).is_empty() {
+        ignored(first, "the service writes to no local named volume and no path");
+    }
+    if choice == Choice::By(Method::Live) && labels.contains_key(BACKUP_MAX_PAUSE.key) {
+        ignored(BACKUP_MAX_PAUSE.key, "a live backup pauses nothing");
+    }
+    warnings
+}
+
+/// The mounts with data that the service writes and that can have a backup.
+fn written(spec: &ServiceSpec) -> Vec<&Mount> {
+    let (labels, container) = (&spec.annotations.labels, spec.task.container());
+    let named = container.into_iter().flat_map(|it| it.local_volumes());
+    let paths = container.into_iter().flat_map(|it| &it.mounts).filter(|it| matches!(it.kind, MountKind::Bind(_)));
+    let named = named.filter(|it| !volumes::is_disposable(labels, it));
+    let paths = paths.filter(|it| system::is_data(it) && !volumes::is_shared(labels, it));
+    named.chain(paths).filter(|it| !it.read_only && !is_excluded(labels, it)).collect()
+}
+
+/// A label names a mount by its target, by its volume with or without the stack's prefix, or by a path at or above its source.
+fn is_named(labels: &BTreeMap<String, String>, item: &str, mount: &Mount) -> bool {
+    let is_of_stack = labels.get(STACK_LABEL).is_some_and(|stack| mount.source == format!("{stack}_{item}"));
+    is_of_stack || Path::new(&mount.target) == Path::new(item) || Path::new(&mount.source).starts_with(item)
+}
