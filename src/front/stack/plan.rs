@@ -7,6 +7,7 @@
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -379,6 +380,13 @@ impl<'a> Planner<'a> {
             state
         {
             changes.push(Change::UpdateStatus(state));
+        }
+        // Backups save the paths below the directory, which 0.3.0 has not stored.
+        let mounts = new.spec.task.container().map_or(&[][..], |it| &it.mounts);
+        let has_path = |(_, it): &(String, String)| mounts.iter().any(|mount| Path::new(&mount.source).starts_with(it));
+        let is_unknown = !old.spec.annotations.labels.contains_key(DIRECTORY_LABEL);
+        if changes.is_empty() && is_unknown && directory.as_ref().is_some_and(has_path) {
+            changes.push(Change::Field("labels".to_owned()));
         }
         // Another checkout of the same project is no reason for a write.
         new.spec.annotations.labels.extend(directory);
