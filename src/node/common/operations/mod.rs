@@ -19,6 +19,7 @@ use crate::base::types::api::{Admin, Call, LeaveRequest, Query, QueryKind, Watch
 use crate::base::types::object::Sensitive;
 use crate::base::types::record::{Edit, Record as _, RecordRead, RecordWrite};
 use crate::base::types::workload::backup::order::{self, Job};
+use crate::base::types::workload::backup::{BackupRequest, BackupSettings, Standby};
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{Certificate, Order};
 use crate::base::types::workload::stream::{EntryAction, Request, TaskAction, VolumeAction};
@@ -211,6 +212,18 @@ fn workload_write(write: WorkloadWrite) -> Rule {
             Edit::Update { .. } => does(write_permission(&kind), "updates", "the settings of HTTPS"),
             Edit::Remove => does(write_permission(&kind), "disables", "HTTPS"),
         },
+        WorkloadWrite::Record(RecordWrite { kind, edit, .. }) if kind == BackupSettings::KIND => match edit {
+            Edit::Put(_) => does(write_permission(&kind), "enables", "backups"),
+            Edit::Update { .. } => does(write_permission(&kind), "updates", "the settings of backups"),
+            Edit::Remove => does(write_permission(&kind), "disables", "backups"),
+        },
+        WorkloadWrite::Record(RecordWrite { kind, key, edit: Edit::Put(_), .. }) if kind == BackupRequest::KIND => {
+            let noun = if key.starts_with("check ") { "a check of" } else { "a backup of" };
+            named(write_permission(&kind), "asks for", noun, key.split_once(' ').unwrap_or_default().1.to_owned())
+        }
+        WorkloadWrite::Record(RecordWrite { kind, edit: Edit::Remove, .. }) if kind == Standby::KIND => {
+            does(write_permission(&kind), "resumes", "the restored swarm")
+        }
         WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == Certificate::KIND => {
             named(write_permission(&kind), if edit == Edit::Remove { "removes" } else { "adds" }, "certificate", key)
         }

@@ -80,6 +80,25 @@ fn a_record_needs_what_its_kind_states() {
 }
 
 #[test]
+fn only_an_admin_directs_backups_and_the_log_has_no_setting() {
+    let write = |kind: &str, key: &str, edit| {
+        let write = WorkloadWrite::Record(RecordWrite { kind: kind.into(), key: key.into(), expect: None, edit });
+        v2(Call::Write, &WorkloadWriteRequest { change: ChangeId(1), after: Revision(1), write })
+    };
+    let put = || Edit::Put(Sensitive(VALUE.into()));
+    let job =
+        |job| of_stream(&Request::Backup { node: NodeId(1), order: order::Order { job, access: None }.to_json() });
+    check([
+        (write(BackupSettings::KIND, "swarm", put()), ADMINS, "enables backups"),
+        (write(BackupSettings::KIND, "swarm", Edit::Remove), ADMINS, "disables backups"),
+        (write(BackupRequest::KIND, "save volume-db", put()), ADMINS, r#"asks for a backup of "volume-db""#),
+        (write(BackupRequest::KIND, "check swarm", put()), ADMINS, r#"asks for a check of "swarm""#),
+        (write(Standby::KIND, "swarm", Edit::Remove), ADMINS, "resumes the restored swarm"),
+        (job(Job::Find), ADMINS, ""),
+    ]);
+}
+
+#[test]
 fn a_task_may_attach_a_container_but_not_act_as_its_node() {
     let (network, container, action) = ("n".into(), "c".into(), AttachmentAction::Detach { is_repeated: false });
     let detach = NodeReport::Attachment(AttachmentRequest { change: ChangeId(1), network, container, action });
