@@ -139,6 +139,8 @@ fn feed(stream: &Stream, mut control: impl Control, is_terminal: bool) {
             _ => {}
         }
     }
+    // The watcher kills the program. Closing its input before that would make input that was cut look complete.
+    std::mem::forget(control);
 }
 
 struct Pipe {
