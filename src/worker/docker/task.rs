@@ -21,6 +21,8 @@ use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::Launch;
 use crate::worker::executor::health::{Health, LEFT_RUNNING, WAITING_FOR_HEALTH};
 use crate::worker::executor::stop::{DEFAULT_DRAIN_LIMIT, DEFAULT_STOP_GRACE_MS, drain_limit, drain_pause};
+use crate::worker::linux::freezer::{self, Freezer};
+use crate::worker::shim::layout::Layout;
 use crate::worker::shim::{Answer, Call, ContainerProcess, Reservation};
 
 pub struct Task {
@@ -75,6 +77,12 @@ pub enum Next {
     At(Instant),
     OnChange,
     Deleted,
+}
+
+impl Step<'_> {
+    fn freezer(&self) -> Freezer {
+        Layout::of(&self.shared.node.data_dir).freezer()
+    }
 }
 
 impl Next {
@@ -364,6 +372,9 @@ impl Task {
             if now < health.next_probe {
                 return Ok(Next::At(health.next_probe));
             }
+            if step.freezer().is_paused(self.id) {
+                return Ok(Next::after(freezer::PROBE_RETRY));
+            }
             self.probe = Some(probe::submit(step, self.id, &self.record, check));
             return Ok(Next::OnChange);
         };
@@ -374,6 +385,11 @@ impl Task {
                 health.on_success(&check, now);
                 note_check(step, &mut self.record, result, 0);
                 self.report(step, TaskState::Running, STARTED, "");
+            }
+            Outcome::Ran(CheckResult { start_ms, .. })
+                if step.freezer().excuses(Duration::from_millis(wall_ms().saturating_sub(start_ms))) =>
+            {
+                health.next_probe = now + freezer::PROBE_RETRY;
             }
             Outcome::Ran(result) => {
                 health.on_failure(&check, now);
@@ -429,6 +445,9 @@ impl Task {
 
     /// Drains, sends the stop signal, and kills after the grace period. An event tells of the container's end.
     fn continue_stop(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {
+        if step.freezer().is_paused(self.id) {
+            step.shared.shim.notify(Call::Thaw(self.id));
+        }
         if let Some(time) = self.drain(step) {
             return Ok(Next::At(time));
         }

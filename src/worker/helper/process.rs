@@ -22,6 +22,9 @@ pub fn start(task: ObjectId, record: &Record, spec: &ExecSpec) -> Result<Program
     let saved = record.environment(&Layout::current().task(task));
     let saved = saved.or_else(|| observe(record.process?.pid)).ok_or("the task's environment cannot be read")?;
     let environment = with_changes(saved, spec)?;
+    // By this directory a backup finds the session. It looks after it has noted its pause, and the session does the reverse.
+    std::env::set_current_dir(Layout::current().task(task)).map_err(cannot("find the task"))?;
+    Layout { root: "../..".into() }.freezer().wait_for(task);
     // What the program leaves behind comes to this process, which so can kill it.
     rustix::process::set_child_subreaper(Some(rustix::process::getpid())).map_err(cannot("start the program"))?;
     let (ours, theirs) = spec.terminal.map_or_else(pipes, terminal).map_err(cannot("create the program's output"))?;

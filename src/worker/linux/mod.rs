@@ -20,10 +20,12 @@
 //! | `guard` | keeps the system's cleaners away from those directories |
 //! | `pid_file` | the file in which a new process names itself |
 //! | `spawn` | `fork` and `exec`, signals, inherited descriptors |
+//! | `freezer` | pauses tasks for a backup, and notes how to thaw them |
 
 pub mod budget;
 pub mod cgroup;
 pub mod directories;
+pub mod freezer;
 pub mod guard;
 pub mod heap;
 pub mod links;

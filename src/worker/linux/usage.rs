@@ -50,7 +50,7 @@ pub fn shares_network(pid: i32) -> bool {
 }
 
 /// The task's cgroup below the root of a hierarchy. The process itself may be in one further down.
-fn own_cgroup(memberships: &str, hierarchy: &str, name: &str) -> Option<PathBuf> {
+pub(super) fn own_cgroup(memberships: &str, hierarchy: &str, name: &str) -> Option<PathBuf> {
     let mut rows = memberships.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let (_, path) = rows.find(|(controllers, _)| controllers.split(',').any(|it| it == hierarchy))?;
     let parts = Vec::from_iter(path.split('/').filter(|part| !part.is_empty()));

@@ -25,6 +25,8 @@ pub enum Call {
     CheckDrained(ObjectId, ContainerProcess),
     /// Kills a health check that has timed out. The Engine API has no call for that.
     Kill(ContainerProcess),
+    /// Ends the pause of a backup, because this task is to stop. Sent only during one, so no older shim gets it.
+    Thaw(ObjectId),
     Release(ObjectId),
     /// Releases all other tasks.
     Retain(BTreeSet<ObjectId>),

@@ -93,6 +93,7 @@ impl Containers {
             Call::CheckDrained(id, process) => return self.is_drained(id, &process).map(Answer::Drained),
             Call::Kill(process) if is_in_container(&process) => spawn::kill(process.pid, libc::SIGKILL),
             Call::Kill(_) | Call::Ping => {}
+            Call::Thaw(id) => self.layout.freezer().release(id),
             Call::Release(id) => self.release(id, ports),
             Call::Retain(kept) => self.retain(&kept, ports),
         }

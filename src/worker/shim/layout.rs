@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::base::sys::error::describe;
 use crate::base::types::ObjectId;
 use crate::worker::linux::directories;
+use crate::worker::linux::freezer::Freezer;
 use crate::worker::network::files::StateFiles;
 use crate::worker::oci::bundle::Bundle;
 
@@ -55,6 +56,10 @@ impl Layout {
     /// Exists while the shim may run an entry node's proxy.
     pub fn entry_mark(&self) -> PathBuf {
         self.root.join("entry")
+    }
+
+    pub fn freezer(&self) -> Freezer {
+        Freezer(self.root.join("paused"))
     }
 
     pub fn trash(&self) -> PathBuf {

@@ -16,6 +16,7 @@
 //!                   unavailable   why the executor cannot start tasks, for `skep doctor`
 //!                   unreachable   the nodes that do not answer (`peers`), for `skep doctor`
 //!                   announced     the jobs that are about to start (`tasks::announced`)
+//!                   paused        what the last backup has frozen, and until when (`linux::freezer`)
 //!                   tasks/ID/     record, environment, pids, the FIFOs stdout and stderr, log.OFFSET, a container's bundle (`oci`)
 //!                   runtime/      the OCI runtime's state of the built-in containers
 //!                   trash/        files of containers that are being deleted

@@ -15,6 +15,7 @@ use crate::worker::linux::spawn::{self, Environment, Spawning};
 #[derive(Debug)]
 pub struct Probe {
     pub pid: i32,
+    pub started: Instant,
     pub deadline: Instant,
     child: Spawning,
     pipe: PipeReader,
@@ -41,7 +42,7 @@ impl Probe {
         };
         let (pipe, output) = open().map_err(|error| format!("cannot start the health check: {}", describe(&error)))?;
         let child = Spawning::begin(&check.argv, environment, cgroup, output, Slot::open(dir, Role::Probe).ok())?;
-        Ok(Self { pid: child.pid, child, deadline: now + check.timeout, pipe, output: Vec::new() })
+        Ok(Self { pid: child.pid, child, started: now, deadline: now + check.timeout, pipe, output: Vec::new() })
     }
 
     pub fn read(&mut self) {

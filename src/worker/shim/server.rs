@@ -165,6 +165,7 @@ struct Daemon {
 impl Server {
     fn new(lock: Lock, stays: bool, dns_sockets: Inherited, inherited: &mut Vec<OwnedFd>) -> io::Result<Self> {
         let (layout, poll) = (Layout::current(), Poll::new()?);
+        layout.freezer().interrupt();
         let (signals, writer) = UnixStream::pair()?;
         signals.set_nonblocking(true)?;
         let is_terminated = Arc::new(AtomicBool::new(false));
@@ -240,6 +241,7 @@ impl Server {
                 self.supervisor.checkpoint();
                 self.networks.stop();
                 self.firewall.stop();
+                self.layout.freezer().interrupt();
                 cgroup::remove_shared();
                 return Ok(());
             }
@@ -309,6 +311,7 @@ impl Server {
         self.proxy.maintain();
         self.https.maintain();
         self.supervisor.maintain();
+        self.layout.freezer().maintain();
         self.guard_containers();
         self.guards.values_mut().for_each(|(guard, _)| guard.maintain());
         self.lock.write_pid();
@@ -331,6 +334,7 @@ impl Server {
     fn shut_down(&mut self) {
         if !std::mem::replace(&mut self.is_stopping, true) {
             info!("stopping all tasks");
+            self.layout.freezer().interrupt();
             self.https.shut_down();
             self.proxy.clear();
             self.containers.retain(&BTreeSet::new(), self.supervisor.ports());

@@ -25,7 +25,7 @@ use crate::worker::executor::stop::{SHORTEST_DRAIN, drain_limit, drain_pause};
 use crate::worker::linux::budget::{Claim, Pool};
 use crate::worker::linux::guard::Guard;
 use crate::worker::linux::pid_file::{self, Role};
-use crate::worker::linux::{directories, procfs, spawn};
+use crate::worker::linux::{directories, freezer, procfs, spawn};
 use crate::worker::network::connections::ConnectionScanner;
 use crate::worker::network::ports::TaskPorts;
 use crate::worker::oci::bundle::helper_command;
@@ -295,6 +295,10 @@ impl Task {
     /// Repeats what has failed. To be called about once a second.
     pub fn maintain(&mut self) {
         self.guards.iter_mut().for_each(Guard::maintain);
+        if matches!(self.phase, Phase::Draining { .. } | Phase::Stopping { .. } | Phase::Exited) {
+            // A backup may have frozen it after the order to stop.
+            Layout::current().freezer().release(self.id);
+        }
         if self.is_unsaved {
             self.save();
         }
@@ -400,6 +404,7 @@ impl Task {
         }
         self.record.stop_cause = Some(cause);
         self.cancel_probe(context);
+        context.layout.freezer().release(self.id);
         self.begin_drain(now);
         if matches!(self.phase, Phase::Draining { .. }) {
             self.save();
@@ -461,7 +466,7 @@ impl Task {
         self.watch_spawn(now, context);
         let Some(mut probe) = self.probe.take_if(|probe| probe.pid == pid) else { return self.on_exit(exit, context) };
         let result = if exit == Exit::Code(0) { Ok(()) } else { Err(probe.error(&exit.to_string())) };
-        self.on_probe_result(result, now);
+        self.on_probe_result(result, now.since(probe.started), now, context);
     }
 
     fn on_exit(&mut self, exit: Exit, context: &mut Context) {
@@ -522,14 +527,16 @@ impl Task {
         if let Some(probe) = &mut self.probe {
             probe.read();
             if now >= probe.deadline {
-                let output = probe.error("no output");
+                let (output, duration) = (probe.error("no output"), now.since(probe.started));
                 self.cancel_probe(context);
-                self.on_probe_result(Err(format!("the health check timed out: {output}")), now);
+                self.on_probe_result(Err(format!("the health check timed out: {output}")), duration, now, context);
             }
-        } else if self.health.as_ref().is_some_and(|health| now >= health.next_probe)
-            && let Err(error) = self.start_probe(now, context)
-        {
-            self.on_probe_result(Err(error), now);
+        } else if let Some(health) = self.health.as_mut().filter(|health| now >= health.next_probe) {
+            if context.layout.freezer().is_paused(self.id) {
+                health.next_probe = now + freezer::PROBE_RETRY;
+            } else if let Err(error) = self.start_probe(now, context) {
+                self.on_probe_result(Err(error), Duration::ZERO, now, context);
+            }
         }
         if context.has_daemon && self.is_unhealthy() && !self.record.keeps_unhealthy {
             self.stop(StopCause::Unhealthy(self.probe_error.clone()), now, context);
@@ -557,9 +564,13 @@ impl Task {
         }
     }
 
-    fn on_probe_result(&mut self, result: Result<(), String>, now: Instant) {
+    fn on_probe_result(&mut self, result: Result<(), String>, duration: Duration, now: Instant, context: &Context) {
         let (Some(health), Some((check, _))) = (&mut self.health, &self.record.health_check) else { return };
         let earliest = now + if self.record.container.is_some() { container::PROBE_PAUSE } else { PROBE_PAUSE };
+        if result.is_err() && context.layout.freezer().excuses(duration) {
+            health.next_probe = now + freezer::PROBE_RETRY;
+            return;
+        }
         if let Err(error) = result {
             health.on_failure(check, now);
             health.next_probe = health.next_probe.max(earliest);
