@@ -123,6 +123,7 @@
 //! | `manager/logbroker` | passes reads of task logs to the node that has them |
 //! | `worker/executor` | the `Executor` trait, and what all executors share: health, status, files, draining |
 //! | `worker/linux` | processes, cgroups, users, `/proc`, the directories of tasks; runs `ip`, `nft` and other programs |
+//! | `worker/restic` | runs restic: addresses, credentials, limits, locks, and the markers of good copies |
 //! | `worker/network` | the data path: the proxy of published ports, overlays, DNS |
 //! | `worker/https` | an entry node's HAProxy and keepalived, as children of the shim |
 //! | `worker/image` | the registry client, and the store of unpacked images |
@@ -132,6 +133,7 @@
 //! | `worker/container` | the built-in executor for containers |
 //! | `worker/docker` | the executor for containers on the node's Docker or Podman engine |
 //! | `worker/data` | finds a node's volumes in its own store and its engine's, and who else writes to them |
+//! | `worker/backup` | the jobs of backups on a node: save, list, check, remove and restore copies |
 //! | `worker/helper` | the shim's short-lived children: privileged jobs, and exec, ports and usage in any task |
 //! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
 //! | `worker/agent` | keeps a node's identity alive: certificate, roots, role; talks to the managers for a worker |

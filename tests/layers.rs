@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 const LAYERED: &[&str] = &[
     "node",
     "worker/linux",
+    "worker/restic",
     "worker/network",
     "worker/https",
     "worker/image",

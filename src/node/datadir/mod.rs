@@ -165,7 +165,8 @@ impl NodeFile {
 /// Entries that a data directory may hold and still count as empty. A stopping node may write some of them after the
 /// operator has moved the other files away. A task shim with its own systemd unit creates its folder before the daemon
 /// starts.
-const HARMLESS: [&str; 15] = [
+const HARMLESS: [&str; 16] = [
+    crate::worker::backup::WORK_DIR,
     DEFAULTS_FILE,
     SERVED_FILE,
     CHOICE_FILE,

@@ -271,6 +271,7 @@ impl<'a> Starter<'a> {
             rendezvous: workloads.rendezvous.clone(),
             surveys,
             controllers: controllers.clone(),
+            runs_tasks: self.context.tasks.runs_tasks(),
             inputs: self.stream_inputs.take().ok_or_else(|| internal("streams are served already"))?,
         };
         streams::spawn(parts, dir.path(), &self.metrics).map_err(internal)?;

@@ -40,7 +40,7 @@ use crate::worker::oci::job::{DISK_FULL, Job, receive, send};
 use crate::worker::oci::paths::cannot;
 use crate::worker::oci::volumes::Volumes;
 use crate::worker::oci::{launch, runtime, terminal};
-use crate::worker::{data, image, oci};
+use crate::worker::{backup, data, image, oci};
 
 /// The whole of a helper process. `arguments` follow [`HELPER_ARGUMENT`](crate::worker::oci::bundle::HELPER_ARGUMENT).
 pub fn main(arguments: &[OsString]) -> ExitCode {
@@ -111,6 +111,10 @@ fn answer() -> io::Result<()> {
             let stream = Stream::new(connection, None, early);
             // A client that is gone needs no answer.
             let _ = stream.send(&data::transfer(Path::new(".."), &setup, &action, &stream));
+            Ok(())
+        }
+        Job::Backup(setup, order) => {
+            backup::serve(&order, &Stream::new(connection, None, early), Path::new(".."), &setup);
             Ok(())
         }
         Job::DeleteDiscardedVolumes => send(&connection, &Volumes::of(Path::new("..")).delete_discarded()),

@@ -12,6 +12,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
@@ -105,6 +106,26 @@ impl Cgroup {
             // Without it the program runs too, but would end with the unit.
             let _ = cgroup.add_dir(version, parent.join(HELPERS));
         }
+        cgroup
+    }
+
+    /// Limits the memory of one run of a program, where the shim can. Deletes what killed helpers have left of that name.
+    pub fn of_program(name: &str, memory_bytes: u64) -> Self {
+        static RUNS: AtomicU64 = AtomicU64::new(0);
+        let (mut cgroup, prefix) = (Self::default(), format!("skep-{name}-"));
+        let is_usable = |(version, dir): &(Version, PathBuf)| *version == Version::V1 || enable(dir, "memory").is_ok();
+        let Some((version, parent)) = parent("memory").filter(is_usable) else { return cgroup };
+        for entry in fs::read_dir(&parent).into_iter().flatten().flatten() {
+            let owner = |name: &str| name.strip_prefix(&prefix)?.split('-').next()?.parse().ok();
+            if entry.file_name().to_str().and_then(owner).is_some_and(|pid| procfs::stat(pid).is_none()) {
+                // One that has a process stays.
+                let _ = fs::remove_dir(entry.path());
+            }
+        }
+        let dir = parent.join(format!("{prefix}{}-{}", procfs::own_pid(), RUNS.fetch_add(1, Ordering::Relaxed)));
+        let limits = Limits { memory_bytes: Some(memory_bytes), ..Limits::default() };
+        // The program runs without the limit too.
+        let _ = cgroup.add_dir(version, dir.clone()).and_then(|()| limits.write("memory", version, &dir));
         cgroup
     }
 

@@ -1,5 +1,7 @@
 //! Finds the programs of the system, and runs them with a deadline. A shim that a daemon has started has no `PATH`.
 
+pub mod dependent;
+
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};

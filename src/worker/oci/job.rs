@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::ObjectId;
+use crate::base::types::workload::backup::order::Order;
 use crate::base::types::workload::stream::ExecSpec;
 use crate::base::types::workload::survey::{Adoption, Query};
 use crate::base::types::workload::volumes::transfer::Action;
@@ -46,6 +47,8 @@ pub enum Job {
     Adopt(StoreSetup, Adoption),
     /// Not answered in JSON: the connection goes on as a stream.
     Transfer(StoreSetup, Box<Action>),
+    /// Not answered in JSON: the connection goes on as a stream.
+    Backup(StoreSetup, Box<Order>),
 }
 
 pub fn send(mut connection: &UnixStream, message: &impl Serialize) -> io::Result<()> {

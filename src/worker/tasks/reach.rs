@@ -14,12 +14,14 @@ use serde_json::Value;
 
 use crate::base::sys::error::describe;
 use crate::base::types::ObjectId;
+use crate::base::types::workload::backup::order::Order;
 use crate::base::types::workload::stream::{ExecSpec, Usage};
 use crate::base::types::workload::survey::{Adoption, Query, Survey};
 use crate::base::types::workload::volumes::transfer::Action;
 use crate::transport::stream::Stream;
 use crate::worker::executor::access::Helpers;
 use crate::worker::oci::job::{self, Job};
+use crate::worker::restic;
 
 /// The stream goes on as [`TaskAction::Exec`](crate::base::types::workload::stream::TaskAction::Exec) says.
 pub fn exec(helpers: &Helpers, task: ObjectId, spec: ExecSpec) -> Result<Stream, String> {
@@ -58,6 +60,12 @@ pub fn adopt(helpers: &Helpers, adoption: Adoption) -> Result<(), String> {
 /// The stream goes on as the action says.
 pub fn transfer(helpers: &Helpers, action: Box<Action>) -> Result<Stream, String> {
     Ok(Stream::new(open(helpers, &Job::Transfer(helpers.stores(), action), None)?, None, Vec::new()))
+}
+
+/// The stream goes on as the order's job says.
+pub fn backup(helpers: &Helpers, mut order: Order) -> Result<Stream, String> {
+    order.access.iter_mut().for_each(|access| restic::with_proxies(&mut access.location));
+    Ok(Stream::new(open(helpers, &Job::Backup(helpers.stores(), Box::new(order)), None)?, None, Vec::new()))
 }
 
 pub fn connect(helpers: &Helpers, task: ObjectId, port: u16) -> Result<TcpStream, String> {

@@ -13,6 +13,7 @@ use crate::base::sys::queue::{Receiver, Sender, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::sys::wake::Wake;
+use crate::base::types::workload::backup::order::Order;
 use crate::base::types::workload::https::entry::AccessPage;
 use crate::base::types::workload::stream::{
     AccessQuery, EntryAction, MAX_ACCESS_LINES, Message, Request, TaskAction, TaskUsage, VolumeAction,
@@ -23,6 +24,7 @@ use crate::base::types::{Code, ObjectId, Status};
 use crate::transport::access::audit::quoted;
 use crate::transport::client::Dialer;
 use crate::transport::stream::{Stream, join_socket, relay, unexpected};
+use crate::worker::backup;
 use crate::worker::executor::NodeInfo;
 use crate::worker::executor::access::{CONNECT_TIMEOUT, Helpers, ManagerSlot};
 use crate::worker::https::client::ShimClient;
@@ -144,6 +146,15 @@ fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, da
     let refused = |why: String| Status::new(Code::FailedPrecondition, why);
     if helpers.is_none() && matches!(request, Request::Volumes { action: VolumeAction::Survey(_), .. }) {
         return stream.send(&Message::Json(serde_json::json!(Survey::default()).to_string()));
+    }
+    if let Request::Backup { order, .. } = &request {
+        let order = Order::from_json(order).ok_or_else(unexpected)?;
+        let job = match helpers {
+            Some(helpers) => reach::backup(helpers, order).map_err(refused)?,
+            None => backup::serve_in_daemon(order, data_dir.to_owned())?,
+        };
+        relay(stream, &job, "the node's shim");
+        return Ok(());
     }
     let helpers = helpers
         .ok_or_else(|| refused("the node's executors have no way to reach into tasks and volumes".to_owned()))?;

@@ -25,7 +25,7 @@ mod upkeep;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -67,6 +67,8 @@ struct Server {
     credentials: Credentials,
     rendezvous: Rendezvous,
     blobs: Blobs,
+    /// The data directory, if this node has no task manager to run its jobs on backups.
+    own_jobs_dir: Option<PathBuf>,
     /// Makes the thread `blobs` look now. `true` has it delete the blobs that wait for a name.
     upkeep: Sender<bool>,
     /// The threads of streams that each node has opened; those of the control socket under this node.
@@ -84,6 +86,7 @@ pub struct Parts {
     pub rendezvous: Rendezvous,
     pub surveys: Surveys,
     pub controllers: LeaderHandle,
+    pub runs_tasks: bool,
     pub inputs: Inputs,
 }
 
@@ -114,8 +117,8 @@ const DAEMON: Principal = Principal::local(LocalCaller::Daemon);
 
 /// The threads end after `net` has.
 pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()> {
-    let Parts { store, net, own, rendezvous, surveys, controllers, inputs: Inputs { credentials, handovers, scrapes } } =
-        parts;
+    let Parts { store, net, own, rendezvous, surveys, controllers, runs_tasks, inputs } = parts;
+    let Inputs { credentials, handovers, scrapes } = inputs;
     let (upkeep, orders) = bounded(4, Gauge::default());
     let server = Arc::new_cyclic(|this| Server {
         this: this.clone(),
@@ -126,6 +129,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         credentials,
         rendezvous,
         blobs: Blobs::open(data_dir),
+        own_jobs_dir: (!runs_tasks).then(|| data_dir.to_owned()),
         upkeep,
         threads: Mutex::default(),
         // A session has two descriptors, so all of them take at most a quarter of the limit.

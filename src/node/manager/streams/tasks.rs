@@ -1,6 +1,7 @@
 //! Finds the way to a task's node, and gathers what the tasks of many nodes use.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::{Admitted, Server};
@@ -15,7 +16,7 @@ use crate::base::types::workload::{backup, https};
 use crate::base::types::{Code, NodeId, Status};
 use crate::manager::https::entry_nodes;
 use crate::transport::access::audit::{self, Action};
-use crate::transport::stream::{Stream, naming, relay};
+use crate::transport::stream::{Stream, naming, relay, unexpected};
 
 impl Server {
     pub(super) fn reach_node(
@@ -68,6 +69,17 @@ impl Server {
         request: &Request,
         by: &Admitted,
     ) -> Result<Option<(Stream, Message)>, Status> {
+        if let (Request::Backup { order, .. }, Some(data_dir), true) = (request, &self.own_jobs_dir, node == self.here)
+        {
+            let order = backup::order::Order::from_json(order).ok_or_else(unexpected)?;
+            let stream = crate::worker::backup::serve_in_daemon(order, data_dir.clone())?;
+            let (closing, is_stopped) = (stream.clone(), self.is_stopped.clone());
+            stream.guard(move || if is_stopped.load(Relaxed) { Err("the manager stops".to_owned()) } else { Ok(()) });
+            if let Some(client) = client {
+                client.on_close(move || closing.close());
+            }
+            return stream.receive().map(|first| Some((stream, first)));
+        }
         let (relays, opening) = (by.relays(), |to| self.opening(to, by.principal, request.clone()));
         let ticket = self.rendezvous.expect_stream(node);
         let asked = self.ask(vec![(node, Assignment::OpenStream { ticket: ticket.number })])?;

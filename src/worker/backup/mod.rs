@@ -1,0 +1,130 @@
+//! Runs the jobs of backups on a node: in a helper of the shim, or in the daemon of a node that has none.
+//!
+//! A job lasts while its stream is open. Its credentials are only in its memory.
+//!
+//! Not here: when a job runs (`manager::backup`), and how restic is called (`restic`).
+//!
+//! Invariants: a node runs one job at a time that writes to a repository or checks it. The others never wait for that one.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `context` | what every job has: restic, its stream, and the node's directories |
+//! | `retention` | chooses the snapshots to remove |
+//! | `upkeep` | the jobs that need only a repository |
+//! | `swarm` | saves the swarm's state and its pushed images |
+
+mod context;
+mod retention;
+mod swarm;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+mod upkeep;
+
+use std::fs::{DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use self::context::{Context, is_lost};
+use crate::base::sys::error::describe;
+use crate::base::sys::thread;
+use crate::base::types::workload::backup::order::{Event, Job, Order, Outcome};
+use crate::base::types::workload::backup::{Cause, Fault};
+use crate::base::types::workload::stream::Message;
+use crate::base::types::{Code, Status};
+use crate::transport::stream::Stream;
+use crate::worker::executor::stores::StoreSetup;
+use crate::worker::restic::{self, Restic};
+
+/// Serves an order in a helper of the shim, until the requester has closed the stream.
+pub fn serve(order: &Order, stream: &Stream, data_dir: &Path, setup: &StoreSetup) {
+    // The next shim would know nothing of this job.
+    let shim = rustix::process::getppid();
+    stream
+        .guard(move || if rustix::process::getppid() == shim { Ok(()) } else { Err("the shim has ended".to_owned()) });
+    answer(stream, || run(order, stream, data_dir, Some(setup)));
+}
+
+/// Serves an order on a thread of the daemon, which cannot reach volumes. Returns the requester's end of the stream.
+pub fn serve_in_daemon(order: Order, data_dir: PathBuf) -> Result<Stream, Status> {
+    let failed =
+        |error: io::Error| Status::new(Code::Unavailable, format!("cannot begin the job: {}", describe(&error)));
+    let (near, far) = UnixStream::pair().map_err(failed)?;
+    let stream = Stream::new(far, None, Vec::new());
+    thread::spawn("backup-job", move || answer(&stream, || run(&order, &stream, &data_dir, None))).map_err(failed)?;
+    Ok(Stream::new(near, None, Vec::new()))
+}
+
+fn answer(stream: &Stream, run: impl FnOnce() -> Result<Outcome, Fault>) {
+    stream.begin_serving();
+    if stream.send(&Message::Accepted).is_ok() {
+        // A requester that is gone needs no answer.
+        let _ = stream.send_event(&Event::Ended(run()));
+    }
+    stream.finish(Ok(()));
+}
+
+/// `setup` is `None` in the daemon.
+fn run(order: &Order, stream: &Stream, data_dir: &Path, setup: Option<&StoreSetup>) -> Result<Outcome, Fault> {
+    let access = order.access.as_ref().ok_or_else(|| Fault::new(Cause::Other, "the order names no repository"))?;
+    if setup.is_none() && matches!(order.job, Job::Save(_) | Job::Restore { .. } | Job::Load { .. }) {
+        return Err(Fault::new(Cause::Other, "the node's executors have no way to reach into tasks and volumes"));
+    }
+    let data_dir = &data_dir.canonicalize().map_err(cannot("find the data directory"))?;
+    let work_dir = data_dir.join(WORK_DIR);
+    let is_exclusive =
+        matches!(order.job, Job::Save(_) | Job::SaveSwarm { .. } | Job::Forget { .. } | Job::Check { .. });
+    let _turn = is_exclusive.then(|| take_turn(&work_dir)).transpose()?;
+    let watched = stream.clone();
+    let mut restic = Restic::new(access, Some(&work_dir), move || is_lost(&watched))?;
+    if is_exclusive {
+        restic.share_cache();
+    }
+    if setup.is_some() {
+        restic.use_cgroups();
+    }
+    let no_stores = StoreSetup::default();
+    let result = dispatch(&Context::new(restic, stream, data_dir, setup.unwrap_or(&no_stores)), &order.job);
+    result.map_err(|fault| match setup.is_none() && fault.message.contains("read-only file system") {
+        true => fault.with_hint("on a node without tasks, add the directory to ReadWritePaths= of skep.service"),
+        false => fault,
+    })
+}
+
+fn dispatch(job: &Context<'_>, what: &Job) -> Result<Outcome, Fault> {
+    let unknown = || Err(Fault::new(Cause::Other, "this node cannot run such a job"));
+    match what {
+        Job::Save(_) => unknown(),
+        Job::Probe { creates } => upkeep::probe(job, *creates),
+        Job::Find => upkeep::find(job),
+        Job::Load { .. } => unknown(),
+        Job::List { part } => upkeep::list(job, part),
+        Job::SaveSwarm { run, digests } => swarm::save(job, run, digests),
+        Job::Restore { .. } => unknown(),
+        Job::Forget { part, lineage, keep } => upkeep::forget(job, part, lineage, keep),
+        Job::Check { part, percent } => upkeep::check(job, part, *percent),
+    }
+}
+
+fn take_turn(work_dir: &Path) -> Result<File, Fault> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(work_dir);
+    created.and_then(|()| restic::lock_within(work_dir, TURN_PATIENCE)).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => Fault::new(Cause::Busy, "the node runs another backup or check"),
+        _ => cannot("lock the directory of restic")(error),
+    })
+}
+
+fn cannot(attempt: &str) -> impl Fn(io::Error) -> Fault {
+    move |error| {
+        let cause = if error.kind() == io::ErrorKind::StorageFull { Cause::DiskFull } else { Cause::Other };
+        Fault::new(cause, format!("cannot {attempt}: {}", describe(&error)))
+    }
+}
+
+/// In the data directory.
+pub const WORK_DIR: &str = "backup-cache";
+/// Longer than a cancelled job takes to end.
+const TURN_PATIENCE: Duration = Duration::from_secs(10);

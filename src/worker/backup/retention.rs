@@ -1,0 +1,57 @@
+//! Chooses the snapshots to remove. restic's own policy would count markers and failed runs as copies.
+
+use std::collections::BTreeSet;
+
+use crate::base::types::Timestamp;
+use crate::base::types::workload::backup::Retention;
+use crate::worker::restic::{Contents, Marker, Snapshot};
+
+/// Ids of snapshots. The markers go first, so that an interruption leaves none without its data.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Removal {
+    pub markers: Vec<String>,
+    pub data: Vec<String>,
+}
+
+/// Touches only what `lineage` has made.
+pub fn choose(contents: &Contents, lineage: &str, keep: &Retention, now: Timestamp) -> Removal {
+    // A copy from a wrong clock stays, and must not count as newer than all that follow.
+    let counts = |marker: &&Marker| marker.copy.lineage == lineage && marker.copy.time.0 <= now.0 + HOUR_MS;
+    let copies = Vec::from_iter(contents.good().rev().filter(counts));
+    let Some(newest) = copies.first() else { return Removal::default() };
+    let mut kept = BTreeSet::from_iter(copies.iter().position(|marker| !marker.copy.is_empty));
+    kept.extend(0..keep.last.max(1).min(copies.len() as u32) as usize);
+    let rules: [(u32, Period); 5] = [
+        (keep.hourly, |ms| ms / HOUR_MS),
+        (keep.daily, |ms| ms / DAY_MS),
+        // 1970 began on a Thursday.
+        (keep.weekly, |ms| (ms / DAY_MS + 3) / 7),
+        (keep.monthly, month),
+        (keep.yearly, |ms| month(ms) / 12),
+    ];
+    for (count, period) in rules {
+        let period = |index: usize| period(copies[index].copy.time.0);
+        let newest_of_each = (0..copies.len()).filter(|index| *index == 0 || period(*index) != period(index - 1));
+        kept.extend(newest_of_each.take(count as usize));
+    }
+    let removed = copies.iter().enumerate().filter(|(index, _)| !kept.contains(index));
+    let removed = Vec::from_iter(removed.map(|(_, marker)| *marker));
+    let markers = Vec::from_iter(removed.iter().map(|marker| marker.snapshot.id.clone()));
+    let staying = Vec::from_iter(contents.markers.iter().filter(|marker| !markers.contains(&marker.snapshot.id)));
+    let names = |markers: &[&Marker], it: &Snapshot| markers.iter().any(|marker| marker.named().any(|id| it.is(id)));
+    // A newer snapshot may be about to get its marker.
+    let is_leftover = |it: &Snapshot| it.lineage.as_deref() == Some(lineage) && it.time_ms < newest.snapshot.time_ms;
+    let data = contents.data.iter().filter(|it| (is_leftover(it) || names(&removed, it)) && !names(&staying, it));
+    Removal { data: data.map(|snapshot| snapshot.id.clone()).collect(), markers }
+}
+
+/// Numbers the hours, the days or the like, in UTC.
+type Period = fn(u64) -> u64;
+
+fn month(ms: u64) -> u64 {
+    let time = time::UtcDateTime::from_unix_timestamp((ms / 1000).cast_signed());
+    time.map_or(0, |time| u64::from(time.year().unsigned_abs()) * 12 + u64::from(u8::from(time.month())) - 1)
+}
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;

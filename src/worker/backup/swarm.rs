@@ -1,0 +1,104 @@
+//! Saves the swarm's state and its pushed images. The state goes from the stream to restic, and is never in a file.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read};
+use std::path::Path;
+
+use super::context::Context;
+use crate::base::image::digest::Digest;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::Timestamp;
+use crate::base::types::workload::backup::order::{Outcome, Phase, Run};
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{Cause, Fault, Method};
+use crate::base::types::workload::stream::Message;
+use crate::transport::stream::backup::interrupted;
+use crate::transport::stream::{Stream, unexpected};
+use crate::worker::restic::{FaultError, Pass, Repository, Summary};
+
+pub fn save(job: &Context<'_>, run: &Run, digests: &BTreeSet<String>) -> Result<Outcome, Fault> {
+    let (time, repository) = (Timestamp(wall_ms()), job.restic.repository(&Part::swarm())?);
+    let contents = repository.open_or_create()?;
+    let pass = Pass { lineage: run.lineage.clone(), ..Pass::default() };
+    let input = Incoming { stream: Some(job.stream), chunk: io::Cursor::default() };
+    let state = repository.backup_from(STATE_FILE, input, &pass, &mut |_, _| {})?;
+    let parent = contents.good().rev().find_map(|it| it.copy.images.clone()).filter(|id| contents.has(id));
+    let images = (!digests.is_empty()).then(|| save_images(job, &repository, digests, &Pass { parent, ..pass }));
+    let images = images.transpose()?;
+    let copy = Listed {
+        size_bytes: state.size_bytes + images.as_ref().map_or(0, |it| it.size_bytes),
+        added_bytes: state.added_bytes + images.as_ref().map_or(0, |it| it.added_bytes),
+        snapshot: state.snapshot,
+        images: images.map(|it| it.snapshot),
+        time,
+        run: run.id.clone(),
+        lineage: run.lineage.clone(),
+        ancestors: run.ancestors.clone(),
+        hostname: run.hostname.clone(),
+        method: Method::Dump,
+        root: state.root,
+        is_file: true,
+        ..Listed::default()
+    };
+    repository.mark(&copy).map(|()| Outcome::Saved(vec![copy]))
+}
+
+/// Leaves the other blobs out, because a snapshot lists each path that it was made of.
+fn save_images(
+    job: &Context<'_>,
+    repository: &Repository<'_>,
+    digests: &BTreeSet<String>,
+    pass: &Pass,
+) -> Result<Summary, Fault> {
+    let names = digests.iter().map(|digest| Digest::parse(digest).map(|digest| digest.hex().to_owned()));
+    let names = names.collect::<Result<BTreeSet<_>, _>>().map_err(|why| Fault::new(Cause::Other, why))?;
+    let dir = job.data_dir.join(BLOBS_DIR);
+    // restic would save only a link.
+    let dir = dir.canonicalize().unwrap_or(dir);
+    check_present(&dir, &names)?;
+    if !dir.ends_with(BLOBS_DIR) {
+        return Err(Fault::new(
+            Cause::Other,
+            format!("{BLOBS_DIR} links to {}, which has another name", dir.display()),
+        ));
+    }
+    let present = std::fs::read_dir(&dir).into_iter().flatten().flatten();
+    let others = present.filter_map(|entry| entry.file_name().into_string().ok());
+    let others = others.filter(|name| Digest::from_hex(name).is_some() && !names.contains(name)).take(MAX_PATTERNS);
+    // An unfinished blob has a suffix.
+    let patterns = Vec::from_iter(others.chain(["*.*".to_owned()]).map(|name| format!("{BLOBS_DIR}/{name}")));
+    let mut progress = |done, total| job.progress(Phase::Copying, done, total);
+    let summary = repository.backup_without(&dir, &patterns, pass, &mut progress)?;
+    check_present(&dir, &names).map(|()| summary)
+}
+
+fn check_present(dir: &Path, names: &BTreeSet<String>) -> Result<(), Fault> {
+    let Some(name) = names.iter().find(|name| !dir.join(name).is_file()) else { return Ok(()) };
+    Err(Fault::new(Cause::Incomplete, format!("this manager lacks the blob {name:.12} of a pushed image"))
+        .with_hint("managers fetch such blobs from each other; if none has it, push the image again or remove it"))
+}
+
+/// Ends only at [`Message::End`].
+struct Incoming<'a> {
+    stream: Option<&'a Stream>,
+    chunk: io::Cursor<Vec<u8>>,
+}
+
+impl Read for Incoming<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let count = self.chunk.read(buffer)?;
+            let Some(stream) = self.stream.filter(|_| count == 0) else { return Ok(count) };
+            match stream.receive() {
+                Ok(Message::Data(bytes)) => self.chunk = io::Cursor::new(bytes),
+                Ok(Message::End) => self.stream = None,
+                other => return Err(io::Error::other(FaultError(interrupted(other.err().unwrap_or_else(unexpected))))),
+            }
+        }
+    }
+}
+
+const STATE_FILE: &str = "swarm.skep";
+/// In a manager's data directory.
+const BLOBS_DIR: &str = "blobs";
+const MAX_PATTERNS: usize = 1000;

@@ -1,0 +1,61 @@
+//! The jobs that need only a repository.
+
+use super::context::Context;
+use super::retention;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::Timestamp;
+use crate::base::types::workload::backup::order::{Outcome, Phase};
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::backup::{Cause, Fault, Retention};
+use crate::base::types::workload::stream::{CHUNK_BYTES, Message};
+use crate::transport::stream::backup::interrupted;
+
+pub fn probe(job: &Context<'_>, creates: bool) -> Result<Outcome, Fault> {
+    let probe = job.restic.repository(&Part::probe())?;
+    let repository = match probe.id(true) {
+        Err(fault) if creates && fault.cause == Cause::NoRepository => probe.create().and_then(|()| probe.id(true)),
+        result => result,
+    }?;
+    Ok(Outcome::Probed { version: job.restic.version(), repository })
+}
+
+pub fn find(job: &Context<'_>) -> Result<Outcome, Fault> {
+    for part in [Part::swarm(), Part::probe()] {
+        match job.restic.repository(&part)?.id(false) {
+            Err(fault) if fault.cause == Cause::NoRepository => {}
+            result => return result.map(|_| Outcome::Found(true)),
+        }
+    }
+    Ok(Outcome::Found(false))
+}
+
+pub fn list(job: &Context<'_>, part: &Part) -> Result<Outcome, Fault> {
+    let json = serde_json::to_vec(&job.restic.repository(part)?.contents()?.copies()).expect("its keys are strings");
+    let sent = json.chunks(CHUNK_BYTES).try_for_each(|chunk| job.stream.send(&Message::Data(chunk.to_vec())));
+    sent.map(|()| Outcome::Listed).map_err(interrupted)
+}
+
+pub fn forget(job: &Context<'_>, part: &Part, lineage: &str, keep: &Retention) -> Result<Outcome, Fault> {
+    job.progress(Phase::Forgetting, 0, 0);
+    let repository = job.restic.repository(part)?;
+    let contents = repository.contents()?;
+    // The data of a marker that could not be read would look like that of a failed run.
+    contents.gap.clone().map_or(Ok(()), Err)?;
+    let removal = retention::choose(&contents, lineage, keep, Timestamp(wall_ms()));
+    repository.forget(&removal.markers, false)?;
+    repository.forget(&removal.data, true).map(|()| Outcome::Done)
+}
+
+pub fn check(job: &Context<'_>, part: &Part, percent: u8) -> Result<Outcome, Fault> {
+    job.progress(Phase::Checking, 0, 0);
+    let repository = job.restic.repository(part)?;
+    let contents = repository.contents()?;
+    repository.check(percent, &mut |done, total| job.progress(Phase::Checking, done, total))?;
+    let Some(marker) = contents.markers.iter().find(|it| it.is_readable && !it.named().all(|id| contents.has(id)))
+    else {
+        return Ok(Outcome::Done);
+    };
+    let why = format!("a snapshot of the copy of {part} from {} is gone", marker.copy.time);
+    let hint = format!("if it was removed on purpose, remove its marker too: restic forget {:.8}", marker.snapshot.id);
+    Err(Fault::new(Cause::Damaged, why).with_hint(hint))
+}

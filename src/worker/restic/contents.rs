@@ -1,0 +1,124 @@
+//! The snapshots of a repository, and the markers that make copies good.
+//!
+//! A marker is a snapshot with the tag `good`. Its only file is named after the snapshot with the data, and holds a [`Listed`]
+//! as JSON. The tag `copy=` repeats that in base64, so that one run lists all copies.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::Deserialize;
+
+use crate::base::types::workload::backup::Fault;
+use crate::base::types::workload::backup::repository::Listed;
+
+#[derive(Clone, Debug, Default)]
+pub struct Contents {
+    /// All snapshots but the markers, oldest first.
+    pub data: Vec<Snapshot>,
+    /// Ordered by the time of their copies.
+    pub markers: Vec<Marker>,
+    /// Why some snapshots are missing here.
+    pub gap: Option<Fault>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    pub id: String,
+    pub time_ms: i64,
+    /// `None` if skep has not made it.
+    pub lineage: Option<String>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Marker {
+    pub snapshot: Snapshot,
+    /// If the tag cannot be read, it has only `snapshot`, and so belongs to no lineage.
+    pub copy: Listed,
+    pub is_readable: bool,
+}
+
+impl Contents {
+    /// Reads the output of `restic snapshots --json`.
+    pub fn parse(json: &[u8]) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct Entry {
+            id: String,
+            time: String,
+            paths: Option<Vec<String>>,
+            tags: Option<Vec<String>>,
+        }
+        let mut contents = Self::default();
+        for Entry { id, time, paths, tags } in
+            serde_json::from_slice::<Option<Vec<Entry>>>(json).ok()?.unwrap_or_default()
+        {
+            let tags = tags.unwrap_or_default();
+            let value = |name: &str| tags.iter().find_map(|tag| tag.strip_prefix(name));
+            let snapshot = Snapshot { id, time_ms: time_ms(&time)?, lineage: value(LINEAGE).map(str::to_owned) };
+            if !tags.iter().any(|tag| tag == GOOD) {
+                contents.data.push(snapshot);
+                continue;
+            }
+            let copy = value(COPY).and_then(|text| serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok());
+            let named = paths.unwrap_or_default().concat().trim_start_matches('/').to_owned();
+            let is_readable = copy.is_some();
+            let copy = copy.unwrap_or(Listed { snapshot: named, ..Listed::default() });
+            contents.markers.push(Marker { snapshot, copy, is_readable });
+        }
+        contents.data.sort_by_key(|snapshot| snapshot.time_ms);
+        contents.markers.sort_by_key(|marker| (marker.copy.time, marker.snapshot.time_ms));
+        Some(contents)
+    }
+
+    /// The markers whose data exists, oldest first.
+    pub fn good(&self) -> impl DoubleEndedIterator<Item = &Marker> {
+        self.markers.iter().filter(|marker| marker.is_readable && self.has(&marker.copy.snapshot))
+    }
+
+    /// The good copies, oldest first.
+    pub fn copies(&self) -> Vec<Listed> {
+        self.good().map(|marker| marker.copy.clone()).collect()
+    }
+
+    /// The snapshot whose unchanged files a backup need not read.
+    pub fn parent(&self) -> Option<String> {
+        self.data.last().map(|snapshot| snapshot.id.clone())
+    }
+
+    pub fn has(&self, id: &str) -> bool {
+        self.data.iter().any(|snapshot| snapshot.is(id))
+    }
+}
+
+impl Snapshot {
+    /// restic 0.14 reports only the first 8 digits of a new snapshot's id.
+    pub fn is(&self, id: &str) -> bool {
+        is_id(id) && self.id.starts_with(id)
+    }
+}
+
+impl Marker {
+    /// The ids of its snapshots with data.
+    pub fn named(&self) -> impl Iterator<Item = &str> {
+        [self.copy.snapshot.as_str()].into_iter().chain(self.copy.images.as_deref())
+    }
+}
+
+pub fn is_id(text: &str) -> bool {
+    (8..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+pub fn lineage_tag(lineage: &str) -> String {
+    format!("{LINEAGE}{lineage}")
+}
+
+/// The tags of a marker beside that of its lineage.
+pub fn marker_tags(copy: &Listed) -> [String; 2] {
+    [GOOD.to_owned(), format!("{COPY}{}", URL_SAFE_NO_PAD.encode(serde_json::json!(copy).to_string()))]
+}
+
+pub fn time_ms(text: &str) -> Option<i64> {
+    text.parse().ok().map(jiff::Timestamp::as_millisecond)
+}
+
+const GOOD: &str = "good";
+const LINEAGE: &str = "lineage=";
+const COPY: &str = "copy=";

@@ -1,0 +1,196 @@
+//! What restic's messages mean, and what may be shown of them. Before 0.17 every failure has the exit code 1.
+
+use regex_lite::Regex;
+use serde_json::Value;
+
+use super::render::text;
+use crate::base::types::workload::backup::repository::{Location, Part};
+use crate::base::types::workload::backup::{Cause, Fault};
+
+/// Carries a fault through an [`std::io::Error`].
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.message)]
+pub struct FaultError(pub Fault);
+
+/// Why restic has failed with this exit code and standard error.
+pub fn cause(code: Option<i32>, errors: &str) -> Cause {
+    let errors = errors.to_lowercase();
+    let says = |phrases: &[&str]| phrases.iter().any(|phrase| errors.contains(phrase));
+    // Only a backend that has answered so counts. restic asks "Is there a repository?" after every error.
+    let is_absent = |line: &str| {
+        ["unable to open config file", "stat(<config/"].iter().any(|it| line.contains(it))
+            && ABSENT.iter().any(|phrase| line.contains(phrase))
+            && !NO_ANSWER.iter().any(|phrase| line.contains(phrase))
+    };
+    match code {
+        Some(10) => Cause::NoRepository,
+        Some(11) => Cause::Locked,
+        Some(12) => Cause::WrongKey,
+        _ if says(&["no space left on device", "disk quota exceeded"]) => Cause::DiskFull,
+        Some(3) if !says(&["unable to remove"]) => Cause::Incomplete,
+        _ if says(&["out of memory", "cannot allocate memory"]) => Cause::OutOfMemory,
+        _ if says(&["repository is already locked"]) => Cause::Locked,
+        _ if says(&["wrong password or no key found"]) => Cause::WrongKey,
+        _ if errors.lines().any(is_absent) => Cause::NoRepository,
+        _ if says(NO_ANSWER) || says(REFUSED) || says(&["unable to open config file", "unable to open repo"]) => {
+            Cause::Unreachable
+        }
+        _ if says(DAMAGED) => Cause::Damaged,
+        _ if says(&["(<config/", "(<lock/"]) => Cause::Unreachable,
+        _ => Cause::Other,
+    }
+}
+
+/// Whether restic only repeats a request that will not succeed. From 0.17 on it does so for a quarter of an hour.
+pub fn is_hopeless(errors: &str) -> bool {
+    let retries = Vec::from_iter(errors.lines().filter(|line| line.contains("retrying")).map(str::to_lowercase));
+    let is_final = |line: &String| {
+        line.contains("specified bucket does not exist")
+            || line.contains("no space left on device")
+            || (line.starts_with("remove(<snapshot/") && REFUSED.iter().any(|phrase| line.contains(phrase)))
+    };
+    let at_opening = retries.iter().filter(|line| line.contains("(<config/") || line.starts_with("save(<lock/"));
+    retries.iter().any(is_final) || at_opening.count() >= OPENING_RETRIES
+}
+
+/// Whether an incomplete backup lacks only files that were deleted while it ran.
+pub fn has_only_vanished(errors: &str, is_gone: impl Fn(&str) -> bool) -> bool {
+    let lines = errors.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let failures = Vec::from_iter(lines.filter(|line| line["message_type"] == "error"));
+    let has_vanished = |line: &Value| {
+        line["error"]["Err"] == libc::ENOENT
+            || line["error"]["message"].as_str().is_some_and(|it| it.ends_with("no such file or directory"))
+            || line["item"].as_str().is_some_and(&is_gone)
+    };
+    !failures.is_empty() && failures.iter().all(has_vanished)
+}
+
+pub fn explain(cause: Cause, errors: &str, location: &Location, part: &Part) -> Fault {
+    let (place, said) = (format!("the repository {part} at {}", location.shown), scrub(&gist(errors), location));
+    let (message, hint) = match cause {
+        Cause::NoRepository => (format!("{place} does not exist"), None),
+        Cause::WrongKey => (
+            format!("the key does not open {place}"),
+            Some("use the key file that these backups were made with, or another address"),
+        ),
+        Cause::Locked => (
+            format!("{place} is locked: {said}"),
+            Some("the lock ends with its restic; skep removes a dead one's after 30 minutes at the latest"),
+        ),
+        Cause::Unreachable if said.contains("Host key verification failed") => (
+            format!("cannot reach {place}: {said}"),
+            Some("connect once with ssh, as the user that skep runs as, and accept the host's key"),
+        ),
+        Cause::Unreachable => (
+            format!("cannot use {place}: {said}"),
+            Some("check the address, the credentials, and the way from this machine"),
+        ),
+        Cause::Incomplete => (format!("restic could not read all files: {said}"), None),
+        Cause::DiskFull => (format!("a disk is full: {said}"), Some("free some space on the node or the repository")),
+        Cause::OutOfMemory => (
+            "restic has run out of memory".to_owned(),
+            Some("raise the memory limit with `skep backup enable`, or give the node more memory"),
+        ),
+        Cause::Damaged if said.contains("config or key") => (
+            format!("{place} is damaged: {said}"),
+            Some(
+                "two swarms may have created it at once; move its directory away, and the next backup makes a new one",
+            ),
+        ),
+        Cause::Damaged => (
+            format!("{place} is damaged: {said}"),
+            Some("the section \"Troubleshooting\" of restic's manual says how to repair it"),
+        ),
+        _ if said.contains("already contains keys") => (
+            format!("the creation of {place} was interrupted"),
+            Some("move its directory away, and the next backup makes a new one"),
+        ),
+        _ => (format!("restic has failed on {place}: {said}"), None),
+    };
+    Fault { cause, message, hint: hint.map(str::to_owned) }
+}
+
+/// The first line and the last that say something.
+fn gist(errors: &str) -> String {
+    let plain = |line: &str| match serde_json::from_str::<Value>(line) {
+        Ok(json) => {
+            let number = json["error"]["Err"].as_i64().and_then(|number| i32::try_from(number).ok());
+            let message = json["message"].as_str().or(json["error"]["message"].as_str()).map(str::to_owned);
+            let message = message.or(number.map(|number| std::io::Error::from_raw_os_error(number).to_string()));
+            let item = json["item"].as_str().filter(|item| !message.as_ref().is_some_and(|it| it.contains(item)));
+            Vec::from_iter(item.into_iter().chain(message.as_deref())).join(": ")
+        }
+        Err(_) => line.to_owned(),
+    };
+    let all = Vec::from_iter(errors.lines().map(plain)).join("\n");
+    // The address follows that question, and Go's stack follows a line that begins with a package.
+    let lines = all.lines().map(str::trim).take_while(|line| {
+        !["Is there a repository", "github.com/", "goroutine "].iter().any(|start| line.starts_with(start))
+    });
+    let is_noise = |line: &str| line.is_empty() || NOISE.iter().any(|noise| line.contains(noise));
+    let mut lines = lines.filter(|line| !is_noise(line)).map(|line| {
+        let retried = line.split_once("retrying after ").and_then(|(_, rest)| rest.split_once(": "));
+        retried.map_or(line, |(_, why)| why).trim_start_matches("Fatal: ")
+    });
+    match (lines.next(), lines.last()) {
+        (Some(first), Some(last)) if !last.contains(first) => format!("{first}; {last}"),
+        (first, last) => last.or(first).unwrap_or("it has given no reason").to_owned(),
+    }
+}
+
+/// Removes logins, the queries of URLs, and the values of the user's variables. The result is one short line.
+pub fn scrub(message: &str, location: &Location) -> String {
+    let is_public = |name: &str| ["REGION", "NO_PROXY", "HOME", "SSL_CERT"].iter().any(|it| name.contains(it));
+    let values = location.environment.iter().filter(|(name, _)| !is_public(name)).map(|(_, value)| text(value));
+    let mut message =
+        message.replace(text(&location.address).trim_end_matches('/'), location.shown.trim_end_matches('/'));
+    for secret in values.filter(|value| value.len() >= SHORTEST_SECRET) {
+        message = message.replace(&secret, "***");
+    }
+    for (pattern, replacement) in [(r#"://[^\s"/]*@"#, "://"), (r#"(://[^\s"?]*)\?[^\s"]*"#, "$1")] {
+        message = Regex::new(pattern).expect("it is valid").replace_all(&message, replacement).into_owned();
+    }
+    message.chars().map(|c| if c.is_control() { ' ' } else { c }).take(LONGEST_MESSAGE).collect()
+}
+
+const ABSENT: &[&str] = &[
+    "no such file or directory",
+    "does not exist",
+    "doesn't exist",
+    "object not found",
+    "blobnotfound",
+    "containernotfound",
+    ": 404",
+];
+const NO_ANSWER: &[&str] = &[
+    "dial tcp",
+    "dial unix",
+    "connection refused",
+    "connection reset",
+    "i/o timeout",
+    "no such host",
+    "tls handshake",
+    "x509:",
+    "unable to start the sftp session",
+    "ssh command exited",
+    "access key id",
+];
+const REFUSED: &[&str] = &[
+    "access denied",
+    "forbidden",
+    "unauthorized",
+    "(401)",
+    "(403)",
+    "signature we calculated",
+    "permission denied",
+    "operation not permitted",
+    "read-only file system",
+];
+const DAMAGED: &[&str] =
+    &["repository contains errors", "is damaged", "ciphertext verification failed", "not found in repository"];
+const NOISE: &[&str] = &["signal interrupt received", "context canceled", "the `unlock` command", "storage ID"];
+/// They take a few seconds.
+const OPENING_RETRIES: usize = 4;
+/// A shorter value would match words.
+const SHORTEST_SECRET: usize = 6;
+const LONGEST_MESSAGE: usize = 600;

@@ -1,0 +1,123 @@
+//! Finds restic and its version, and holds what the runs of a job share.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::render::{go_settings, with_proxies};
+use super::scratch::Scratch;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::workload::backup::order::Access;
+use crate::base::types::workload::backup::{Cause, Fault};
+use crate::worker::executor::spec::DEFAULT_PATH;
+use crate::worker::linux::programs;
+use crate::worker::linux::user::Accounts;
+
+/// The program, with the access and the limits of one job.
+pub struct Restic {
+    pub(super) program: PathBuf,
+    pub(super) version: Version,
+    pub(super) access: Access,
+    pub(super) scratch: Scratch,
+    pub(super) is_cancelled: Box<dyn Fn() -> bool + Send + Sync>,
+    pub(super) began: Instant,
+    pub(super) uses_cgroups: bool,
+}
+
+/// Major, minor and patch.
+pub type Version = [u32; 3];
+
+/// The version of this machine's restic.
+pub fn installed() -> Result<String, Fault> {
+    probe().map(|(_, version)| show(version))
+}
+
+impl Restic {
+    /// `work_dir` is for restic's cache and temporary files, and is created. Once `is_cancelled`, every run ends.
+    pub fn new(
+        access: &Access,
+        work_dir: Option<&Path>,
+        is_cancelled: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Result<Self, Fault> {
+        let ((program, version), mut access) = (probe()?, access.clone());
+        with_proxies(&mut access.location);
+        let (scratch, is_cancelled) = (work_dir.map(Scratch::open).unwrap_or_default(), Box::new(is_cancelled));
+        Ok(Self { program, version, access, scratch, is_cancelled, began: monotonic(), uses_cgroups: false })
+    }
+
+    pub fn version(&self) -> String {
+        show(self.version)
+    }
+
+    /// For the job that holds the node's lock: it uses the cache that outlives jobs.
+    pub fn share_cache(&mut self) {
+        self.scratch.share_cache();
+    }
+
+    /// For a helper of the shim: the kernel enforces the limit of memory.
+    pub fn use_cgroups(&mut self) {
+        self.uses_cgroups = true;
+    }
+
+    pub(super) fn memory_bytes(&self) -> u64 {
+        let machine = rustix::system::sysinfo();
+        #[allow(clippy::useless_conversion)] // It has 32 bits on some machines.
+        let total_bytes = u64::from(machine.totalram) * u64::from(machine.mem_unit);
+        let default = (total_bytes / 2).max(USUAL_MEMORY_BYTES.min(total_bytes / 4 * 3));
+        self.access.limits.memory_bytes.unwrap_or(default)
+    }
+
+    pub(super) fn time_limit(&self) -> Duration {
+        self.access.limits.timeout_ms.map_or(DEFAULT_TIME_LIMIT, Duration::from_millis)
+    }
+
+    /// What restic inherits. ssh and rclone find their settings through it.
+    pub(super) fn machine_variables(&self) -> BTreeMap<String, String> {
+        let home = std::env::var_os("HOME").map(PathBuf::from);
+        let home = home.or_else(|| Accounts::load().home(rustix::process::geteuid().as_raw()));
+        let lossy = |path: PathBuf| path.to_string_lossy().into_owned();
+        let processors = std::thread::available_parallelism().map_or(1, |count| count.get() as u64);
+        let variables = [
+            ("PATH", Some(format!("{DEFAULT_PATH}:/run/current-system/sw/bin"))),
+            ("HOME", home.map(lossy)),
+            ("SSH_AUTH_SOCK", std::env::var("SSH_AUTH_SOCK").ok()),
+            ("TMPDIR", Some(lossy(self.scratch.temporary()))),
+        ];
+        let variables = variables.into_iter().filter_map(|(name, value)| Some((name, value?)));
+        let all = variables.chain(go_settings(self.memory_bytes(), processors));
+        all.map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+}
+
+fn probe() -> Result<(PathBuf, Version), Fault> {
+    let program = programs::find("restic").map_err(|_| {
+        Fault::new(Cause::NoRestic, "restic is not installed").with_hint(format!(
+            "install the package restic (0.14 or later), or put the program from {RELEASES} into /usr/local/bin"
+        ))
+    })?;
+    let output = programs::run("restic", &["version"], "").map_err(|why| Fault::new(Cause::NoRestic, why))?;
+    Ok((program, accept(&output)?))
+}
+
+/// Reads `restic 0.18.1-dev (compiled manually) …`.
+pub fn accept(output: &str) -> Result<Version, Fault> {
+    let word = output.strip_prefix("restic ").unwrap_or_default();
+    let mut numbers = word.split(|c: char| !c.is_ascii_digit()).map(|number| number.parse().ok());
+    let why = match [(); 3].map(|()| numbers.next().flatten()) {
+        [Some(major), Some(minor), Some(patch)] if [major, minor, patch] >= OLDEST => return Ok([major, minor, patch]),
+        [Some(major), Some(minor), Some(patch)] => format!("restic {} is too old", show([major, minor, patch])),
+        _ => "restic does not say its version".to_owned(),
+    };
+    let hint = format!("backups need 0.14 or later; put the program from {RELEASES} into /usr/local/bin");
+    Err(Fault::new(Cause::NoRestic, why).with_hint(hint))
+}
+
+fn show([major, minor, patch]: Version) -> String {
+    format!("{major}.{minor}.{patch}")
+}
+
+const OLDEST: Version = [0, 14, 0];
+const RELEASES: &str = "https://github.com/restic/restic/releases";
+/// A backup takes up to 300 MiB, and its packs in the page cache count too.
+const USUAL_MEMORY_BYTES: u64 = 512 << 20;
+const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(24 * 3600);

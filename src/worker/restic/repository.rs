@@ -1,0 +1,435 @@
+//! The commands. Only `backup`, `forget` and the test of writing take a lock.
+
+use std::ffi::OsString;
+use std::io::{self, Read, Write};
+use std::path::{Component, Path, PathBuf};
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::contents::{self, Contents, is_id};
+use super::faults::{self, FaultError};
+use super::locks::{self, Lock};
+use super::program::Restic;
+use super::run::{self, Activity, Call, Ended, Kind, Peer, cannot_run};
+use super::{render, scratch};
+use crate::base::sys::error::describe;
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::object::Sensitive;
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{Cause, Fault};
+
+/// The repository of one part. It may not exist.
+pub struct Repository<'a> {
+    restic: &'a Restic,
+    part: Part,
+    password: &'a Sensitive,
+}
+
+/// How one snapshot is made.
+#[derive(Clone, Debug, Default)]
+pub struct Pass {
+    pub lineage: String,
+    /// A file is not read if it has the size, the times and the inode that it has in this snapshot.
+    pub parent: Option<String>,
+    /// The writers are paused: restic has normal priority, and is killed at once if it must end. In any other pass, files may
+    /// be deleted meanwhile.
+    pub is_urgent: bool,
+    /// From the call on. The fault is [`Cause::TimedOut`].
+    pub deadline: Option<Duration>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    pub snapshot: String,
+    pub size_bytes: u64,
+    pub added_bytes: u64,
+    /// For [`Listed::root`].
+    pub root: String,
+}
+
+/// Gets the bytes that are done, and their total or 0.
+type Progress<'a> = &'a mut dyn FnMut(u64, u64);
+
+impl Restic {
+    /// Runs nothing.
+    pub fn repository(&self, part: &Part) -> Result<Repository<'_>, Fault> {
+        let password =
+            self.access.passwords.get(part).ok_or_else(|| other(format!("the job has no key for {part}")))?;
+        Ok(Repository { restic: self, part: part.clone(), password })
+    }
+}
+
+impl Repository<'_> {
+    pub fn contents(&self) -> Result<Contents, Fault> {
+        let call = Call { arguments: words(&["snapshots", "--json", "--no-lock"]), ..Call::default() };
+        let ended = self.succeed(&call, &mut |_| {})?;
+        // restic leaves out a snapshot that it cannot load, and exits with 0.
+        let is_gap = |line: &str| line.starts_with("Ignoring") || line.contains("could not load snapshot");
+        let gap = ended.errors.lines().any(is_gap).then(|| self.fault(&ended));
+        Contents::parse(&ended.output).map(|contents| Contents { gap, ..contents }).ok_or_else(unreadable)
+    }
+
+    /// The repository's id. With `writes`, restic makes and removes a lock, which shows that it may write.
+    pub fn id(&self, writes: bool) -> Result<String, Fault> {
+        let arguments = words(if writes { &["cat", "config"][..] } else { &["cat", "config", "--no-lock"] });
+        let ended = self.succeed(&Call { arguments, locks: writes, ..Call::default() }, &mut |_| {})?;
+        let config: Value = serde_json::from_slice(&ended.output).unwrap_or_default();
+        config["id"].as_str().map(str::to_owned).ok_or_else(unreadable)
+    }
+
+    /// Creates a missing repository only beside that of [`Part::probe`]. Without that one, the address leads to another place
+    /// than when backups were enabled, such as the mount point of a missing disk.
+    pub fn open_or_create(&self) -> Result<Contents, Fault> {
+        match self.contents() {
+            Err(fault) if fault.cause == Cause::NoRepository => {}
+            result => return result,
+        }
+        // A wrong password shows as well that it exists.
+        match (Repository { part: Part::probe(), ..*self }).id(false) {
+            Err(fault) if fault.cause == Cause::NoRepository => {
+                let why = format!("the repositories at {} are gone", self.restic.access.location.shown);
+                let hint = "mount their disk, or begin anew there with `skep backup enable`";
+                Err(Fault::new(Cause::NoRepository, why).with_hint(hint))
+            }
+            Err(fault) if fault.cause != Cause::WrongKey => Err(fault),
+            _ => self.create().map(|()| Contents::default()),
+        }
+    }
+
+    /// It is no error if another job has just created it.
+    pub fn create(&self) -> Result<(), Fault> {
+        // Two at once would each write a key, and only one of them would open the repository.
+        let local = render::local_dir(&self.restic.access.location).filter(|dir| dir.is_dir());
+        let turn = self.restic.scratch.root.as_ref().map(|root| root.join("creating"));
+        let turn = turn.filter(|dir| std::fs::create_dir_all(dir).is_ok());
+        let dirs = turn.as_deref().into_iter().chain(local);
+        let _locks = Vec::from_iter(dirs.map(|dir| scratch::lock_within(dir, CREATION_PATIENCE)));
+        let ended =
+            self.run(&Call { arguments: words(&["init"]), kind: Kind::Creating, ..Call::default() }, &mut |_| {})?;
+        let exists = ["already initialized", "already exists"].iter().any(|phrase| ended.errors.contains(phrase));
+        if ended.code == Some(0) || exists { Ok(()) } else { Err(self.fault(&ended)) }
+    }
+
+    /// Saves a directory or a file under its name. Named from its parent, it keeps its owner and mode.
+    pub fn backup(&self, path: &Path, pass: &Pass, progress: Progress<'_>) -> Result<Summary, Fault> {
+        self.backup_without(path, &[], pass, progress)
+    }
+
+    /// As [`Self::backup`], without what matches these patterns of restic.
+    pub fn backup_without(
+        &self,
+        path: &Path,
+        patterns: &[String],
+        pass: &Pass,
+        progress: Progress<'_>,
+    ) -> Result<Summary, Fault> {
+        let (Some(dir), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
+            return Err(other(format!("{} has no name to save it under", path.display())));
+        };
+        let exists = || {
+            let why = |error| format!("cannot read {}: {}", path.display(), describe(&error));
+            path.symlink_metadata().map_err(|error| Fault::new(Cause::Vanished, why(error)))
+        };
+        exists()?;
+        let mut call = Call { dir: Some(dir), ..backup_call(pass) };
+        call.arguments.extend(patterns.iter().map(|pattern| format!("--exclude={pattern}").into()));
+        call.arguments.push(format!("./{name}").into());
+        let ended = self.run(&call, &mut |activity| report(activity, progress))?;
+        exists()?;
+        let is_gone =
+            |item: &str| dir.join(item).symlink_metadata().is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+        match ended.code {
+            Some(0) => summary(&ended, name),
+            Some(3) if !pass.is_urgent && !ended.is_cut && faults::has_only_vanished(&ended.errors, is_gone) => {
+                summary(&ended, name)
+            }
+            _ => Err(self.fault(&ended)),
+        }
+    }
+
+    /// Saves `input` as a file, but only if it ends without an error and is not empty. An error that is a [`FaultError`] is
+    /// returned as that fault. A read must return once the job is cancelled.
+    pub fn backup_from(
+        &self,
+        name: &str,
+        input: impl Read + Send,
+        pass: &Pass,
+        progress: Progress<'_>,
+    ) -> Result<Summary, Fault> {
+        self.feed(backup_call(pass), name, input, progress)
+    }
+
+    /// Makes a copy good.
+    pub fn mark(&self, copy: &Listed) -> Result<(), Fault> {
+        let mut call = backup_call(&Pass { lineage: copy.lineage.clone(), ..Pass::default() });
+        call.arguments.extend(contents::marker_tags(copy).map(|tag| format!("--tag={tag}").into()));
+        let json = format!("{:#}\n", serde_json::json!(copy));
+        self.feed(call, checked_id(&copy.snapshot)?, json.as_bytes(), &mut |_, _| {}).map(drop)
+    }
+
+    /// Returns the restored directory or file, which is in `target`.
+    pub fn restore(&self, copy: &Listed, target: &Path, progress: Progress<'_>) -> Result<PathBuf, Fault> {
+        let restored = target.join(checked_root(copy)?);
+        self.restore_snapshot(&copy.snapshot, target, copy.size_bytes, progress)?;
+        match restored.symlink_metadata() {
+            Ok(found) if found.is_dir() || found.is_file() => Ok(restored),
+            _ => Err(Fault::new(Cause::Damaged, format!("the snapshot {:.8} lacks {:?}", copy.snapshot, copy.root))),
+        }
+    }
+
+    pub fn restore_snapshot(
+        &self,
+        id: &str,
+        target: &Path,
+        total_bytes: u64,
+        progress: Progress<'_>,
+    ) -> Result<(), Fault> {
+        let mut arguments = words(&["restore", "--json", "--no-lock", checked_id(id)?, "--target"]);
+        arguments.push(std::path::absolute(target).map_err(cannot_run)?.into());
+        arguments.extend((self.restic.version >= [0, 15, 0]).then(|| "--sparse".into()));
+        // Before 0.16 restic reports no progress.
+        let estimate =
+            |it: &Activity| (if total_bytes > 0 { it.written_bytes.min(total_bytes) } else { 0 }, total_bytes);
+        let mut report = |activity: &Activity| {
+            let (done, total) = activity.status.unwrap_or_else(|| estimate(activity));
+            progress(done, total);
+        };
+        let ended = self.succeed(&Call { arguments, kind: Kind::Restoring, ..Call::default() }, &mut report)?;
+        if ended.errors.contains("ignoring error") { Err(self.fault(&ended)) } else { Ok(()) }
+    }
+
+    /// Writes a copy that is one file. After an error, `output` may have got a part of it. A write must return once the job
+    /// is cancelled.
+    pub fn dump(&self, copy: &Listed, mut output: impl Write + Send, progress: Progress<'_>) -> Result<(), Fault> {
+        let path = format!("/{}", checked_root(copy)?);
+        let arguments = words(&["dump", "--no-lock", checked_id(&copy.snapshot)?, &path]);
+        let ((mut reader, writer), peer) = (io::pipe().map_err(cannot_run)?, &Peer::default());
+        let drain = move || {
+            let mut buffer = vec![0; BUFFER_BYTES];
+            while let count @ 1.. = read_some(&mut reader, &mut buffer)? {
+                awaited(peer, || output.write_all(&buffer[..count]))?;
+            }
+            output.flush()
+        };
+        let mut report = |it: &Activity| progress(it.written_bytes.min(copy.size_bytes), copy.size_bytes);
+        let run = move || {
+            let (output, peer) = (Some(&writer), Some(peer));
+            self.succeed(&Call { arguments, kind: Kind::Restoring, output, peer, ..Call::default() }, &mut report)
+        };
+        let (drained, ended) = beside(drain, run)?;
+        drained.map_err(|error| fault_of(error, "cannot pass the copy on")).and(ended).map(drop)
+    }
+
+    /// Removes snapshots. With `prunes`, also the data that no snapshot needs.
+    pub fn forget(&self, ids: &[String], prunes: bool) -> Result<(), Fault> {
+        let batches = ids.chunks(FORGOTTEN_AT_ONCE);
+        let count = batches.len();
+        for (index, batch) in batches.enumerate() {
+            let mut arguments = words(&["forget"]);
+            arguments.extend((prunes && index + 1 == count).then(|| "--prune".into()));
+            for id in batch {
+                arguments.push(checked_id(id)?.into());
+            }
+            let ended =
+                self.run(&Call { arguments, kind: Kind::Background, locks: true, ..Call::default() }, &mut |_| {})?;
+            // Some versions exit with 0 all the same.
+            let is_refused = ended.errors.contains("unable to remove")
+                || (ended.code != Some(0) && ended.errors.contains("Remove(<snapshot/"));
+            if is_refused {
+                let fault = faults::explain(Cause::Other, &ended.errors, &self.restic.access.location, &self.part);
+                let message = format!("old copies cannot be removed: {}", fault.message);
+                let hint = "if the server is append-only, remove them there; else let the credentials delete";
+                return Err(Fault { message, ..fault }.with_hint(hint));
+            } else if ended.code != Some(0) {
+                return Err(self.fault(&ended));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the structure, and reads this share of the data.
+    pub fn check(&self, percent: u8, progress: Progress<'_>) -> Result<(), Fault> {
+        let mut arguments = words(&["check", "--no-lock"]);
+        arguments.extend((percent > 0).then(|| format!("--read-data-subset={}%", percent.min(100)).into()));
+        let call = Call { arguments, kind: Kind::Checking, ..Call::default() };
+        self.succeed(&call, &mut |activity| progress(activity.read_bytes, 0)).map(drop)
+    }
+
+    /// restic saves what it has got when its input ends. So after an error, the pipe stays open until restic has ended.
+    fn feed(
+        &self,
+        mut call: Call<'_>,
+        name: &str,
+        mut input: impl Read + Send,
+        progress: Progress<'_>,
+    ) -> Result<Summary, Fault> {
+        call.arguments.extend(words(&["--stdin", &format!("--stdin-filename={name}")]));
+        let ((reader, mut writer), peer) = (io::pipe().map_err(cannot_run)?, &Peer::default());
+        let fill = move || {
+            let (mut buffer, mut is_empty) = (vec![0; BUFFER_BYTES], true);
+            let fault = loop {
+                match awaited(peer, || read_some(&mut input, &mut buffer)) {
+                    Ok(0) if is_empty => break Fault::new(Cause::DumpFailed, "the dump is empty"),
+                    Ok(0) => return Ok(()),
+                    // restic has ended, and says why.
+                    Ok(count) if writer.write_all(&buffer[..count]).is_err() => return Ok(()),
+                    Ok(_) => is_empty = false,
+                    Err(error) => break fault_of(error, "cannot read the dump"),
+                }
+            };
+            peer.has_failed.store(true, SeqCst);
+            Err((fault, writer))
+        };
+        let run = move || {
+            let call = Call { input: Some(&reader), peer: Some(peer), ..call };
+            let ended = self.succeed(&call, &mut |activity| report(activity, progress));
+            (ended, peer.has_failed.load(SeqCst))
+        };
+        match beside(fill, run)? {
+            (Err((fault, _)), (Ok(_), _) | (_, true)) => Err(fault),
+            (_, (ended, _)) => summary(&ended?, name),
+        }
+    }
+
+    fn succeed(&self, call: &Call<'_>, progress: &mut dyn FnMut(&Activity)) -> Result<Ended, Fault> {
+        self.run(call, progress)
+            .and_then(|ended| if ended.code == Some(0) { Ok(ended) } else { Err(self.fault(&ended)) })
+    }
+
+    /// Runs it again if a dead restic's lock was in its way. It has then read nothing of its input.
+    fn run(&self, call: &Call<'_>, progress: &mut dyn FnMut(&Activity)) -> Result<Ended, Fault> {
+        let ended = run::run(self.restic, &self.part, self.password, call, progress)?;
+        let is_locked =
+            call.locks && ended.code != Some(0) && faults::cause(ended.code, &ended.errors) == Cause::Locked;
+        if is_locked && self.clear_stale_locks(call.deadline)? {
+            return run::run(self.restic, &self.part, self.password, call, progress);
+        }
+        Ok(ended)
+    }
+
+    /// Returns whether another attempt may succeed.
+    fn clear_stale_locks(&self, deadline: Option<Instant>) -> Result<bool, Fault> {
+        let ask = |arguments: &[&str]| {
+            self.succeed(&Call { arguments: words(arguments), deadline, ..Call::default() }, &mut |_| {})
+        };
+        let listed = ask(&["list", "locks", "--no-lock"])?.output;
+        let mut locks = Vec::<Lock>::new();
+        for id in String::from_utf8_lossy(&listed).lines().filter(|line| is_id(line)) {
+            match ask(&["cat", "lock", id, "--no-lock"]).map(|ended| serde_json::from_slice(&ended.output)) {
+                Ok(Ok(lock)) => locks.push(lock),
+                // Its restic has renewed or removed it.
+                _ => return Ok(true),
+            }
+        }
+        let is_own = |pid| self.restic.scratch.run_note(&self.part, pid).is_some_and(|note| note.exists());
+        let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        if locks::may_unlock(&locks, &hostname, wall_ms().cast_signed(), |pid| is_own(pid) && locks::is_unused(pid)) {
+            return ask(&["unlock"]).map(|_| true);
+        }
+        Ok(locks.is_empty())
+    }
+
+    fn fault(&self, ended: &Ended) -> Fault {
+        faults::explain(
+            faults::cause(ended.code, &ended.errors),
+            &ended.errors,
+            &self.restic.access.location,
+            &self.part,
+        )
+    }
+}
+
+/// The host is fixed because a volume moves between nodes.
+fn backup_call<'a>(pass: &Pass) -> Call<'a> {
+    let parent = pass.parent.as_ref().map_or_else(|| "--force".to_owned(), |id| format!("--parent={id}"));
+    let tag = format!("--tag={}", contents::lineage_tag(&pass.lineage));
+    Call {
+        arguments: words(&["backup", "--json", "--host=skep", &tag, &parent]),
+        kind: if pass.is_urgent { Kind::Urgent } else { Kind::Background },
+        locks: true,
+        deadline: pass.deadline.map(|deadline| monotonic() + deadline),
+        ..Call::default()
+    }
+}
+
+fn summary(ended: &Ended, name: &str) -> Result<Summary, Fault> {
+    let lines =
+        ended.output.rsplit(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Value>(line).ok());
+    let json = lines.into_iter().find(|line| line["message_type"] == "summary").unwrap_or_default();
+    let number = |name: &str| json[name].as_u64();
+    Ok(Summary {
+        snapshot: json["snapshot_id"].as_str().filter(|id| is_id(id)).ok_or_else(unreadable)?.to_owned(),
+        size_bytes: number("total_bytes_processed").unwrap_or(0),
+        added_bytes: number("data_added_packed").or(number("data_added")).unwrap_or(0),
+        root: format!("/{name}"),
+    })
+}
+
+fn report(activity: &Activity, progress: Progress<'_>) {
+    let (done, total) = activity.status.unwrap_or_default();
+    progress(done, total);
+}
+
+/// Runs `other` on a thread while this one runs `own`.
+fn beside<A: Send, B>(other: impl FnOnce() -> A + Send, own: impl FnOnce() -> B) -> Result<(A, B), Fault> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("restic-pipe".to_owned()).spawn_scoped(scope, other);
+        let (thread, result) = (thread.map_err(cannot_run)?, own());
+        Ok((thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), result))
+    })
+}
+
+fn awaited<T>(peer: &Peer, work: impl FnOnce() -> T) -> T {
+    peer.is_awaited.store(true, SeqCst);
+    let result = work();
+    peer.is_awaited.store(false, SeqCst);
+    result
+}
+
+fn read_some(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
+    loop {
+        match input.read(buffer) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
+
+fn fault_of(error: io::Error, attempt: &str) -> Fault {
+    let cause = if error.kind() == io::ErrorKind::StorageFull { Cause::DiskFull } else { Cause::DumpFailed };
+    error
+        .downcast::<FaultError>()
+        .map_or_else(|it| Fault::new(cause, format!("{attempt}: {}", describe(&it))), |it| it.0)
+}
+
+/// A copy comes from the repository or from a client, and must not name a flag or another directory.
+fn checked_id(id: &str) -> Result<&str, Fault> {
+    if is_id(id) { Ok(id) } else { Err(other(format!("{id:?} is no id of a snapshot"))) }
+}
+
+fn checked_root(copy: &Listed) -> Result<&str, Fault> {
+    let name = copy.root.trim_start_matches('/');
+    match Vec::from_iter(Path::new(name).components())[..] {
+        [Component::Normal(_)] => Ok(name),
+        _ => Err(other(format!("the copy has the path {:?}, which is no single name", copy.root))),
+    }
+}
+
+fn words(arguments: &[&str]) -> Vec<OsString> {
+    arguments.iter().map(OsString::from).collect()
+}
+
+fn other(why: String) -> Fault {
+    Fault::new(Cause::Other, why)
+}
+
+fn unreadable() -> Fault {
+    other("restic's output cannot be read".to_owned())
+}
+
+const BUFFER_BYTES: usize = 1 << 16;
+const CREATION_PATIENCE: Duration = Duration::from_secs(60);
+/// Their ids fit into the arguments of a program.
+const FORGOTTEN_AT_ONCE: usize = 1000;

@@ -1,0 +1,127 @@
+//! restic's cache and temporary files, in a directory of the node. Both are encrypted, and a job runs without them on a full
+//! disk.
+//!
+//! | entry | what |
+//! |---|---|
+//! | `cache` | shared by the jobs that hold the node's lock |
+//! | `job-…` | the temporary files of one job, and the cache of one without that lock; locked while it runs |
+//! | `run-PART-PID` | says that this restic may have left a lock in the repository |
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::fs::{FlockOperation, flock};
+
+use crate::base::image::space::{check_space, is_low_on_space};
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::time::monotonic;
+use crate::base::sys::tree;
+use crate::base::types::workload::backup::repository::Part;
+
+#[derive(Debug, Default)]
+pub struct Scratch {
+    pub root: Option<PathBuf>,
+    own: Option<(PathBuf, File)>,
+    shares_cache: bool,
+}
+
+impl Scratch {
+    /// Also deletes what killed jobs have left.
+    pub fn open(root: &Path) -> Self {
+        let create = || {
+            let dir = root.join(format!("job-{:016x}", OsEntropy.next_u64()));
+            DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+            lock_within(&dir, Duration::ZERO).map(|lock| (dir, lock))
+        };
+        for entry in entries(root) {
+            let name = entry.file_name().unwrap_or_default().to_string_lossy();
+            // A new directory may not be locked yet.
+            let is_abandoned = || age(&entry) > Duration::from_secs(60) && lock_within(&entry, Duration::ZERO).is_ok();
+            if (name.starts_with("job-") && is_abandoned()) || (name.starts_with("run-") && age(&entry) > UNUSED) {
+                discard(&entry);
+            }
+        }
+        Self { root: Some(root.to_owned()), own: create().ok(), shares_cache: false }
+    }
+
+    /// For the job that holds the node's lock. Makes the shared cache fit its bound.
+    pub fn share_cache(&mut self) {
+        self.shares_cache = true;
+        let Some(root) = &self.root else { return };
+        // restic touches the directory of a repository whenever it opens that.
+        let mut caches = Vec::from_iter(entries(&root.join(CACHE)).filter(|it| it.is_dir()).map(|it| (age(&it), it)));
+        caches.sort();
+        let mut room = if is_low_on_space(root) { 0 } else { CACHE_BYTES };
+        for (age, dir) in caches {
+            match room.checked_sub(size_bytes(&dir)).filter(|_| age < UNUSED) {
+                Some(left) => room = left,
+                None => discard(&dir),
+            }
+        }
+    }
+
+    /// `is_own` asks for a cache that goes with the job.
+    pub fn cache(&self, is_own: bool) -> Option<PathBuf> {
+        let (root, (own, _)) = self.root.as_ref().zip(self.own.as_ref()).filter(|(root, _)| !is_low_on_space(root))?;
+        Some(if self.shares_cache && !is_own { root } else { own }.join(CACHE))
+    }
+
+    /// For the packs that await their upload. `/tmp` may be a small file system in memory, so memory is the last resort.
+    pub fn temporary(&self) -> PathBuf {
+        let dir = self.own.as_ref().map_or(Path::new("/var/tmp"), |(dir, _)| dir);
+        if check_space(dir, 0).is_ok() { dir } else { Path::new("/dev/shm") }.to_owned()
+    }
+
+    pub fn run_note(&self, part: &Part, pid: u32) -> Option<PathBuf> {
+        Some(self.root.as_ref()?.join(format!("run-{part}-{pid}")))
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if self.shares_cache {
+            self.share_cache();
+        }
+        self.own.iter().for_each(|(dir, _)| discard(dir));
+    }
+}
+
+/// Locks a directory until the file is dropped. The error is [`io::ErrorKind::WouldBlock`] if another holds it for too long.
+pub fn lock_within(dir: &Path, patience: Duration) -> io::Result<File> {
+    let (file, deadline) = (File::open(dir)?, monotonic() + patience);
+    loop {
+        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Err(rustix::io::Errno::WOULDBLOCK) if monotonic() < deadline => std::thread::sleep(LOCK_PAUSE),
+            result => return result.map(|()| file).map_err(io::Error::from),
+        }
+    }
+}
+
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+fn age(path: &Path) -> Duration {
+    path.metadata().and_then(|it| it.modified()).ok().and_then(|time| time.elapsed().ok()).unwrap_or_default()
+}
+
+fn size_bytes(path: &Path) -> u64 {
+    match path.symlink_metadata() {
+        Ok(found) if found.is_dir() => entries(path).map(|entry| size_bytes(&entry)).sum(),
+        found => found.map_or(0, |it| it.len()),
+    }
+}
+
+/// What stays is tried again by the next job.
+fn discard(path: &Path) {
+    let _ = fs::remove_file(path).or_else(|_| tree::remove(path));
+}
+
+const CACHE: &str = "cache";
+/// Between jobs.
+const CACHE_BYTES: u64 = 1 << 30;
+const UNUSED: Duration = Duration::from_secs(35 * 86_400);
+const LOCK_PAUSE: Duration = Duration::from_millis(50);

@@ -1,0 +1,142 @@
+//! The pure parts. `backup::tests` runs restic itself.
+
+use std::collections::BTreeMap;
+
+use super::locks::{Lock, may_unlock};
+use super::{contents, faults, program, render};
+use crate::base::types::object::Sensitive;
+use crate::base::types::workload::backup::Cause;
+use crate::base::types::workload::backup::repository::{Location, Part};
+
+fn location(address: &str, variables: &[(&str, &str)]) -> Location {
+    let environment = variables.iter().map(|(name, value)| ((*name).to_owned(), Sensitive(value.as_bytes().to_vec())));
+    let (address, shown) = (Sensitive(address.as_bytes().to_vec()), "SHOWN".to_owned());
+    Location { address, shown, environment: environment.collect(), ..Location::default() }
+}
+
+#[test]
+fn a_part_lies_one_level_below_every_kind_of_address() {
+    let check = |address| render::address(&location(address, &[]), &Part::swarm()).unwrap_or_else(|it| it.message);
+    for (address, expected) in [
+        ("/srv/a:b", "/srv/a:b/swarm"),
+        ("local:/srv/", "local:/srv/swarm"),
+        ("s3:host/bucket", "s3:host/bucket/swarm"),
+        ("s3:https://host:9000/bucket/prefix/", "s3:https://host:9000/bucket/prefix/swarm"),
+        ("rest:https://u:p@host:8000", "rest:https://u:p@host:8000/swarm/"),
+        ("rest:http://host/a/", "rest:http://host/a/swarm/"),
+        ("sftp:u@host:/srv", "sftp:u@host:/srv/swarm"),
+        ("sftp:u@host:", "sftp:u@host:swarm"),
+        ("sftp://u@host:23", "sftp://u@host:23/swarm"),
+        ("sftp://u@host:23//", "sftp://u@host:23//swarm"),
+        ("b2:bucket", "b2:bucket:swarm"),
+        ("b2:bucket:a", "b2:bucket:a/swarm"),
+        ("azure:container:/", "azure:container:/swarm"),
+        ("gs:bucket", "gs:bucket:/swarm"),
+        ("swift:container:", "swift:container:/swarm"),
+        ("rclone:remote:", "rclone:remote:swarm"),
+        ("rclone:remote:a", "rclone:remote:a/swarm"),
+        ("s3:https://host/", "the address SHOWN names no bucket"),
+        ("backups", "the address SHOWN is no absolute path"),
+        ("ftp:host", "the address SHOWN is of no kind that restic knows"),
+    ] {
+        assert_eq!(check(address), expected);
+    }
+}
+
+#[test]
+fn the_users_variables_replace_the_defaults_but_not_the_repository_or_its_password() {
+    let given =
+        [("GOGC", "9"), ("RESTIC_PASSWORD_FILE", "/x"), ("RESTIC_REST_USERNAME", "u"), ("RESTIC_REST_PASSWORD", "p@/")];
+    let machine = BTreeMap::from(render::go_settings(300 << 20, 16).map(|(name, value)| (name.to_owned(), value)));
+    let password = Sensitive(b"derived".to_vec());
+    let all = render::environment(&location("rest:http://host", &given), &Part::probe(), &password, machine).unwrap();
+    assert_eq!([&all["GOGC"], &all["GOMAXPROCS"], &all["RESTIC_PASSWORD"]], ["9", "2", "derived"]);
+    assert_eq!(all["RESTIC_REPOSITORY"], "rest:http://u:p%40%2F@host/probe/");
+    assert!(!all.contains_key("RESTIC_PASSWORD_FILE"));
+}
+
+#[test]
+fn only_a_backend_that_says_so_has_no_repository() {
+    let check = |why: &str| {
+        let errors =
+            format!("Fatal: unable to open config file: {why}\nIs there a repository at the following location?\n/x");
+        faults::cause(Some(1), &errors)
+    };
+    for why in [
+        "stat /x/config: no such file or directory",
+        "Stat: The specified key does not exist.",
+        "<config/> does not exist",
+    ] {
+        assert_eq!(check(why), Cause::NoRepository, "{why}");
+    }
+    for why in [
+        "Stat: Access Denied.",
+        "Stat: The AWS Access Key Id you provided does not exist in our records.",
+        "Head \"http://h/config\": dial unix /run/rest: connect: no such file or directory",
+        "unexpected HTTP response (502): 502 Bad Gateway",
+    ] {
+        assert_eq!(check(why), Cause::Unreachable, "{why}");
+    }
+}
+
+#[test]
+fn retries_end_early_only_when_they_cannot_succeed() {
+    let retry = |request: &str, why: &str| format!("{request} returned error, retrying after 1s: {why}\n");
+    let bucket = retry("Stat(<config/0000000000>)", "Stat: The specified bucket does not exist");
+    assert!(faults::is_hopeless(&bucket) && faults::cause(Some(130), &bucket) == Cause::NoRepository);
+    assert!(faults::is_hopeless(&retry(
+        "Remove(<snapshot/1>)",
+        "blob not removed, server response: 403 Forbidden (403)"
+    )));
+    let refused = retry("Stat(<config/0000000000>)", "connection refused");
+    assert!(!faults::is_hopeless(&refused) && faults::is_hopeless(&refused.repeat(4)));
+    assert!(!faults::is_hopeless(&retry("Save(<data/1>)", "503").repeat(20)));
+}
+
+#[test]
+fn a_fault_quotes_no_credentials() {
+    let location = location("rest:https://user:hunter2@host/", &[("AZURE_ACCOUNT_KEY", "c2VjcmV0"), ("N", "1")]);
+    let errors = "Fatal: 1 Head \"https://user:hunter2@host/config?sig=abc\": bad key c2VjcmV0\x1b\nat rest:https://user:hunter2@host/swarm/";
+    let message = faults::explain(Cause::Other, errors, &location, &Part::swarm()).message;
+    let said = "1 Head \"https://host/config\": bad key *** ; at SHOWN/swarm/";
+    assert_eq!(message, format!("restic has failed on the repository swarm at SHOWN: {said}"));
+}
+
+#[test]
+fn a_file_that_was_deleted_meanwhile_is_told_from_one_that_cannot_be_read() {
+    let error = |error: &str| format!("{{\"message_type\":\"error\",\"error\":{error},\"item\":\"/v/a\"}}\n");
+    let (old, new) = (error(r#"{"Op":"lstat","Err":2}"#), error(r#"{"message":"lstat a: no such file or directory"}"#));
+    assert!(
+        faults::has_only_vanished(&(old.clone() + &new), |_| false)
+            && faults::has_only_vanished(&error("{}"), |_| true)
+    );
+    assert!(
+        !faults::has_only_vanished(&(old + &error(r#"{"Err":5}"#)), |_| false)
+            && !faults::has_only_vanished("", |_| true)
+    );
+}
+
+#[test]
+fn locks_are_cleared_only_if_no_process_is_signalled_and_no_living_lock_goes() {
+    let now_ms = contents::time_ms("2026-01-01T12:00:00Z").unwrap();
+    let check = |locks: &[(&str, &str, u32)]| {
+        let lock = |(time, hostname, pid): &(&str, &str, u32)| Lock {
+            time: format!("2026-01-01T{time}:00.123456789+01:00"),
+            hostname: (*hostname).to_owned(),
+            pid: *pid,
+        };
+        may_unlock(&Vec::from_iter(locks.iter().map(lock)), "here", now_ms, |pid| pid == 7)
+    };
+    let (own, namesake, foreign, old) =
+        (("12:50", "here", 7), ("12:50", "here", 8), ("12:50", "b", 7), ("12:20", "here", 8));
+    assert!(check(&[own]) && check(&[old]) && check(&[own, foreign]));
+    assert!(!check(&[foreign]) && !check(&[namesake]) && !check(&[own, namesake]) && !check(&[old, namesake]));
+}
+
+#[test]
+fn a_restic_before_0_14_is_refused() {
+    assert_eq!(program::accept("restic 0.18.1-dev (compiled manually) compiled with go1.25"), Ok([0, 18, 1]));
+    let fault = program::accept("restic 0.12.1 compiled with go1.18.1 on linux/amd64").unwrap_err();
+    assert_eq!((fault.cause, &*fault.message), (Cause::NoRestic, "restic 0.12.1 is too old"));
+    assert!(program::accept("").is_err());
+}
