@@ -136,7 +136,9 @@ impl Controller for Orchestrator {
                 self.services.extend(self.global.iter().copied());
             }
             Changed::Record { old, new } => {
-                let began = new.and_then(volumes::holds::held).filter(|_| old.and_then(volumes::holds::held).is_none());
+                // A move's hold may replace a backup's, which has stopped fewer tasks.
+                let former = old.and_then(volumes::holds::held).and_then(|it| Some(it.hold?.id));
+                let began = new.and_then(volumes::holds::held).filter(|it| it.hold.map(|hold| hold.id) != former);
                 if let Some(claim) = began {
                     state.tasks(Selector::Node(claim.node.into())).for_each(|task| self.mark(task));
                     self.mark_in_indexes(state, claim.node);
