@@ -1,8 +1,43 @@
 //! Decides what is saved when, and orders the nodes to do it.
+//!
+//! What callers may rely on:
+//!
+//! - A copy of volumes is confirmed only if their claims are as they were, and no writer has begun during the pause.
+//! - A node has one job at a time, and so has a part. No job runs on standby, and none saves a claim that is held.
+//! - A job ends with the leader's term. The next leader knows from the states what is due, and ends the holds that are left.
+//! - While backups are off, there is no thread, timer or write.
+//!
+//! Not here: restic, the pause itself (`worker/backup`), and restores, which clients direct.
+//!
+//! | file | job |
+//! |---|---|
+//! | `coverage` | what is saved how, and why the rest is not |
+//! | `rules` | the kinds of record |
+//! | `validate` | what clients may write |
+//! | `standby` | a swarm that was restored from a repository |
+//! | `machine` | the controller: runs passes, and acts once they are committed |
+//! | `pass` | keeps a state for each part, and writes what has changed |
+//! | `schedule` | when a backup or a check is due |
+//! | `queue` | which jobs begin, and their orders |
+//! | `jobs` | follows the jobs, and stores their outcomes |
+//! | `writers` | the pause, the holds of `stop`, and the confirmation |
+//! | `run` | a thread for each job |
 
+mod coverage;
+mod jobs;
+mod machine;
+mod pass;
+mod queue;
 mod rules;
+mod run;
+mod schedule;
 pub mod standby;
+mod validate;
+mod writers;
 
+pub use self::coverage::{coverage, dump_commands};
+pub use self::machine::Backups;
+pub use self::run::{Conversation, Link, Threads};
 use crate::base::types::object::Sensitive;
 use crate::base::types::workload::backup::order::{Access, Job, Order};
 use crate::base::types::workload::backup::{BackupSettings, Standby};

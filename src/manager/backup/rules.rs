@@ -1,5 +1,6 @@
 //! Who may read and write the records of backups.
 
+use super::validate;
 use crate::base::types::Status;
 use crate::base::types::access::Permission;
 use crate::base::types::workload::backup::repository::{Location, RecoveryKey};
@@ -20,8 +21,8 @@ impl Rules for BackupSettings {
         Self { location, key: RecoveryKey::default(), ..self }
     }
 
-    fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
-        Ok(())
+    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        new.map_or(Ok(()), validate::check_settings)
     }
 }
 
@@ -36,8 +37,8 @@ impl Rules for BackupState {
         self
     }
 
-    fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
-        Ok(())
+    fn check_write(_: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        validate::check_state(old, new)
     }
 }
 
@@ -53,8 +54,8 @@ impl Rules for BackupRequest {
         self
     }
 
-    fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
-        Ok(())
+    fn check_write(state: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        new.map_or(Ok(()), |request| validate::check_request(state, request))
     }
 }
 

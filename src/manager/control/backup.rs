@@ -7,9 +7,9 @@ use bytes::Bytes;
 use super::Context;
 use crate::base::codec::envelope;
 use crate::base::sys::heavy::Heavy;
-use crate::base::types::Timestamp;
 use crate::base::types::api::{BackupInfo, FEATURE_LEVEL};
 use crate::base::types::error::{Code, Status};
+use crate::base::types::{ClusterId, NodeId, Timestamp};
 use crate::consensus::store::{SnapshotEncoder, State};
 use crate::transport::net::requests::Pull;
 
@@ -39,22 +39,27 @@ impl std::fmt::Debug for Backup {
 impl Backup {
     /// Starts a backup of `state` on the manager that `context` describes. The backup holds `under_way` while it runs.
     pub fn new(state: State, context: &Context, now_ms: u64, under_way: Arc<()>) -> Self {
-        let info = BackupInfo {
+        let info = Self::describe(&state, &context.version, context.node_id, context.cluster_id, now_ms);
+        let info = Some(envelope::encode(&info).into());
+        let takes_long = state.is_large();
+        let encoder = Heavy::new((SnapshotEncoder::new(state), under_way), takes_long);
+        Self { info, encoder, pending: Bytes::new() }
+    }
+
+    /// The head of a backup that the manager `node_id` makes of `state`.
+    pub fn describe(state: &State, version: &str, node_id: NodeId, cluster_id: ClusterId, now_ms: u64) -> BackupInfo {
+        BackupInfo {
             created_at: Timestamp(now_ms),
-            version: context.version.clone(),
-            node_id: context.node_id,
-            cluster_id: context.cluster_id,
+            version: version.to_owned(),
+            node_id,
+            cluster_id,
             lineage: state.lineage(),
             position: state.applied(),
             revision: state.revision(),
             members: state.members().values().cloned().collect(),
             feature_level: state.cluster().map_or(FEATURE_LEVEL, |cluster| cluster.feature_level),
             hash: state.hash(),
-        };
-        let info = Some(envelope::encode(&info).into());
-        let takes_long = state.is_large();
-        let encoder = Heavy::new((SnapshotEncoder::new(state), under_way), takes_long);
-        Self { info, encoder, pending: Bytes::new() }
+        }
     }
 
     /// The next part, of at most `room` bytes.

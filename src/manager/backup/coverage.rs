@@ -1,0 +1,291 @@
+//! Derives from the claims and the labels what is saved how.
+//!
+//! Where services disagree, the data wins: it is left out only if all its writers say so, gets the safest of their methods,
+//! is saved at the times of all, and keeps what any of them keeps.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::types::labels::{BACKUP_KEEP, BACKUP_MAX_PAUSE, BACKUP_SCHEDULE};
+use crate::base::types::object::{Mount, MountKind, Service};
+use crate::base::types::workload::backup::coverage::{Commands, Covered, DEFAULT_SCHEDULE, Gap, Plan, Reason};
+use crate::base::types::workload::backup::labels::Choice;
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::backup::{
+    BackupSettings, BackupState, DEFAULT_PAUSE_MS, DEFAULT_STOP_MS, LEVEL, Method, Retention,
+};
+use crate::base::types::workload::volumes::transfer::contains;
+use crate::base::types::workload::volumes::{self, Claim, path_of, system};
+use crate::consensus::store::State;
+use crate::manager::records::{self, Rules as _};
+use crate::manager::settings::backup as labels;
+use crate::manager::volumes::tied::overlap;
+use crate::manager::volumes::{mounts, sample, slots};
+
+/// Everything that holds data, in order of name. The swarm's own part is not among it. While backups are off, it says what
+/// they would save.
+pub fn coverage(state: &State) -> Vec<Covered> {
+    let (uses, settings) = (uses(state), super::settings(state).unwrap_or_default());
+    let claims = records::list::<Claim>(state).filter(|claim| !claim.is_place());
+    let claims = BTreeMap::from_iter(claims.map(|claim| (claim.name.clone(), claim)));
+    let mut all = Vec::new();
+    for name in BTreeSet::from_iter(claims.keys().chain(uses.keys())) {
+        let (claim, data) = (claims.get(name), Data::new(&uses, name));
+        let Some(plan) = claim.map(|claim| data.plan(state, &settings, claim)).or_else(|| data.unclaimed().map(Err))
+        else {
+            continue;
+        };
+        let node = claim.and_then(|claim| state.node(claim.node));
+        let hostname = node.map(|node| &node.description.hostname).or(claim.map(|claim| &claim.hostname));
+        all.push(Covered {
+            name: name.clone(),
+            part: Part::of_claim(name),
+            node: claim.map(|claim| claim.node),
+            hostname: hostname.cloned().unwrap_or_default(),
+            services: data.own.iter().map(Use::service_name).collect(),
+            plan,
+        });
+    }
+    fold_nested(&mut all);
+    form_groups(&mut all, &uses);
+    all
+}
+
+/// The commands of the dump that stands for a claim, whatever has become of its node.
+pub fn dump_commands(state: &State, name: &str) -> Option<Commands> {
+    Data::new(&uses(state), name).dump().ok().flatten()
+}
+
+/// One mount of one slot.
+struct Use<'a> {
+    service: &'a Service,
+    /// 0 if all slots mount the same.
+    slot: u64,
+    mount: Mount,
+}
+
+type Uses<'a> = BTreeMap<String, Vec<Use<'a>>>;
+
+/// A volume or a path.
+struct Data<'a> {
+    name: &'a str,
+    own: &'a [Use<'a>],
+    /// Also through the paths of its stack that lie above or below it.
+    writers: Vec<&'a Use<'a>>,
+}
+
+impl<'a> Data<'a> {
+    fn new(uses: &'a Uses<'a>, name: &'a str) -> Self {
+        let own = uses.get(name).map_or(&[][..], Vec::as_slice);
+        let mut writers = Vec::from_iter(own);
+        if let Some((stack, _)) = name.split_once(':').filter(|_| path_of(name).is_some()) {
+            let of_stack = uses.range(format!("{stack}:")..format!("{stack};"));
+            writers.extend(of_stack.filter(|(other, _)| *other != name && overlap(other, name)).flat_map(|it| it.1));
+        }
+        writers.retain(|it| !it.mount.read_only);
+        Self { name, own, writers }
+    }
+
+    /// The method and the pause are its own. Its group may raise them.
+    fn plan(&self, state: &State, settings: &BackupSettings, claim: &Claim) -> Result<Plan, Gap> {
+        let (name, hostname) = (self.name, &claim.hostname);
+        let former = self.own.is_empty().then(|| records::get::<BackupState>(state, Part::of_claim(name).as_str()));
+        let former = former.flatten();
+        self.left_out().map_or(Ok(()), Err)?;
+        if former.as_ref().is_some_and(|it| it.is_left_out) {
+            return Err(gap(Reason::Excluded, "it had no backup when a service last mounted it"));
+        }
+        let dump = self.dump()?;
+        let is_wanted = |it: &Use<'_>| labels::is_wanted_path(it.labels(), &it.mount);
+        if path_of(name).is_some() && former.is_none() && dump.is_none() && !self.own.iter().any(is_wanted) {
+            let hint = format!("the label skep.backup.paths={} adds it", path_of(name).unwrap_or_default());
+            return Err(hinted(Reason::OutsideProject, "the path is not below a project's directory", hint));
+        }
+        match state.node(claim.node) {
+            None => {
+                let hint = format!("`skep volume restore {name} --node NODE` brings its last good copy back");
+                return Err(hinted(Reason::NodeRemoved, format!("its node {hostname} was removed"), hint));
+            }
+            Some(node) if node.description.feature_level() < Some(LEVEL) => {
+                return Err(hinted(Reason::NodeTooOld, format!("{hostname} has a skep before 0.4.0"), "upgrade it"));
+            }
+            Some(_) if !claim.exists => return Err(not_created()),
+            Some(_) => {}
+        }
+        let all = || self.own.iter().chain(self.writers.iter().copied()).map(Use::labels);
+        let mut schedules = BTreeSet::from_iter(all().filter_map(|labels| BACKUP_SCHEDULE.of(labels)));
+        if schedules.is_empty() {
+            schedules.insert(settings.schedule.as_deref().unwrap_or(DEFAULT_SCHEDULE).to_owned());
+        }
+        let keep = all().filter_map(|labels| BACKUP_KEEP.of(labels)).reduce(Retention::union);
+        let of_files = self.writers.iter().map(|it| it.method()).max().unwrap_or(Method::Live);
+        Ok(Plan {
+            method: if dump.is_some() { Method::Dump } else { of_files },
+            dump,
+            schedules,
+            keep: keep.or(former.and_then(|it| it.keep)).unwrap_or(settings.keep),
+            longest_pause_ms: self.writers.iter().filter_map(|it| BACKUP_MAX_PAUSE.of(it.labels())).min().unwrap_or(0),
+            group: name.to_owned(),
+            writers: self.writers.iter().map(|it| it.service_name()).collect(),
+        })
+    }
+
+    /// `None` for a path that holds no data of a service.
+    fn unclaimed(&self) -> Option<Gap> {
+        let first = self.own.iter().min_by_key(|it| it.mount.read_only)?;
+        let (mount, service) = (&first.mount, first.service_name());
+        let is_bind = matches!(mount.kind, MountKind::Bind(_));
+        if is_bind && (mount.read_only || !system::is_data(mount)) {
+            return None;
+        }
+        let is_local = |it: &Mount| it.target == mount.target;
+        let is_local = first.service.spec.task.container().is_some_and(|it| it.local_volumes().any(is_local));
+        let exclude = format!("the label skep.backup.exclude={} says that it needs none", mount.target);
+        Some(self.left_out().unwrap_or_else(|| match mount.source.as_str() {
+            source if !is_bind && !is_local && !source.is_empty() => {
+                hinted(Reason::Remote, "it is on a file server, or a plugin has it", exclude)
+            }
+            _ if first.service.spec.mode.is_global() => hinted(Reason::Global, "its service is global", exclude),
+            _ if is_bind && volumes::is_shared(first.labels(), mount) => {
+                hinted(Reason::UnclaimedPath, "the path is declared shared, so it has no claim", exclude)
+            }
+            _ if is_bind && self.name.starts_with('/') => {
+                hinted(Reason::UnclaimedPath, "only a path of a stack can have a claim", "use a pinned volume instead")
+            }
+            _ if is_bind => {
+                let hint = format!("`skep volume claim {} NODE` claims it", self.name);
+                hinted(Reason::UnclaimedPath, "the path has no claim", hint)
+            }
+            "" => hinted(Reason::Unpinned, "the volume is anonymous", "give it a name, and pin it"),
+            _ if self.own.iter().any(|it| volumes::is_pinned(it.labels())) => not_created(),
+            _ => {
+                let hint = format!("`skep service update --label-add skep.volumes=pin {service}` pins it");
+                hinted(Reason::Unpinned, "the volume is not pinned", hint)
+            }
+        }))
+    }
+
+    /// Its writers decide, or its readers if it has none.
+    fn left_out(&self) -> Option<Gap> {
+        let is_read_only = self.own.iter().all(|it| it.mount.read_only);
+        let deciding = self.own.iter().filter(|it| is_read_only || !it.mount.read_only);
+        deciding.map(Use::left_out).collect::<Option<Vec<_>>>()?.into_iter().next()
+    }
+
+    fn dump(&self) -> Result<Option<Commands>, Gap> {
+        let mut dumps = Vec::new();
+        for it in self.own {
+            let dump = labels::dump(&it.service.spec).ok().flatten();
+            dumps.extend(dump.filter(|(mount, _)| mount.source == it.mount.source).map(|(_, commands)| commands));
+        }
+        let Some(first) = dumps.first() else { return Ok(None) };
+        let wants_files = |it: &&Use<'_>| {
+            !it.mount.read_only && matches!(Choice::of(it.labels()), Choice::By(method) if method != Method::Dump)
+        };
+        let other = dumps.iter().find(|it| (&it.dump, &it.load) != (&first.dump, &first.load));
+        match other.map(|it| it.service.clone()).or_else(|| self.own.iter().find(wants_files).map(Use::service_name)) {
+            None => Ok(Some(first.clone())),
+            Some(other) => {
+                let why = format!("{} saves it as a dump, and {other} in another way", first.service);
+                Err(hinted(Reason::Contradiction, why, "remove the labels skep.backup* from one of them"))
+            }
+        }
+    }
+}
+
+impl Use<'_> {
+    fn labels(&self) -> &BTreeMap<String, String> {
+        &self.service.spec.annotations.labels
+    }
+
+    fn service_name(&self) -> String {
+        self.service.spec.annotations.name.clone()
+    }
+
+    /// For the files that it writes.
+    fn method(&self) -> Method {
+        match Choice::of(self.labels()) {
+            Choice::By(method) if method != Method::Dump => method,
+            Choice::By(_) | Choice::Unset | Choice::None => Method::Freeze,
+        }
+    }
+
+    fn left_out(&self) -> Option<Gap> {
+        let (reason, label) = match self.labels() {
+            labels if Choice::of(labels) == Choice::None => (Reason::LabelNone, "skep.backup=none"),
+            labels if labels::is_excluded(labels, &self.mount) => (Reason::Excluded, "skep.backup.exclude"),
+            labels if volumes::is_disposable(labels, &self.mount) => (Reason::Disposable, "skep.volumes.disposable"),
+            _ => return None,
+        };
+        Some(gap(reason, format!("the label {label} of {} leaves it out", self.service_name())))
+    }
+}
+
+fn uses(state: &State) -> Uses<'_> {
+    let mut uses = Uses::new();
+    for service in state.services() {
+        let Some(container) = service.spec.task.container().filter(|it| !it.mounts.is_empty()) else { continue };
+        // A service without replicas gets its first slot back.
+        let (first, last) = slots(service).into_inner();
+        let is_numbered = container.mounts.iter().any(|mount| mount.source.contains("{{"));
+        for slot in (first..=last.max(first)).take(if is_numbered { Claim::LIMIT.count } else { 1 }) {
+            for (name, mount) in mounts::of(&sample(service, slot)) {
+                let slot = if is_numbered { slot } else { 0 };
+                uses.entry(name).or_default().push(Use { service, slot, mount: mount.clone() });
+            }
+        }
+    }
+    uses
+}
+
+/// The files of a path are in the copy of a path above it.
+fn fold_nested(all: &mut [Covered]) {
+    let has_files = |it: &Covered| path_of(&it.name).is_some() && it.plan.as_ref().is_ok_and(|it| it.dump.is_none());
+    let paths = Vec::from_iter(all.iter().filter(|it| has_files(it)).map(|it| (it.name.clone(), it.node)));
+    for inner in all.iter_mut().filter(|it| has_files(it)) {
+        let is_above = |outer: &str| {
+            outer != inner.name
+                && outer.split(':').next() == inner.name.split(':').next()
+                && contains(outer, &inner.name)
+        };
+        if let Some((outer, _)) = paths.iter().find(|(outer, node)| *node == inner.node && is_above(outer)) {
+            inner.plan = Err(gap(Reason::Nested, format!("it is saved with {outer}")));
+        }
+    }
+}
+
+/// The files that one slot writes are copied at one moment, so slots that share a volume are paused together.
+fn form_groups(all: &mut [Covered], uses: &Uses<'_>) {
+    let (mut groups, mut first_of_slot) = (Vec::from_iter(0..all.len()), BTreeMap::new());
+    for (index, it) in all.iter().enumerate().filter(|(_, it)| it.plan.as_ref().is_ok_and(|it| it.dump.is_none())) {
+        for writer in Data::new(uses, &it.name).writers {
+            let other = *first_of_slot.entry((it.node, writer.service.id, writer.slot)).or_insert(index);
+            let (kept, merged) = (groups[other].min(groups[index]), groups[other].max(groups[index]));
+            if kept != merged {
+                groups.iter_mut().filter(|group| **group == merged).for_each(|group| *group = kept);
+            }
+        }
+    }
+    let mut shared = BTreeMap::new();
+    for (plan, group) in all.iter().zip(&groups).filter_map(|(it, group)| Some((it.plan.as_ref().ok()?, *group))) {
+        let (method, pause_ms, _) = shared.entry(group).or_insert((plan.method, None::<u64>, plan.group.clone()));
+        *method = plan.method.max(*method);
+        *pause_ms = pause_ms.iter().copied().chain(Some(plan.longest_pause_ms).filter(|ms| *ms > 0)).min();
+    }
+    for (plan, group) in all.iter_mut().zip(&groups).filter_map(|(it, group)| Some((it.plan.as_mut().ok()?, group))) {
+        let (method, pause_ms, name) = shared[group].clone();
+        let default_ms = if method == Method::Stop { DEFAULT_STOP_MS } else { DEFAULT_PAUSE_MS };
+        (plan.method, plan.longest_pause_ms, plan.group) = (method, pause_ms.unwrap_or(default_ms), name);
+    }
+}
+
+fn not_created() -> Gap {
+    gap(Reason::NotCreated, "no task has run with it yet")
+}
+
+fn gap(reason: Reason, message: impl Into<String>) -> Gap {
+    Gap { reason, message: message.into(), hint: None }
+}
+
+fn hinted(reason: Reason, message: impl Into<String>, hint: impl Into<String>) -> Gap {
+    Gap { hint: Some(hint.into()), ..gap(reason, message) }
+}

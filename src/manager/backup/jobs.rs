@@ -1,0 +1,214 @@
+//! The jobs under way: their events, and what their ends mean for the states and the requests.
+
+use super::machine::Effect;
+use super::pass::Pass;
+use super::schedule::SECOND_MS;
+use super::writers::Copying;
+use crate::base::types::object::NodeState;
+use crate::base::types::workload::backup::order::{Event, Outcome, Progress};
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{Attempt, BackupRequest, Cause, Fault, Running, Work};
+use crate::base::types::{NodeId, Revision, Timestamp};
+
+#[derive(Clone, Debug)]
+pub(super) struct Active {
+    pub node: NodeId,
+    pub parts: Vec<Part>,
+    pub purpose: Purpose,
+    /// Those that it answers. One that is written again meanwhile needs another run.
+    pub requests: Vec<(BackupRequest, Revision)>,
+    pub repository: String,
+    pub began: Timestamp,
+    /// Those that no pass has dealt with.
+    pub events: Vec<Event>,
+    pub progress: Progress,
+    /// The progress in the states, and when it was put there.
+    pub shown: Progress,
+    pub shown_ms: u64,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Purpose {
+    Volumes(Copying),
+    /// With the digest of the swarm's contents.
+    Swarm(String),
+    Forget,
+    Check,
+}
+
+impl Purpose {
+    pub const fn work(&self) -> Option<Work> {
+        match self {
+            Self::Volumes(_) | Self::Swarm(_) => Some(Work::Save),
+            Self::Check => Some(Work::Check),
+            Self::Forget => None,
+        }
+    }
+}
+
+impl Pass<'_> {
+    pub fn follow_jobs(&mut self) {
+        for (id, mut job) in std::mem::take(&mut self.memory.jobs) {
+            match self.follow(id, &mut job).transpose() {
+                None => drop(self.memory.jobs.insert(id, job)),
+                Some(result) => {
+                    self.effects.push(Effect::Cancel(id));
+                    self.end(job, result);
+                }
+            }
+        }
+    }
+
+    /// Progress costs a write, so it is shown only while a client waits.
+    pub fn show_jobs(&mut self) {
+        let mut jobs = std::mem::take(&mut self.memory.jobs);
+        for job in jobs.values_mut() {
+            let Some(work) = job.purpose.work() else { continue };
+            let is_awaited = self.requests.keys().any(|(part, _)| job.parts.contains(part));
+            if is_awaited && job.shown != job.progress && self.has_come(job.shown_ms + PROGRESS_MS) {
+                (job.shown, job.shown_ms) = (job.progress.clone(), self.clock.now_ms());
+            }
+            let running = Running { work, node: job.node, began: job.began, progress: job.shown.clone() };
+            for part in &job.parts {
+                self.states.get_mut(part).into_iter().for_each(|it| it.running = Some(running.clone()));
+            }
+        }
+        self.memory.jobs = jobs;
+    }
+
+    /// Stores the outcome of an attempt.
+    pub fn record(&mut self, part: &Part, work: Work, began: Timestamp, fault: Option<Fault>) {
+        let mut attempt = Attempt { began, ended: self.now(), fault: fault.map(shortened), retention_fault: None };
+        let Some(state) = self.states.get_mut(part) else { return };
+        if work == Work::Check {
+            state.last_check = Some(attempt);
+            return;
+        }
+        // It lasts until old copies are removed again.
+        attempt.retention_fault = state.last_save.take().and_then(|last| last.retention_fault);
+        state.failures = if attempt.fault.is_some() { state.failures.saturating_add(1) } else { 0 };
+        state.last_save = Some(attempt);
+    }
+
+    pub fn check_up(&self, node: NodeId) -> Result<(), Fault> {
+        match self.state.node(node).is_some_and(|node| node.status.state != NodeState::Down) {
+            true => Ok(()),
+            false => Err(Fault::new(Cause::NodeDown, format!("node {} is down", self.hostname(node)))),
+        }
+    }
+
+    pub fn hostname(&self, node: NodeId) -> String {
+        self.state.node(node).map_or_else(|| node.to_string(), |node| node.description.hostname.clone())
+    }
+
+    /// `Ok(None)` while it goes on.
+    fn follow(&mut self, id: u64, job: &mut Active) -> Result<Option<Outcome>, Fault> {
+        let mut steps = Vec::new();
+        for event in job.events.drain(..) {
+            match event {
+                Event::Ended(result) => return result.map(Some),
+                Event::Progress(progress) => job.progress = progress,
+                step => steps.push(step),
+            }
+        }
+        self.check_up(job.node)?;
+        match &mut job.purpose {
+            Purpose::Volumes(copying) => self.watch_writers(id, job.node, copying, &steps).map(|()| None),
+            _ if steps.is_empty() => Ok(None),
+            _ => Err(unexpected()),
+        }
+    }
+
+    fn end(&mut self, job: Active, result: Result<Outcome, Fault>) {
+        let copies = result.and_then(|outcome| match (outcome, job.purpose.work()) {
+            (Outcome::Saved(copies), Some(Work::Save)) if copies.len() == job.parts.len() => Ok(copies),
+            (Outcome::Done, None | Some(Work::Check)) => Ok(Vec::new()),
+            _ => Err(unexpected()),
+        });
+        let (copies, fault) = match copies {
+            Ok(copies) => (copies, None),
+            Err(fault) => match self.lasting(&job, fault) {
+                Some(fault) => (Vec::new(), Some(fault)),
+                None => return,
+            },
+        };
+        self.memory.resting.remove(&job.node);
+        job.parts.iter().for_each(|part| drop(self.memory.passed_over.remove(part)));
+        let Some(work) = job.purpose.work() else {
+            self.memory.to_forget.remove(&job.parts[0]);
+            let last = self.states.get_mut(&job.parts[0]).and_then(|it| it.last_save.as_mut());
+            if let Some(last) = last.filter(|it| it.retention_fault != fault) {
+                last.retention_fault = fault.map(shortened);
+                self.urgent.extend(job.parts);
+            }
+            return;
+        };
+        job.parts.iter().for_each(|part| self.record(part, work, job.began, fault.clone()));
+        job.parts.iter().zip(copies).for_each(|(part, copy)| self.note_copy(&job, part, copy));
+        self.requests.retain(|_, request| !job.requests.contains(request));
+        self.urgent.extend(job.parts);
+    }
+
+    /// `None` if the job is simply begun again: soon on the same node, or at once on another.
+    fn lasting(&mut self, job: &Active, mut fault: Fault) -> Option<Fault> {
+        if matches!(fault.cause, Cause::Busy | Cause::NodeDown) {
+            let (until_ms, times) = self.memory.resting.entry(job.node).or_default();
+            (*until_ms, *times) = (self.clock.now_ms() + REST_MS, *times + 1);
+            if *times <= MAX_RESTS {
+                return None;
+            }
+        }
+        let is_of_node = match job.purpose {
+            Purpose::Swarm(_) => {
+                matches!(fault.cause, Cause::NoRestic | Cause::NodeDown | Cause::Incomplete | Cause::Vanished)
+            }
+            Purpose::Check => matches!(fault.cause, Cause::NoRestic | Cause::NodeDown),
+            Purpose::Volumes(_) | Purpose::Forget => false,
+        };
+        if is_of_node {
+            let (nodes, telling) = self.memory.passed_over.entry(job.parts[0].clone()).or_default();
+            if nodes.is_empty() || telling.cause == Cause::NoRestic && fault.cause != Cause::NoRestic {
+                telling.clone_from(&fault);
+            }
+            nodes.insert(job.node);
+            fault = telling.clone();
+        }
+        (!is_of_node || self.node_for(&job.parts[0]).is_none()).then_some(fault)
+    }
+
+    fn note_copy(&mut self, job: &Active, part: &Part, copy: Listed) {
+        let Some(state) = self.states.get_mut(part) else { return };
+        let is_first = state.last_good.replace(copy).is_none();
+        self.memory.to_forget.insert(part.clone(), job.node);
+        match &job.purpose {
+            Purpose::Swarm(contents) => (state.contents, self.memory.differs_since_ms) = (Some(contents.clone()), None),
+            Purpose::Volumes(copying) => {
+                // Only a forced backup gets this far with such a generation.
+                if state.awaits_load_from.is_some_and(|from| copying.generation_of(part) >= Some(from)) {
+                    (state.awaits_load_from, state.awaited_dump) = (None, None);
+                }
+                if let Some(swarm) = self.states.get_mut(&Part::swarm()).filter(|_| is_first) {
+                    swarm.contents = None;
+                    self.urgent.insert(Part::swarm());
+                }
+            }
+            Purpose::Forget | Purpose::Check => {}
+        }
+    }
+}
+
+pub(super) fn unexpected() -> Fault {
+    Fault::new(Cause::Other, "the node has sent an unexpected message")
+        .with_hint("use the same version of skep on all machines")
+}
+
+/// The output of a user's command may be in it.
+fn shortened(fault: Fault) -> Fault {
+    let hint = fault.hint.map(|hint| format!("{hint:.1000}"));
+    Fault { cause: fault.cause, message: format!("{:.2000}", fault.message), hint }
+}
+
+const PROGRESS_MS: u64 = 2 * SECOND_MS;
+/// Together enough for a cancelled job to end, and for a node to find a new leader.
+const REST_MS: u64 = 3 * SECOND_MS;
+const MAX_RESTS: u32 = 10;

@@ -1,0 +1,207 @@
+//! One look at everything. It edits copies of the states, and then writes those that differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::machine::{Effect, Memory};
+use crate::base::codec::digest128;
+use crate::base::types::record::Record as _;
+use crate::base::types::workload::backup::coverage::{Covered, Reason};
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Fault, Standby, Work};
+use crate::base::types::workload::volumes::Claim;
+use crate::base::types::{NodeId, Revision, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::controller::{Batch, Clock};
+use crate::manager::records;
+
+pub(super) struct Pass<'a> {
+    pub here: NodeId,
+    pub clock: &'a Clock,
+    pub state: &'a State,
+    pub covered: &'a [Covered],
+    pub memory: &'a mut Memory,
+    pub claims: BTreeMap<String, Claim>,
+    pub states: BTreeMap<Part, BackupState>,
+    /// Those that are left at the end stay.
+    pub requests: BTreeMap<(Part, Work), (BackupRequest, Revision)>,
+    /// The parts that a job's progress concerns. The memory relies on their being written, also if they are unchanged.
+    pub urgent: BTreeSet<Part>,
+    pub effects: Vec<Effect>,
+    wake_ms: Option<u64>,
+}
+
+impl<'a> Pass<'a> {
+    pub fn new(
+        here: NodeId,
+        clock: &'a Clock,
+        state: &'a State,
+        covered: &'a [Covered],
+        memory: &'a mut Memory,
+    ) -> Self {
+        let claims =
+            records::list::<Claim>(state).filter(|it| !it.is_place()).map(|it| (it.name.clone(), it)).collect();
+        let states = records::list::<BackupState>(state).map(|it| (it.part.clone(), it)).collect();
+        let requests = records::of_kind(state, BackupRequest::KIND).filter_map(|stored| {
+            let request = stored.decode::<BackupRequest>()?;
+            Some(((request.part.clone(), request.work), (request, stored.version())))
+        });
+        let (requests, (urgent, effects, wake_ms)) = (requests.collect(), Default::default());
+        Self { here, clock, state, covered, memory, claims, states, requests, urgent, effects, wake_ms }
+    }
+
+    /// Returns what happens once the batch is committed, and when the next pass is due.
+    pub fn run(mut self, batch: &mut Batch) -> (Vec<Effect>, Option<u64>) {
+        let (stored, asked) = (self.states.clone(), Vec::from_iter(self.requests.values().map(|it| it.0.clone())));
+        let (settings, standby) = (super::settings(self.state), records::get::<Standby>(self.state, Standby::KEY));
+        let repository = settings.as_ref().map(repository);
+        let is_active = settings.is_some() && standby.is_none();
+        if !is_active || self.memory.jobs.values().any(|job| Some(&job.repository) != repository.as_ref()) {
+            self.effects.extend(self.memory.jobs.keys().map(|id| Effect::Cancel(*id)));
+            *self.memory = Memory { jobs_begun: self.memory.jobs_begun, ..Memory::default() };
+        }
+        match &repository {
+            Some(repository) => self.list_parts(repository, standby.as_ref()),
+            None => self.states.retain(|_, it| it.awaits_load_from.is_some()),
+        }
+        self.states.values_mut().for_each(|it| (it.running, it.blocked) = (None, None));
+        let states = &self.states;
+        self.requests.retain(|(part, _), _| is_active && states.contains_key(part));
+        if let Some(settings) = settings.filter(|_| is_active) {
+            self.follow_jobs();
+            self.start_jobs(&settings, batch.new_id().0);
+            self.show_jobs();
+        }
+        self.write_holds(batch);
+        self.write(&stored, &asked, batch);
+        (self.effects, self.wake_ms)
+    }
+
+    pub fn now(&self) -> Timestamp {
+        Timestamp(self.clock.wall_ms())
+    }
+
+    /// Whether a steady time has come. If not, a pass follows then.
+    pub fn has_come(&mut self, at_ms: u64) -> bool {
+        if at_ms > self.clock.now_ms() {
+            self.wake_ms = Some(self.wake_ms.map_or(at_ms, |earlier_ms| earlier_ms.min(at_ms)));
+        }
+        at_ms <= self.clock.now_ms()
+    }
+
+    /// As [`Self::has_come`], for a time on the wall clock.
+    pub fn is_due(&mut self, wall_ms: u64) -> bool {
+        self.has_come(self.clock.now_ms().saturating_add(wall_ms.saturating_sub(self.clock.wall_ms())))
+    }
+
+    /// Gives the swarm and each claim with data a state, and drops the others.
+    fn list_parts(&mut self, repository: &str, standby: Option<&Standby>) {
+        let (now, mut former) = (self.now(), std::mem::take(&mut self.states));
+        let current = |part: &Part, former: Option<BackupState>| match former.unwrap_or_default() {
+            state if state.repository == repository => state,
+            BackupState { awaits_load_from, awaited_dump, is_left_out, keep, lineages, .. } => {
+                let (part, since, repository) = (part.clone(), now, repository.to_owned());
+                let new = BackupState { part, since, repository, ..BackupState::default() };
+                BackupState { awaits_load_from, awaited_dump, is_left_out, keep, lineages, ..new }
+            }
+        };
+        let mut swarm = current(&Part::swarm(), former.remove(&Part::swarm()));
+        let restored = standby.into_iter().flat_map(|it| [&it.lineage].into_iter().chain(&it.ancestors)).cloned();
+        let all = [self.state.lineage().to_string()].into_iter().chain(restored).chain(swarm.lineages.drain(..));
+        let mut seen = BTreeSet::new();
+        let lineages = Vec::from_iter(all.filter(|it| seen.insert(it.clone())).take(MAX_LINEAGES));
+        self.states.insert(Part::swarm(), BackupState { lineages, ..swarm });
+
+        let default_keep = super::settings(self.state).map(|it| it.keep);
+        for Covered { part, plan, services, .. } in self.covered.iter().filter(|it| it.node.is_some()) {
+            let (old, reason) = (former.remove(part), plan.as_ref().err().map(|gap| gap.reason));
+            let is_left_out = match reason {
+                None => Some(false),
+                Some(Reason::LabelNone | Reason::Excluded | Reason::Disposable | Reason::OutsideProject) => Some(true),
+                Some(_) => None,
+            };
+            if old.is_none() && is_left_out.is_none() {
+                continue;
+            }
+            let mut state = current(part, old);
+            if state.is_left_out && plan.is_ok() {
+                state.since = now;
+            }
+            state.is_left_out = is_left_out.unwrap_or(state.is_left_out);
+            if let Some(plan) = plan.as_ref().ok().filter(|_| !services.is_empty()) {
+                state.keep = Some(plan.keep).filter(|keep| Some(*keep) != default_keep);
+            }
+            self.states.insert(part.clone(), state);
+        }
+        // A restore says that a dump is awaited before it makes the claim.
+        for (part, state) in former.into_iter().filter(|(_, it)| it.awaits_load_from.is_some()) {
+            let state = current(&part, Some(state));
+            if !self.is_due(state.since.0 + UNCLAIMED_MS) {
+                self.states.insert(part, state);
+            }
+        }
+    }
+
+    /// A part's state and the end of its requests go into one change. What does not fit is decided again by the next pass.
+    fn write(&mut self, stored: &BTreeMap<Part, BackupState>, asked: &[BackupRequest], batch: &mut Batch) {
+        let answered = asked.iter().filter(|it| !self.requests.contains_key(&(it.part.clone(), it.work)));
+        let answered = Vec::from_iter(answered);
+        let parts = stored.keys().chain(self.states.keys()).chain(answered.iter().map(|it| &it.part));
+        for part in BTreeSet::from_iter(parts) {
+            let (old, new, is_urgent) = (stored.get(part), self.states.get(part), self.urgent.contains(part));
+            if batch.is_full() && !is_urgent {
+                continue;
+            }
+            let mut operations = match new {
+                Some(new) if is_urgent || old != Some(new) => records::put_admitted(self.state, new),
+                Some(_) => Vec::new(),
+                None => Vec::from_iter(records::remove::<BackupState>(self.state, part.as_str())),
+            };
+            let own = answered.iter().filter(|it| it.part == *part);
+            operations.extend(own.filter_map(|it| records::remove::<BackupRequest>(self.state, &it.key())));
+            operations.into_iter().for_each(|it| batch.push(it));
+            if let Some(new) = new.filter(|new| old != Some(*new)) {
+                self.effects.extend(news(&old.cloned().unwrap_or_default(), new));
+            }
+        }
+    }
+}
+
+/// Stands for the address and the key. Other credentials for the same place change nothing.
+pub(super) fn repository(settings: &BackupSettings) -> String {
+    let password = settings.key.password(&Part::probe());
+    format!("{:032x}", digest128(&[settings.location.shown.trim_end_matches('/').as_bytes(), &password.0]))
+}
+
+/// A line for the log about each outcome.
+fn news(old: &BackupState, new: &BackupState) -> Vec<Effect> {
+    let (part, mut lines) = (&new.part, Vec::new());
+    let failure = |what: String, fault: &Fault| {
+        let hint = fault.hint.as_ref().map(|hint| format!(" (hint: {hint})")).unwrap_or_default();
+        Effect::Log { is_fault: true, text: format!("{what}: {}{hint}", fault.message) }
+    };
+    let success = |text| Effect::Log { is_fault: false, text };
+    if let Some(attempt) = new.last_save.as_ref().filter(|_| old.last_save != new.last_save) {
+        let is_new = old.last_save.as_ref().is_none_or(|old| old.ended != attempt.ended);
+        lines.extend(match (is_new, &attempt.fault, &new.last_good) {
+            (true, Some(fault), _) => Some(failure(format!("the backup of {part} has failed"), fault)),
+            (true, None, Some(copy)) => Some(success(format!(
+                "saved {part} on {} as {:.8}: {} bytes, {} added, paused for {} ms",
+                copy.hostname, copy.snapshot, copy.size_bytes, copy.added_bytes, copy.pause_ms
+            ))),
+            _ => attempt.retention_fault.as_ref().map(|it| failure(format!("old copies of {part} stay"), it)),
+        });
+    }
+    if let Some(attempt) = new.last_check.as_ref().filter(|_| old.last_check != new.last_check) {
+        lines.push(match &attempt.fault {
+            Some(fault) => failure(format!("the check of {part} has failed"), fault),
+            None => success(format!("the check of {part} has found no error")),
+        });
+    }
+    if let Some(fault) = new.blocked.as_ref().filter(|_| old.blocked != new.blocked) {
+        lines.push(failure(format!("the backup of {part} waits"), fault));
+    }
+    lines
+}
+
+const MAX_LINEAGES: usize = 16;
+const UNCLAIMED_MS: u64 = 86_400_000;

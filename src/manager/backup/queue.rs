@@ -1,0 +1,331 @@
+//! Which jobs begin now, on which node, and with what order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::jobs::{Active, Purpose};
+use super::machine::Effect;
+use super::pass::{Pass, repository};
+use super::schedule::{Calendar, HOUR_MS, MINUTE_MS, SECOND_MS};
+use super::writers::{self, Copying};
+use crate::base::codec::digest128;
+use crate::base::types::object::{Node, NodeState, Service, Task, TaskState};
+use crate::base::types::record::Record as _;
+use crate::base::types::workload::backup::coverage::{Covered, Plan};
+use crate::base::types::workload::backup::order::{Dump, Job, Order, Run, Save, Volume};
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::backup::{BackupSettings, Cause, Fault, LEVEL, Work};
+use crate::base::types::workload::https::HttpsSettings;
+use crate::base::types::workload::https::certificate::Certificate;
+use crate::base::types::workload::pushed::PushedImage;
+use crate::base::types::workload::volumes::transfer::Subject;
+use crate::base::types::{Kind, NodeId, Role};
+use crate::manager::records;
+
+/// A job that could begin.
+struct Wish<'a> {
+    rank: Rank,
+    due_ms: u64,
+    node: NodeId,
+    parts: Vec<Part>,
+    what: What<'a>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Requested,
+    Forget,
+    Save,
+    Check,
+}
+
+enum What<'a> {
+    Volumes(Vec<(&'a Covered, &'a Plan)>, Option<Dump>),
+    Swarm,
+    Forget,
+    Check,
+}
+
+impl<'a> Pass<'a> {
+    /// `seed` differs from term to term.
+    pub fn start_jobs(&mut self, settings: &BackupSettings, seed: u128) {
+        let calendar = Calendar::new(settings, self.covered, self.clock.wall_ms(), self.memory.settings_changed_ms);
+        let mut wishes = self.volumes_to_save(&calendar);
+        let swarm = self.swarm_to_save(&calendar, &wishes);
+        wishes.extend(swarm.into_iter().chain(self.parts_to_forget()).chain(self.parts_to_check(&calendar)));
+        wishes.sort_by_key(|wish| (wish.rank, wish.due_ms));
+        for wish in wishes {
+            let is_in_the_way =
+                |job: &Active| job.node == wish.node || wish.parts.iter().any(|it| job.parts.contains(it));
+            let is_free = self.memory.jobs.len() < MAX_JOBS && !self.memory.jobs.values().any(is_in_the_way);
+            let rests_until_ms = self.memory.resting.get(&wish.node).map_or(0, |(until_ms, _)| *until_ms);
+            if is_free && self.has_come(rests_until_ms) {
+                self.start(settings, seed, wish);
+            }
+        }
+    }
+
+    /// The next node to try for a job that needs no volume: the claim's, the leader's, and then the other managers'.
+    pub fn node_for(&self, part: &Part) -> Option<NodeId> {
+        let of_claim = self.covered.iter().find(|it| it.part == *part).and_then(|it| it.node);
+        let managers = self.state.nodes().filter(|node| node.role == Role::Manager).map(|node| node.id);
+        let is_passed_over = |id: &NodeId| self.memory.passed_over.get(part).is_some_and(|it| it.0.contains(id));
+        let mut all = of_claim.into_iter().chain([self.here]).chain(managers);
+        all.find(|id| self.state.node(*id).is_some_and(is_usable) && !is_passed_over(id))
+    }
+
+    fn volumes_to_save(&mut self, calendar: &Calendar<'_>) -> Vec<Wish<'a>> {
+        let (mut groups, mut wishes) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        for covered in self.covered {
+            match (&covered.plan, covered.node) {
+                (Ok(plan), Some(node)) => groups.entry((node, &plan.group)).or_default().push((covered, plan)),
+                (Err(gap), _) if self.is_requested(&covered.part, Work::Save) && !self.has_job(&covered.part) => {
+                    let fault = Fault { cause: Cause::Other, message: gap.message.clone(), hint: gap.hint.clone() };
+                    self.refuse(&covered.part, Work::Save, &fault);
+                }
+                _ => {}
+            }
+        }
+        for ((node, _), members) in groups {
+            let parts = Vec::from_iter(members.iter().map(|(it, _)| it.part.clone()));
+            if parts.iter().any(|part| self.has_job(part)) {
+                continue;
+            }
+            let is_requested = parts.iter().any(|part| self.is_requested(part, Work::Save));
+            let due_ms = members.iter().map(|(it, plan)| {
+                calendar.save_due_ms(&self.states[&it.part], plan.schedules.iter().map(String::as_str))
+            });
+            let due_ms = due_ms.min().unwrap_or(u64::MAX);
+            if !is_requested && !self.is_due(due_ms) {
+                continue;
+            }
+            match self.prepare(node, &members) {
+                Ok(_) if !is_requested && !members.iter().all(|(it, _)| self.has_settled(node, it)) => {}
+                Ok(dump) => {
+                    let rank = if is_requested { Rank::Requested } else { Rank::Save };
+                    wishes.push(Wish { rank, due_ms, node, parts, what: What::Volumes(members, dump) });
+                }
+                Err(fault) => parts.iter().for_each(|part| self.block(part, &fault)),
+            }
+        }
+        wishes
+    }
+
+    /// Says why a group cannot be saved now, or else returns its dump.
+    fn prepare(&self, node: NodeId, members: &[(&Covered, &Plan)]) -> Result<Option<Dump>, Fault> {
+        self.check_up(node)?;
+        for (Covered { name, part, .. }, _) in members {
+            let claim = &self.claims[name];
+            writers::check_unheld(claim)?;
+            let is_awaited = self.states[part].awaits_load_from.is_some_and(|from| claim.generation >= from);
+            if is_awaited && !self.is_forced(part) {
+                let why = format!("{name} was emptied for a dump, which has not been loaded");
+                let hint = "run the restore again; `skep backup now --force` saves the volume as it is";
+                return Err(Fault::new(Cause::AwaitsLoad, why).with_hint(hint));
+            }
+        }
+        let (covered, plan) = members[0];
+        let Some(commands) = &plan.dump else { return Ok(None) };
+        let is_fit = |task: &&Task| {
+            let runs = task.is_wanted() && task.status.state == TaskState::Running;
+            runs && task.service_annotations.name == commands.service
+        };
+        let task =
+            writers::of(self.state, node, std::slice::from_ref(&covered.name)).find(is_fit).ok_or_else(|| {
+                Fault::new(Cause::DumpFailed, format!("{} has no running task for the dump", commands.service))
+                    .with_hint(format!("see `skep service why {}`", commands.service))
+            })?;
+        Ok(Some(Dump { task: task.id, command: commands.dump.clone() }))
+    }
+
+    /// A new database creates its files in its first seconds, so the first copy waits for those to pass.
+    fn has_settled(&mut self, node: NodeId, covered: &Covered) -> bool {
+        let (state, since) = (self.state, self.states[&covered.part].since);
+        if self.states[&covered.part].last_good.is_some() || self.is_due(since.0 + LONGEST_SETTLING_MS) {
+            return true;
+        }
+        let mut tasks = writers::of(state, node, std::slice::from_ref(&covered.name));
+        tasks.all(|task| match task.status.state {
+            TaskState::Starting => self.has_come(self.clock.now_ms() + SETTLING_MS),
+            TaskState::Running => self.has_come(self.clock.entered_ms(task) + SETTLING_MS),
+            _ => true,
+        })
+    }
+
+    /// The swarm follows the volumes of its round, so that its copy knows theirs.
+    fn swarm_to_save(&mut self, calendar: &Calendar<'_>, volumes: &[Wish<'_>]) -> Option<Wish<'a>> {
+        let part = Some(Part::swarm()).filter(|part| !self.has_job(part))?;
+        let (is_requested, mut due_ms) = (self.is_requested(&part, Work::Save), u64::MAX);
+        if self.states[&part].failures == 0 && self.is_outdated() {
+            due_ms = self.clock.wall_ms();
+        }
+        due_ms = due_ms.min(calendar.save_due_ms(&self.states[&part], [calendar.saves].into_iter()));
+        if !is_requested && !self.is_due(due_ms) {
+            return None;
+        }
+        let is_saving =
+            |job: &Active| matches!(job.purpose, Purpose::Volumes(_)) && (!is_requested || !job.requests.is_empty());
+        let is_queued = |wish: &Wish<'_>| !is_requested || wish.rank == Rank::Requested;
+        let waits = self.memory.jobs.values().any(is_saving) || volumes.iter().any(is_queued);
+        if waits && (is_requested || !self.is_due(due_ms + LONGEST_ROUND_MS)) {
+            return None;
+        }
+        let node = self.chosen_node(&part).inspect_err(|fault| self.block(&part, fault)).ok()?;
+        let rank = if is_requested { Rank::Requested } else { Rank::Save };
+        Some(Wish { rank, due_ms, node, parts: vec![part], what: What::Swarm })
+    }
+
+    /// Whether the swarm's last copy lacks a new volume, or has lacked other changes for a while. A controller hears of no
+    /// secret, so this looks from time to time.
+    fn is_outdated(&mut self) -> bool {
+        let Some(saved) = self.states[&Part::swarm()].contents.clone() else { return true };
+        let now_ms = self.clock.now_ms();
+        if self.has_come(self.memory.compare_at_ms) {
+            let since_ms = self.memory.differs_since_ms.unwrap_or(now_ms);
+            self.memory.differs_since_ms = (saved != self.contents()).then_some(since_ms);
+            self.memory.compare_at_ms = now_ms + MINUTE_MS;
+            self.has_come(now_ms + MINUTE_MS);
+        }
+        self.memory.differs_since_ms.is_some_and(|since_ms| self.has_come(since_ms + DEBOUNCE_MS))
+    }
+
+    /// A digest of what users have told the swarm. Tasks and statuses are not in it.
+    fn contents(&self) -> String {
+        let mut items = Vec::from_iter(self.state.services().map(|it| format!("{} {:?}", it.id, it.spec_version)));
+        let objects = [Kind::Secret, Kind::Config, Kind::Network].into_iter().flat_map(|kind| self.state.iter(kind));
+        items.extend(objects.map(|it| it.object.id().to_string()));
+        let kinds = [Certificate::KIND, HttpsSettings::KIND, PushedImage::KIND, BackupSettings::KIND].into_iter();
+        let stored = kinds.flat_map(|kind| records::of_kind(self.state, kind));
+        items.extend(stored.map(|it| format!("{} {}", it.id(), it.version())));
+        items.extend(self.claims.values().map(|it| format!("{} {} {} {}", it.name, it.node, it.generation, it.exists)));
+        format!("{:032x}", digest128(&[items.join("\n").as_bytes()]))
+    }
+
+    fn parts_to_forget(&mut self) -> Vec<Wish<'a>> {
+        let (state, states) = (self.state, &self.states);
+        self.memory
+            .to_forget
+            .retain(|part, node| states.contains_key(part) && state.node(*node).is_some_and(is_usable));
+        let wish = |(part, node): (&Part, &NodeId)| Wish {
+            rank: Rank::Forget,
+            due_ms: 0,
+            node: *node,
+            parts: vec![part.clone()],
+            what: What::Forget,
+        };
+        self.memory.to_forget.iter().map(wish).collect()
+    }
+
+    fn parts_to_check(&mut self, calendar: &Calendar<'_>) -> Vec<Wish<'a>> {
+        let mut wishes = Vec::new();
+        for part in Vec::from_iter(self.states.keys().filter(|part| !self.has_job(part)).cloned()) {
+            let (state, is_requested) = (&self.states[&part], self.is_requested(&part, Work::Check));
+            let (has_copy, is_left_out) = (state.last_good.is_some(), state.is_left_out);
+            let due_ms = if has_copy && !is_left_out { calendar.check_due_ms(state) } else { u64::MAX };
+            if !is_requested && !self.is_due(due_ms) {
+                continue;
+            }
+            let no_copy = || Err(Fault::new(Cause::NoRepository, "it has no good copy yet"));
+            match if has_copy { self.chosen_node(&part) } else { no_copy() } {
+                Ok(node) => {
+                    let rank = if is_requested { Rank::Requested } else { Rank::Check };
+                    wishes.push(Wish { rank, due_ms, node, parts: vec![part], what: What::Check });
+                }
+                Err(fault) => self.refuse(&part, Work::Check, &fault),
+            }
+        }
+        wishes
+    }
+
+    fn chosen_node(&mut self, part: &Part) -> Result<NodeId, Fault> {
+        if self.node_for(part).is_none() {
+            self.memory.passed_over.remove(part);
+        }
+        self.node_for(part).ok_or_else(|| Fault::new(Cause::NodeDown, "the node of every manager is down"))
+    }
+
+    fn start(&mut self, settings: &BackupSettings, seed: u128, Wish { rank, node, parts, what, .. }: Wish<'_>) {
+        self.memory.jobs_begun += 1;
+        let id = digest128(&[&seed.to_le_bytes(), &self.memory.jobs_begun.to_le_bytes()]) as u64;
+        let (lineages, part) = (&self.states[&Part::swarm()].lineages, parts[0].clone());
+        let (lineage, ancestors) = (lineages[0].clone(), lineages[1..].to_vec());
+        let run = Run { id: format!("{id:016x}"), lineage, ancestors, hostname: self.hostname(node) };
+        let (job, purpose) = match what {
+            What::Volumes(members, dump) => {
+                let Plan { method, longest_pause_ms, .. } = *members[0].1;
+                let volumes = members.iter().map(|(it, _)| self.volume(it)).collect();
+                let save = Save { run, volumes, method, dump, longest_pause_ms };
+                let copying = Copying::new(&save);
+                (Job::Save(save), Purpose::Volumes(copying))
+            }
+            // The runner reads the digests from the state that it sends.
+            What::Swarm => (Job::SaveSwarm { run, digests: BTreeSet::new() }, Purpose::Swarm(self.contents())),
+            What::Forget => {
+                let keep = self.states[&part].keep.unwrap_or(settings.keep);
+                (Job::Forget { part, lineage: run.lineage, keep }, Purpose::Forget)
+            }
+            What::Check => {
+                let percent = if rank == Rank::Requested { 100 } else { CHECKED_PERCENT };
+                (Job::Check { part, percent }, Purpose::Check)
+            }
+        };
+        let asked = |part: &Part| self.requests.get(&(part.clone(), purpose.work()?)).cloned();
+        let requests = parts.iter().filter_map(asked).collect();
+        self.urgent.extend(parts.iter().filter(|_| purpose.work().is_some()).cloned());
+        let access = Some(super::access(settings, &job));
+        self.effects.push(Effect::Start(id, node, Box::new(Order { job, access })));
+        let (began, repository, (events, progress, shown, shown_ms)) =
+            (self.now(), repository(settings), Default::default());
+        let job = Active { node, parts, purpose, requests, repository, began, events, progress, shown, shown_ms };
+        self.memory.jobs.insert(id, job);
+    }
+
+    fn volume(&self, covered: &Covered) -> Volume {
+        let is_own = |service: &&Service| covered.services.contains(&service.spec.annotations.name);
+        let mut containers = self.state.services().filter(is_own).filter_map(|it| it.spec.task.container());
+        let is_of_process = containers.any(|it| it.is_host());
+        let was_empty = self.states[&covered.part].last_good.as_ref().is_none_or(|it| it.is_empty);
+        Volume {
+            subject: Subject { name: covered.name.clone(), is_of_process, ..Subject::default() },
+            generation: self.claims[&covered.name].generation,
+            may_be_empty: was_empty || self.is_forced(&covered.part),
+        }
+    }
+
+    fn block(&mut self, part: &Part, fault: &Fault) {
+        self.refuse(part, Work::Save, fault);
+        self.states.get_mut(part).into_iter().for_each(|it| it.blocked = Some(fault.clone()));
+    }
+
+    /// Ends a request for what cannot run, if there is one.
+    fn refuse(&mut self, part: &Part, work: Work, fault: &Fault) {
+        if self.requests.remove(&(part.clone(), work)).is_some() {
+            self.record(part, work, self.now(), Some(fault.clone()));
+        }
+    }
+
+    fn has_job(&self, part: &Part) -> bool {
+        self.memory.jobs.values().any(|job| job.parts.contains(part) && job.purpose.work().is_some())
+    }
+
+    fn is_requested(&self, part: &Part, work: Work) -> bool {
+        self.requests.contains_key(&(part.clone(), work))
+    }
+
+    fn is_forced(&self, part: &Part) -> bool {
+        self.requests.get(&(part.clone(), Work::Save)).is_some_and(|(request, _)| request.is_forced)
+    }
+}
+
+fn is_usable(node: &Node) -> bool {
+    node.status.state != NodeState::Down && node.description.feature_level() >= Some(LEVEL)
+}
+
+/// Each has a thread on the leader.
+pub(super) const MAX_JOBS: usize = 16;
+const SETTLING_MS: u64 = 30 * SECOND_MS;
+/// For a task that keeps restarting, or never becomes healthy.
+const LONGEST_SETTLING_MS: u64 = 10 * MINUTE_MS;
+/// How long a scheduled copy of the swarm waits for those of the volumes.
+const LONGEST_ROUND_MS: u64 = HOUR_MS;
+const DEBOUNCE_MS: u64 = 4 * MINUTE_MS;
+const CHECKED_PERCENT: u8 = 10;

@@ -1,0 +1,148 @@
+//! Runs each job on a thread of its own, which talks to the node. The machine bounds their number.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use super::machine::Runner;
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::mutex::lock;
+use crate::base::sys::queue::{Receiver, Sender, bounded};
+use crate::base::sys::thread;
+use crate::base::types::NodeId;
+use crate::base::types::workload::backup::order::{Event, Order, Outcome, Reply};
+use crate::base::types::workload::backup::{Cause, Fault};
+use crate::transport::stream::Stream;
+
+/// The way to the nodes. The manager's streams start after the controllers, and then fill it in.
+#[derive(Clone, Default)]
+pub struct Link(Arc<OnceLock<Box<Perform>>>);
+
+type Perform = dyn Fn(NodeId, Order, &Conversation) -> Result<Outcome, Fault> + Send + Sync;
+
+/// The runner of one term. Its jobs end with it.
+pub struct Threads {
+    link: Link,
+    inbox: Arc<Inbox>,
+    jobs: BTreeMap<u64, Handle>,
+}
+
+/// A job's side of the runner.
+pub struct Conversation {
+    id: u64,
+    inbox: Arc<Inbox>,
+    replies: Receiver<Reply>,
+    stream: Arc<Mutex<Option<Stream>>>,
+}
+
+/// Dropping it ends the job.
+struct Handle {
+    replies: Option<Sender<Reply>>,
+    stream: Arc<Mutex<Option<Stream>>>,
+}
+
+struct Inbox {
+    /// At most one event of each kind for each job.
+    events: Mutex<Vec<(u64, Event)>>,
+    wake: Box<dyn Fn() + Send + Sync>,
+    running: Gauge,
+}
+
+impl Link {
+    /// `perform` opens the order's stream, and blocks until the job has ended.
+    pub fn serve_with(
+        &self,
+        perform: impl Fn(NodeId, Order, &Conversation) -> Result<Outcome, Fault> + Send + Sync + 'static,
+    ) {
+        self.0.get_or_init(|| Box::new(perform));
+    }
+}
+
+impl Threads {
+    /// `wake` is called after each event. It must not keep the controllers' thread alive.
+    pub fn new(link: Link, wake: impl Fn() + Send + Sync + 'static, running: Gauge) -> Self {
+        let inbox = Arc::new(Inbox { events: Mutex::default(), wake: Box::new(wake), running });
+        Self { link, inbox, jobs: BTreeMap::new() }
+    }
+}
+
+impl Runner for Threads {
+    fn start(&mut self, id: u64, node: NodeId, order: Order) {
+        let ((sender, replies), link) = (bounded(2, Gauge::default()), self.link.clone());
+        let job = Conversation { id, inbox: self.inbox.clone(), replies, stream: Arc::default() };
+        self.jobs.insert(id, Handle { replies: Some(sender), stream: job.stream.clone() });
+        let run = move || {
+            job.inbox.running.add(1);
+            let result = link.0.get().map_or_else(|| Err(cancelled()), |perform| perform(node, order, &job));
+            lock(&job.stream).take().inspect(Stream::close);
+            job.inbox.running.sub(1);
+            job.inbox.push(id, Event::Ended(result));
+        };
+        if let Err(error) = thread::spawn("backup", run) {
+            let fault = Fault::new(Cause::Other, format!("the leader cannot start a thread: {error}"));
+            self.inbox.push(id, Event::Ended(Err(fault)));
+        }
+    }
+
+    fn reply(&mut self, id: u64, reply: Reply) {
+        // The job asks one question at a time, so this fails only if it has ended.
+        let _ = self.jobs.get(&id).and_then(|job| job.replies.as_ref()).map(|replies| replies.try_send(reply));
+    }
+
+    fn cancel(&mut self, id: u64) {
+        self.jobs.remove(&id);
+    }
+
+    fn take_events(&mut self) -> Vec<(u64, Event)> {
+        std::mem::take(&mut lock(&self.inbox.events))
+    }
+
+    fn has_events(&self) -> bool {
+        !lock(&self.inbox.events).is_empty()
+    }
+}
+
+impl Conversation {
+    /// From now on, cancelling the job closes the stream.
+    pub fn attach(&self, stream: &Stream) {
+        *lock(&self.stream) = Some(stream.clone());
+        if self.replies.is_closed() {
+            stream.close();
+        }
+    }
+
+    /// Passes the node's events to the machine, and its replies back.
+    pub fn follow(&self, stream: &Stream) -> Result<Outcome, Fault> {
+        loop {
+            match stream.receive_event()? {
+                Event::Ended(result) => return result,
+                event @ (Event::Progress(_) | Event::Resumed) => self.inbox.push(self.id, event),
+                event @ (Event::ReadyToPause | Event::Copied | Event::Staged) => {
+                    self.inbox.push(self.id, event);
+                    stream.send_reply(&self.replies.recv().ok_or_else(cancelled)?)?;
+                }
+            }
+        }
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        // In this order, a stream that is attached meanwhile is closed by one side or the other.
+        self.replies = None;
+        lock(&self.stream).take().inspect(Stream::close);
+    }
+}
+
+impl Inbox {
+    fn push(&self, id: u64, event: Event) {
+        let mut events = lock(&self.events);
+        events.retain(|(of, older)| *of != id || std::mem::discriminant(older) != std::mem::discriminant(&event));
+        events.push((id, event));
+        drop(events);
+        (self.wake)();
+    }
+}
+
+fn cancelled() -> Fault {
+    Fault::new(Cause::Interrupted, "the leader has ended the job")
+}

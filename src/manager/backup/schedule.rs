@@ -1,0 +1,75 @@
+//! When the next backup or check of a part is due. All times are on the wall clock, and follow from the stored state alone.
+
+use std::collections::BTreeMap;
+
+use jiff::tz::TimeZone;
+
+use crate::base::types::labels::schedule::{Schedule, time_zone};
+use crate::base::types::workload::backup::coverage::{Covered, DEFAULT_CHECK_SCHEDULE, DEFAULT_SCHEDULE};
+use crate::base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause};
+
+pub(super) const SECOND_MS: u64 = 1000;
+pub(super) const MINUTE_MS: u64 = 60 * SECOND_MS;
+pub(super) const HOUR_MS: u64 = 60 * MINUTE_MS;
+
+pub(super) struct Calendar<'a> {
+    /// The swarm's own schedule.
+    pub saves: &'a str,
+    checks: &'a str,
+    parsed: BTreeMap<&'a str, Option<Schedule>>,
+    zone: TimeZone,
+    now_ms: u64,
+    settings_changed_ms: u64,
+}
+
+impl<'a> Calendar<'a> {
+    pub fn new(settings: &'a BackupSettings, covered: &'a [Covered], now_ms: u64, settings_changed_ms: u64) -> Self {
+        let saves = settings.schedule.as_deref().unwrap_or(DEFAULT_SCHEDULE);
+        let checks = settings.check_schedule.as_deref().unwrap_or(DEFAULT_CHECK_SCHEDULE);
+        let of_labels = covered.iter().flat_map(|it| &it.plan).flat_map(|plan| &plan.schedules).map(String::as_str);
+        let mut parsed = BTreeMap::new();
+        for text in of_labels.chain([saves, checks]) {
+            parsed.entry(text).or_insert_with(|| Schedule::parse(text).ok());
+        }
+        let zone = settings.time_zone.as_deref().and_then(|name| time_zone(name).ok()).unwrap_or(TimeZone::UTC);
+        Self { saves, checks, parsed, zone, now_ms, settings_changed_ms }
+    }
+
+    /// It counts from the last attempt, so any number of missed times make one backup.
+    pub fn save_due_ms<'s>(&self, state: &BackupState, schedules: impl Iterator<Item = &'s str>) -> u64 {
+        let Some(last) = self.believed(&state.last_save) else { return state.since.0.min(self.now_ms) };
+        let next_ms = |after_ms| schedules.map(|text| self.next_ms(text, after_ms)).min().unwrap_or(u64::MAX);
+        let Some(fault) = &last.fault else { return next_ms(last.began.0) };
+        let retry_ms = |first_ms: u64, longest_ms: u64| {
+            last.ended.0 + (first_ms << state.failures.saturating_sub(1).min(16)).min(longest_ms)
+        };
+        match fault.cause {
+            // Each attempt pauses the service for nothing, so a frequent schedule does not shorten this.
+            Cause::PauseTooLong => retry_ms(6 * HOUR_MS, 24 * HOUR_MS),
+            _ if last.ended.0 < self.settings_changed_ms => last.ended.0,
+            Cause::Interrupted | Cause::Busy | Cause::NodeDown | Cause::Held | Cause::AwaitsLoad => {
+                retry_ms(10 * SECOND_MS, HOUR_MS).min(next_ms(last.ended.0))
+            }
+            _ => retry_ms(MINUTE_MS, 4 * HOUR_MS).min(next_ms(last.ended.0)),
+        }
+    }
+
+    /// A check that could not read the data is repeated. One that has found damage would only find it again.
+    pub fn check_due_ms(&self, state: &BackupState) -> u64 {
+        match self.believed(&state.last_check) {
+            None if state.last_check.is_some() => self.now_ms,
+            None => self.next_ms(self.checks, state.since.0),
+            Some(last) if last.fault.as_ref().is_some_and(|it| it.cause != Cause::Damaged) => last.ended.0 + HOUR_MS,
+            Some(last) => self.next_ms(self.checks, last.began.0),
+        }
+    }
+
+    /// An attempt from the future is that of a clock that was wrong. Waiting for it would suspend the schedule.
+    fn believed<'s>(&self, attempt: &'s Option<Attempt>) -> Option<&'s Attempt> {
+        attempt.as_ref().filter(|it| it.began.max(it.ended).0 <= self.now_ms + MINUTE_MS)
+    }
+
+    fn next_ms(&self, text: &str, after_ms: u64) -> u64 {
+        self.parsed.get(text).and_then(|it| it.as_ref()?.next_run_ms(after_ms, &self.zone)).unwrap_or(u64::MAX)
+    }
+}

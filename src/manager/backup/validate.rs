@@ -1,0 +1,104 @@
+//! What clients may write. No message quotes a value, because it may be a credential.
+
+use super::{coverage, is_on_standby, not_enabled, settings};
+use crate::base::types::labels::schedule::{Schedule, time_zone};
+use crate::base::types::workload::backup::repository::{Location, Part};
+use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Limits, Work};
+use crate::base::types::{Code, Status};
+use crate::consensus::store::State;
+use crate::manager::records;
+
+pub(super) fn check_settings(settings: &BackupSettings) -> Result<(), Status> {
+    let BackupSettings { location, key, schedule, time_zone: zone, check_schedule, keep, limits } = settings;
+    check_location(location)?;
+    if key.0.0.len() < MIN_KEY_BYTES || !key.0.0.iter().all(u8::is_ascii_graphic) {
+        return Err(invalid(format!("the recovery key needs at least {MIN_KEY_BYTES} visible ASCII characters"))
+            .with_hint("name a key file that does not exist, and `skep backup enable` creates it"));
+    }
+    for (what, text) in [("the schedule", schedule), ("the schedule of checks", check_schedule)] {
+        let parsed = text.as_deref().map(Schedule::parse).transpose();
+        parsed.map_err(|why| invalid(format!("{what}: {why}")).with_hint("\"0 3 * * *\" is daily at 03:00"))?;
+    }
+    zone.as_deref().map(time_zone).transpose().map_err(|why| invalid(format!("the time zone: {why}")))?;
+    keep.check().map_err(|why| invalid(format!("the retention: {why}")))?;
+    let Limits { memory_bytes, timeout_ms } = *limits;
+    if memory_bytes.is_some_and(|bytes| !(MIN_MEMORY_BYTES..1 << 50).contains(&bytes)) {
+        return Err(invalid("the limit of memory must be at least 32MiB, and below 1024TiB")
+            .with_hint("restic needs about 300MiB for new data"));
+    }
+    if timeout_ms.is_some_and(|ms| !(1000..=MAX_TIMEOUT_MS).contains(&ms)) {
+        return Err(invalid("the limit of time must be from 1s to 30 days"));
+    }
+    Ok(())
+}
+
+/// A restore says which dump a volume awaits. The rest is the leader's.
+pub(super) fn check_state(old: Option<&BackupState>, new: Option<&BackupState>) -> Result<(), Status> {
+    let is_allowed = new.is_some_and(|new| {
+        let old = old.cloned().unwrap_or_else(|| BackupState { part: new.part.clone(), ..BackupState::default() });
+        *new == BackupState { awaits_load_from: new.awaits_load_from, awaited_dump: new.awaited_dump.clone(), ..old }
+    });
+    if is_allowed { Ok(()) } else { Err(invalid("only the leader changes what it knows of a backup")) }
+}
+
+pub(super) fn check_request(state: &State, BackupRequest { part, work, .. }: &BackupRequest) -> Result<(), Status> {
+    let refused = |why: String| Status::new(Code::FailedPrecondition, why);
+    settings(state).ok_or_else(not_enabled)?;
+    if is_on_standby(state) {
+        return Err(refused("the swarm is on standby after a restore, and makes no backup".to_owned())
+            .with_hint("`skep backup resume` ends that"));
+    }
+    let known = records::get::<BackupState>(state, part.as_str());
+    if *work == Work::Check {
+        let no_copy = || refused(format!("{part:.200} has no good copy")).with_hint("`skep backup now` makes one");
+        return known.and_then(|it| it.last_good).map(drop).ok_or_else(no_copy);
+    }
+    // The leader ends the request if it finds a gap, so that a request for each of many volumes stays cheap.
+    if *part == Part::swarm() || known.is_some_and(|it| !it.is_left_out && it.last_good.is_some()) {
+        return Ok(());
+    }
+    let covered = coverage(state).into_iter().find(|it| it.part == *part).ok_or_else(|| {
+        Status::new(Code::NotFound, format!("{part:.200} is no part of the backups"))
+            .with_hint("`skep backup ls` lists them")
+    })?;
+    covered.plan.map(drop).map_err(|gap| {
+        refused(format!("{} has no backup: {}", covered.name, gap.message)).with_hint(gap.hint.unwrap_or_default())
+    })
+}
+
+fn check_location(Location { address, shown, environment, files, options }: &Location) -> Result<(), Status> {
+    let is_text = |bytes: &[u8]| std::str::from_utf8(bytes).is_ok_and(|it| !it.contains(char::is_control));
+    if address.0.is_empty() || shown.is_empty() || !is_text(&address.0) || !is_text(shown.as_bytes()) {
+        return Err(invalid("the repository's address is empty, or has a control character"));
+    }
+    for name in environment.keys().chain(files.keys()) {
+        let is_name = name.starts_with(|c: char| !c.is_ascii_digit())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+        if !is_name {
+            return Err(invalid("the name of a variable must have only letters, digits and `_`"));
+        }
+        if RESERVED.iter().any(|prefix| name.starts_with(prefix)) {
+            return Err(invalid(format!("the variable {name:.80} cannot be set")).with_hint("remove it from the file"));
+        }
+    }
+    if let Some((name, _)) = environment.iter().find(|(_, value)| value.0.contains(&0)) {
+        return Err(invalid(format!("the variable {name:.80} has a zero byte")));
+    }
+    let is_option = |text: &String| {
+        is_text(text.as_bytes()) && text.split_once('=').is_some_and(|(key, _)| key.starts_with(char::is_alphabetic))
+    };
+    if !options.iter().all(is_option) {
+        return Err(invalid("an option of restic must be KEY=VALUE").with_hint("such as s3.region=eu-west-1"));
+    }
+    Ok(())
+}
+
+fn invalid(why: impl Into<String>) -> Status {
+    Status::new(Code::InvalidArgument, why)
+}
+
+/// These would choose another repository or password than the part's own, or change what the loader runs.
+const RESERVED: [&str; 5] = ["RESTIC_PASSWORD", "RESTIC_REPOSITORY", "RESTIC_FROM_", "RESTIC_KEY_HINT", "LD_"];
+const MIN_KEY_BYTES: usize = 20;
+const MIN_MEMORY_BYTES: u64 = 32 << 20;
+const MAX_TIMEOUT_MS: u64 = 30 * 86_400_000;

@@ -1,0 +1,195 @@
+//! Keeps a copy of volumes consistent: names the writers to pause, holds the claims for `stop`, and confirms the copy only if
+//! nothing else has touched the data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::jobs::{Purpose, unexpected};
+use super::machine::Effect;
+use super::pass::Pass;
+use crate::base::types::duration::short_duration;
+use crate::base::types::object::{Task, TaskState};
+use crate::base::types::workload::backup::order::{Event, Reply, Save};
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::backup::{Cause, Fault, Method};
+use crate::base::types::workload::volumes::Claim;
+use crate::base::types::workload::volumes::transfer::{Hold, LEASE_MS};
+use crate::base::types::{NodeId, ObjectId, Selector};
+use crate::consensus::store::State;
+use crate::manager::controller::Batch;
+use crate::manager::records;
+use crate::manager::volumes::tied::overlap;
+use crate::manager::volumes::{self, mounts};
+
+#[derive(Clone, Debug)]
+pub(super) struct Copying {
+    /// Of each claim, when the job began.
+    generations: BTreeMap<String, u64>,
+    method: Method,
+    dump_task: Option<ObjectId>,
+    longest_pause_ms: u64,
+    stage: Stage,
+    /// While the writers are stopped: the claims that are held, and since when.
+    held: Option<(BTreeSet<String>, u64)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Stage {
+    Unpaused,
+    Stopping,
+    /// With the writers that the node has paused, and those that had ended.
+    Paused(BTreeSet<ObjectId>),
+    Resumed,
+    Confirmed,
+}
+
+impl Copying {
+    pub fn new(save: &Save) -> Self {
+        Self {
+            generations: save.volumes.iter().map(|it| (it.subject.name.clone(), it.generation)).collect(),
+            method: save.method,
+            dump_task: save.dump.as_ref().map(|dump| dump.task),
+            longest_pause_ms: save.longest_pause_ms,
+            stage: Stage::Unpaused,
+            held: None,
+        }
+    }
+
+    pub fn generation_of(&self, part: &Part) -> Option<u64> {
+        self.generations.iter().find(|(name, _)| Part::of_claim(name) == *part).map(|(_, generation)| *generation)
+    }
+}
+
+impl Pass<'_> {
+    /// Takes the job's events other than progress. An error ends the job.
+    pub fn watch_writers(&mut self, id: u64, node: NodeId, job: &mut Copying, events: &[Event]) -> Result<(), Fault> {
+        if job.stage == Stage::Confirmed {
+            return Ok(());
+        }
+        let names = Vec::from_iter(job.generations.keys().cloned());
+        let tasks = Vec::from_iter(of(self.state, node, &names));
+        self.check_undisturbed(node, job, &tasks)?;
+        for event in events {
+            match (event, &job.stage) {
+                (Event::ReadyToPause, Stage::Unpaused) if job.method == Method::Stop => {
+                    job.held = Some((self.claims_to_hold(node, &names, &tasks)?, self.clock.now_ms()));
+                    job.stage = Stage::Stopping;
+                }
+                (Event::ReadyToPause, Stage::Unpaused) => self.pause(id, job, &tasks),
+                (Event::Resumed, Stage::Paused(_)) => (job.stage, job.held) = (Stage::Resumed, None),
+                (Event::Copied, Stage::Unpaused) if matches!(job.method, Method::Freeze | Method::Stop) => {
+                    return Err(unexpected());
+                }
+                (Event::Copied, Stage::Unpaused | Stage::Paused(_) | Stage::Resumed) => {
+                    // The reply waits for this write. A deposed leader, which would not see new writers, cannot make it.
+                    self.urgent.extend(names.iter().map(|name| Part::of_claim(name)));
+                    self.effects.push(Effect::Reply(id, Reply::Confirm));
+                    (job.stage, job.held) = (Stage::Confirmed, None);
+                }
+                _ => return Err(unexpected()),
+            }
+        }
+        let Some((held, since_ms)) = &job.held else { return Ok(()) };
+        if self.has_come(since_ms + job.longest_pause_ms) {
+            let why =
+                format!("its services were stopped for {}, which is the limit", short_duration(job.longest_pause_ms));
+            return Err(Fault::new(Cause::PauseTooLong, why).with_hint("raise the label skep.backup.max-pause"));
+        }
+        let is_held = |name: &String| self.claims.get(name).and_then(|it| it.hold).is_some_and(|hold| hold.id == id);
+        if job.stage == Stage::Stopping && held.iter().all(is_held) && !tasks.iter().any(|task| is_live(task)) {
+            self.pause(id, job, &tasks);
+        }
+        Ok(())
+    }
+
+    /// Begins, renews and ends the holds of backups, also those that a former leader has left.
+    pub fn write_holds(&mut self, batch: &mut Batch) {
+        let (now_ms, mut wanted, mut renew_ms) = (self.clock.now_ms(), BTreeMap::new(), u64::MAX);
+        for (id, job) in &self.memory.jobs {
+            if let Purpose::Volumes(Copying { held: Some((names, since_ms)), .. }) = &job.purpose {
+                let hold = Hold { id: *id, renewals: (now_ms - since_ms) / RENEWAL_MS, ..Hold::default() };
+                wanted.extend(names.iter().map(|name| (name.clone(), hold)));
+                renew_ms = renew_ms.min(since_ms + (hold.renewals + 1) * RENEWAL_MS);
+            }
+        }
+        for claim in self.claims.values().filter(|claim| claim.hold == claim.backup_hold()) {
+            let hold = wanted.get(&claim.name).copied();
+            if hold != claim.hold {
+                records::put_admitted(self.state, &Claim { hold, ..claim.clone() })
+                    .into_iter()
+                    .for_each(|it| batch.push(it));
+            }
+        }
+        if !wanted.is_empty() {
+            self.has_come(renew_ms);
+        }
+    }
+
+    fn pause(&mut self, id: u64, job: &mut Copying, tasks: &[&Task]) {
+        let has_begun = |task: &&&Task| task.status.state >= TaskState::Starting;
+        job.stage = Stage::Paused(tasks.iter().filter(has_begun).map(|task| task.id).collect());
+        let tasks = tasks.iter().filter(|task| is_live(task)).map(|task| task.id).collect();
+        self.effects.push(Effect::Reply(id, Reply::Pause { tasks }));
+    }
+
+    fn check_undisturbed(&self, node: NodeId, job: &Copying, tasks: &[&Task]) -> Result<(), Fault> {
+        for (name, generation) in &job.generations {
+            let claim = self.claims.get(name).filter(|it| (it.node, it.generation) == (node, *generation));
+            let moved = || Fault::new(Cause::Interrupted, format!("{name} was moved, replaced or released meanwhile"));
+            check_unheld(claim.ok_or_else(moved)?)?;
+        }
+        if job.dump_task.is_some_and(|id| self.state.task(id).is_none_or(|it| it.status.state != TaskState::Running)) {
+            return Err(Fault::new(Cause::Writer, "the task that made the dump has ended"));
+        }
+        let Stage::Paused(known) = &job.stage else { return Ok(()) };
+        // The node reports a start after it has happened, so a task that is told to run counts.
+        let may_have_begun = |task: &Task| match task.status.state {
+            TaskState::Rejected => false,
+            state if state >= TaskState::Starting => true,
+            _ => is_live(task) && task.desired_state == TaskState::Running,
+        };
+        match tasks.iter().find(|task| !known.contains(&task.id) && may_have_begun(task)) {
+            Some(task) => {
+                Err(Fault::new(Cause::Writer, format!("task {} has begun during the pause", task.full_name())))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// A hold stops the tasks that mount its claim, so the paths above and below are held too.
+    fn claims_to_hold(&self, node: NodeId, names: &[String], tasks: &[&Task]) -> Result<BTreeSet<String>, Fault> {
+        let is_near = |claim: &&Claim| names.iter().any(|name| *name == claim.name || overlap(name, &claim.name));
+        let claims = self.claims.values().filter(|claim| claim.node == node).filter(is_near);
+        let held = BTreeSet::from_iter(claims.map(|claim| claim.name.clone()));
+        let can_stop =
+            |task: &Task| task.job_iteration.is_none() && volumes::names(task).iter().any(|name| held.contains(name));
+        match tasks.iter().find(|task| is_live(task) && task.is_wanted() && !can_stop(task)) {
+            None => Ok(held),
+            Some(task) => {
+                let why = format!("task {} writes to it, and a backup cannot stop and start it", task.full_name());
+                Err(Fault::new(Cause::Writer, why).with_hint("with skep.backup=freeze it is frozen instead"))
+            }
+        }
+    }
+}
+
+/// The tasks on a node that can write to one of these claims, also those that have ended.
+pub(super) fn of<'a>(state: &'a State, node: NodeId, names: &[String]) -> impl Iterator<Item = &'a Task> {
+    state.tasks(Selector::Node(node.into())).filter(move |task| names.iter().any(|name| mounts::can_write(task, name)))
+}
+
+pub(super) fn check_unheld(claim: &Claim) -> Result<(), Fault> {
+    let name = &claim.name;
+    if claim.hold != claim.backup_hold() {
+        return Err(Fault::new(Cause::Held, format!("a move, an import or a restore of {name} is under way")));
+    }
+    if claim.outdated_on.contains(&claim.node) {
+        return Err(Fault::new(Cause::Held, format!("the copy of {name} on {} was replaced", claim.hostname)));
+    }
+    Ok(())
+}
+
+fn is_live(task: &Task) -> bool {
+    (TaskState::Assigned..=TaskState::Running).contains(&task.status.state)
+}
+
+const RENEWAL_MS: u64 = LEASE_MS / 3;
