@@ -31,6 +31,7 @@ use crate::consensus::raft::run::{self as raft_run, Inbox, Outlet, Workers};
 use crate::consensus::raft::{self, Timing, run};
 use crate::consensus::store::{Store, scrub};
 use crate::consensus::wal::{self, Reserve, Wal};
+use crate::manager::backup::Link;
 use crate::manager::ca::rotation::Rotation;
 use crate::manager::ca::{GarbageCollector, Skew};
 use crate::manager::dispatcher::attendance::VouchSchedule;
@@ -248,13 +249,14 @@ impl<'a> Starter<'a> {
             leader::spawn(here, store.clone(), self.raft.clone(), services, &self.metrics).map_err(internal)?;
         let leader_notices = leader.notices();
         let statuses = StatusInbox::new(self.metrics.queue("statuses"));
-        let surveys = Surveys::default();
+        let (surveys, backups) = (Surveys::default(), Link::default());
         let (controllers, controllers_thread) = controllers::spawn(
             here,
             store.clone(),
             self.raft.clone(),
             statuses.clone(),
             surveys.clone(),
+            backups.clone(),
             &self.metrics,
         )
         .map_err(internal)?;
@@ -270,6 +272,7 @@ impl<'a> Starter<'a> {
             own: self.context.own.clone(),
             rendezvous: workloads.rendezvous.clone(),
             surveys,
+            backups,
             controllers: controllers.clone(),
             runs_tasks: self.context.tasks.runs_tasks(),
             inputs: self.stream_inputs.take().ok_or_else(|| internal("streams are served already"))?,

@@ -19,6 +19,7 @@ use crate::base::types::{NodeId, Term};
 use crate::consensus::raft::run::Handle;
 use crate::consensus::raft::{self, Leadership};
 use crate::consensus::store::Store;
+use crate::manager::backup::{self, Backups, Link};
 use crate::manager::controller::{Machine, Now, Proposal};
 use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
 use crate::manager::https::certificates::{Issuer, Threads};
@@ -39,6 +40,7 @@ pub fn spawn(
     raft: Handle,
     statuses: StatusInbox,
     surveys: Surveys,
+    backups: Link,
     metrics: &Metrics,
 ) -> io::Result<(LeaderHandle, Thread)> {
     let (handle, mailbox) = leader::mailbox(CONTROLLER_TOKENS, metrics.queue("controllers"));
@@ -48,6 +50,7 @@ pub fn spawn(
         raft,
         statuses,
         surveys,
+        backups,
         mailbox,
         current: None,
         next_token: CONTROLLER_TOKENS.start,
@@ -64,6 +67,7 @@ struct Runner {
     raft: Handle,
     statuses: StatusInbox,
     surveys: Surveys,
+    backups: Link,
     mailbox: Mailbox,
     current: Option<(Term, Machine)>,
     next_token: u64,
@@ -109,6 +113,9 @@ impl Runner {
             let (wake, jobs) = (self.mailbox.waiter.weak_notifier(), self.metrics.gauge("skep_certificate_jobs"));
             let threads = Threads::new(wake, || SettingsDirs::from_environment().proxies(), jobs);
             controllers.push(Box::new(Issuer::new(Box::new(threads))));
+            let (wake, jobs) = (self.mailbox.waiter.weak_notifier(), self.metrics.gauge("skep_backup_jobs"));
+            let threads = backup::Threads::new(self.backups.clone(), wake, jobs);
+            controllers.push(Box::new(Backups::new(self.node_id, Box::new(threads))));
             let machine = Machine::new(leadership.term, self.next_token, OsEntropy.next_u128(), controllers);
             self.current = Some((leadership.term, machine));
         }

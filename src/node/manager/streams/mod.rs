@@ -11,10 +11,12 @@
 //! | `rendezvous` | the threads that wait for a node's answer |
 //! | `tasks` | finds the way to a node, and gathers usage |
 //! | `surveys` | asks nodes for the scheduler which volumes they have |
+//! | `backups` | carries the leader's jobs on backups to the nodes |
 //! | `images` | receives, replicates and serves blobs |
 //! | `upkeep` | the thread `blobs`: catches up, and deletes |
 //! | `scrapes` | adds the tasks' usage to `/metrics` |
 
+mod backups;
 mod images;
 mod rendezvous;
 mod route_metrics;
@@ -85,6 +87,7 @@ pub struct Parts {
     pub own: SharedIdentity,
     pub rendezvous: Rendezvous,
     pub surveys: Surveys,
+    pub backups: backup::Link,
     pub controllers: LeaderHandle,
     pub runs_tasks: bool,
     pub inputs: Inputs,
@@ -117,7 +120,7 @@ const DAEMON: Principal = Principal::local(LocalCaller::Daemon);
 
 /// The threads end after `net` has.
 pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()> {
-    let Parts { store, net, own, rendezvous, surveys, controllers, runs_tasks, inputs } = parts;
+    let Parts { store, net, own, rendezvous, surveys, backups, controllers, runs_tasks, inputs } = parts;
     let Inputs { credentials, handovers, scrapes } = inputs;
     let (upkeep, orders) = bounded(4, Gauge::default());
     let server = Arc::new_cyclic(|this| Server {
@@ -141,6 +144,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
     // The controllers stop when their last handle is dropped, and they hold `surveys`. So only the thread `streams` owns this one.
     let controllers = Arc::new(controllers);
     surveys::serve(&server, &surveys, Arc::downgrade(&controllers));
+    backups::serve(&server, &backups);
     let (for_upkeep, missing) = (server.clone(), metrics.gauge("skep_image_blobs_missing"));
     thread::spawn_background("blobs", move || for_upkeep.keep_blobs(&orders, &missing))?;
     scrapes.map(|scrapes| scrapes::spawn(server.clone(), scrapes)).transpose()?;
