@@ -1,7 +1,6 @@
 //! The copies of a volume that no task sees: one that is being staged, and those that were replaced.
 //!
-//! Each lies in a directory of its own on the file system of the volume, so that a rename puts it in place. A restore from a
-//! backup can use [`Copies::stage`] and [`Staged::install`] as an import does.
+//! Each lies in a directory of its own on the file system of the volume, so that a rename puts it in place.
 //!
 //! ```text
 //! <data-dir>/volumes/.copies/ID.json         the volume's name, and where the directory is
@@ -79,7 +78,9 @@ impl Copies {
             match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
                 Ok(()) => return Ok(Self { dir, name: name.to_owned(), _lock: lock }),
                 Err(Errno::WOULDBLOCK) if monotonic() < deadline => std::thread::sleep(LOCK_PAUSE),
-                Err(Errno::WOULDBLOCK) => return Err(io::Error::other("another move or import is writing to it")),
+                Err(Errno::WOULDBLOCK) => {
+                    return Err(io::Error::other("another move, import or restore is writing to it"));
+                }
                 Err(errno) => return Err(errno.into()),
             }
         }
@@ -131,11 +132,11 @@ impl Staged<'_> {
         self.record.dir.join(NEW)
     }
 
-    /// Makes the only file in the staged directory the staged data.
-    pub fn keep_only(&self, file: &Path) -> io::Result<()> {
-        let between = self.record.dir.join("file");
-        fs::rename(file, &between)?;
-        fs::remove_dir(self.path())?;
+    /// Makes a file or a directory somewhere in the staged directory the staged data.
+    pub fn keep_only(&self, inner: &Path) -> io::Result<()> {
+        let between = self.record.dir.join("inner");
+        fs::rename(inner, &between)?;
+        tree::remove(&self.path())?;
         fs::rename(between, self.path())
     }
 
@@ -209,7 +210,7 @@ impl Record {
     }
 }
 
-/// The generation of the copy that a move or an import has last installed under this name, or 0.
+/// The generation of the copy that was last installed under this name, or 0.
 pub fn generation(data_dir: &Path, name: &str) -> u64 {
     let text = fs::read_to_string(file_of(&records_dir(data_dir), name, GENERATION));
     text.ok().and_then(|text| text.parse().ok()).unwrap_or(0)

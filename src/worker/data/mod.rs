@@ -20,7 +20,7 @@
 //! | `unlisted` | the writers that no engine of the node lists |
 //! | `copies` | stages a volume's new contents, puts them in place, and keeps what they replace |
 //! | `holdings` | what the node has under one name, who uses it, and where a copy can be made |
-//! | `transfer` | serves an export, an import or a move |
+//! | `transfer` | serves an export, an import or a move, and replaces data for a restore |
 //! | `survey` | answers a `Query` |
 
 mod anonymous;
@@ -37,6 +37,7 @@ mod transfer;
 mod unlisted;
 
 pub use anonymous::adopt;
+pub use copies::Staged;
 pub use stores::Stores;
 pub use survey::survey;
-pub use transfer::transfer;
+pub use transfer::{replace, transfer};

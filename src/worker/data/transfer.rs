@@ -1,4 +1,4 @@
-//! Serves the [`Action`]s of an export, an import or a move on a stream.
+//! Serves the [`Action`]s of an export, an import or a move on a stream. A restore shares [`replace`] with them.
 
 use std::fs::{self, Permissions};
 use std::io::{self, BufRead, Read};
@@ -46,6 +46,68 @@ pub fn transfer(data_dir: &Path, setup: &StoreSetup, action: &Action, stream: &S
     serve().map_or_else(Message::Failed, |answer| Message::Json(answer.to_string()))
 }
 
+/// Replaces the node's data under one name, and returns where the former data is kept. It changes the umask for a moment.
+///
+/// `fill` gets an empty directory with the owner and the mode of the present data, and the path of that. It returns the
+/// generation to install, once what it has staged is synced. Its error is the inner one, and leaves nothing behind.
+pub fn replace<E>(
+    data_dir: &Path,
+    setup: &StoreSetup,
+    subject: &Subject,
+    staging: &Staging,
+    fill: impl FnOnce(&Staged<'_>, Option<&Path>) -> Result<u64, E>,
+) -> Result<Result<Option<String>, E>, Status> {
+    let copies = Copies::lock(data_dir, &subject.name).map_err(failed("stage it"))?;
+    copies.delete_unfinished().map_err(failed("delete what an earlier attempt has staged"))?;
+    let prepare = |found: &Holdings<'_>| {
+        check_replaceable(found, staging)?;
+        Ok((found.area()?, found.mounted.as_ref().map(|it| it.path.clone())))
+    };
+    let (area, existing) = look(data_dir, setup, subject, prepare).map_err(refused)?;
+    let disk = area.dir.ancestors().find(|dir| dir.exists()).unwrap_or(&area.dir);
+    check_space(disk, staging.expected_bytes).map_err(|error| {
+        let why = format!("there is no room for {}: {}", binary_size(staging.expected_bytes), describe(&error));
+        refused(why).with_hint("free some space there; `skep volume ls --replaced` lists copies that can go")
+    })?;
+    // The directories above a user's path are as `mkdir -p` makes them.
+    let own_mask = umask(Mode::from_raw_mode(0o022));
+    let created = if area.prefix.is_empty() { Ok(()) } else { fs::create_dir_all(&area.dir) };
+    umask(own_mask);
+    let staged = created.and_then(|()| copies.stage(&area)).map_err(failed("stage it"))?;
+    // New files inherit the label, so that none has to be changed while the tasks are stopped.
+    existing.as_deref().map_or(Ok(()), |it| staged.label_as(it)).map_err(failed("label it"))?;
+    take_owner(&staged.path(), existing.as_deref()).map_err(failed("stage it"))?;
+    let generation = match fill(&staged, existing.as_deref()) {
+        Ok(generation) => generation,
+        Err(error) => return Ok(Err(error)),
+    };
+    let install = |found: &Holdings<'_>| {
+        found.check_unused().and_then(|()| check_replaceable(found, staging))?;
+        let mut kept = staged.install(&found.create()?, generation).map_err(cannot("put the data in place"))?;
+        for other in &found.others {
+            kept = found.set_aside(other, &copies)?.or(kept);
+        }
+        Ok(kept.map(|path| path.to_string_lossy().into_owned()))
+    };
+    look(data_dir, setup, subject, install).map(Ok).map_err(refused)
+}
+
+/// An archive without an entry for its root leaves that as it was, and so does a dump.
+fn take_owner(dir: &Path, existing: Option<&Path>) -> io::Result<()> {
+    let root = existing.and_then(|path| fs::metadata(path).ok()).filter(fs::Metadata::is_dir);
+    root.as_ref().map_or(Ok(()), |it| chown(dir, Some(it.uid()), Some(it.gid())))?;
+    fs::set_permissions(dir, root.map_or(Permissions::from_mode(0o755), |it| it.permissions()))
+}
+
+fn look<T>(
+    data_dir: &Path,
+    setup: &StoreSetup,
+    subject: &Subject,
+    at: impl FnOnce(&Holdings<'_>) -> Result<T, String>,
+) -> Result<T, String> {
+    at(&Holdings::find(&Stores::open(data_dir, setup)?, subject)?)
+}
+
 struct Node<'a> {
     data_dir: &'a Path,
     setup: &'a StoreSetup,
@@ -54,7 +116,7 @@ struct Node<'a> {
 
 impl Node<'_> {
     fn look<T>(&self, subject: &Subject, at: impl FnOnce(&Holdings<'_>) -> Result<T, String>) -> Result<T, String> {
-        at(&Holdings::find(&Stores::open(self.data_dir, self.setup)?, subject)?)
+        look(self.data_dir, self.setup, subject, at)
     }
 
     fn inspect(&self, subject: &Subject, measures: bool) -> Result<Value, String> {
@@ -84,44 +146,19 @@ impl Node<'_> {
     }
 
     fn write(&self, subject: &Subject, staging: &Staging) -> Result<Value, Status> {
-        let copies = Copies::lock(self.data_dir, &subject.name).map_err(failed("stage it"))?;
-        copies.delete_unfinished().map_err(failed("delete what an earlier attempt has staged"))?;
-        let prepare = |found: &Holdings<'_>| {
-            check_replaceable(found, staging)?;
-            Ok((found.area()?, found.mounted.as_ref().map(|it| it.path.clone())))
+        let fill = |staged: &Staged<'_>, existing: Option<&Path>| -> Result<u64, Status> {
+            let existing = existing.and_then(|path| fs::metadata(path).ok());
+            self.stream.send(&Message::Accepted)?;
+            let summary = self.receive(subject, staging, existing.as_ref(), staged).map_err(|error| {
+                let is_malformed = error.kind() == io::ErrorKind::InvalidData;
+                let code = if is_malformed { Code::InvalidArgument } else { Code::FailedPrecondition };
+                Status::new(code, format!("{}; nothing was replaced", describe(&error)))
+            })?;
+            self.stream.send(&Message::Json(json!(summary).to_string()))?;
+            let Message::Json(generation) = self.stream.receive()? else { return Err(unexpected()) };
+            generation.parse().map_err(|_| unexpected())
         };
-        let (area, existing) = self.look(subject, prepare).map_err(refused)?;
-        let disk = area.dir.ancestors().find(|dir| dir.exists()).unwrap_or(&area.dir);
-        check_space(disk, staging.expected_bytes).map_err(|error| {
-            let why = format!("there is no room for {}: {}", binary_size(staging.expected_bytes), describe(&error));
-            refused(why).with_hint("free some space there; `skep volume ls --replaced` lists copies that can go")
-        })?;
-        // The directories above a user's path are as `mkdir -p` makes them.
-        let own_mask = umask(Mode::from_raw_mode(0o022));
-        let created = if area.prefix.is_empty() { Ok(()) } else { fs::create_dir_all(&area.dir) };
-        umask(own_mask);
-        let staged = created.and_then(|()| copies.stage(&area)).map_err(failed("stage it"))?;
-        // New files inherit the label, so that none has to be changed while the tasks are stopped.
-        existing.as_deref().map_or(Ok(()), |it| staged.label_as(it)).map_err(failed("label it"))?;
-        let existing = existing.and_then(|path| fs::metadata(path).ok());
-        self.stream.send(&Message::Accepted)?;
-        let summary = self.receive(subject, staging, existing.as_ref(), &staged).map_err(|error| {
-            let is_malformed = error.kind() == io::ErrorKind::InvalidData;
-            let code = if is_malformed { Code::InvalidArgument } else { Code::FailedPrecondition };
-            Status::new(code, format!("{}; nothing was replaced", describe(&error)))
-        })?;
-        self.stream.send(&Message::Json(json!(summary).to_string()))?;
-        let Message::Json(generation) = self.stream.receive()? else { return Err(unexpected()) };
-        let generation = generation.parse().map_err(|_| unexpected())?;
-        let install = |found: &Holdings<'_>| {
-            found.check_unused().and_then(|()| check_replaceable(found, staging))?;
-            let mut kept = staged.install(&found.create()?, generation).map_err(cannot("put the data in place"))?;
-            for other in &found.others {
-                kept = found.set_aside(other, &copies)?.or(kept);
-            }
-            Ok(json!(kept.map(|path| path.to_string_lossy().into_owned())))
-        };
-        self.look(subject, install).map_err(refused)
+        replace(self.data_dir, self.setup, subject, staging, fill)?.map(|kept| json!(kept))
     }
 
     fn receive(
@@ -131,10 +168,7 @@ impl Node<'_> {
         existing: Option<&fs::Metadata>,
         staged: &Staged<'_>,
     ) -> io::Result<Summary> {
-        // An archive without an entry for its root leaves that as it was.
         let (dir, root) = (staged.path(), existing.filter(|it| it.is_dir()));
-        root.map_or(Ok(()), |it| chown(&dir, Some(it.uid()), Some(it.gid())))?;
-        fs::set_permissions(&dir, root.map_or(Permissions::from_mode(0o755), fs::Metadata::permissions))?;
         let mut input = Incoming { stream: Some(self.stream), chunk: io::Cursor::default(), hasher: Xxh3::new() };
         let summary = unpack_volume(&mut input, &dir, staging.is_move)?;
         let file = path_of(&subject.name).and_then(|path| Path::new(path).file_name()).map(|name| dir.join(name));
