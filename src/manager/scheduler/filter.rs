@@ -48,7 +48,7 @@ pub enum Obstacle<'a> {
     /// The node does not have this claim.
     Volume(&'a Claim),
     VolumeInUse(&'a str),
-    /// A move or an import has the volume.
+    /// A move, an import, a restore or a backup has the volume.
     VolumeHeld(&'a str),
     OutdatedCopy(&'a str),
     /// A service that shares a volume with the task cannot run on the node.
@@ -233,7 +233,7 @@ impl Obstacle<'_> {
             Self::Platform => "unsupported platform",
             Self::Volume(_) => "its pinned volumes are on different nodes",
             Self::VolumeInUse(_) => "an earlier task still has its pinned volume",
-            Self::VolumeHeld(_) => "its volume is being moved or imported",
+            Self::VolumeHeld(_) => "its volume is being moved, imported, restored or saved",
             Self::OutdatedCopy(_) => "outdated copy of its volume",
             Self::OtherService(_) => "constraints of a service that shares its volume not satisfied",
             Self::Device(_) => "missing device",
@@ -284,7 +284,7 @@ impl Obstacle<'_> {
             Self::Platform => format!("{has} another platform"),
             Self::Volume(claim) => format!("{lacks} volume {}, which is pinned to {}", claim.name, claim.hostname),
             Self::VolumeInUse(name) => format!("still {has} an earlier task with volume {name}"),
-            Self::VolumeHeld(name) => format!("{is} busy with a move or an import of {name}"),
+            Self::VolumeHeld(name) => format!("{is} busy with a move, an import, a restore or a backup of {name}"),
             Self::OutdatedCopy(name) => format!("{has} a copy of {name} that was replaced"),
             Self::OtherService(name) => format!("{is} ruled out by the constraints of {name}, which shares a volume"),
             Self::Device(path) => format!("{lacks} the device {path}"),

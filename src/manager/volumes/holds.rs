@@ -154,13 +154,13 @@ pub(super) fn check_free(state: &State, name: &str, node: Option<NodeId>) -> Res
         let hint = format!(
             "`skep volume export --node NODE {name}` reads that copy, and `skep volume import --node NODE {name}` replaces it"
         );
-        let why = "that node has a copy which a move or an import has replaced";
+        let why = "that node has a copy which a move, an import or a restore has replaced";
         return Err(Status::new(Code::FailedPrecondition, why).with_hint(hint));
     }
     Ok(())
 }
 
 pub fn under_way(name: &str) -> Status {
-    Status::new(Code::Aborted, format!("a move or an import of {name} is under way"))
+    Status::new(Code::Aborted, format!("a move, an import, a restore or a backup of {name} is under way"))
         .with_hint(format!("if its command was killed, it ends within {} s", LEASE_MS / 1000))
 }

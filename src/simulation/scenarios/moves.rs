@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::base::types::workload::backup::BackupState;
+use crate::base::types::workload::backup::repository::{Listed, Part};
 use crate::base::types::workload::survey::Found;
 use crate::base::types::workload::volumes::transfer::{Intent, LEASE_MS, Plan, Step};
 use crate::base::types::workload::volumes::{LABEL, PIN};
 use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use crate::base::types::{Code, NodeId, Status};
+use crate::base::types::{Code, NodeId, Status, Timestamp};
+use crate::manager::records;
 
 fn pinned(name: &str, volume: &str) -> Spec {
     let spec = Spec::replicated(name, 1).runs(Program::Serve { stop_ms: 3000 }).in_container();
@@ -27,7 +30,7 @@ fn swarm(specs: &[Spec]) -> World {
 }
 
 fn intent(to: u128) -> Intent {
-    Intent { name: "data".to_owned(), from: NodeId(1), to: NodeId(to), is_move: true }
+    Intent { is_move: true, ..Intent::import("data", NodeId(1), NodeId(to)) }
 }
 
 fn plan(world: &World, to: u128) -> Result<Plan, Status> {
@@ -137,4 +140,44 @@ fn a_replaced_copy_is_neither_found_nor_used_after_a_release() {
     step(&mut world, retired(generation)).unwrap();
     world.settle();
     assert_eq!(world.spread("a"), [1, 0, 0]);
+}
+
+/// As the client does it, without the data.
+fn restore(world: &mut World, to: u128) -> Result<(), Status> {
+    let intent = Intent::restore("data", NodeId(to), true);
+    let WorkloadAnswer::TransferPlan(json) = world.read(&WorkloadRead::PlanTransfer(intent.clone()))? else { panic!() };
+    let claims = serde_json::from_str::<Plan>(&json).unwrap().claims;
+    let seen = claims.iter().map(|it| (it.name.clone(), (it.node, it.generation))).collect();
+    step(world, Step::Hold { intent, claims: seen })?;
+    commit(world, &claims.into_iter().map(|claim| claim.name).collect(), to)
+}
+
+#[test]
+fn a_restore_brings_the_tasks_of_a_lost_node_back_whatever_their_policy_is() {
+    for is_removed in [false, true] {
+        let patient = pinned("b", "logs").label("skep.disconnect.wait", "24h").constraint("node.hostname!=n2");
+        let mut world = swarm(&[pinned("a", "data").volume("logs"), patient]);
+        let last_good = Some(Listed { time: Timestamp(world.wall_ms() - 3 * 3_600_000), ..Listed::default() });
+        let known = BackupState { part: Part::of_claim("data"), last_good, ..BackupState::default() };
+        world.commit(records::put_admitted(&world.state(), &known));
+        world.cut(1);
+        world.run(60_000);
+        if is_removed {
+            world.remove_node(1);
+            world.run(1000);
+        }
+        let advice = "`skep volume restore data --node n3` brings back its copy of 3h ago";
+        assert!(world.why("a").iter().any(|it| it.contains(advice)), "{:?}", world.why("a"));
+        assert!(restore(&mut world, 2).unwrap_err().message.contains("b cannot run on n2"));
+        restore(&mut world, 3).unwrap();
+        if !is_removed {
+            world.reconnect(1);
+        }
+        world.run(10_000);
+        for service in ["a", "b"] {
+            let live = world.tasks(service).into_iter().filter(|task| task.is_serving());
+            let live = live.filter(|task| !is_removed || task.is_wanted());
+            assert_eq!(Vec::from_iter(live.map(|task| task.node_id)), [Some(NodeId(3))], "{service} {is_removed}");
+        }
+    }
 }

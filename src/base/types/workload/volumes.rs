@@ -142,12 +142,17 @@ pub fn check_not_vanished<E: From<String>>(
     for name in task.annotations.labels.get(EXISTING_LABEL).into_iter().flat_map(|names| names.split(',')) {
         if !exists(name)? {
             return Err(E::from(format!(
-                "the pinned volume {name} has vanished from this node; bring its data back, or start with an empty one \
-                 after `skep volume release {name}`"
+                "{}; bring its data back, or start with an empty one after `skep volume release {name}`",
+                vanished(name)
             )));
         }
     }
     Ok(())
+}
+
+/// How nodes of all versions begin the error of such a task. They report no typed cause for it.
+pub fn vanished(name: &str) -> String {
+    format!("the pinned volume {name} has vanished from this node")
 }
 
 fn is_zero(number: &u64) -> bool {

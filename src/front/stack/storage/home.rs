@@ -235,7 +235,10 @@ impl Situation<'_> {
             return Err(self.refuse(
                 source,
                 why,
-                format!("`skep volume release {name} --node NODE` binds it to another"),
+                format!(
+                    "`skep volume restore {name}` brings it back if it has a backup; `skep volume release {name} --node NODE` \
+                     binds it to another node without its data"
+                ),
             ));
         };
         for service in self.members(group) {

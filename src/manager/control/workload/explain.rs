@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::lost;
 use super::read::{node_name, short_name};
 use crate::base::types::duration::short_duration;
 use crate::base::types::labels::STOPPED;
@@ -131,14 +132,30 @@ struct Explainer<'a> {
     /// Caches explanations by spec version and assigned node, because tasks that share both have the same obstacles.
     placements: BTreeMap<(Option<Revision>, Option<NodeId>), String>,
     reasons: BTreeMap<String, (ReasonKind, Reason)>,
+    /// The tasks for which a restore was named. Finding a node for it is slow.
+    advised: usize,
 }
 
 impl<'a> Explainer<'a> {
     const fn new(state: &'a State, now_ms: u64) -> Self {
-        Self { state, now_ms, loads: OnceCell::new(), placements: BTreeMap::new(), reasons: BTreeMap::new() }
+        Self {
+            state,
+            now_ms,
+            loads: OnceCell::new(),
+            placements: BTreeMap::new(),
+            reasons: BTreeMap::new(),
+            advised: 0,
+        }
     }
 
     fn add_holdup(&mut self, task: &Task, holdup: Holdup) {
+        if self.advised < NAMED_TASKS
+            && !matches!(holdup, Holdup::Leaving(_))
+            && let Some(advice) = lost::advice(self.state, self.now_ms, task)
+        {
+            self.advised += 1;
+            self.add(None, advice);
+        }
         let text = match holdup {
             Holdup::Unplaced if task.needs_stop_first() => format!("is {}", task.status.message),
             Holdup::Unplaced => self.placement(task),
@@ -170,6 +187,9 @@ impl<'a> Explainer<'a> {
         let warnings = task.details().notes.warnings;
         if !warnings.is_empty() {
             self.add(Some(task), format!("runs, but {warnings}"));
+        }
+        if let Some(text) = lost::awaited_dump(self.state, task) {
+            self.add(None, text);
         }
         if let Some(left) = volumes::left_behind(self.state, task) {
             self.add(Some(task), format!("has moved to {}, and {left}", node_name(self.state, task.node_id)));

@@ -12,6 +12,7 @@ mod explain;
 mod gauges;
 pub(crate) mod leave;
 pub(crate) mod login;
+mod lost;
 mod networks;
 mod overview;
 mod read;

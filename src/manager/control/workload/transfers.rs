@@ -1,12 +1,14 @@
-//! The leader's part in a move or an import of volumes: whether it may begin, and the steps of its hold.
+//! The leader's part in a move, an import or a restore of volumes: whether it may begin, and the steps of its hold.
 
 use std::collections::BTreeMap;
 
-use crate::base::types::object::{Node, NodeState, Task};
+use crate::base::types::object::{Node, NodeState, Task, TaskState};
 use crate::base::types::workload::volumes::transfer::{Hold, Intent, LEVEL, MAX_VOLUMES, Plan, Step};
 use crate::base::types::workload::volumes::{Claim, is_name, path_of};
 use crate::base::types::{Code, NodeId, Operation, Selector, Status, record};
 use crate::consensus::store::State;
+use crate::manager::backup;
+use crate::manager::orchestrator::record::Record;
 use crate::manager::records::{self, Writer};
 use crate::manager::scheduler::{Needs, NodeLoad, holds_resources};
 use crate::manager::settings::routes;
@@ -17,8 +19,11 @@ use crate::manager::volumes::{self, holds};
 pub(super) fn plan(state: &State, intent: &Intent) -> Result<Plan, Status> {
     record::check_protocol(state.feature_level())?;
     let (name, target) = (&intent.name, usable(state, intent.to)?);
-    let (tied, stored) = (Tied::of(state, name, intent.is_move), volumes::find(state, name));
-    if !is_name(name) && (path_of(name).is_none() || stored.is_none() && tied.tasks.is_empty()) {
+    let (names, is_restore) = (intent.restored.iter().chain([name]), !intent.restored.is_empty());
+    let (tied, stored) = (Tied::of_all(state, names.cloned().collect(), intent.is_move), volumes::find(state, name));
+    // A backup outlasts both the claim and the stack.
+    let is_known_path = path_of(name).is_some() && (is_restore || stored.is_some() || !tied.tasks.is_empty());
+    if !is_name(name) && !is_known_path {
         return Err(Status::new(Code::InvalidArgument, "it is no volume, and no path that a stack mounts")
             .with_hint("`skep volume ls` lists the pinned ones"));
     }
@@ -27,22 +32,29 @@ pub(super) fn plan(state: &State, intent: &Intent) -> Result<Plan, Status> {
     }
     let from = stored.map_or(intent.from, |claim| claim.node);
     let claim = |name: &String| volumes::find(state, name).unwrap_or_else(|| volumes::new_claim(state, name, from));
-    let claims = Vec::from_iter(tied.names.iter().map(claim));
+    let claims = Vec::from_iter(tied.names.iter().map(claim).map(Claim::without_backup_hold));
     for claim in &claims {
-        // An import is the way back when the node is lost.
-        if intent.is_move {
+        // An import or a restore is the way back when the node is lost.
+        if intent.is_move && !is_restore {
             usable(state, claim.node)?;
         }
         check_tasks(state, &tied, claim, target)?;
     }
-    if intent.is_move && claims.iter().any(|claim| claim.node != target.id) {
+    let arrives = |claim: &Claim| claim.node != target.id || is_restore && volumes::find(state, &claim.name).is_none();
+    // A swarm that is rebuilt needs its data also on smaller machines, and with constraints that name the former ones.
+    let is_rebuilt = is_restore && backup::is_on_standby(state);
+    if (intent.is_move || is_restore) && !is_rebuilt && claims.iter().any(arrives) {
         check_placement(state, &tied, target)?;
     }
     let is_process = |task: &&Task| task.spec.container().is_some_and(|it| it.is_host());
     let samples = tied.tasks.iter().map(|(_, task)| task);
     let tasks = Vec::from_iter(claims.iter().flat_map(|it| holds::awaited(state, it)));
     let wanted = tasks.iter().filter(|task| task.is_wanted());
+    let users = tied.tasks.iter().map(|(service, _)| &service.spec).filter(|spec| !spec.mode.is_job());
+    let loader = |claim: &Claim| Some((claim.name.clone(), backup::dump_commands(state, &claim.name)?));
     Ok(Plan {
+        users: users.map(|spec| spec.annotations.name.clone()).collect(),
+        loaders: claims.iter().filter(|_| is_restore).filter_map(loader).collect(),
         services: wanted.map(|task| task.service_annotations.name.clone()).collect(),
         of_processes: samples.filter(is_process).flat_map(volumes::volume_names).collect(),
         tasks: tasks.iter().map(|task| task.full_name()).collect(),
@@ -57,7 +69,11 @@ pub(super) fn write(state: &State, id: u64, step: &Step) -> Result<Vec<Operation
         Step::Hold { intent, claims } => hold(state, id, intent, claims),
         Step::Renew { names } => Ok(holds::renew(state, held(names)?, None)),
         Step::Install { names, to } => Ok(holds::renew(state, held(names)?, Some(*to))),
-        Step::Commit { names, to, rebound } => holds::commit(state, held(names)?, *to, rebound),
+        Step::Commit { names, to, rebound } => {
+            let mut operations = holds::commit(state, held(names)?, *to, rebound)?;
+            operations.extend(reopen_slots(state, rebound.keys().cloned().collect()));
+            Ok(operations)
+        }
         Step::Abort { names } => Ok(holds::end(state, held(names)?)),
         Step::Retired { name, node, generation } => holds::retired(state, name, *node, *generation),
     }
@@ -86,8 +102,34 @@ fn hold(
     Ok(operations)
 }
 
+/// Gives the slots of these volumes a new task, also where the restart policy or a wait for a silent node would not. A task
+/// on a node that is down is stopped in the same change, so that it never serves the old data when the node returns.
+fn reopen_slots(state: &State, names: Vec<String>) -> Vec<Operation> {
+    let mut operations = Vec::new();
+    for (service, sample) in Tied::of_all(state, names, false).tasks.iter().filter(|(it, _)| !it.spec.mode.is_job()) {
+        let tasks = state.tasks(Selector::Slot(service.id, sample.slot));
+        let tasks = Vec::from_iter(tasks.filter(|task| task.desired_state != TaskState::Remove));
+        let newest = tasks.iter().map(|task| Record::of(task).sequence).max();
+        for task in tasks {
+            let (before, has_ended) = (Record::of(task), task.status.state.is_terminal());
+            let is_down = |id| state.node(id).is_none_or(|node| node.status.state == NodeState::Down);
+            let is_lost = !has_ended && task.node_id.is_some_and(is_down);
+            // A program that has done its one run is not run again.
+            let has_failed = has_ended && task.status.state != TaskState::Complete && Some(before.sequence) == newest;
+            let record = Record { was_stopped: true, is_lost: is_lost || before.is_lost, ..before.clone() };
+            if (is_lost || has_failed) && (record != before || task.is_wanted()) {
+                let mut task = Task { desired_state: TaskState::Shutdown, ..task.clone() };
+                task.annotations.labels = record.labels();
+                operations.push(Operation::Update(task.into()));
+            }
+        }
+    }
+    operations
+}
+
 fn usable(state: &State, id: NodeId) -> Result<&Node, Status> {
-    let lost = "`skep volume import NAME --node NODE` brings a volume back from an archive";
+    let lost = "`skep volume restore NAME` brings a volume back from its backup, and `skep volume import NAME --node NODE` \
+                from an archive";
     let node =
         state.node(id).ok_or_else(|| refused("its node was removed from the swarm".to_owned()).with_hint(lost))?;
     let hostname = &node.description.hostname;

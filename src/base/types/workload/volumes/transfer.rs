@@ -1,9 +1,10 @@
-//! Export, import and move: what a client asks of the nodes that have the data, and of the leader that has the claims.
+//! Export, import, move and restore: what a client asks of the nodes that have the data, and of the leader that has the claims.
 //!
 //! A replacement goes through these steps. Wherever it is cut, the claimed node has whole data.
 //!
 //! 1. [`Step::Hold`]: the leader stops the tasks that mount the volume, and starts none while the client renews the hold.
-//! 2. [`Action::Write`] stages an archive on the target, where no task sees it. An import does this first.
+//! 2. [`Action::Write`] stages an archive on the target, where no task sees it. An import does this first, and so does
+//!    a restore, with a job of the backups.
 //! 3. [`Step::Install`] notes that the target's copy is not to be used, and the target puts the staged data in its place.
 //! 4. [`Step::Commit`] binds the claims to the target, notes that the former node's copy is outdated, and ends the hold.
 //! 5. [`Action::Retire`] takes the name from that copy, and [`Step::Retired`] drops the note.
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Claim, path_of};
 use crate::base::types::NodeId;
+use crate::base::types::workload::backup::coverage::Commands;
 use crate::base::types::workload::survey::Writer;
 
 /// The feature level that the swarm and both nodes need.
@@ -50,6 +52,20 @@ pub struct Intent {
     pub to: NodeId,
     /// A move takes all tied volumes along. An import concerns only the paths that overlap its own.
     pub is_move: bool,
+    /// For a restore, the names that come back, with `name`. With `is_move` it too takes all tied volumes along, but their
+    /// nodes may be lost.
+    pub restored: BTreeSet<String>,
+}
+
+impl Intent {
+    pub fn import(name: &str, from: NodeId, to: NodeId) -> Self {
+        Self { name: name.to_owned(), from, to, is_move: false, restored: BTreeSet::new() }
+    }
+
+    /// A name without a claim gets one on `to`.
+    pub fn restore(name: &str, to: NodeId, takes_tied: bool) -> Self {
+        Self { is_move: takes_tied, restored: [name.to_owned()].into(), ..Self::import(name, to, to) }
+    }
 }
 
 /// The leader's answer to an [`Intent`] that it would accept. It travels as JSON.
@@ -60,6 +76,10 @@ pub struct Plan {
     pub claims: Vec<Claim>,
     /// The services that have tasks with them.
     pub services: BTreeSet<String>,
+    /// All services that mount them, apart from jobs. Some may have lost their tasks.
+    pub users: BTreeSet<String>,
+    /// For a restore: how each volume that is dumped gets its dump back.
+    pub loaders: BTreeMap<String, Commands>,
     /// The volumes that processes mount.
     pub of_processes: BTreeSet<String>,
     /// The tasks that may still use them, on nodes that are up.
@@ -83,6 +103,7 @@ pub enum Step {
         to: NodeId,
     },
     /// `rebound` says of each claim that goes to `to` whether its volume exists there. The other `names` stay as they are.
+    /// Slots whose task has failed, or was lost with its node, get another whatever their restart policy is.
     Commit {
         names: BTreeSet<String>,
         to: NodeId,
@@ -246,7 +267,7 @@ pub struct Retired {
     pub is_left_empty: bool,
 }
 
-/// A copy that a move or an import has replaced.
+/// A copy that a move, an import or a restore has replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Replaced {

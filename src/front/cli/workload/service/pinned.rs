@@ -1,7 +1,12 @@
 //! What commands say about local volumes: how to pin one, and which stay where they are.
 
-use crate::base::types::object::ServiceSpec;
-use crate::base::types::workload::volumes::{self, VolumeSummary};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::duration::short_duration;
+use crate::base::types::object::{Node, NodeState, ServiceSpec};
+use crate::base::types::workload::backup::BackupState;
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::volumes::{self, Claim, VolumeSummary};
+use crate::front::command::backup_jobs;
 use crate::front::command::context::CommandContext;
 use crate::front::command::output::warn;
 
@@ -35,11 +40,21 @@ pub fn report(context: &mut CommandContext, concerns: impl Fn(&VolumeSummary) ->
     let volumes = context.client.volumes(true, context.timeout).unwrap_or_default();
     for volume in volumes.iter().filter(|volume| !volume.services.is_empty() && concerns(volume)).take(MAX_REPORTED) {
         let (services, claim) = (volume.services.join(", "), &volume.claim);
+        let way_out = way_out(context, claim).unwrap_or_default();
         warn(
             context.out.json,
-            &format!("{services}: volume {} is pinned to {}, so {text}", claim.name, claim.hostname),
+            &format!("{services}: volume {} is pinned to {}, so {text}{way_out}", claim.name, claim.hostname),
         );
     }
+}
+
+/// For a volume that has a good copy, on a node that is down.
+fn way_out(context: &mut CommandContext, Claim { name, node, .. }: &Claim) -> Option<String> {
+    let known = context.client.record::<BackupState>(Part::of_claim(name).as_str(), true, context.timeout).ok()??;
+    let age = short_duration(wall_ms().saturating_sub(known.value.last_good?.time.0));
+    let is_up = |it: &Node| it.id == *node && it.status.state != NodeState::Down;
+    let is_lost = !backup_jobs::nodes(context).ok()?.iter().any(is_up);
+    is_lost.then(|| format!("; if that node is lost, `skep volume restore {name}` brings back the copy of {age} ago"))
 }
 
 const MAX_REPORTED: usize = 20;

@@ -1,6 +1,6 @@
 //! `skep volume export` and `import`: a volume as a tar archive on standard output and input.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader, IsTerminal as _, Read, stdin, stdout};
 use std::os::fd::AsFd as _;
@@ -12,14 +12,13 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::nodes::{Peer, history, locate, not_found, resolve_name, subject};
 use super::replaced;
+use super::restore::dump;
 use super::session::{Session, Upload, amount, check_writers};
 use crate::base::sys::error::describe;
 use crate::base::types::size::binary_size;
 use crate::base::types::workload::stream::{CHUNK_BYTES, Message};
 use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::volumes::transfer::{
-    Action, Intent, Origin, Plan, Staging, Subject, Summary, contains,
-};
+use crate::base::types::workload::volumes::transfer::{Action, Intent, Origin, Staging, Subject, Summary, contains};
 use crate::base::types::{Code, Status};
 use crate::front::cli::workload::service::cannot;
 use crate::front::command::context::CommandContext;
@@ -36,7 +35,7 @@ pub struct ExportArgs {
     /// Read this node's copy, whichever node the volume is pinned to
     #[arg(long)]
     node: Option<String>,
-    /// Read the newest copy that a move or an import has replaced
+    /// Read the newest copy that a move, an import or a restore has replaced
     #[arg(long)]
     replaced: bool,
     /// Show no progress
@@ -68,9 +67,9 @@ pub fn export(context: &mut CommandContext, args: &ExportArgs) -> Result<(), Fai
 
 pub fn import(context: &mut CommandContext, args: &ImportArgs) -> Result<(), Failure> {
     let mut session = Session::new(context, args.quiet);
-    let (name, target, plan) = read_archive(&mut session, args).map_err(cannot("import volume", &args.volume))?;
+    let (name, target, services) = read_archive(&mut session, args).map_err(cannot("import volume", &args.volume))?;
     if !args.detach {
-        session.await_services(&plan)?;
+        session.await_services(&services)?;
     }
     let (document, out) = (json!({ "name": name, "node": target.hostname }), &mut session.context.out);
     if out.json { out.document(&document) } else { out.line(&name) }.map(drop)
@@ -88,7 +87,7 @@ fn write_archive(session: &mut Session<'_>, args: &ExportArgs) -> Result<(), Fai
         None => locate(session.context, &name)?.ok_or_else(not_found)?,
     };
     // The plan only tells which store the tasks use, and may be refused for reasons that concern no export.
-    let intent = Intent { name: name.clone(), from: source.id, to: source.id, is_move: false };
+    let intent = Intent::import(&name, source.id, source.id);
     let subject = subject(&name, session.context.client.plan_transfer(&intent, session.context.timeout).ok().as_ref());
     let (mut origin, mut expected_bytes, mut is_in_use) = (Origin::Replaced, 0, false);
     if !args.replaced {
@@ -131,14 +130,14 @@ fn write_archive(session: &mut Session<'_>, args: &ExportArgs) -> Result<(), Fai
 }
 
 /// The tasks run on until the whole archive is staged.
-fn read_archive(session: &mut Session<'_>, args: &ImportArgs) -> Result<(String, Peer, Plan), Failure> {
+fn read_archive(session: &mut Session<'_>, args: &ImportArgs) -> Result<(String, Peer, BTreeSet<String>), Failure> {
     if stdin().is_terminal() {
         return Err(Failure::usage("standard input is a terminal").with_hint("add `<FILE.tar` to the command"));
     }
     let input = stdin().as_fd().try_clone_to_owned().map(File::from).map_err(|error| unreadable(&error))?;
     let name = resolve_name(session.context, &args.volume)?;
     let (home, target) = choose_nodes(session.context, &name, args)?;
-    let intent = Intent { name: name.clone(), from: home.id, to: target.id, is_move: false };
+    let intent = Intent::import(&name, home.id, target.id);
     let subject = subject(&name, Some(&session.plan(&intent)?));
     let found = target.inspect(&subject, false)?;
     check_writers(&target, &name, &found)?;
@@ -158,25 +157,19 @@ fn read_archive(session: &mut Session<'_>, args: &ImportArgs) -> Result<(String,
     let upload = Upload { name: name.clone(), peer: target.clone(), stream, expected_bytes };
     session.upload(&upload, move |to, sent| send(input, to, sent))?;
 
-    let mut plan = session.plan(&intent)?;
+    let plan = session.plan(&intent)?;
     session.stop_tasks(&intent, &plan)?;
     session.await_unused(&target, &subject)?;
     let is_inside = |claim: &Claim| claim.name == name || contains(&name, &claim.name);
     let inside = plan.claims.iter().filter(|claim| is_inside(claim));
     let rebound = BTreeMap::from_iter(inside.map(|claim| (claim.name.clone(), claim.exists || claim.name == name)));
-    session.commit(&[upload], rebound)?;
+    session.commit([upload], rebound)?;
     for claim in plan.claims.iter().filter(|claim| is_inside(claim)) {
         replaced::retire(session, &Subject { name: claim.name.clone(), ..subject.clone() }, claim.name != name);
     }
-    // Such services wait until their other volumes have followed.
-    let whole = session.context.client.plan_transfer(&Intent { is_move: true, ..intent }, session.context.timeout);
-    if home.id != target.id && !whole.is_ok_and(|it| it.claims.iter().all(|claim| claim.node == target.id)) {
-        let hostname = &target.hostname;
-        session
-            .warn(&format!("its services cannot run on {hostname} yet; `skep service why` says what else they need"));
-        plan.services.clear();
-    }
-    Ok((name, target, plan))
+    dump::clear(session, &name)?;
+    let services = session.able_to_run(&name, &plan, &target);
+    Ok((name, target, services))
 }
 
 /// The node that has the volume, and the one that gets the archive. They are the same for a new volume.

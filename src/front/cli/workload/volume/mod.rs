@@ -5,6 +5,7 @@ mod claim;
 mod nodes;
 mod relocate;
 mod replaced;
+pub mod restore;
 mod session;
 
 use std::collections::BTreeMap;
@@ -41,7 +42,7 @@ pub enum VolumeCommand {
         /// Print only the names
         #[arg(short, long)]
         quiet: bool,
-        /// List the copies that moves and imports have replaced instead
+        /// List the copies that moves, imports and restores have replaced instead
         #[arg(long)]
         replaced: bool,
     },
@@ -51,6 +52,8 @@ pub enum VolumeCommand {
     Import(archive::ImportArgs),
     /// Move a volume to another node, with its services and their other volumes
     Move(relocate::MoveArgs),
+    /// Bring a volume back from its backup, with the volumes that are tied to it; also if its node is lost
+    Restore(restore::RestoreArgs),
     /// Pin a volume that has no claim yet to a node; its tasks get what that node has, or an empty volume
     Claim {
         /// The name of a volume, or STACK:/PATH for a path that a stack mounts
@@ -76,7 +79,7 @@ pub enum VolumeCommand {
     Rm {
         #[arg(value_name = "VOLUME", required = true)]
         volumes: Vec<String>,
-        /// Delete only the copies that moves and imports have replaced
+        /// Delete only the copies that moves, imports and restores have replaced
         #[arg(long)]
         replaced: bool,
         /// Do not ask
@@ -92,6 +95,7 @@ pub fn volume(context: &mut CommandContext, command: &VolumeCommand) -> Ended {
         VolumeCommand::Export(args) => archive::export(context, args)?,
         VolumeCommand::Import(args) => archive::import(context, args)?,
         VolumeCommand::Move(args) => relocate::run(context, args)?,
+        VolumeCommand::Restore(args) => restore::run(context, args)?,
         VolumeCommand::Claim { volume, node, write } => {
             claim::claim(context, volume, node, write).map_err(cannot("claim volume", volume))?;
         }

@@ -10,11 +10,12 @@ use crate::base::sys::metrics::Gauge;
 use crate::base::sys::queue::bounded;
 use crate::base::sys::thread;
 use crate::base::types::api::{Answer, Filter, QueryKind};
-use crate::base::types::object::Node;
+use crate::base::types::object::{Node, NodeState};
 use crate::base::types::workload::stream::{Message, Request, VolumeAction};
 use crate::base::types::workload::volumes::transfer::{Action, Inspection, Plan, Subject};
 use crate::base::types::workload::volumes::{Claim, PLACE_PREFIX, is_name, path_name, path_of};
 use crate::base::types::{Code, Kind, NodeId, Object, Status};
+use crate::front::command::backup_jobs::Runner;
 use crate::front::command::context::{CommandContext, unexpected};
 use crate::front::command::exit::Failure;
 use crate::front::command::nodes::resolve_self;
@@ -47,9 +48,22 @@ impl Peer {
 
     /// Those that can have volumes.
     pub fn all(context: &mut CommandContext) -> Result<Vec<Self>, Failure> {
+        Self::those(context, |_| true)
+    }
+
+    /// Those of [`Self::all`] that are not down.
+    pub fn up(context: &mut CommandContext) -> Result<Vec<Self>, Failure> {
+        Self::those(context, |node| node.status.state != NodeState::Down)
+    }
+
+    pub fn runner(&self, context: &CommandContext) -> Runner {
+        Runner::new(context, self.id, &self.hostname)
+    }
+
+    fn those(context: &mut CommandContext, is_wanted: impl Fn(&Node) -> bool) -> Result<Vec<Self>, Failure> {
         let objects = context.client.list(Kind::Node, &Filter::default(), false, context.timeout)?;
         let nodes = objects.iter().filter_map(|it| if let Object::Node(node) = it { Some(node) } else { None });
-        Ok(nodes.filter(|node| may_have_volumes(node)).map(|node| Self::of(context, node)).collect())
+        Ok(nodes.filter(|node| may_have_volumes(node) && is_wanted(node)).map(|node| Self::of(context, node)).collect())
     }
 
     pub fn ask<T: DeserializeOwned>(&self, action: Action) -> Result<T, Status> {

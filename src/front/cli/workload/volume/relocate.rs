@@ -57,7 +57,7 @@ pub fn run(context: &mut CommandContext, args: &MoveArgs) -> Result<(), Failure>
     let mut session = Session::new(context, args.quiet);
     let (name, target, plan) = relocate(&mut session, args).map_err(cannot("move volume", &args.volume))?;
     if !args.detach {
-        session.await_services(&plan)?;
+        session.await_services(&plan.services)?;
     }
     let (names, out) = (Vec::from_iter(plan.claims.iter().map(|claim| &claim.name)), &mut session.context.out);
     let document = json!({ "name": name, "node": target.hostname, "volumes": names, "services": plan.services });
@@ -68,7 +68,7 @@ fn relocate(session: &mut Session<'_>, args: &MoveArgs) -> Result<(String, Peer,
     let name = resolve_name(session.context, &args.volume)?;
     let target = Peer::named(session.context, &args.node)?;
     let from = locate(session.context, &name)?.ok_or_else(not_found)?.id;
-    let intent = Intent { name: name.clone(), from, to: target.id, is_move: true };
+    let intent = Intent { is_move: true, ..Intent::import(&name, from, target.id) };
     let mut plan = session.plan(&intent)?;
     let mut parts = Vec::new();
     for claim in plan.claims.iter().filter(|claim| outer(&plan, claim).is_none()) {
@@ -83,7 +83,7 @@ fn relocate(session: &mut Session<'_>, args: &MoveArgs) -> Result<(String, Peer,
             session.note(&format!("{name} is tied to other data; moving {}", listed(rebound.keys())));
         }
         confirm(session.context, &parts, &target, args.yes)?;
-        copy(session, &intent, &plan, &parts, &target).and_then(|uploads| session.commit(&uploads, rebound))?;
+        copy(session, &intent, &plan, &parts, &target).and_then(|uploads| session.commit(uploads, rebound))?;
     }
     for claim in &plan.claims {
         replaced::retire(session, &subject(&claim.name, Some(&plan)), outer(&plan, claim).is_some());
@@ -133,19 +133,23 @@ fn check_portable(contents: &Contents, source: &Peer, owners: Owners, target: &P
         let why = format!("a file system is mounted at {point} on {}", source.hostname);
         return Err(Failure::refused(Code::FailedPrecondition, why).with_hint("unmount it for the move"));
     }
-    let described = |owners| match owners {
-        Owners::Same => "the ids of their tasks".to_owned(),
-        Owners::Remapped(uid, gid) => format!("ids that userns-remap shifts by {uid}:{gid}"),
-        Owners::NodeUser => "the user of a node without root".to_owned(),
-    };
     // Data that no task has created yet has no owners.
     if contents.owners == owners || *contents == Contents::default() {
         return Ok(());
     }
-    let (here, there) = (described(contents.owners), described(owners));
-    let why = format!("files belong to {here} on {}, and to {there} on {}", source.hostname, target.hostname);
+    let why = owners_differ((contents.owners, &source.hostname), (owners, &target.hostname));
     Err(Failure::refused(Code::FailedPrecondition, why)
         .with_hint("export the volume, change the owners in the archive, and import it with --node"))
+}
+
+/// Each side has the name of its node.
+pub fn owners_differ(source: (Owners, &str), target: (Owners, &str)) -> String {
+    let described = |(owners, hostname): (Owners, &str)| match owners {
+        Owners::Same => format!("the ids of their tasks on {hostname}"),
+        Owners::Remapped(uid, gid) => format!("ids that userns-remap shifts by {uid}:{gid} on {hostname}"),
+        Owners::NodeUser => format!("the user of a node without root on {hostname}"),
+    };
+    format!("files belong to {}, and to {}", described(source), described(target))
 }
 
 /// What to read. On the same node that is the other store, if it has anything that the tasks lack.

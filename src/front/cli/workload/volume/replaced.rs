@@ -1,4 +1,4 @@
-//! The copies that a move or an import has replaced: setting them aside, `skep volume ls --replaced` and `rm --replaced`.
+//! The copies that a move, an import or a restore has replaced: setting them aside, listing and deleting them.
 
 use std::collections::BTreeSet;
 

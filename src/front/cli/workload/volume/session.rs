@@ -1,4 +1,4 @@
-//! The client's side of a move or an import: it keeps the hold alive and shows progress, while threads wait for the nodes.
+//! The client's side of a move, an import or a restore: it keeps the hold alive and shows progress, while threads wait for the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal as _, stderr};
@@ -58,6 +58,25 @@ pub struct Upload {
     pub expected_bytes: u64,
 }
 
+/// Data that a node has staged and synced.
+pub struct Staged {
+    pub name: String,
+    pub peer: Peer,
+    /// Takes the generation, and returns where the replaced data is kept.
+    pub install: Box<dyn FnOnce(u64) -> Result<Option<String>, Status> + Send>,
+}
+
+impl From<Upload> for Staged {
+    fn from(Upload { name, peer, stream, .. }: Upload) -> Self {
+        let target = peer.clone();
+        let install = move |generation: u64| -> Result<Option<String>, Status> {
+            stream.send(&Message::Json(generation.to_string())).map_err(of_manager)?;
+            target.receive_json(&stream)
+        };
+        Self { name, peer, install: Box::new(install) }
+    }
+}
+
 impl<'a> Session<'a> {
     pub fn new(context: &'a mut CommandContext, is_quiet: bool) -> Self {
         let is_quiet = is_quiet || context.out.json;
@@ -67,6 +86,11 @@ impl<'a> Session<'a> {
     pub fn note(&mut self, text: &str) {
         self.progress.clear();
         self.progress.note(text);
+    }
+
+    /// Makes way for a question.
+    pub fn clear(&mut self) {
+        self.progress.clear();
     }
 
     pub fn warn(&mut self, text: &str) {
@@ -89,7 +113,10 @@ impl<'a> Session<'a> {
             let plan = self.context.client.plan_transfer(intent, self.context.timeout)?;
             let Some(claim) = plan.claims.iter().find(|claim| claim.hold.is_some()) else { return Ok(plan) };
             if first.is_none() {
-                self.note(&format!("waiting for the end of an earlier move or import of {}", claim.name));
+                self.note(&format!(
+                    "waiting for the end of an earlier move, import, restore or backup of {}",
+                    claim.name
+                ));
             }
             if *first.get_or_insert(claim.hold) != claim.hold || monotonic() > deadline {
                 return Err(under_way(&claim.name).into());
@@ -110,7 +137,7 @@ impl<'a> Session<'a> {
         loop {
             // As an import, because a target that has become unsuitable is no reason to give up now.
             let plans = plan.claims.iter().map(|claim| {
-                let intent = Intent { name: claim.name.clone(), from: claim.node, to: intent.to, is_move: false };
+                let intent = Intent::import(&claim.name, claim.node, intent.to);
                 self.context.client.plan_transfer(&intent, self.context.timeout)
             });
             let plans = plans.collect::<Result<Vec<_>, _>>()?;
@@ -189,25 +216,50 @@ impl<'a> Session<'a> {
     }
 
     /// Puts the staged data in place, and binds the claims in `rebound` to the target. The tasks then start again.
-    pub fn commit(&mut self, uploads: &[Upload], rebound: BTreeMap<String, bool>) -> Result<(), Failure> {
+    /// Returns where the target keeps the replaced data of each name.
+    pub fn commit(
+        &mut self,
+        staged: impl IntoIterator<Item = impl Into<Staged>>,
+        rebound: BTreeMap<String, bool>,
+    ) -> Result<BTreeMap<String, String>, Failure> {
         let Held { id, names, generation, intent, .. } = self.held();
         let (id, names, generation, to) = (*id, names.clone(), *generation, intent.to);
         let replaced = names.iter().filter(|name| rebound.contains_key(*name)).cloned().collect();
         self.write(id, Step::Renew { names: names.clone() })?;
         self.write(id, Step::Install { names: replaced, to })?;
-        for Upload { name, peer, stream, .. } in uploads {
-            stream.send(&Message::Json(generation.to_string())).map_err(of_manager)?;
-            let (target, stream) = (peer.clone(), stream.clone());
+        let mut kept = BTreeMap::new();
+        for one in staged {
+            let Staged { name, peer, install } = one.into();
             let state = || format!("{name}: putting it in place on {}", peer.hostname);
-            if let Some(path) = self.during(state, move || target.receive_json::<Option<String>>(&stream))? {
-                self.note_kept(name, peer, &path);
+            if let Some(path) = self.during(state, move || install(generation))? {
+                self.note_kept(&name, &peer, &path);
+                kept.insert(name, path);
             }
         }
         self.write(id, Step::Commit { names, to, rebound }).map_err(|error| {
             Failure::from(error).with_hint("`skep volume ls` shows which node has the volume; run the command again")
         })?;
         self.hold = None;
-        Ok(())
+        Ok(kept)
+    }
+
+    /// That of the data which the hold is for.
+    pub fn generation(&mut self) -> u64 {
+        self.held().generation
+    }
+
+    /// The services to wait for after the plan's volumes have come to `target`: none, if they need others that are elsewhere.
+    pub fn able_to_run(&mut self, name: &str, plan: &Plan, target: &Peer) -> BTreeSet<String> {
+        let has_moved = plan.claims.iter().any(|claim| claim.node != target.id);
+        let whole = self.context.client.plan_transfer(&Intent::restore(name, target.id, true), self.context.timeout);
+        if has_moved && !whole.is_ok_and(|it| it.claims.iter().all(|claim| claim.node == target.id)) {
+            let hostname = &target.hostname;
+            self.warn(&format!(
+                "its services cannot run on {hostname} yet; `skep service why` says what else they need"
+            ));
+            return BTreeSet::new();
+        }
+        plan.users.clone()
     }
 
     pub fn note_kept(&mut self, name: &str, peer: &Peer, path: &str) {
@@ -220,12 +272,12 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Waits until the services that the hold has stopped run again.
-    pub fn await_services(&mut self, plan: &Plan) -> Result<(), Failure> {
+    /// Waits until these services run again.
+    pub fn await_services(&mut self, services: &BTreeSet<String>) -> Result<(), Failure> {
         self.progress.clear();
         let target = |service: &String| Target { service: service.clone(), goal: Goal::Tasks, written: None };
         let waiter = Waiter::new(self.context, WaitArgs { quiet: self.is_quiet, fail_fast: false });
-        let failure = match waiter.wait(self.context, &Vec::from_iter(plan.services.iter().map(target))) {
+        let failure = match waiter.wait(self.context, &Vec::from_iter(services.iter().map(target))) {
             Ok(_) => return Ok(()),
             Err(CommandError::Failure(failure)) => failure,
             Err(CommandError::ServiceFailed(it)) => Failure::refused(Code::FailedPrecondition, it.reason)

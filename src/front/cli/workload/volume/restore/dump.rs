@@ -1,0 +1,161 @@
+//! The second half of restoring a dump: the task runs on an empty volume, and loads it.
+//!
+//! In between, the volume's `BackupState` says which dump it awaits. That keeps the empty database from being saved as good.
+
+use std::time::Duration;
+
+use super::super::nodes::{Peer, history};
+use super::super::session::Session;
+use super::job;
+use crate::base::sys::time::monotonic;
+use crate::base::types::labels::STOPPED;
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::TaskFilter;
+use crate::base::types::workload::backup::coverage::Commands;
+use crate::base::types::workload::backup::order::Job;
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{BackupState, Cause, Fault};
+use crate::base::types::workload::volumes::transfer::{Intent, Plan};
+use crate::base::types::{Code, Expect, ObjectId};
+use crate::front::command::backup_jobs::failure_on;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
+use crate::manager::volumes::{self, slots};
+use crate::transport::client::ClientError;
+
+/// Loads each dump that a volume awaits, once its service runs. One that fails does not keep the others from loading.
+pub fn load_dumps(context: &mut CommandContext) -> Result<(), Failure> {
+    let (mut session, mut result) = (Session::new(context, false), Ok(()));
+    for state in session.context.client.records::<BackupState>("", false, session.context.timeout)? {
+        let Some((from, copy)) = state.value.awaits_load_from.zip(state.value.awaited_dump) else { continue };
+        let claim = history(session.context, &copy.name)?.filter(|it| !it.is_place() && it.generation >= from);
+        if let Some(claim) = claim {
+            let peer = Peer::of_claim(session.context, &claim);
+            result = result.and(load(&mut session, &claim.name, &copy, &peer, None));
+        }
+    }
+    result
+}
+
+/// Refuses a dump that no service knows how to load.
+pub(super) fn loader<'p>(plan: &'p Plan, name: &str) -> Result<&'p Commands, Failure> {
+    plan.loaders.get(name).ok_or_else(|| {
+        let why = format!("the copy of {name} is a dump, and no service that mounts it has the label skep.backup.load");
+        Failure::refused(Code::FailedPrecondition, why)
+            .with_hint("add skep.backup.dump and skep.backup.load to its service, or get the dump as a file with --as")
+    })
+}
+
+/// Refuses a service that will have no task to load the dump in.
+pub(super) fn check_startable(context: &mut CommandContext, service: &str) -> Result<(), Failure> {
+    let found = context.client.service(service, false, context.timeout)?.service;
+    if STOPPED.of(&found.spec.annotations.labels) || slots(&found).is_empty() {
+        let why = format!("a task of {service} has to load the dump, and that service is stopped");
+        return Err(
+            Failure::refused(Code::FailedPrecondition, why).with_hint("start it first; its clients can stay stopped")
+        );
+    }
+    Ok(())
+}
+
+/// `generation` is the first of its claim with which the volume may be empty.
+pub(super) fn mark(session: &mut Session<'_>, name: &str, copy: &Listed, generation: u64) -> Result<(), Failure> {
+    change(session.context, name, |state| {
+        // An earlier attempt may have emptied it already.
+        state.awaits_load_from = Some(state.awaits_load_from.map_or(generation, |earlier| earlier.min(generation)));
+        state.awaited_dump = Some(Listed { name: name.to_owned(), ..copy.clone() });
+    })
+}
+
+/// For a volume that has whole data again.
+pub fn clear(session: &mut Session<'_>, name: &str) -> Result<(), Failure> {
+    change(session.context, name, |state| (state.awaits_load_from, state.awaited_dump) = (None, None))
+}
+
+/// `kept` is where the data lies that the volume had before.
+pub(super) fn load(
+    session: &mut Session<'_>,
+    name: &str,
+    copy: &Listed,
+    peer: &Peer,
+    kept: Option<&String>,
+) -> Result<(), Failure> {
+    let again = format!("run `skep volume restore {name} --at {:.8}`", copy.snapshot);
+    session.note(&format!("{name} is empty until its dump is loaded; if this is interrupted, {again}"));
+    let former = match kept {
+        Some(path) => format!("the former data is in {path} on {}", peer.hostname),
+        None => "`skep volume ls --replaced` lists any former data".to_owned(),
+    };
+    feed(session, name, copy, peer).map_err(|failure| Failure {
+        attempted: format!("{name} is EMPTY or partly filled, because its dump was not loaded"),
+        hint: format!(
+            "{}{}{former}; {again} to try again",
+            failure.hint,
+            if failure.hint.is_empty() { "" } else { "; " }
+        ),
+        ..failure
+    })?;
+    session.note(&format!("{name}: the dump is loaded"));
+    clear(session, name)
+}
+
+/// A database may refuse connections for a while after its task has started, as that of the postgres image does.
+fn feed(session: &mut Session<'_>, name: &str, copy: &Listed, peer: &Peer) -> Result<(), Failure> {
+    let plan = session.context.client.plan_transfer(&Intent::restore(name, peer.id, false), session.context.timeout)?;
+    let Commands { service, load, .. } = loader(&plan, name)?;
+    session.await_services(&[service.clone()].into())?;
+    let (deadline, mut is_first) = (monotonic() + START_WAIT, true);
+    loop {
+        let outcome = match serving_task(session.context, service, name)? {
+            Some(task) => {
+                let (part, copy) = (Part::of_claim(name), Box::new(copy.clone()));
+                let open =
+                    peer.runner(session.context).open(Job::Load { part, copy, task, command: load.clone() }, None)?;
+                job::follow(session, name, &open)?.map(drop)
+            }
+            None => Err(Fault::new(Cause::Other, format!("no task of {service} runs with it"))),
+        };
+        match outcome {
+            Ok(()) => return Ok(()),
+            Err(fault) if matches!(fault.cause, Cause::DumpFailed | Cause::Other) && monotonic() < deadline => {
+                if std::mem::take(&mut is_first) {
+                    session.note(&format!("{name}: {}; trying again while {service} starts", fault.message));
+                }
+                std::thread::sleep(RETRY_PAUSE);
+            }
+            Err(fault) => return Err(failure_on(&peer.hostname, fault)),
+        }
+    }
+}
+
+fn serving_task(context: &mut CommandContext, service: &str, name: &str) -> Result<Option<ObjectId>, Failure> {
+    let filter = TaskFilter { desired_states: vec![TaskState::Running], ..TaskFilter::of_service(service) };
+    let tasks = context.client.tasks(&filter, false, context.timeout)?.into_iter().map(|it| it.task);
+    let mounting = tasks.filter(|task| task.is_serving() && volumes::names(task).iter().any(|it| it == name));
+    Ok(mounting.min_by_key(|task| task.slot).map(|task| task.id))
+}
+
+/// The leader writes the same record.
+fn change(context: &mut CommandContext, name: &str, edit: impl Fn(&mut BackupState)) -> Result<(), Failure> {
+    let (part, deadline) = (Part::of_claim(name), monotonic() + context.timeout);
+    loop {
+        let stored = context.client.record::<BackupState>(part.as_str(), false, context.timeout)?;
+        let new = || BackupState { part: part.clone(), ..BackupState::default() };
+        let before = stored.as_ref().map_or_else(new, |it| it.value.clone());
+        let mut after = before.clone();
+        edit(&mut after);
+        let written = match stored {
+            _ if after == before => return Ok(()),
+            Some(stored) => context.client.update_record(stored, &edit, context.timeout),
+            None => context.client.put_record(&after, Some(Expect::Absent), context.timeout),
+        };
+        match written {
+            Err(ClientError::Refused(status)) if CONFLICTS.contains(&status.code) && monotonic() < deadline => {}
+            written => return Ok(written.map(drop)?),
+        }
+    }
+}
+
+const START_WAIT: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const CONFLICTS: [Code; 3] = [Code::Aborted, Code::AlreadyExists, Code::NotFound];

@@ -1,0 +1,255 @@
+//! The claims that one restore changes: what becomes of each, how that is told, and doing it in one change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::super::nodes::{Peer, subject};
+use super::super::relocate::owners_differ;
+use super::super::replaced;
+use super::super::session::{Session, check_writers, listed};
+use super::{dump, job};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::Code;
+use crate::base::types::duration::short_duration;
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::backup::Method;
+use crate::base::types::workload::backup::order::Job;
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::volumes::transfer::{Intent, Plan, Staging, Subject, contains};
+use crate::base::types::workload::volumes::{Claim, path_of};
+use crate::front::command::exit::Failure;
+
+pub struct Group {
+    pub intent: Intent,
+    pub plan: Plan,
+    pub target: Peer,
+    /// The volume whose copy is restored under the intent's name.
+    trial_of: Option<Subject>,
+    /// Without the claims that stay as they are.
+    members: Vec<Member>,
+}
+
+struct Member {
+    claim: Claim,
+    subject: Subject,
+    fate: Fate,
+    /// The target has data under this name.
+    has_data: bool,
+}
+
+enum Fate {
+    Restored(Box<Listed>),
+    /// It lies in a path that is restored.
+    Nested,
+    /// It has no copy, and its data is lost.
+    Empty,
+}
+
+impl Group {
+    /// Asks the nodes what they have, and refuses what would fail later.
+    pub fn new(
+        session: &mut Session<'_>,
+        intent: Intent,
+        target: Peer,
+        copies: &BTreeMap<String, Listed>,
+        trial_of: Option<Subject>,
+    ) -> Result<Self, Failure> {
+        let (plan, up) = (session.plan(&intent)?, Peer::up(session.context)?);
+        let mut group = Self { intent, plan, target, trial_of, members: Vec::new() };
+        let is_planned = |name: &&String| group.plan.claims.iter().any(|claim| claim.name == **name);
+        let mut members = Vec::new();
+        for claim in &group.plan.claims {
+            let (name, mut subject) = (&claim.name, subject(&claim.name, Some(&group.plan)));
+            let outermost =
+                copies.keys().filter(is_planned).filter(|it| contains(it, name)).min_by_key(|it| path_of(it));
+            let (fate, has_data) = match copies.get(name) {
+                _ if outermost.is_some_and(|outer| outer != name) => (Fate::Nested, false),
+                Some(copy) => {
+                    match &group.trial_of {
+                        // The options of the original may bind it to the very directory that its tasks use.
+                        Some(original) => subject.is_of_process = original.is_of_process,
+                        None => subject.settings = copy.settings.clone(),
+                    }
+                    (Fate::Restored(Box::new(copy.clone())), group.check_copy(session, &subject, copy)?)
+                }
+                None if !group.is_lost(claim, &subject, &up)? => continue,
+                None => (Fate::Empty, group.target.inspect(&subject, false).is_ok_and(|found| found.has_data())),
+            };
+            members.push(Member { claim: claim.clone(), subject, fate, has_data });
+        }
+        group.members = members;
+        Ok(group)
+    }
+
+    /// Returns whether the target has data under this name.
+    fn check_copy(&self, session: &mut Session<'_>, subject: &Subject, copy: &Listed) -> Result<bool, Failure> {
+        let (found, hostname) = (self.target.inspect(subject, false)?, &self.target.hostname);
+        check_writers(&self.target, &subject.name, &found)?;
+        if self.is_loaded(copy) {
+            dump::check_startable(session.context, &dump::loader(&self.plan, &subject.name)?.service)?;
+        } else if copy.method != Method::Dump && copy.owners != found.owners {
+            let why = owners_differ((copy.owners, &copy.hostname), (found.owners, hostname));
+            if self.trial_of.is_none() {
+                return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(
+                    "choose another node; or restore it with --as, export that, change the owners, and import it",
+                ));
+            }
+            session.warn(&why);
+        }
+        Ok(found.has_data())
+    }
+
+    /// For a claim without a copy. Data that a node still has is never given up.
+    fn is_lost(&self, claim: &Claim, subject: &Subject, up: &[Peer]) -> Result<bool, Failure> {
+        let (name, target) = (&claim.name, &self.target);
+        if !self.intent.is_move {
+            return Ok(false);
+        } else if claim.node == target.id {
+            let may_vanish = claim.exists && path_of(name).is_none();
+            return Ok(may_vanish && target.inspect(subject, false).is_ok_and(|found| found.data().is_none()));
+        }
+        match up.iter().find(|peer| peer.id == claim.node) {
+            Some(home) if home.inspect(subject, false)?.has_data() => {
+                let why = format!("{name} is tied to it, has no backup, and has data on {}", home.hostname);
+                Err(Failure::refused(Code::FailedPrecondition, why).with_hint(format!(
+                    "restore it where it is, and then run `skep volume move {name} {}`",
+                    target.hostname
+                )))
+            }
+            _ => Ok(true),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    /// The names that get a copy, each with it.
+    pub fn copies(&self) -> impl Iterator<Item = (&String, &Listed)> {
+        self.members.iter().filter_map(|member| Some((&member.claim.name, member.copy()?)))
+    }
+
+    /// What is about to happen, and the warnings that go with it.
+    pub fn describe(&self) -> (Vec<String>, Vec<String>) {
+        let (hostname, first) = (&self.target.hostname, self.copies().find(|(name, _)| **name == self.intent.name));
+        let (mut lines, mut warnings) = (vec![format!("This restores on node {hostname}:")], Vec::new());
+        for Member { claim, fate, has_data, .. } in &self.members {
+            let name = &claim.name;
+            match fate {
+                Fate::Nested => lines.push(format!("  {name}: with the path that it lies in")),
+                Fate::Empty if *has_data => {
+                    warnings.push(format!("{name} has no backup, and gets what {hostname} has under that name"))
+                }
+                Fate::Empty => warnings.push(format!("{name} has no backup, and starts EMPTY")),
+                Fate::Restored(copy) => {
+                    lines.push(format!("  {name}: {}", describe_copy(copy)));
+                    warnings.extend(doubts(copy, first.map(|(_, it)| it)).map(|it| format!("the copy of {name} {it}")));
+                }
+            }
+        }
+        let names = |is_meant: &dyn Fn(&Member) -> bool| {
+            listed(self.members.iter().filter(|it| is_meant(it)).map(|it| &it.claim.name))
+        };
+        let (replaced, left) =
+            (names(&|it| it.has_data && it.copy().is_some()), names(&|it| it.claim.node != self.target.id));
+        if !replaced.is_empty() {
+            lines.push(format!("It REPLACES what {hostname} has in {replaced}, and keeps that as a copy."));
+        }
+        if !left.is_empty() {
+            let homes = self.members.iter().filter(|it| it.claim.node != self.target.id).map(|it| &it.claim.hostname);
+            let homes = listed(BTreeSet::from_iter(homes));
+            lines.push(format!("What {homes} has in {left} may be newer. It is kept, and no task uses it again."));
+        }
+        if !self.plan.users.is_empty() {
+            lines.push(format!("Once the data is downloaded, it restarts {}.", listed(&self.plan.users)));
+        }
+        for (name, _) in self.dumps() {
+            warnings.push(format!(
+                "{name} is empty until its dump is loaded; stop the programs that write to that database first"
+            ));
+        }
+        (lines, warnings)
+    }
+
+    /// The tasks run on until all data is staged. Returns where the target keeps the replaced data of each name.
+    pub fn install(&mut self, session: &mut Session<'_>) -> Result<BTreeMap<String, String>, Failure> {
+        let restored = || self.members.iter().filter_map(|member| Some((member, member.copy()?)));
+        let size = |copy: &Listed| if self.is_loaded(copy) { 0 } else { copy.size_bytes };
+        let (mut expected_bytes, mut staged) = (restored().map(|(_, copy)| size(copy)).sum::<u64>(), Vec::new());
+        for (Member { subject, .. }, copy) in restored() {
+            let part = Part::of_claim(&self.trial_of.as_ref().unwrap_or(subject).name);
+            let staging = Staging { expected_bytes, may_replace: self.trial_of.is_none(), is_move: true };
+            let restore = Job::Restore { part, copy: Box::new(copy.clone()), subject: subject.clone(), staging };
+            staged.push(job::stage(session, &subject.name, &self.target, restore)?);
+            expected_bytes -= size(copy);
+        }
+        // The claims stay those that the user has seen, so that the hold is refused if they have changed.
+        self.plan.services = session.plan(&self.intent)?.services;
+        session.stop_tasks(&self.intent, &self.plan)?;
+        for member in self.members.iter().filter(|member| member.copy().is_some()) {
+            session.await_unused(&self.target, &member.subject)?;
+        }
+        for member in &self.members {
+            if let Some(copy) = member.copy().filter(|copy| self.is_loaded(copy)) {
+                // On the claim's own node the data is gone before the claim changes.
+                let from =
+                    if member.claim.node == self.target.id { member.claim.generation } else { session.generation() };
+                dump::mark(session, &member.claim.name, copy, from)?;
+            }
+        }
+        let kept =
+            session.commit(staged, self.members.iter().map(|it| (it.claim.name.clone(), it.exists())).collect())?;
+        for member in &self.members {
+            if !member.copy().is_some_and(|copy| self.is_loaded(copy)) {
+                dump::clear(session, &member.claim.name)?;
+            }
+            let plain = Subject { settings: Default::default(), ..member.subject.clone() };
+            replaced::retire(session, &plain, matches!(member.fate, Fate::Nested));
+        }
+        Ok(kept)
+    }
+
+    /// The copies that a task has to load.
+    pub fn dumps(&self) -> impl Iterator<Item = (&String, &Listed)> {
+        self.copies().filter(|(_, copy)| self.is_loaded(copy))
+    }
+
+    fn is_loaded(&self, copy: &Listed) -> bool {
+        copy.method == Method::Dump && self.trial_of.is_none()
+    }
+}
+
+impl Member {
+    fn copy(&self) -> Option<&Listed> {
+        if let Fate::Restored(copy) = &self.fate { Some(&**copy) } else { None }
+    }
+
+    /// On the target, after the restore.
+    const fn exists(&self) -> bool {
+        match self.fate {
+            Fate::Restored(_) => true,
+            Fate::Nested => self.claim.exists,
+            Fate::Empty => self.has_data,
+        }
+    }
+}
+
+fn describe_copy(copy: &Listed) -> String {
+    let kind = if copy.method == Method::Dump { "dump" } else { "copy" };
+    let (age, size) = (short_duration(wall_ms().saturating_sub(copy.time.0)), binary_size(copy.size_bytes));
+    format!(
+        "the {kind} {:.8} of {:.19}Z ({age} ago), {size}, from {}",
+        copy.snapshot,
+        copy.time.to_string(),
+        copy.hostname
+    )
+}
+
+/// `first` is the copy of the volume that the user has named.
+fn doubts(copy: &Listed, first: Option<&Listed>) -> impl Iterator<Item = &'static str> + use<> {
+    let all = [
+        (copy.is_empty, "is EMPTY; --at chooses an earlier one"),
+        (copy.method == Method::Live, "was made without a pause, so a database that was running may be corrupt in it"),
+        (first.is_some_and(|first| first.run != copy.run), "is not from the same moment as the others"),
+    ];
+    all.into_iter().filter_map(|(applies, text)| applies.then_some(text))
+}

@@ -1,0 +1,47 @@
+//! Follows the jobs of a restore on their node.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::super::nodes::Peer;
+use super::super::session::{Session, Staged};
+use crate::base::types::Status;
+use crate::base::types::workload::backup::Fault;
+use crate::base::types::workload::backup::order::{Event, Job, Outcome, Progress, Reply};
+use crate::front::command::backup_jobs::{OpenJob, describe_progress, failure_on};
+use crate::front::command::exit::Failure;
+use crate::transport::stream::unexpected;
+
+/// Returns when the node has staged the copy of a [`Job::Restore`]. Dropping the result deletes that data.
+pub fn stage(session: &mut Session<'_>, name: &str, peer: &Peer, job: Job) -> Result<Staged, Failure> {
+    let open = peer.runner(session.context).open(job, None)?;
+    match follow(session, name, &open)? {
+        Ok(Event::Staged) => {}
+        Ok(_) => return Err(unexpected().into()),
+        Err(fault) => {
+            let message = format!("{}; nothing was replaced", fault.message);
+            return Err(failure_on(&peer.hostname, Fault { message, ..fault }));
+        }
+    }
+    let install = move |generation: u64| -> Result<Option<String>, Status> {
+        open.reply(&Reply::Install { generation })?;
+        if let Outcome::Installed(kept) = open.finish(|_| {})? { Ok(kept) } else { Err(unexpected()) }
+    };
+    Ok(Staged { name: name.to_owned(), peer: peer.clone(), install: Box::new(install) })
+}
+
+/// Shows the job's progress until it has something else to say.
+pub fn follow(session: &mut Session<'_>, name: &str, open: &OpenJob) -> Result<Result<Event, Fault>, Failure> {
+    let shown = Arc::new(Mutex::new(Progress::default()));
+    let (reported, open) = (shown.clone(), open.clone());
+    let next = move || {
+        loop {
+            match open.next() {
+                Ok(Event::Progress(progress)) => *reported.lock().unwrap_or_else(PoisonError::into_inner) = progress,
+                Ok(Event::Ended(Err(fault))) => return Ok(Err(fault)),
+                other => return Ok(other),
+            }
+        }
+    };
+    let state = || format!("{name}: {}", describe_progress(&shown.lock().unwrap_or_else(PoisonError::into_inner)));
+    session.during(state, next)
+}

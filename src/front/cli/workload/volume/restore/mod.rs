@@ -1,0 +1,297 @@
+//! `skep volume restore`: an import whose data a node fetches from the backups, for all volumes that belong together.
+//!
+//! ```text
+//! choose the node -> pick the copies -> ask -> stage all -> stop the tasks -> install, commit -> load the dumps
+//! ```
+
+pub mod dump;
+mod group;
+mod job;
+pub mod pick;
+
+use std::collections::BTreeMap;
+use std::io::{IsTerminal as _, stdin};
+
+use clap::Args;
+use serde_json::json;
+
+use self::group::Group;
+use self::pick::Moment;
+use super::nodes::{Peer, ask_each, history, resolve_name, subject};
+use super::session::{Session, listed};
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault, Standby};
+use crate::base::types::workload::volumes::is_name;
+use crate::base::types::workload::volumes::transfer::{Action, Inspection, Intent};
+use crate::base::types::{Code, NodeId};
+use crate::front::cli::workload::service::cannot;
+use crate::front::command::backup_jobs::failure_on;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
+use crate::front::command::question;
+use crate::manager::backup::not_enabled;
+
+#[derive(Clone, Debug, Args)]
+pub struct RestoreArgs {
+    /// A volume, or a path that a stack mounts
+    volume: String,
+    /// The node that gets the data [default: the volume's own, or if that is lost one that suits its services]
+    #[arg(long)]
+    node: Option<String>,
+    /// The newest copy not after a time, a date or an age such as 2d; or an id from `skep backup ls VOLUME`
+    #[arg(long, value_name = "TIME|ID")]
+    at: Option<Moment>,
+    /// Restore into a new volume of this name, and change nothing else
+    #[arg(long = "as", value_name = "NEW_NAME")]
+    trial: Option<String>,
+    /// Leave out the volumes that are tied to it, or were saved with it
+    #[arg(long)]
+    only: bool,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+    /// Do not wait until the services run again; a dump is still loaded
+    #[arg(short, long)]
+    detach: bool,
+    /// Show no progress
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+pub fn run(context: &mut CommandContext, args: &RestoreArgs) -> Result<(), Failure> {
+    let mut session = Session::new(context, args.quiet);
+    let (group, kept) = restore(&mut session, args).map_err(cannot("restore volume", &args.volume))?;
+    let (name, target) = (&group.intent.name, &group.target);
+    if args.trial.is_some() {
+        session.note(&format!(
+            "{name} is pinned to {}; a service with `--mount type=volume,source={name},target=/data` runs there, `skep volume \
+             export {name}` reads it, and `skep volume rm {name}` deletes it",
+            target.hostname
+        ));
+    } else if session.context.client.record::<Standby>(Standby::KEY, false, session.context.timeout)?.is_some() {
+        session.note("the swarm is on standby; `skep backup resume` starts the tasks, and loads dumps");
+    } else {
+        let loaded = group.dumps().map(|(name, copy)| dump::load(&mut session, name, copy, target, kept.get(name)));
+        Vec::from_iter(loaded).into_iter().collect::<Result<(), _>>()?;
+        let services = session.able_to_run(name, &group.plan, target);
+        if !args.detach {
+            session.await_services(&services)?;
+        }
+    }
+    let row = |(name, copy): (&String, &Listed)| json!({ "name": name, "id": copy.snapshot, "time": copy.time, "replaced": kept.get(name) });
+    let volumes = Vec::from_iter(group.copies().map(row));
+    let document = json!({ "name": name, "node": target.hostname, "volumes": volumes, "services": group.plan.users });
+    let out = &mut session.context.out;
+    if out.json { out.document(&document) } else { out.line(name) }.map(drop)
+}
+
+/// Brings `names` and all that is tied to them to `node` in one change, without a question and without waiting for tasks. A
+/// claim without a copy starts empty, and one that is on `node` stays as it is. [`dump::load_dumps`] has to follow.
+pub fn restore_claims(
+    context: &mut CommandContext,
+    names: &[String],
+    node: NodeId,
+    copies: &BTreeMap<String, Listed>,
+) -> Result<(), Failure> {
+    let Some(name) = names.first() else { return Ok(()) };
+    let (mut session, mut copies) = (Session::new(context, false), copies.clone());
+    let mut attempt = || -> Result<(), Failure> {
+        for volume in session.context.client.volumes(false, session.context.timeout)? {
+            if volume.claim.node == node {
+                copies.remove(&volume.claim.name);
+            }
+        }
+        let intent = Intent { restored: names.iter().cloned().collect(), ..Intent::restore(name, node, true) };
+        let target = Peer::named(session.context, &node.to_string())?;
+        let mut group = Group::new(&mut session, intent, target, &copies, None)?;
+        if group.is_empty() { Ok(()) } else { group.install(&mut session).map(drop) }
+    };
+    attempt().map_err(cannot("restore volume", name))
+}
+
+fn restore(session: &mut Session<'_>, args: &RestoreArgs) -> Result<(Group, BTreeMap<String, String>), Failure> {
+    let (name, timeout) = (resolve_name(session.context, &args.volume)?, session.context.timeout);
+    session.context.client.record::<BackupSettings>(BackupSettings::KEY, false, timeout)?.ok_or_else(not_enabled)?;
+    if let Some(new) = &args.trial {
+        check_unused_name(session.context, new, &name)?;
+    }
+    let intent_for = |node| match &args.trial {
+        Some(new) => Intent::restore(new, node, false),
+        None => Intent::restore(&name, node, !args.only),
+    };
+    let (target, own) = find_target(session, &name, args.node.as_deref(), &intent_for)?;
+    let (mut intent, states) =
+        (intent_for(target.id), session.context.client.records::<BackupState>("", false, timeout)?);
+    let states = Vec::from_iter(states.into_iter().map(|state| state.value));
+    let lineages = lineages(session.context, &states);
+    let last_good = Vec::from_iter(states.into_iter().filter_map(|state| state.last_good));
+    let first = pick::choose(&own, &lineages, args.at.as_ref()).ok_or_else(|| no_copy(&name, &own))?;
+    if pick::is_foreign(first, &own, &lineages) {
+        session.warn(&format!("the copy of {name} was made by another swarm, which this one does not come from"));
+    }
+    let mut copies = BTreeMap::from([(intent.name.clone(), first.clone())]);
+    if intent.is_move {
+        // Volumes that are paused together now probably were at that time too, also if no service ties them any more.
+        let run = last_good.iter().find(|copy| copy.name == name).map(|copy| &copy.run);
+        for other in last_good.iter().filter(|it| Some(&it.run) == run && it.name != name && !it.name.is_empty()) {
+            if let Some(copy) = pick::of_run(&list(session, &target, &other.name)?, first) {
+                intent.restored.insert(other.name.clone());
+                copies.insert(other.name.clone(), copy.clone());
+            }
+        }
+        for claim in session.plan(&intent)?.claims {
+            if !copies.contains_key(&claim.name) {
+                let all = list(session, &target, &claim.name)?;
+                copies.extend(
+                    pick::companion(&all, &lineages, args.at.as_ref(), first).map(|it| (claim.name, it.clone())),
+                );
+            }
+        }
+    }
+    let trial_of = args.trial.as_ref().map(|_| {
+        // The plan only tells which store the tasks use.
+        let plan = session.context.client.plan_transfer(&Intent::import(&name, target.id, target.id), timeout);
+        subject(&name, plan.ok().as_ref())
+    });
+    let mut group = Group::new(session, intent, target, &copies, trial_of)?;
+    if args.trial.is_some() && !group.plan.users.is_empty() {
+        return Err(in_use(&group.intent.name, &format!("{} mounts it", listed(&group.plan.users))));
+    }
+    confirm(session, &group, args.yes || args.trial.is_some())?;
+    let kept = group.install(session)?;
+    Ok((group, kept))
+}
+
+/// The node that gets the data, and the copies as it lists them. That also shows that it can reach the repository.
+fn find_target(
+    session: &mut Session<'_>,
+    name: &str,
+    named: Option<&str>,
+    intent_for: &dyn Fn(NodeId) -> Intent,
+) -> Result<(Peer, Vec<Listed>), Failure> {
+    let claim = history(session.context, name)?.filter(|it| !it.is_place());
+    let given = match named {
+        Some(node) => Some(Peer::named(session.context, node)?),
+        None => Peer::up(session.context)?.into_iter().find(|peer| claim.as_ref().is_some_and(|it| it.node == peer.id)),
+    };
+    if let Some(target) = given {
+        session.plan(&intent_for(target.id))?;
+        let copies = list(session, &target, name)?;
+        return Ok((target, copies));
+    }
+    let mut lacking = None;
+    for target in suitable_nodes(session.context, name, intent_for)? {
+        match try_list(session, &target, name)? {
+            Err(fault) if fault.cause == Cause::NoRestic => {
+                lacking = lacking.or(Some(failure_on(&target.hostname, fault)))
+            }
+            listing => {
+                let why = claim
+                    .map_or_else(|| "it has no claim".to_owned(), |it| format!("its node {} is lost", it.hostname));
+                session.note(&format!("{name}: {why}, so it goes to {}; --node chooses another", target.hostname));
+                let copies = listing.map_err(|fault| failure_on(&target.hostname, fault))?;
+                return Ok((target, copies));
+            }
+        }
+    }
+    Err(lacking.expect("there is a suitable node"))
+}
+
+/// At least one. The best has most of the tied volumes already, or had this one last, or has the fewest claims.
+fn suitable_nodes(
+    context: &mut CommandContext,
+    name: &str,
+    intent_for: impl Fn(NodeId) -> Intent,
+) -> Result<Vec<Peer>, Failure> {
+    let (last, volumes) = (history(context, name)?.map(|it| it.node), context.client.volumes(false, context.timeout)?);
+    let (mut suitable, mut refusals) = (Vec::new(), Vec::new());
+    for peer in Peer::up(context)? {
+        match context.client.plan_transfer(&intent_for(peer.id), context.timeout) {
+            Ok(plan) => {
+                let elsewhere = plan.claims.iter().filter(|claim| claim.node != peer.id).count();
+                let claims = volumes.iter().filter(|volume| volume.claim.node == peer.id).count();
+                suitable.push(((elsewhere, Some(peer.id) != last, claims, peer.hostname.clone()), peer));
+            }
+            Err(error) if error.status().code == Code::FailedPrecondition => {
+                refusals.push(error.status().message.clone())
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    if suitable.is_empty() {
+        refusals.dedup();
+        refusals.truncate(MAX_REFUSALS);
+        refusals.insert(0, "no node can take it".to_owned());
+        return Err(Failure::refused(Code::FailedPrecondition, refusals.join("; "))
+            .with_hint("add a node, or change the service's constraints first"));
+    }
+    suitable.sort_by(|one, other| one.0.cmp(&other.0));
+    Ok(suitable.into_iter().map(|(_, peer)| peer).collect())
+}
+
+fn list(session: &mut Session<'_>, peer: &Peer, name: &str) -> Result<Vec<Listed>, Failure> {
+    try_list(session, peer, name)?.map_err(|fault| failure_on(&peer.hostname, fault))
+}
+
+fn try_list(session: &mut Session<'_>, peer: &Peer, name: &str) -> Result<Result<Vec<Listed>, Fault>, Failure> {
+    let (runner, part) = (peer.runner(session.context), Part::of_claim(name));
+    session.during(|| format!("{name}: looking for its copies"), move || Ok(runner.list(&part, None)))
+}
+
+/// The swarm's own, and then those that it comes from.
+fn lineages(context: &CommandContext, states: &[BackupState]) -> Vec<String> {
+    let of_swarm = states.iter().filter(|state| state.part == Part::swarm()).flat_map(|state| state.lineages.clone());
+    [context.client.hello().lineage.to_string()].into_iter().chain(of_swarm).collect()
+}
+
+fn confirm(session: &mut Session<'_>, group: &Group, is_confirmed: bool) -> Result<(), Failure> {
+    let (mut lines, warnings) = group.describe();
+    if group.copies().count() > 1 {
+        lines.push(format!("These belong together; --only restores {} alone.", group.intent.name));
+    }
+    let is_asked = !is_confirmed && stdin().is_terminal();
+    if !is_asked {
+        lines.iter().for_each(|line| session.note(line));
+    }
+    warnings.iter().for_each(|warning| session.warn(warning));
+    if !is_confirmed && !is_asked {
+        return Err(Failure::refused(Code::FailedPrecondition, "there is no terminal to ask on; nothing was changed")
+            .with_hint("add --yes"));
+    }
+    session.clear();
+    question::ask(&lines.join("\n"), is_confirmed, session.context.out.json, stdin().lock())
+}
+
+/// A node that does not answer is passed over, because the trial may be for its sake.
+fn check_unused_name(context: &mut CommandContext, new: &str, original: &str) -> Result<(), Failure> {
+    if !is_name(new) || new == original {
+        return Err(Failure::usage("--as needs another name for a volume").with_hint("use letters, digits and `_.-`"));
+    }
+    if let Some(claim) = history(context, new)?.filter(|it| !it.is_place()) {
+        return Err(in_use(new, &format!("it is pinned to {}", claim.hostname)));
+    }
+    let answers =
+        ask_each::<Inspection>(Peer::up(context)?, &Action::Inspect { subject: subject(new, None), measures: false });
+    match answers.iter().find(|(_, found)| found.as_ref().is_ok_and(|it| it.data().is_some())) {
+        Some((peer, _)) => Err(in_use(new, &format!("node {} has such a volume", peer.hostname))),
+        None => Ok(()),
+    }
+}
+
+fn in_use(name: &str, why: &str) -> Failure {
+    Failure::refused(Code::AlreadyExists, format!("the name {name} is in use: {why}"))
+        .with_hint("give --as another name")
+}
+
+fn no_copy(name: &str, copies: &[Listed]) -> Failure {
+    match copies.first() {
+        None => Failure::refused(Code::NotFound, "the repository has no good copy of it")
+            .with_hint("`skep backup ls` shows what is saved"),
+        Some(oldest) => {
+            Failure::refused(Code::NotFound, format!("--at matches no single copy; the oldest is of {}", oldest.time))
+                .with_hint(format!("`skep backup ls {name}` lists them"))
+        }
+    }
+}
+
+const MAX_REFUSALS: usize = 3;

@@ -1,0 +1,128 @@
+//! Which of a part's good copies is restored.
+
+use std::str::FromStr;
+
+use crate::base::types::Timestamp;
+use crate::base::types::workload::backup::repository::Listed;
+use crate::front::syntax::values::time_ns;
+
+/// The value of `--at`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Moment {
+    /// The newest copy that is not after this.
+    Time(Timestamp),
+    /// The beginning of a snapshot's id.
+    Id(String),
+}
+
+impl FromStr for Moment {
+    type Err = String;
+
+    /// A time counts up to its end: a date has that day's copies, and a time as a list shows it has the copy of that row.
+    fn from_str(text: &str) -> Result<Self, String> {
+        if (8..=64).contains(&text.len()) && text.chars().all(|c| c.is_ascii_hexdigit()) {
+            return Ok(Self::Id(text.to_ascii_lowercase()));
+        }
+        let expected = "expected an age such as 2d, a date, a time such as 2026-01-02T15:04:05Z, or the id of a copy";
+        let time_ms = time_ns(text).ok().filter(|_| text.parse::<f64>().is_err()).ok_or(expected)? / 1_000_000;
+        let span_ms = match text.len() {
+            _ if !text.contains('-') || text.contains('.') => 1,
+            ..=10 => 86_400_000,
+            11..=16 => 60_000,
+            _ => 1000,
+        };
+        Ok(Self::Time(Timestamp(time_ms + span_ms - 1)))
+    }
+}
+
+/// `lineages` begins with the swarm's own, and goes on with its ancestors. A drill that has written to the same repository has
+/// a lineage of its own, so its copies count only if there are no others.
+pub fn choose<'c>(copies: &'c [Listed], lineages: &[String], at: Option<&Moment>) -> Option<&'c Listed> {
+    let mut allowed = copies.iter().filter(|copy| match at {
+        Some(Moment::Id(id)) => copy.snapshot.starts_with(id),
+        Some(Moment::Time(time)) => copy.time <= *time,
+        None => true,
+    });
+    match at {
+        Some(Moment::Id(_)) => allowed.next().filter(|first| allowed.all(|other| other.snapshot == first.snapshot)),
+        _ => allowed.min_by_key(|copy| (distance(copy, copies, lineages), std::cmp::Reverse(copy.time))),
+    }
+}
+
+/// The copy of another volume that goes with `first`: that of the same run, or else what `at` asks for, or else the nearest.
+pub fn companion<'c>(
+    copies: &'c [Listed],
+    lineages: &[String],
+    at: Option<&Moment>,
+    first: &Listed,
+) -> Option<&'c Listed> {
+    let asked = || choose(copies, lineages, at).filter(|_| !matches!(at, Some(Moment::Id(_))));
+    let nearness = |copy: &&Listed| (copy.lineage != first.lineage, copy.time.0.abs_diff(first.time.0));
+    of_run(copies, first).or_else(asked).or_else(|| copies.iter().min_by_key(nearness))
+}
+
+pub fn of_run<'c>(copies: &'c [Listed], first: &Listed) -> Option<&'c Listed> {
+    copies.iter().find(|copy| copy.run == first.run && !copy.run.is_empty())
+}
+
+/// Whether neither this swarm nor one that it comes from has made the copy.
+pub fn is_foreign(copy: &Listed, copies: &[Listed], lineages: &[String]) -> bool {
+    distance(copy, copies, lineages) == usize::MAX
+}
+
+/// The copies of a known lineage tell of its ancestors too.
+fn distance(copy: &Listed, copies: &[Listed], lineages: &[String]) -> usize {
+    let told = lineages.iter().filter_map(|lineage| copies.iter().rfind(|it| it.lineage == *lineage));
+    let mut known = lineages.iter().chain(told.flat_map(|it| &it.ancestors));
+    known.position(|lineage| *lineage == copy.lineage).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    /// Made 3.4 s after the beginning of a day in January 1970.
+    fn copy(snapshot: &str, day: u64, lineage: &str, run: &str) -> Listed {
+        let (snapshot, lineage, run) = (snapshot.repeat(16), lineage.to_owned(), run.to_owned());
+        Listed { snapshot, time: Timestamp((day - 1) * DAY_MS + 3400), lineage, run, ..Listed::default() }
+    }
+
+    #[test]
+    fn the_newest_copy_of_the_nearest_lineage_is_chosen() {
+        let own = Listed { ancestors: vec!["old".to_owned()], ..copy("c", 3, "own", "") };
+        let copies =
+            [copy("a", 1, "old", ""), copy("b", 2, "old", ""), own, copy("d", 4, "old", ""), copy("e", 5, "drill", "")];
+        for (lineage, at, expected) in [
+            ("own", "", Some("c")),
+            ("old", "", Some("d")),
+            ("stranger", "", Some("e")),
+            ("own", "1970-01-02", Some("b")),
+            ("own", "1970-01-02T00:00:03Z", Some("b")),
+            ("own", "1970-01-02T00:00:02Z", Some("a")),
+            ("own", "1970-01-01T00:00:02Z", None),
+            ("own", "2d", Some("c")),
+            ("own", "EEEEEEEE", Some("e")),
+            ("own", "12345678", None),
+        ] {
+            let at = (!at.is_empty()).then(|| at.parse::<Moment>().unwrap());
+            let chosen = choose(&copies, &[lineage.to_owned()], at.as_ref());
+            assert_eq!(chosen.map(|it| &it.snapshot[..1]), expected, "{lineage} {at:?}");
+        }
+        let foreign = copies.each_ref().map(|copy| is_foreign(copy, &copies, &["own".to_owned()]));
+        assert_eq!(foreign, [false, false, false, false, true]);
+        assert!(["", "3", "yesterday", "abc"].iter().all(|text| text.parse::<Moment>().is_err()));
+    }
+
+    #[test]
+    fn a_tied_volume_comes_from_the_same_run_if_it_can() {
+        let copies = [copy("a", 2, "own", "1"), copy("b", 4, "own", "2"), copy("c", 9, "own", "3")];
+        for (run, at, expected) in [("1", "", "a"), ("x", "", "c"), ("x", "ffffffff", "b"), ("x", "1970-01-01", "b")] {
+            let at = (!at.is_empty()).then(|| at.parse::<Moment>().unwrap());
+            let chosen = companion(&copies, &["own".to_owned()], at.as_ref(), &copy("f", 5, "own", run));
+            assert_eq!(&chosen.unwrap().snapshot[..1], expected, "{run} {at:?}");
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! What `why` says of data that a backup can bring back.
+
+use super::transfers;
+use crate::base::types::duration::short_duration;
+use crate::base::types::object::{NodeState, Task, TaskState};
+use crate::base::types::workload::backup::BackupState;
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::volumes::transfer::Intent;
+use crate::base::types::workload::volumes::{Claim, vanished};
+use crate::base::types::{NodeId, Selector};
+use crate::consensus::store::State;
+use crate::manager::{backup, records, volumes};
+
+/// For a task that does not run: the command that restores its data, if that is lost and has a copy. One command is enough,
+/// because it brings the tied volumes along.
+pub(super) fn advice(state: &State, now_ms: u64, task: &Task) -> Option<String> {
+    if backup::is_on_standby(state) {
+        return None;
+    }
+    volumes::claims(state, task).iter().find_map(|claim| {
+        let (name, copy) = (&claim.name, backups(state, claim)?.last_good?);
+        let (case, node) = match state.node(claim.node) {
+            None => (format!("{name} was on a removed node"), other_node(state, claim)),
+            Some(node) if node.status.state == NodeState::Down => {
+                (format!("if node {} is lost for good", node.description.hostname), other_node(state, claim))
+            }
+            Some(_) if has_vanished(state, task, name) => (format!("{name} has vanished"), Some(claim.node)),
+            Some(_) => return None,
+        };
+        let node = node.and_then(|id| reference(state, id)).unwrap_or_else(|| "NODE".to_owned());
+        let age = short_duration(now_ms.saturating_sub(copy.time.0));
+        Some(format!("{case}: `skep volume restore {name} --node {node}` brings back its copy of {age} ago"))
+    })
+}
+
+/// Says that a volume of the task was emptied for a dump which has not been loaded.
+pub(super) fn awaited_dump(state: &State, task: &Task) -> Option<String> {
+    volumes::claims(state, task).iter().find_map(|claim| {
+        let (name, known) = (&claim.name, backups(state, claim)?);
+        known.awaits_load_from.filter(|from| claim.generation >= *from)?;
+        let at = known.awaited_dump.map(|copy| format!(" --at {:.8}", copy.snapshot)).unwrap_or_default();
+        Some(format!(
+            "volume {name} was emptied for a dump that has not been loaded; unless its restore is still running, run `skep volume \
+             restore {name}{at}`"
+        ))
+    })
+}
+
+fn backups(state: &State, claim: &Claim) -> Option<BackupState> {
+    records::get(state, Part::of_claim(&claim.name).as_str())
+}
+
+/// Whether the node has rejected the last of the slot's tasks that have ended, for lack of this volume.
+fn has_vanished(state: &State, task: &Task, name: &str) -> bool {
+    let slot = task.service_id.into_iter().flat_map(|id| state.tasks(Selector::Slot(id, task.slot)));
+    let last = slot.filter(|it| it.status.state.is_terminal()).max_by_key(|it| it.meta.created_at);
+    last.is_some_and(|it| it.status.state == TaskState::Rejected && it.status.error.contains(&vanished(name)))
+}
+
+/// One that the restore would accept.
+fn other_node(state: &State, claim: &Claim) -> Option<NodeId> {
+    let ready = state.nodes().filter(|node| node.status.state == NodeState::Ready).map(|node| node.id);
+    ready.take(MAX_TRIED).find(|node| transfers::plan(state, &Intent::restore(&claim.name, *node, true)).is_ok())
+}
+
+/// A machine that was set up anew may have the name of the lost one.
+fn reference(state: &State, id: NodeId) -> Option<String> {
+    let hostname = &state.node(id)?.description.hostname;
+    let is_unique = state.nodes().all(|node| node.id == id || node.description.hostname != *hostname);
+    Some(if is_unique { hostname.clone() } else { id.to_string() })
+}
+
+/// Each try reads all services.
+const MAX_TRIED: usize = 16;
