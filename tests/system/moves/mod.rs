@@ -1,7 +1,8 @@
-//! `skep volume export`, `import` and `move` between hosts.
+//! `skep volume export`, `import`, `move` and `restore` between hosts.
 
 mod engines;
 mod interrupted;
+mod restores;
 mod speed;
 
 use crate::frame::{Host, IMAGE, Lan};
