@@ -132,6 +132,7 @@
 //! | `worker/process` | the executor for the image `host` |
 //! | `worker/container` | the built-in executor for containers |
 //! | `worker/docker` | the executor for containers on the node's Docker or Podman engine |
+//! | `worker/target` | finds a running task and its processes, whichever executor runs it |
 //! | `worker/data` | finds a node's volumes in its own store and its engine's, and who else writes to them |
 //! | `worker/backup` | the jobs of backups on a node: save, list, check, remove and restore copies |
 //! | `worker/helper` | the shim's short-lived children: privileged jobs, and exec, ports and usage in any task |

@@ -15,4 +15,5 @@ pub(crate) mod oci;
 pub(crate) mod process;
 pub(crate) mod restic;
 pub(crate) mod shim;
+pub(crate) mod target;
 pub(crate) mod tasks;

@@ -14,12 +14,12 @@ use crossbeam_channel::{SendTimeoutError, bounded};
 use serde_json::{Value, json};
 
 use super::exec::{Control, attend, kill_session, signal_group};
-use super::target::{Target, member_of};
 use crate::base::http::{self, Frame};
 use crate::base::sys::time::monotonic;
 use crate::base::types::workload::stream::{CHUNK_BYTES, ExecSpec, Message, WindowSize};
 use crate::transport::stream::Stream;
 use crate::worker::docker::Engine;
+use crate::worker::target::{Target, member_of};
 
 /// Returns the last message of the stream.
 pub fn exec(socket: &Path, target: &Target, spec: &ExecSpec, stream: &Stream) -> Result<Message, String> {

@@ -9,7 +9,6 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::Pid;
 
-use super::target::{Kind, Target};
 use crate::base::sys::thread;
 use crate::base::types::workload::stream::{CHUNK_BYTES, Message, WindowSize};
 use crate::transport::stream::Stream;
@@ -18,6 +17,7 @@ use crate::worker::linux::procfs::{self, ProcessId};
 use crate::worker::linux::spawn;
 use crate::worker::oci::exec::{Program, resize, wait};
 use crate::worker::oci::paths::cannot;
+use crate::worker::target::{Kind, Target};
 
 /// What a client can do to a program. A program may have closed its input or ended, so nothing here fails.
 pub trait Control: Send + 'static {

@@ -10,7 +10,6 @@
 //!
 //! | part | charter |
 //! |---|---|
-//! | `target` | finds a running task and its processes |
 //! | `connect` | connects to a port of a task |
 //! | `exec` | runs a program whose input and output are a stream |
 //! | `process` | starts that program beside a process task |
@@ -20,7 +19,6 @@ mod connect;
 mod engine;
 mod exec;
 mod process;
-mod target;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -29,7 +27,6 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::ExitCode;
 
-use self::target::{Kind, Target};
 use crate::base::sys::error::describe;
 use crate::base::types::workload::stream::{ExecSpec, Message};
 use crate::base::types::{Code, ObjectId, Status};
@@ -40,6 +37,7 @@ use crate::worker::oci::job::{DISK_FULL, Job, receive, send};
 use crate::worker::oci::paths::cannot;
 use crate::worker::oci::volumes::Volumes;
 use crate::worker::oci::{launch, runtime, terminal};
+use crate::worker::target::{Kind, Target};
 use crate::worker::{backup, data, image, oci};
 
 /// The whole of a helper process. `arguments` follow [`HELPER_ARGUMENT`](crate::worker::oci::bundle::HELPER_ARGUMENT).

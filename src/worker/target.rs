@@ -99,6 +99,6 @@ pub fn member_of(cgroup_name: &str, pid: i32) -> Option<ProcessId> {
     fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?.contains(cgroup_name).then_some(stat.id)
 }
 
-const NOT_RUNNING: &str = "the task is not running";
+pub const NOT_RUNNING: &str = "the task is not running";
 /// So many rows fit into one message.
 const MAX_LISTED: usize = 2000;
