@@ -22,6 +22,7 @@ mod engines;
 mod explaining;
 mod floating_ip;
 mod flushed_firewall;
+mod freezing;
 mod guests;
 mod https;
 mod install;

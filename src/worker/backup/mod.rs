@@ -11,10 +11,16 @@
 //! | `context` | what every job has: restic, its stream, and the node's directories |
 //! | `retention` | chooses the snapshots to remove |
 //! | `upkeep` | the jobs that need only a repository |
+//! | `pause` | freezes the writers of volumes, and sees to it that they thaw |
+//! | `command` | runs the commands that dump and load in a task |
+//! | `save` | **saves volumes** |
 //! | `swarm` | saves the swarm's state and its pushed images |
 
+mod command;
 mod context;
+mod pause;
 mod retention;
+mod save;
 mod swarm;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -29,6 +35,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use self::context::{Context, is_lost};
+pub use self::pause::guard as guard_pause;
 use crate::base::sys::error::describe;
 use crate::base::sys::thread;
 use crate::base::types::workload::backup::order::{Event, Job, Order, Outcome};
@@ -97,10 +104,10 @@ fn run(order: &Order, stream: &Stream, data_dir: &Path, setup: Option<&StoreSetu
 fn dispatch(job: &Context<'_>, what: &Job) -> Result<Outcome, Fault> {
     let unknown = || Err(Fault::new(Cause::Other, "this node cannot run such a job"));
     match what {
-        Job::Save(_) => unknown(),
+        Job::Save(save) => save::run(job, save),
         Job::Probe { creates } => upkeep::probe(job, *creates),
         Job::Find => upkeep::find(job),
-        Job::Load { .. } => unknown(),
+        Job::Load { part, copy, task, command } => command::load(job, part, copy, *task, command),
         Job::List { part } => upkeep::list(job, part),
         Job::SaveSwarm { run, digests } => swarm::save(job, run, digests),
         Job::Restore { .. } => unknown(),

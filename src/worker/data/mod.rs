@@ -21,6 +21,7 @@
 //! | `copies` | stages a volume's new contents, puts them in place, and keeps what they replace |
 //! | `holdings` | what the node has under one name, who uses it, and where a copy can be made |
 //! | `transfer` | serves an export, an import or a move, and replaces data for a restore |
+//! | `source` | the data that a backup reads |
 //! | `survey` | answers a `Query` |
 
 mod anonymous;
@@ -28,6 +29,7 @@ mod containers;
 mod copies;
 mod holdings;
 mod paths;
+mod source;
 pub mod stores;
 mod survey;
 #[cfg(test)]
@@ -37,7 +39,8 @@ mod transfer;
 mod unlisted;
 
 pub use anonymous::adopt;
-pub use copies::Staged;
+pub use copies::{Copies, Staged};
+pub use source::Source;
 pub use stores::Stores;
 pub use survey::survey;
 pub use transfer::{replace, transfer};

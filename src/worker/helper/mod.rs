@@ -37,6 +37,7 @@ use crate::worker::oci::job::{DISK_FULL, Job, receive, send};
 use crate::worker::oci::paths::cannot;
 use crate::worker::oci::volumes::Volumes;
 use crate::worker::oci::{launch, runtime, terminal};
+use crate::worker::shim::layout::Layout;
 use crate::worker::target::{Kind, Target};
 use crate::worker::{backup, data, image, oci};
 
@@ -55,6 +56,9 @@ pub fn main(arguments: &[OsString]) -> ExitCode {
             return code.ok().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from);
         }
         [role] if role == "relay" => terminal::relay(),
+        [role, until_ms] if role == "thaw" => {
+            until_ms.to_string_lossy().parse().map(backup::guard_pause).map_err(io::Error::other)
+        }
         [role] if role == "job" => answer(),
         _ => Err(io::Error::other("only the shim runs this command")),
     };
@@ -121,6 +125,7 @@ fn answer() -> io::Result<()> {
 
 /// Returns the last message of the stream.
 fn execute(task: ObjectId, spec: &ExecSpec, stream: &Stream) -> Result<Message, String> {
+    Layout::current().freezer().wait_for(task);
     let target = Target::find(task)?;
     let started = match &target.kind {
         Kind::Engine { socket } => return engine::exec(socket, &target, spec, stream),

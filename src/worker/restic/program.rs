@@ -67,7 +67,7 @@ impl Restic {
         self.access.limits.memory_bytes.unwrap_or(default)
     }
 
-    pub(super) fn time_limit(&self) -> Duration {
+    pub fn time_limit(&self) -> Duration {
         self.access.limits.timeout_ms.map_or(DEFAULT_TIME_LIMIT, Duration::from_millis)
     }
 

@@ -1,0 +1,187 @@
+//! Runs the commands of `skep.backup.dump` and `skep.backup.load` in a task, as `skep exec` would.
+
+use std::io::{self, Read};
+use std::os::unix::net::UnixStream;
+
+use super::context::Context;
+use crate::base::sys::error::describe;
+use crate::base::sys::time::monotonic;
+use crate::base::types::ObjectId;
+use crate::base::types::workload::backup::order::{Dump, Outcome, Phase};
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{Cause, Fault};
+use crate::base::types::workload::stream::{CHUNK_BYTES, ExecSpec, Message};
+use crate::transport::stream::Stream;
+use crate::worker::oci::job::{Job, send};
+use crate::worker::restic::{FaultError, Pass, Repository, Summary};
+use crate::worker::shim::layout::Layout;
+
+/// restic writes no snapshot unless the command exits with 0, and has written something.
+pub fn dump(job: &Context<'_>, repository: &Repository<'_>, dump: &Dump, pass: &Pass) -> Result<Summary, Fault> {
+    let command = Command::start(job, dump.task, "dump", &dump.command)?;
+    // A command that hangs would hold up the job after restic has ended, which says why.
+    let deadline = monotonic() + job.restic.time_limit();
+    command.stream.guard(move || if monotonic() < deadline { Ok(()) } else { Err("its time is over".to_owned()) });
+    // If the command has ended already, reading says why.
+    let _ = command.stream.send(&Message::End);
+    let mut output = Output { command, chunk: io::Cursor::default(), bytes: 0, has_ended: false };
+    let mut progress = |done, total| job.progress(Phase::Dumping, done, total);
+    let summary = repository.backup_from(DUMP_NAME, &mut output, pass, &mut progress)?;
+    Ok(Summary { size_bytes: output.bytes, ..summary })
+}
+
+/// The command sees the end of its input only after the whole dump. Otherwise it is killed.
+pub fn load(job: &Context<'_>, part: &Part, copy: &Listed, task: ObjectId, script: &str) -> Result<Outcome, Fault> {
+    let repository = job.restic.repository(part)?;
+    let mut command = Command::start(job, task, "load", script)?;
+    let mut input = Input { stream: command.stream.clone(), bytes: 0, unread_bytes: 0 };
+    std::thread::scope(|scope| {
+        let finish = move || {
+            while command.next()?.is_some() {}
+            Ok::<_, Fault>(())
+        };
+        let named = std::thread::Builder::new().name("load".to_owned());
+        let finished = named.spawn_scoped(scope, finish).map_err(|error| Fault::new(Cause::Other, describe(&error)))?;
+        let mut read = repository.dump(copy, &mut input, &mut |done, total| job.progress(Phase::Loading, done, total));
+        if read.is_ok() && input.bytes != copy.size_bytes {
+            let why = format!("the dump has {} bytes instead of {}", input.bytes, copy.size_bytes);
+            read = Err(Fault::new(Cause::Damaged, why));
+        }
+        if read.is_ok() {
+            // The command may have exited at the last byte.
+            let _ = input.stream.send(&Message::End);
+        } else {
+            input.stream.close();
+        }
+        let finished = finished.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        job.check()?;
+        match input.unread_bytes > MAX_UNREAD_BYTES {
+            true => finished.and(Err(Fault::new(Cause::DumpFailed, "the load command has not read all of the dump"))),
+            false => read.and(finished).map(|()| Outcome::Done),
+        }
+    })
+}
+
+/// Dropping it kills the command.
+struct Command {
+    stream: Stream,
+    /// `dump` or `load`.
+    role: &'static str,
+    /// The end of its standard error.
+    stderr: Vec<u8>,
+}
+
+impl Command {
+    /// Another helper of the shim runs it, and kills it if this process dies.
+    fn start(job: &Context<'_>, task: ObjectId, role: &'static str, script: &str) -> Result<Self, Fault> {
+        let spec = ExecSpec { argv: argv(script), ..ExecSpec::default() };
+        let connection = UnixStream::connect(Layout::current().jobs_socket())
+            .and_then(|connection| send(&connection, &Job::Exec(task, spec)).map(|()| connection))
+            .map_err(|error| Fault::new(Cause::Interrupted, format!("cannot reach the shim: {}", describe(&error))))?;
+        let stream = Stream::new(connection, None, Vec::new());
+        let closed = stream.clone();
+        job.stream.on_close(move || closed.close());
+        Ok(Self { stream, role, stderr: Vec::new() })
+    }
+
+    /// The next piece of its output, or `None` once it has exited with 0.
+    fn next(&mut self) -> Result<Option<Vec<u8>>, Fault> {
+        loop {
+            match self.stream.receive().map_err(|status| self.fault(&format!("has failed: {}", status.message)))? {
+                Message::Data(bytes) => return Ok(Some(bytes)),
+                Message::Stderr(bytes) => {
+                    self.stderr.extend(bytes);
+                    self.stderr.drain(..self.stderr.len().saturating_sub(STDERR_BYTES));
+                }
+                Message::Exited { code: 0 } => return Ok(None),
+                Message::Exited { code } => return Err(self.fault(&format!("has exited with {code}"))),
+                Message::NotStarted(why) => return Err(self.fault(&format!("did not start: {why}"))),
+                _ => {}
+            }
+        }
+    }
+
+    fn fault(&self, what: &str) -> Fault {
+        let text = String::from_utf8_lossy(&self.stderr).replace(char::is_control, " ");
+        let (role, said) = (self.role, Vec::from_iter(text.split_whitespace()).join(" "));
+        let message = format!("the {role} command {what}{}{said}", if said.is_empty() { "" } else { ": " });
+        let hint = format!("it is the service's label skep.backup.{role}; try it in the task with `skep exec`");
+        Fault::new(Cause::DumpFailed, message).with_hint(hint)
+    }
+}
+
+impl Drop for Command {
+    fn drop(&mut self) {
+        self.stream.close();
+    }
+}
+
+struct Output {
+    command: Command,
+    chunk: io::Cursor<Vec<u8>>,
+    bytes: u64,
+    has_ended: bool,
+}
+
+impl Read for Output {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let failed = |fault| io::Error::other(FaultError(fault));
+        while !self.has_ended && self.chunk.position() == self.chunk.get_ref().len() as u64 {
+            match self.command.next().map_err(failed)? {
+                Some(bytes) => (self.bytes, self.chunk) = (self.bytes + bytes.len() as u64, io::Cursor::new(bytes)),
+                None if self.bytes == 0 => return Err(failed(self.command.fault("has written nothing to its output"))),
+                None => self.has_ended = true,
+            }
+        }
+        self.chunk.read(buffer)
+    }
+}
+
+struct Input {
+    stream: Stream,
+    bytes: u64,
+    /// What came after the command had ended.
+    unread_bytes: usize,
+}
+
+impl io::Write for Input {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
+        if self.stream.send(&Message::Data(chunk.to_vec())).is_err() {
+            self.unread_bytes += chunk.len();
+        }
+        self.bytes += chunk.len() as u64;
+        if self.unread_bytes > MAX_UNREAD_BYTES { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(chunk.len()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Without `pipefail`, `pg_dump | gzip` succeeds when `pg_dump` fails. Debian's `sh` lacks it before version 13.
+fn argv(script: &str) -> Vec<String> {
+    let choose = r#"(set -o pipefail) 2>/dev/null && exec sh -o pipefail -c "$1"
+command -v bash >/dev/null && exec bash --posix -o pipefail -c "$1"
+exec sh -c "$1""#;
+    ["sh", "-c", choose, "sh", script].map(str::to_owned).to_vec()
+}
+
+/// The file in the snapshot.
+const DUMP_NAME: &str = "dump";
+const STDERR_BYTES: usize = 600;
+/// `tar` does not read the padding at the end of an archive.
+const MAX_UNREAD_BYTES: usize = 64 << 10;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_inside_a_pipeline_fails_the_command() {
+        let check = |script| std::process::Command::new("sh").args(&argv(script)[1..]).output().unwrap();
+        assert_eq!(check("echo \"a  b\" '$1' | cat").stdout, b"a  b $1\n");
+        assert_eq!(check("(exit 3) | cat").status.code(), Some(3));
+    }
+}

@@ -1,0 +1,227 @@
+//! Freezes the writers of volumes for a limited time.
+//!
+//! A task is frozen by its cgroup, and without one by `SIGSTOP`. An engine is not asked to pause, because the thaw
+//! would then depend on that engine.
+//!
+//! Each of these thaws without the others: this process; its guard, at the deadline or when this process has died; the shim,
+//! which looks once a second; and a shim that starts or stops. Nothing freezes twice, so what is frozen at the end has been so
+//! all the time.
+
+use std::collections::BTreeSet;
+use std::io::{self, PipeWriter};
+use std::os::fd::AsFd as _;
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, thread};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, WaitOptions};
+
+use crate::base::types::ObjectId;
+use crate::base::types::duration::short_duration;
+use crate::base::types::workload::backup::{Cause, Fault};
+use crate::worker::linux::cgroup::Cgroup;
+use crate::worker::linux::freezer::{Freezer, Handle};
+use crate::worker::linux::pid_file::{self, Role};
+use crate::worker::linux::procfs::{self, ProcessId, uptime_ms};
+use crate::worker::linux::spawn::{self, Environment};
+use crate::worker::oci::bundle::helper_command;
+use crate::worker::oci::paths::cannot;
+use crate::worker::shim::layout::{Layout, cannot_write};
+use crate::worker::target::{Kind, NOT_RUNNING, Target};
+
+/// Dropping it thaws the tasks.
+pub struct Pause {
+    freezer: Freezer,
+    /// `None` if no task runs. Such a pause has no limit.
+    guard: Option<Guard>,
+    began_ms: u64,
+    longest_ms: u64,
+    running: Vec<(ObjectId, Target)>,
+    absent: Vec<ObjectId>,
+    frozen: Vec<Handle>,
+    /// What somebody else had frozen. It stays so.
+    found_frozen: Vec<Handle>,
+}
+
+struct Guard {
+    pid: i32,
+    _pipe: PipeWriter,
+}
+
+impl Pause {
+    /// Returns once all are frozen. The working directory is the shim's.
+    pub fn begin(tasks: &[ObjectId], longest_ms: u64) -> Result<Self, Fault> {
+        let (mut running, mut absent) = (Vec::new(), Vec::new());
+        for &task in tasks {
+            match Target::find(task) {
+                Ok(target) => running.push((task, target)),
+                Err(why) if why == NOT_RUNNING => absent.push(task),
+                Err(why) => return Err(cannot_freeze(task, &why)),
+            }
+        }
+        let (freezer, began_ms, frozen, found_frozen) = (Layout::current().freezer(), uptime_ms(), vec![], vec![]);
+        let mut pause = Self { freezer, guard: None, began_ms, longest_ms, running, absent, frozen, found_frozen };
+        if !pause.running.is_empty() {
+            let until_ms = began_ms.saturating_add(longest_ms);
+            let tasks = Vec::from_iter(pause.running.iter().map(|(task, _)| *task));
+            pause.guard = Some(Guard::start(until_ms).map_err(|why| Fault::new(Cause::Writer, why))?);
+            pause.freezer.begin(&tasks, until_ms).map_err(|error| failed(&error))?;
+            pause.freeze()?;
+        }
+        pause.check().map(|()| pause)
+    }
+
+    /// `None` without a limit.
+    pub fn time_left(&self) -> Option<Duration> {
+        let left_ms = self.longest_ms.saturating_sub(uptime_ms() - self.began_ms);
+        self.guard.as_ref().map(|_| Duration::from_millis(left_ms))
+    }
+
+    pub fn check_time(&self) -> Result<(), Fault> {
+        if self.time_left().is_none_or(|left| !left.is_zero()) {
+            return Ok(());
+        }
+        let limit = short_duration(self.longest_ms);
+        let why = format!("the copy was not done after a pause of {limit}, so its writers were resumed");
+        Err(Fault::new(Cause::PauseTooLong, why).with_hint(
+            "allow more with the service's label skep.backup.max-pause, or set skep.backup.dump and skep.backup.load, \
+             which need no pause",
+        ))
+    }
+
+    /// Fails unless no writer has run since [`Self::begin`].
+    pub fn check(&self) -> Result<(), Fault> {
+        let is_running = |(task, target): &(ObjectId, Target)| {
+            self.freezer.is_paused(*task) && target.main.is_some_and(ProcessId::is_alive)
+        };
+        // A process that has ended writes no more.
+        let is_held = |it: &Handle| if matches!(it, Handle::Process(_)) { it.is_frozen() } else { it.is_set() };
+        let is_whole = self.running.iter().all(is_running)
+            && self.frozen.iter().chain(&self.found_frozen).all(is_held)
+            && self.absent.iter().all(|task| Target::find(*task).is_err());
+        self.check_time()?;
+        let why = "a task was started, stopped or resumed during the pause";
+        if is_whole { Ok(()) } else { Err(Fault::new(Cause::Writer, why)) }
+    }
+
+    /// Thaws, and returns for how many milliseconds the tasks were paused.
+    pub fn end(self) -> u64 {
+        let began_ms = self.began_ms;
+        drop(self);
+        uptime_ms() - began_ms
+    }
+
+    /// Parents are stopped before their children. A shell would else see its job stop, and a parent in `vfork` would not stop.
+    fn freeze(&mut self) -> Result<(), Fault> {
+        loop {
+            let mut new = Vec::new();
+            for (task, target) in &self.running {
+                new.extend(self.next_of(*task, target).map_err(|why| cannot_freeze(*task, &why))?);
+            }
+            if new.is_empty() {
+                return Ok(());
+            }
+            let (found, own): (Vec<_>, Vec<_>) = new.iter().cloned().partition(Handle::is_set);
+            self.found_frozen.extend(found);
+            self.frozen.extend(own.iter().cloned());
+            self.freezer.freeze(&own).map_err(|error| failed(&error))?;
+            while !new.iter().all(Handle::is_frozen) {
+                self.check_time().map_err(|_| {
+                    Fault::new(Cause::Writer, "a task did not freeze in time; it may be waiting for a disk")
+                })?;
+                thread::sleep(FREEZE_POLL);
+                own.iter().try_for_each(Handle::repeat).map_err(|error| failed(&error))?;
+            }
+            self.check()?;
+        }
+    }
+
+    /// What is to be frozen next of one task.
+    fn next_of(&self, task: ObjectId, target: &Target) -> Result<Vec<Handle>, String> {
+        let is_new = |handle: &Handle| !self.frozen.contains(handle) && !self.found_frozen.contains(handle);
+        if let Some(cgroup) = Handle::of_cgroup(target.pid()?, &target.cgroup_name) {
+            return Ok(Vec::from_iter(Some(cgroup).filter(is_new)));
+        }
+        let all = members(task, target).into_iter().filter_map(procfs::stat);
+        let new = Vec::from_iter(all.filter(|it| !it.is_zombie && is_new(&Handle::Process(it.id))));
+        let is_foreign = |pid: Pid| rustix::process::test_kill_process(pid) == Err(rustix::io::Errno::PERM);
+        if new.iter().filter_map(|it| Pid::from_raw(it.id.pid)).any(is_foreign) {
+            return Err("it has a process of another user, and the node has no root".to_owned());
+        }
+        let eldest = new.iter().filter(|it| new.iter().all(|other| other.id.pid != it.parent));
+        Ok(eldest.map(|it| Handle::Process(it.id)).collect())
+    }
+}
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        if let Some(guard) = self.guard.take() {
+            self.freezer.thaw_known(&self.frozen);
+            spawn::kill(guard.pid, libc::SIGKILL);
+            let _ =
+                rustix::io::retry_on_intr(|| rustix::process::waitpid(Pid::from_raw(guard.pid), WaitOptions::empty()));
+        }
+    }
+}
+
+impl Guard {
+    /// It lives outside the shim's unit, which `systemctl kill` empties.
+    fn start(until_ms: u64) -> Result<Self, String> {
+        let open = || {
+            let (reader, writer) = io::pipe()?;
+            let stderr = || io::stderr().as_fd().try_clone_to_owned();
+            Ok((writer, [reader.into(), stderr()?, stderr()?]))
+        };
+        let (pipe, stdio) = open().map_err(cannot::<io::Error>("start the guard of the pause"))?;
+        let environment = Environment { dir: ".".into(), ..Environment::default() };
+        let command = helper_command(&["thaw", &until_ms.to_string()]);
+        Ok(Self { pid: spawn::spawn_attached(&command, &environment, &Cgroup::of_helpers(), stdio)?, _pipe: pipe })
+    }
+}
+
+/// The whole of the guard's process. Its standard input ends when the process that has frozen the tasks dies.
+pub fn guard(until_ms: u64) {
+    // Without root it keeps the usual score.
+    let _ = fs::write("/proc/self/oom_score_adj", "-1000");
+    let (freezer, stdin) = (Layout::current().freezer(), io::stdin());
+    let has_ended =
+        |limit: Option<&Timespec>| matches!(poll(&mut [PollFd::new(&stdin, PollFlags::IN)], limit), Ok(1..));
+    while let Some(left_ms @ 1..) = until_ms.checked_sub(uptime_ms()) {
+        if has_ended(Timespec::try_from(Duration::from_millis(left_ms.min(60_000))).ok().as_ref()) {
+            return freezer.thaw();
+        }
+    }
+    freezer.thaw();
+    // A parent that was stuck may still freeze something.
+    while !has_ended(None) {}
+    freezer.interrupt();
+}
+
+/// The processes of a task without a cgroup that can be frozen, with its health check and the sessions of `skep exec`.
+fn members(task: ObjectId, target: &Target) -> BTreeSet<i32> {
+    let Kind::Process(record) = &target.kind else { return target.processes().into_iter().collect() };
+    let dir = Layout::current().task(task);
+    let whole_dir = dir.canonicalize().ok();
+    let is_session = |pid: &i32| {
+        let process = Path::new("/proc").join(pid.to_string());
+        fs::read(process.join("comm")).is_ok_and(|name| name == b"skep-helper\n")
+            && fs::read_link(process.join("cwd")).is_ok_and(|cwd| Some(cwd) == whole_dir)
+    };
+    let probe = pid_file::read(&dir, Role::Probe).filter(|probe| probe.is_alive()).map(|probe| probe.pid);
+    let others = procfs::processes().map(|stat| stat.id.pid).filter(is_session).chain(probe);
+    let others = others.flat_map(|pid| procfs::descendants(pid).into_iter().map(|it| it.pid).chain([pid]));
+    others.chain(target.processes()).chain(record.cgroup.processes()).collect()
+}
+
+fn cannot_freeze(task: ObjectId, why: &str) -> Fault {
+    Fault::new(Cause::Writer, format!("cannot freeze task {task}: {why}"))
+        .with_hint("set the service's label skep.backup to stop, or set skep.backup.dump and skep.backup.load")
+}
+
+fn failed(error: &io::Error) -> Fault {
+    let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    Fault::new(if is_full { Cause::DiskFull } else { Cause::Writer }, cannot_write("freeze the tasks", error))
+}
+
+const FREEZE_POLL: Duration = Duration::from_millis(1);

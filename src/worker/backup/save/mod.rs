@@ -1,0 +1,279 @@
+//! The job `Save`: copies the volumes of one service as they were at one moment.
+//!
+//! ```text
+//! live pass -> ReadyToPause -> pause: second pass, if anything has changed -> Resumed ---------> Copied -> markers
+//!              ReadyToPause -> pause: reflink copy -------------------------> Resumed -> pass -> Copied -> markers
+//! ```
+//!
+//! Invariants: a copy is marked only if its writers were paused from before its first read to after its last. Only a good
+//! copy, or the live pass of this run, is the parent of a pass, because another may hold a torn file (`changes`).
+
+mod changes;
+mod reflink;
+mod walk;
+
+use std::io;
+use std::path::Path;
+
+use self::changes::Baseline;
+use super::command;
+use super::context::Context;
+use super::pause::Pause;
+use crate::base::sys::error::describe;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::Timestamp;
+use crate::base::types::workload::backup::order::{Event, Outcome, Phase, Reply, Save, Volume};
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{Cause, Fault, Method};
+use crate::worker::data::{Copies, Source, Staged, Stores};
+use crate::worker::restic::{Pass, Repository, Summary};
+
+pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {
+    // Without it no reflink copy is made.
+    let copies = Copies::lock(job.data_dir, COPIES_NAME).and_then(|it| it.delete_unfinished().map(|()| it)).ok();
+    let mut items = Vec::new();
+    for (volume, source) in save.volumes.iter().zip(locate(job, save)?) {
+        let repository = job.restic.repository(&Part::of_claim(&volume.subject.name))?;
+        let earlier = repository.open_or_create()?.copies();
+        let parent = earlier.into_iter().rfind(|copy| copy.method != Method::Dump).map(|copy| copy.snapshot);
+        items.push(Item { job, lineage: &save.run.lineage, name: &volume.subject.name, source, repository, parent });
+    }
+    let time = Timestamp(wall_ms());
+    let copied = match (save.method, &save.dump, &items[..]) {
+        (Method::Dump, Some(dump), [item]) => {
+            let pass = Pass { lineage: save.run.lineage.clone(), ..Pass::default() };
+            Copied { summaries: vec![command::dump(job, &item.repository, dump, &pass)?], time, pause_ms: 0 }
+        }
+        (Method::Dump, ..) => return Err(Fault::new(Cause::Other, "a dump needs one volume and a command")),
+        (Method::Live, ..) => {
+            Copied { summaries: items.iter().map(Item::copy_live).collect::<Result<_, _>>()?, time, pause_ms: 0 }
+        }
+        (Method::Freeze | Method::Stop, ..) => copy_paused(job, save, &items, copies.as_ref())?,
+    };
+    for (item, now) in items.iter().zip(locate(job, save)?) {
+        if (&item.source.path, item.source.generation) != (&now.path, now.generation) {
+            return Err(Fault::new(Cause::Writer, format!("{} was replaced during its backup", item.name)));
+        }
+    }
+    let Reply::Confirm = job.ask(&Event::Copied)? else { return Err(unexpected()) };
+    let mark = |(item, summary): (&Item<'_>, &Summary)| {
+        let listed = item.describe(save, summary, &copied);
+        item.repository.mark(&listed).map(|()| listed)
+    };
+    items.iter().zip(&copied.summaries).map(mark).collect::<Result<_, _>>().map(Outcome::Saved)
+}
+
+/// One volume of the job.
+struct Item<'a> {
+    job: &'a Context<'a>,
+    lineage: &'a str,
+    name: &'a str,
+    source: Source,
+    repository: Repository<'a>,
+    /// The newest good copy.
+    parent: Option<String>,
+}
+
+struct Copied {
+    summaries: Vec<Summary>,
+    time: Timestamp,
+    pause_ms: u64,
+}
+
+/// What is done with a volume before the pause.
+enum Prepared<'a> {
+    Live(Baseline<'a>, Summary),
+    Reflink(Staged<'a>),
+}
+
+fn copy_paused(job: &Context<'_>, save: &Save, items: &[Item<'_>], copies: Option<&Copies>) -> Result<Copied, Fault> {
+    let mut prepared = Vec::new();
+    for item in items {
+        prepared.push((item, item.prepare(copies, items)?));
+    }
+    let Reply::Pause { tasks } = job.ask(&Event::ReadyToPause)? else { return Err(unexpected()) };
+    job.progress(Phase::Paused, 0, 0);
+    let pause = Pause::begin(&tasks, save.longest_pause_ms)?;
+    let (time, mut summaries) = (Timestamp(wall_ms()), Vec::new());
+    let at_once = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_PASSES_AT_ONCE);
+    for some in prepared.chunks(at_once) {
+        let results = in_parallel(some, |(item, prepared)| item.copy_in_pause(prepared, &pause));
+        // It explains a pass that was ended at the deadline.
+        pause.check()?;
+        summaries.extend(results?);
+    }
+    let pause_ms = pause.end();
+    job.send(&Event::Resumed)?;
+    let finish = |((item, prepared), summary): ((&Item<'_>, Prepared<'_>), _)| item.finish(&prepared, summary);
+    Ok(Copied { summaries: prepared.into_iter().zip(summaries).map(finish).collect::<Result<_, _>>()?, time, pause_ms })
+}
+
+impl Item<'_> {
+    fn copy_live(&self) -> Result<Summary, Fault> {
+        let baseline = self.baseline()?;
+        let summary = self.pass(&self.source.path)?;
+        // A node without root cannot touch the files of others. This method promises nothing of files that are being written.
+        let _ = baseline.touch_recent(&|| self.go_on());
+        Ok(summary)
+    }
+
+    fn prepare<'a>(&'a self, copies: Option<&'a Copies>, all: &[Item<'_>]) -> Result<Prepared<'a>, Fault> {
+        let (baseline, path) = (self.baseline()?, &self.source.path);
+        // Beside a path may be inside another.
+        let area = self.source.area.as_ref().filter(|area| !all.iter().any(|it| area.dir.starts_with(&it.source.path)));
+        if let Some((copies, area)) = copies.zip(area)
+            && reflink::is_worthwhile(baseline.size)
+            && reflink::may_work(path)
+            && let Ok(staged) = copies.stage(area)
+            && reflink::works_in(&staged.path())
+        {
+            return Ok(Prepared::Reflink(staged));
+        }
+        let summary = self.pass(path)?;
+        self.touch_recent(&baseline).map(|()| Prepared::Live(baseline, summary))
+    }
+
+    /// Returns the copy, unless restic has yet to read it.
+    fn copy_in_pause(&self, prepared: &Prepared<'_>, pause: &Pause) -> Result<Option<Summary>, Fault> {
+        let go_on = || pause.check_time().map_err(|_| io::ErrorKind::TimedOut.into()).and_then(|()| self.go_on());
+        match prepared {
+            Prepared::Reflink(staged) => {
+                let copied = reflink::copy(&self.source.path, &staged.path(), &go_on);
+                copied.map(|()| None).map_err(self.failed("make a reflink copy of"))
+            }
+            Prepared::Live(baseline, live) if baseline.is_current(&go_on) => Ok(Some(live.clone())),
+            Prepared::Live(_, live) => {
+                let (lineage, parent) = (self.lineage.to_owned(), Some(live.snapshot.clone()));
+                let pass = Pass { lineage, parent, is_urgent: true, deadline: pause.time_left() };
+                let summary = self.repository.backup(&self.source.path, &pass, &mut |_, _| {})?;
+                Ok(Some(Summary { added_bytes: live.added_bytes + summary.added_bytes, ..summary }))
+            }
+        }
+    }
+
+    fn finish(&self, prepared: &Prepared<'_>, summary: Option<Summary>) -> Result<Summary, Fault> {
+        match prepared {
+            Prepared::Reflink(staged) => {
+                self.pass(&staged.path().join(self.source.path.file_name().unwrap_or_default()))
+            }
+            // For the next run. Pages that were dirty in the pause still are.
+            Prepared::Live(baseline, _) => {
+                self.touch_recent(baseline).map(|()| summary.expect("it was read in the pause"))
+            }
+        }
+    }
+
+    /// At low priority.
+    fn pass(&self, path: &Path) -> Result<Summary, Fault> {
+        let pass = Pass { lineage: self.lineage.to_owned(), parent: self.parent.clone(), ..Pass::default() };
+        self.repository.backup(path, &pass, &mut |done, total| self.job.progress(Phase::Copying, done, total))
+    }
+
+    fn baseline(&self) -> Result<Baseline<'_>, Fault> {
+        Baseline::take(&self.source.path, &|| self.go_on()).map_err(self.failed("read"))
+    }
+
+    fn touch_recent(&self, baseline: &Baseline<'_>) -> Result<(), Fault> {
+        baseline.touch_recent(&|| self.go_on()).map_err(self.failed("mark the changed files of"))
+    }
+
+    fn go_on(&self) -> io::Result<()> {
+        if self.job.is_cancelled() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
+    }
+
+    fn failed(&self, attempt: &'static str) -> impl Fn(io::Error) -> Fault {
+        move |error| {
+            let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+            let why = format!("cannot {attempt} {}: {}", self.name, describe(&error));
+            self.job.check().err().unwrap_or(Fault::new(if is_full { Cause::DiskFull } else { Cause::Incomplete }, why))
+        }
+    }
+
+    fn describe(&self, Save { run, method, .. }: &Save, summary: &Summary, copied: &Copied) -> Listed {
+        let contents = &self.source.contents;
+        Listed {
+            snapshot: summary.snapshot.clone(),
+            time: copied.time,
+            run: run.id.clone(),
+            lineage: run.lineage.clone(),
+            ancestors: run.ancestors.clone(),
+            name: self.name.to_owned(),
+            hostname: run.hostname.clone(),
+            method: *method,
+            size_bytes: summary.size_bytes,
+            added_bytes: summary.added_bytes,
+            pause_ms: copied.pause_ms,
+            is_empty: contents.is_empty && summary.size_bytes == 0,
+            root: summary.root.clone(),
+            is_file: self.source.path.is_file(),
+            settings: contents.settings.clone(),
+            owners: contents.owners,
+            ..Listed::default()
+        }
+    }
+}
+
+/// Finds each volume, and fails if one cannot give a good copy.
+fn locate(job: &Context<'_>, save: &Save) -> Result<Vec<Source>, Fault> {
+    let stores = Stores::open(job.data_dir, job.setup).map_err(|why| Fault::new(Cause::Other, why))?;
+    let find = |volume: &Volume| {
+        let name = &volume.subject.name;
+        let found = Source::find(&stores, &volume.subject);
+        let found =
+            found.map_err(|why| Fault::new(Cause::Other, format!("cannot save {name}: {why}")).with_hint(EXCLUDE))?;
+        let source = found.ok_or_else(|| {
+            Fault::new(Cause::Vanished, format!("{name} is gone from its node"))
+                .with_hint(format!("`skep volume restore {name}` brings back the last good copy"))
+        })?;
+        check(volume, save.method, &source).map(|()| source)
+    };
+    save.volumes.iter().map(find).collect()
+}
+
+fn check(volume: &Volume, method: Method, Source { contents, .. }: &Source) -> Result<(), Fault> {
+    let name = &volume.subject.name;
+    if contents.is_empty && !volume.may_be_empty {
+        let hint = format!(
+            "`skep volume restore {name}` brings back the last good copy; if it is meant to be empty, run \
+             `skep backup now --force {name}`"
+        );
+        return Err(Fault::new(Cause::Vanished, format!("{name} has become empty")).with_hint(hint));
+    }
+    if let Some(point) = contents.inner_mount.as_ref().filter(|_| method != Method::Dump) {
+        let why = format!("a file system is mounted at {point}, inside {name}");
+        let hint = format!("mount it elsewhere, and give it to the task as a mount of its own; or {EXCLUDE}");
+        return Err(Fault::new(Cause::Incomplete, why).with_hint(hint));
+    }
+    match contents.writers.first().filter(|_| matches!(method, Method::Freeze | Method::Stop)) {
+        Some(writer) => {
+            let why =
+                format!("the container {} can write to {name}, and is no task that skep pauses", writer.container);
+            Err(Fault::new(Cause::Writer, why).with_hint(
+                "stop that container, let it mount the volume read-only, or set the service's label skep.backup to live",
+            ))
+        }
+        None => Ok(()),
+    }
+}
+
+fn in_parallel<T: Sync, R: Send>(all: &[T], work: impl Fn(&T) -> Result<R, Fault> + Sync) -> Result<Vec<R>, Fault> {
+    std::thread::scope(|scope| {
+        let work = &work;
+        let start = |one| std::thread::Builder::new().name("save".to_owned()).spawn_scoped(scope, move || work(one));
+        let results = Vec::from_iter(all.iter().map(start)).into_iter().map(|thread| match thread {
+            Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+            Err(error) => Err(Fault::new(Cause::Other, format!("cannot start a thread: {}", describe(&error)))),
+        });
+        results.collect()
+    })
+}
+
+fn unexpected() -> Fault {
+    Fault::new(Cause::Other, "the leader has sent an unexpected reply")
+}
+
+/// Of the reflink copies of all volumes. No volume has this name, so a backup holds up no restore.
+const COPIES_NAME: &str = "(backup)";
+/// Each restic needs its own memory.
+const MAX_PASSES_AT_ONCE: usize = 4;
+const EXCLUDE: &str = "name it in the service's label skep.backup.exclude to do without a backup";

@@ -1,0 +1,145 @@
+//! Copies a volume in an instant, where the file system can share the blocks of two files.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, lchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, CWD, FileType, IFlags, Mode, Timestamps, XattrFlags};
+
+use super::changes::{GoOn, Size, to_timespec};
+use super::walk::{Entry, walk};
+
+/// Whether a volume is better copied than read during the pause. restic has to read all of a copy, because its inodes are new,
+/// and each file takes time to copy. So a large volume that is mostly at rest is not.
+pub fn is_worthwhile(size: Size) -> bool {
+    size.busy_bytes > 256 << 20 || size.entries <= 20_000 && size.bytes <= 8 << 30
+}
+
+/// Only root can give the copy its owners.
+pub fn may_work(path: &Path) -> bool {
+    // The type of the number differs between machines.
+    #[allow(clippy::unnecessary_cast)]
+    let kind = rustix::fs::statfs(path).map(|found| found.f_type as u32);
+    rustix::process::geteuid().is_root() && matches!(kind, Ok(XFS_MAGIC | BTRFS_MAGIC))
+}
+
+/// Tries it in an empty directory, because XFS may be made without reflinks.
+pub fn works_in(dir: &Path) -> bool {
+    let [first, second] = ["a", "b"].map(|name| dir.join(name));
+    let try_it = || -> io::Result<()> {
+        fs::write(&first, "a")?;
+        rustix::fs::ioctl_ficlone(File::create(&second)?, File::open(&first)?)?;
+        fs::remove_file(&first).and_then(|()| fs::remove_file(&second))
+    };
+    try_it().is_ok()
+}
+
+/// Copies `top` under its own name into `dir`, which no task can reach. Sockets are left out, as restic leaves them out.
+pub fn copy(top: &Path, dir: &Path, go_on: GoOn<'_>) -> io::Result<()> {
+    let (mut first_names, mut last_dir) = (BTreeMap::<_, PathBuf>::new(), PathBuf::new());
+    let create_dir = |dir: &Path| DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    walk(top, &mut |entry| {
+        go_on()?;
+        let (target, stat, kind) = (dir.join(entry.path), &entry.stat, entry.kind());
+        if let Some(parent) = target.parent().filter(|parent| *parent != last_dir) {
+            create_dir(parent)?;
+            parent.clone_into(&mut last_dir);
+        }
+        if stat.stx_nlink > 1 && !matches!(kind, FileType::Directory | FileType::Socket) {
+            let inode = (stat.stx_dev_major, stat.stx_dev_minor, stat.stx_ino);
+            let first = first_names.entry(inode).or_insert_with(|| target.clone());
+            if *first != target {
+                return fs::hard_link(first, target);
+            }
+        }
+        let source = matches!(kind, FileType::Directory | FileType::RegularFile).then(|| entry.open()).transpose()?;
+        let source = source.map(File::from);
+        match (kind, &source) {
+            (FileType::Socket, _) => return Ok(()),
+            (FileType::Directory, _) => create_dir(&target)?,
+            (_, Some(source)) => share_blocks(source, &target)?,
+            (FileType::Symlink, _) => {
+                rustix::fs::symlink(rustix::fs::readlinkat(entry.dir, entry.name, Vec::new())?, &target)?;
+            }
+            _ => {
+                let device = rustix::fs::makedev(stat.stx_rdev_major, stat.stx_rdev_minor);
+                rustix::fs::mknodat(CWD, &target, kind, Mode::empty(), device)?;
+            }
+        }
+        copy_attributes(entry, source.as_ref(), &target)
+    })
+}
+
+fn share_blocks(mut source: &File, target: &Path) -> io::Result<()> {
+    let mut target = File::create_new(target)?;
+    if rustix::fs::ioctl_ficlone(&target, source).is_ok() {
+        return Ok(());
+    }
+    // btrfs shares blocks only if both files have this flag, or neither. Databases often have it.
+    let with_flag = rustix::fs::ioctl_getflags(source)
+        .and_then(|flags| rustix::fs::ioctl_setflags(&target, flags & IFlags::NOCOW))
+        .and_then(|()| rustix::fs::ioctl_ficlone(&target, source));
+    with_flag.or_else(|_| io::copy(&mut source, &mut target).map(drop))
+}
+
+/// The owner comes first, because a change of it drops capabilities and the set-uid bit.
+fn copy_attributes(entry: &Entry<'_>, source: Option<&File>, target: &Path) -> io::Result<()> {
+    let stat = &entry.stat;
+    lchown(target, Some(stat.stx_uid), Some(stat.stx_gid))?;
+    if let Some(source) = source
+        && rustix::fs::flistxattr(source, &mut [0_u8; 0][..])? > 0
+    {
+        let (mut names, mut value) = (vec![0_u8; XATTR_BYTES], vec![0_u8; XATTR_BYTES]);
+        let length = rustix::fs::flistxattr(source, &mut names[..])?;
+        for name in names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
+            let name = std::ffi::OsStr::from_bytes(name);
+            let length = rustix::fs::fgetxattr(source, name, &mut value[..])?;
+            rustix::fs::lsetxattr(target, name, &value[..length], XattrFlags::empty())?;
+        }
+    }
+    if entry.kind() != FileType::Symlink {
+        rustix::fs::chmod(target, Mode::from_raw_mode(stat.stx_mode.into()))?;
+    }
+    let times = Timestamps { last_access: to_timespec(stat.stx_atime), last_modification: to_timespec(stat.stx_mtime) };
+    Ok(rustix::fs::utimensat(CWD, target, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+}
+
+const XFS_MAGIC: u32 = 0x5846_5342;
+const BTRFS_MAGIC: u32 = 0x9123_683e;
+/// The kernel's limit, for a value and for the list of names.
+const XATTR_BYTES: usize = 1 << 16;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+
+    use super::*;
+
+    #[test]
+    fn a_copy_keeps_contents_modes_times_and_links() {
+        let dir = tempfile::tempdir().unwrap();
+        let (top, copies) = (dir.path().join("top"), dir.path().join("copies"));
+        ["a/b", "empty"].iter().for_each(|name| fs::create_dir_all(top.join(name)).unwrap());
+        fs::write(top.join("a/b/file"), "data").unwrap();
+        let has_attribute = rustix::fs::setxattr(top.join("a/b/file"), "user.k", b"v", XattrFlags::empty()).is_ok();
+        fs::set_permissions(top.join("a/b/file"), fs::Permissions::from_mode(0o4750)).unwrap();
+        fs::hard_link(top.join("a/b/file"), top.join("same")).unwrap();
+        symlink("/nowhere", top.join("link")).unwrap();
+        rustix::fs::mknodat(CWD, top.join("fifo"), FileType::Fifo, Mode::RUSR, 0).unwrap();
+
+        copy(&top, &copies, &|| Ok(())).unwrap();
+        let copied = copies.join("top");
+        for name in ["", "a", "a/b", "empty", "a/b/file", "same", "link", "fifo"] {
+            let [old, new] = [&top, &copied].map(|top| top.join(name).symlink_metadata().unwrap());
+            let [old, new] = [old, new].map(|it| (it.mode(), it.uid(), it.nlink(), it.modified().unwrap()));
+            assert_eq!(old, new, "{name}");
+        }
+        assert_eq!(fs::read(copied.join("same")).unwrap(), b"data");
+        assert_eq!(fs::read_link(copied.join("link")).unwrap(), Path::new("/nowhere"));
+        assert_eq!(rustix::fs::getxattr(copied.join("same"), "user.k", &mut [0_u8; 1][..]).is_ok(), has_attribute);
+    }
+}
