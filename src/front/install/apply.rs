@@ -148,6 +148,9 @@ impl Installation {
         if args.https {
             packages::offer(&std::mem::take(&mut for_https), true, self.json)?;
         }
+        if args.backup {
+            packages::add_restic(self.json)?;
+        }
         let is_installed = packages::offer(&[for_containers, &for_https].concat(), args.install_packages, self.json)?;
         self.has_new_packages = is_installed && !for_containers.is_empty();
         Ok(())
@@ -453,6 +456,8 @@ To encrypt the traffic of tasks between machines, install wireguard-tools on eac
     skep cluster update --encrypt-traffic
 To serve sites over HTTPS:
     skep https enable --email ADDRESS
+To back up the swarm and its volumes, run `skep install --backup` on each machine, and:
+    skep backup enable REPOSITORY --key-file FILE
 To use the docker command with this swarm:
     export DOCKER_HOST=unix://{docker_socket}
 "

@@ -64,6 +64,9 @@ pub struct InstallArgs {
     /// With --https, prepare for a floating address too: install keepalived, and admit VRRP from the other nodes
     #[arg(long, requires = "https")]
     floating: bool,
+    /// Prepare the node for `skep backup enable`: install restic
+    #[arg(long)]
+    backup: bool,
     /// Open the swarm's ports in ufw or firewalld, as the first installation does; also for nodes at these addresses or in
     /// these subnets
     #[arg(long, value_name = "CIDR,...", num_args = 0..=1, value_delimiter = ',')]

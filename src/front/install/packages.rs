@@ -9,6 +9,7 @@ use super::{progress, systemd};
 use crate::front::command::exit::Failure;
 use crate::front::command::output::{tell, warn};
 use crate::worker::linux::programs;
+use crate::worker::restic;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Package {
@@ -19,6 +20,7 @@ pub enum Package {
     Catatonit,
     Haproxy,
     Keepalived,
+    Restic,
 }
 
 /// Returns whether the packages were installed. If not, a warning has the command.
@@ -40,6 +42,7 @@ pub fn offer(packages: &[Package], is_requested: bool, json: bool) -> Result<boo
     let is_agreed = || is_requested || !json && agrees(&format!("{needs} the packages {list}. Install them? [Y/n]"));
     let Some(((manager, program), command)) = found.zip(command.clone()).filter(|_| is_agreed()) else {
         match (is_only_https, command) {
+            _ if packages == [Package::Restic] => warn(json, "no package manager is known here to install restic"),
             (true, None) => warn(json, &format!("before this node serves HTTPS, install the packages {list}")),
             (true, Some(command)) => progress(json, &format!("before this node serves HTTPS, run `{command}`")),
             (false, None) => warn(json, &format!("{NO_CONTAINERS}: install the packages {list}, and run `{restart}`")),
@@ -62,6 +65,20 @@ pub fn offer(packages: &[Package], is_requested: bool, json: bool) -> Result<boo
     Ok(true)
 }
 
+/// Some distributions' restic is too old, and a file in `/usr/local/bin` takes its place. The node works without it.
+pub fn add_restic(json: bool) -> Result<(), Failure> {
+    if programs::find("restic").is_err() {
+        offer(&[Package::Restic], true, json)?;
+    }
+    if let Err(fault) = restic::installed() {
+        warn(
+            json,
+            &format!("this node cannot make backups yet: {}; {}", fault.message, fault.hint.unwrap_or_default()),
+        );
+    }
+    Ok(())
+}
+
 impl Package {
     fn name(self, manager: Option<&Manager>) -> &'static str {
         match self {
@@ -72,6 +89,7 @@ impl Package {
             Self::Nftables => "nftables",
             Self::Haproxy => "haproxy",
             Self::Keepalived => "keepalived",
+            Self::Restic => "restic",
         }
     }
 }
