@@ -65,6 +65,13 @@ const RENAMED: [Renamed; 6] = [
 const HELP: &[(&str, &str)] = &[
     ("skep_apply_batch_seconds", "Time to apply a batch of committed entries."),
     ("skep_apply_entries_total", "Log entries applied to the store."),
+    ("skep_backup_age_seconds", "The age of the last good copy, or the time since the first one was due."),
+    ("skep_backup_check_failed", "1 if the last check has failed."),
+    ("skep_backup_failures", "Backups that have failed since the last good copy."),
+    ("skep_backup_overdue", "1 if the schedule has promised a newer good copy."),
+    ("skep_backup_pause_seconds", "How long the writers were paused for the last good copy."),
+    ("skep_backup_size_bytes", "The size of the data in the last good copy."),
+    ("skep_backup_unsaved", "Volumes and paths that have no backup, although no label says so."),
     ("skep_certificate_expiry_timestamp_seconds", "When the certificate that is served for a host expires."),
     ("skep_certificate_jobs", "Checks, requests and signatures for certificates that the leader has under way."),
     ("skep_controller_backlog", "Keys that wait for one of the leader's controllers."),

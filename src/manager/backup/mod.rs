@@ -15,6 +15,7 @@
 //! | `rules` | the kinds of record |
 //! | `validate` | what clients may write |
 //! | `standby` | a swarm that was restored from a repository |
+//! | `judge` | what is wrong with the backups, for `backup ls`, `doctor` and the metrics |
 //! | `machine` | the controller: runs passes, and acts once they are committed |
 //! | `pass` | keeps a state for each part, and writes what has changed |
 //! | `schedule` | when a backup or a check is due |
@@ -25,6 +26,7 @@
 
 mod coverage;
 mod jobs;
+pub mod judge;
 mod machine;
 mod pass;
 mod queue;
@@ -59,14 +61,18 @@ pub fn access(settings: &BackupSettings, job: &Job) -> Access {
     Access { location: settings.location.clone(), passwords, limits: settings.limits }
 }
 
-/// Completes the JSON of a client's order.
+/// Completes the JSON of a client's order. An access without passwords has new credentials that are to be tried.
 pub fn with_access(state: &State, json: &Sensitive) -> Result<Sensitive, Status> {
     let order = Order::from_json(json).ok_or_else(|| Status::new(Code::InvalidArgument, "the order cannot be read"))?;
-    if order.access.is_some() {
+    if order.access.as_ref().is_some_and(|given| !given.passwords.is_empty()) {
         return Ok(json.clone());
     }
-    let settings = settings(state).ok_or_else(not_enabled)?;
-    Ok(Order { access: Some(access(&settings, &order.job)), ..order }.to_json())
+    let (mut settings, Order { job, access: given }) = (settings(state).ok_or_else(not_enabled)?, order);
+    if let Some(Access { location, limits, .. }) = given {
+        settings.location.take_credentials(location);
+        settings.limits = limits;
+    }
+    Ok(Order { access: Some(access(&settings, &job)), job }.to_json())
 }
 
 pub fn not_enabled() -> Status {

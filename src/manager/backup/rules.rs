@@ -17,7 +17,10 @@ impl Rules for BackupSettings {
 
     fn redacted(self) -> Self {
         let Self { location, key: _, schedule: _, time_zone: _, check_schedule: _, keep: _, limits: _ } = &self;
-        let location = Location { shown: location.shown.clone(), ..Location::default() };
+        // With the names, a client's update replaces the variables instead of adding to them.
+        let [environment, files] = [&location.environment, &location.files]
+            .map(|values| values.keys().map(|name| (name.clone(), Default::default())).collect());
+        let location = Location { shown: location.shown.clone(), environment, files, ..Location::default() };
         Self { location, key: RecoveryKey::default(), ..self }
     }
 

@@ -43,6 +43,7 @@ use crate::base::types::{ChangeId, Code, Kind, NodeId, Object, ObjectId, Revisio
 
 mod assignments;
 mod backup;
+mod backup_status;
 mod connection;
 mod departure;
 mod error;

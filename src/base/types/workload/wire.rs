@@ -202,6 +202,10 @@ pub(crate) enum WorkloadRead {
         filter: Filter,
         after: Option<ObjectId>,
     },
+    /// Without its first `skip` parts. Needs a manager of feature level 5.
+    BackupStatus {
+        skip: u32,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -226,6 +230,8 @@ pub(crate) enum WorkloadAnswer {
     TransferPlan(String),
     /// In JSON.
     Https(Page<String>),
+    /// The JSON of a [`BackupStatus`](super::backup::status::BackupStatus).
+    BackupStatus(String),
 }
 
 /// What `skep top` and the metrics show of a task besides its usage.

@@ -11,6 +11,7 @@ use crate::base::types::workload::wire::{Page, RunningTask, WorkloadAnswer, Work
 use crate::base::types::workload::{ServiceSummary, TaskFilter, TaskMove, TaskSummary};
 use crate::base::types::{Code, Kind, NodeId, Object, ObjectId, Selector, Status};
 use crate::consensus::store::{ResolveError, State, Stored};
+use crate::manager::backup;
 use crate::manager::https::judge;
 use crate::manager::images::names;
 use crate::manager::orchestrator::progress;
@@ -69,6 +70,9 @@ pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Wo
         }
         WorkloadRead::HttpRoutes { filter, after } => {
             WorkloadAnswer::Https(http_routes(state, now_ms, filter, *after)?)
+        }
+        WorkloadRead::BackupStatus { skip } => {
+            WorkloadAnswer::BackupStatus(backup::judge::page(state, now_ms, *skip as usize))
         }
         WorkloadRead::Records(read) => WorkloadAnswer::Records(records::requests::read(state, read)?),
         WorkloadRead::SecretEquals { secret, digest } => {

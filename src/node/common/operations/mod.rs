@@ -143,6 +143,7 @@ fn workload_query(query: &WorkloadQuery) -> Rule {
         | WorkloadRead::TaskOfContainer(_)
         | WorkloadRead::RunningTasks { .. }
         | WorkloadRead::PlanTransfer(_)
+        | WorkloadRead::BackupStatus { .. }
         | WorkloadRead::HttpsStatus
         | WorkloadRead::HttpRoutes { .. }
         | WorkloadRead::Volumes { .. } => (Read, None),

@@ -1,4 +1,4 @@
-//! Completes the answer to `/metrics` with what each task uses, and with the routes.
+//! Completes the answer to `/metrics` with what each task uses, and with the routes and backups.
 //! The nodes are asked when somebody scrapes, and not otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +14,7 @@ use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::workload::stream::TaskUsage;
 use crate::base::types::workload::wire::RunningTask;
+use crate::manager::backup::judge;
 use crate::manager::control::workload::running;
 use crate::transport::net::PageRequest;
 use crate::worker::linux::budget::Pool;
@@ -31,6 +32,7 @@ pub fn spawn(server: Arc<Server>, requests: Receiver<PageRequest>) -> io::Result
                 let mut cached = lock(&latest);
                 if monotonic() >= cached.0 {
                     let text = server.usage_metrics() + &server.route_metrics(TIMEOUT);
+                    let text = text + &judge::metrics::of(&server.store.snapshot());
                     *cached = (monotonic() + LIFETIME, text);
                 }
                 let text = cached.1.clone();

@@ -11,6 +11,7 @@ pub mod coverage;
 pub mod labels;
 pub mod order;
 pub mod repository;
+pub mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -29,6 +29,18 @@ pub struct Location {
     pub options: Vec<String>,
 }
 
+impl Location {
+    /// Takes the variables and the options of `given`, where it has any.
+    pub fn take_credentials(&mut self, given: Self) {
+        if !given.environment.is_empty() || !given.files.is_empty() {
+            (self.environment, self.files) = (given.environment, given.files);
+        }
+        if !given.options.is_empty() {
+            self.options = given.options;
+        }
+    }
+}
+
 /// The name of one repository: `swarm`, `probe`, `volume-NAME`, or `path-…`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]

@@ -1,0 +1,50 @@
+//! The metrics of backups.
+
+use crate::base::sys::metrics_text::write_family;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::workload::backup::status::{BackupStatus, PartStatus, ProblemKind};
+use crate::consensus::store::State;
+use crate::manager::backup::{judge, settings};
+
+/// Empty while backups are off.
+pub fn of(state: &State) -> String {
+    settings(state).map_or_else(String::new, |_| text(&judge::status(state, wall_ms())))
+}
+
+fn text(status: &BackupStatus) -> String {
+    let mut text = String::new();
+    let wanted = status.parts.iter().filter(|part| part.age_ms.is_some());
+    // The name of a part needs no escapes.
+    let rows = Vec::from_iter(wanted.map(|part| (format!("{{part=\"{}\"}}", part.part), part)));
+    for (family, value) in FAMILIES {
+        write_family(&mut text, family, "gauge", rows.iter().filter_map(|(labels, part)| Some((labels, value(part)?))));
+    }
+    write_family(&mut text, "skep_backup_unsaved", "gauge", [(&String::new(), status.unsaved().count())].into_iter());
+    text
+}
+
+type Figure = fn(&PartStatus) -> Option<f64>;
+
+const FAMILIES: [(&str, Figure); 6] = [
+    ("skep_backup_age_seconds", |part| Some((part.age_ms? / 1000) as f64)),
+    ("skep_backup_check_failed", |part| Some(u8::from(part.has(ProblemKind::CheckFailed)).into())),
+    ("skep_backup_failures", |part| Some(part.state.as_ref()?.failures.into())),
+    ("skep_backup_overdue", |part| Some(u8::from(part.has(ProblemKind::Overdue)).into())),
+    ("skep_backup_pause_seconds", |part| Some(part.last_good()?.pause_ms as f64 / 1e3)),
+    ("skep_backup_size_bytes", |part| Some(part.last_good()?.size_bytes as f64)),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::workload::backup::repository::Part;
+
+    #[test]
+    fn a_part_without_a_good_copy_has_an_age_and_no_size() {
+        let part = |name, age_ms| PartStatus { part: Part::of_claim(name), age_ms, ..PartStatus::default() };
+        let text =
+            text(&BackupStatus { parts: vec![part("db", Some(90_500)), part("tmp", None)], ..Default::default() });
+        assert!(text.contains("\nskep_backup_age_seconds{part=\"volume-db\"} 90\n"), "{text}");
+        assert!(!text.contains("size_bytes") && !text.contains("tmp"), "{text}");
+    }
+}

@@ -1,0 +1,210 @@
+//! Says what is wrong with the backups. `skep backup ls`, `skep doctor` and the metrics show this, and judge nothing themselves.
+
+pub mod metrics;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::tz::TimeZone;
+
+use super::{coverage, is_on_standby, settings};
+use crate::base::types::Timestamp;
+use crate::base::types::api::PAGE_BYTES;
+use crate::base::types::duration::{ago, short_duration};
+use crate::base::types::labels::schedule::{Schedule, time_zone};
+use crate::base::types::workload::backup::coverage::{Covered, DEFAULT_SCHEDULE};
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
+use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault};
+use crate::consensus::store::State;
+use crate::manager::records::{self, Rules as _};
+use crate::manager::volumes;
+
+pub fn status(state: &State, now_ms: u64) -> BackupStatus {
+    let (settings, is_on_standby) = (settings(state).map(BackupSettings::redacted), is_on_standby(state));
+    let zone = settings.as_ref().and_then(|it| time_zone(it.time_zone.as_deref()?).ok()).unwrap_or(TimeZone::UTC);
+    let judge = Judge { now: Timestamp(now_ms), zone, is_on: settings.is_some(), is_on_standby };
+    let mut states = BTreeMap::from_iter(records::list::<BackupState>(state).map(|it| (it.part.clone(), it)));
+    let schedule = settings.as_ref().and_then(|it| it.schedule.as_deref()).unwrap_or(DEFAULT_SCHEDULE);
+    let (name, part) = (Part::swarm().to_string(), Part::swarm());
+    let swarm = PartStatus { name, state: states.remove(&part), part, ..PartStatus::default() };
+    let mut parts = vec![judge.part(swarm, &[schedule.to_owned()].into(), 0)];
+    for Covered { name, part, node, hostname, services, plan } in coverage(state) {
+        let generation = volumes::find(state, &name).map_or(0, |claim| claim.generation);
+        let (method, schedules, gap) = match plan {
+            Ok(plan) => (Some(plan.method), plan.schedules, None),
+            Err(gap) => (None, BTreeSet::new(), Some(gap)),
+        };
+        let state = states.remove(&part);
+        let status = PartStatus { name, part, node, hostname, services, method, gap, state, ..PartStatus::default() };
+        parts.push(judge.part(status, &schedules, generation));
+    }
+    let lineage = state.lineage().to_string();
+    BackupStatus { now: judge.now, settings, is_on_standby, lineage, parts, is_cut: false }
+}
+
+/// The JSON of the status, with as many parts after the first `skip` as an answer holds.
+pub fn page(state: &State, now_ms: u64, skip: usize) -> String {
+    let (mut status, mut bytes) = (status(state, now_ms), 0);
+    for part in std::mem::take(&mut status.parts).into_iter().skip(skip) {
+        status.is_cut = bytes >= PAGE_BYTES;
+        if status.is_cut {
+            break;
+        }
+        bytes += serde_json::json!(part).to_string().len();
+        status.parts.push(part);
+    }
+    serde_json::json!(status).to_string()
+}
+
+struct Judge {
+    now: Timestamp,
+    zone: TimeZone,
+    is_on: bool,
+    is_on_standby: bool,
+}
+
+impl Judge {
+    /// Adds the age and the problems. `generation` is that of the part's claim.
+    fn part(&self, mut part: PartStatus, schedules: &BTreeSet<String>, generation: u64) -> PartStatus {
+        let Some(state) = &part.state else { return part };
+        let name = if part.part == Part::swarm() { "the swarm" } else { &part.name };
+        if state.awaits_load_from.is_some_and(|from| generation >= from) {
+            let text = format!("{name} was emptied for a dump that has not been loaded, and is not saved");
+            let hint = Some(format!("`skep volume restore {name}` restores it"));
+            part.problems.push(Problem { kind: ProblemKind::AwaitsLoad, cause: None, text, hint });
+        }
+        let is_wanted = part.gap.as_ref().is_none_or(|gap| !gap.reason.is_harmless() && state.last_good.is_some());
+        if self.is_on && is_wanted {
+            let from = state.last_good.as_ref().map_or(state.since, |copy| copy.time);
+            part.age_ms = Some(self.now.0.saturating_sub(from.0));
+            if part.gap.is_none() && !self.is_on_standby {
+                part.problems.extend(self.problems(name, state, schedules));
+            }
+        }
+        part
+    }
+
+    fn problems(&self, name: &str, state: &BackupState, schedules: &BTreeSet<String>) -> Vec<Problem> {
+        let of_fault = |kind, what: String, fault: &Fault| Problem {
+            kind,
+            cause: Some(fault.cause),
+            text: format!("{what}: {}", fault.message),
+            hint: fault.hint.clone(),
+        };
+        let mut problems = Vec::new();
+        if let Some(fault) = state.blocked.as_ref().filter(|fault| fault.cause != Cause::AwaitsLoad) {
+            problems.push(of_fault(ProblemKind::Blocked, format!("the backup of {name} cannot begin"), fault));
+        }
+        if let Some((save, fault)) = state.last_save.as_ref().and_then(|it| Some((it, it.fault.as_ref()?))) {
+            let series =
+                if state.failures > 1 { format!(" ({} times in a row)", state.failures) } else { String::new() };
+            let what = format!("the backup of {name} failed {}{series}", ago(save.ended, self.now));
+            problems.push(of_fault(ProblemKind::Failed, what, fault));
+        }
+        if self.deadline_ms(state, schedules).is_some_and(|deadline| self.now.0 > deadline) {
+            let age = |then: Timestamp| short_duration(self.now.0.saturating_sub(then.0));
+            let text = match &state.last_good {
+                Some(copy) => {
+                    format!("the last good copy of {name} is {} old, and a newer one is overdue", age(copy.time))
+                }
+                None => format!("{name} has waited {} for its first good copy", age(state.since)),
+            };
+            let hint = problems.is_empty().then(|| "`skep backup now` makes one".to_owned());
+            problems.push(Problem { kind: ProblemKind::Overdue, cause: None, text, hint });
+        }
+        if let Some((check, fault)) = state.last_check.as_ref().and_then(|it| Some((it, it.fault.as_ref()?))) {
+            let what = format!("the check of {name} failed {}", ago(check.ended, self.now));
+            problems.push(of_fault(ProblemKind::CheckFailed, what, fault));
+        }
+        if let Some(fault) = state.last_save.as_ref().and_then(|it| it.retention_fault.as_ref()) {
+            problems.push(of_fault(
+                ProblemKind::RetentionFailed,
+                format!("old copies of {name} were not removed"),
+                fault,
+            ));
+        }
+        problems
+    }
+
+    /// When the next good copy is overdue. Backups queue on a node, so each gets a quarter of its schedule's period.
+    fn deadline_ms(&self, state: &BackupState, schedules: &BTreeSet<String>) -> Option<u64> {
+        let schedules = Vec::from_iter(schedules.iter().filter_map(|text| Schedule::parse(text).ok()));
+        let next = |after_ms| schedules.iter().filter_map(|it| it.next_run_ms(after_ms, &self.zone)).min();
+        let following = next(state.last_good.as_ref().map_or(state.since, |copy| copy.time).0)?;
+        let grace_ms = (next(following)?.saturating_sub(following) / 4).clamp(LEAST_GRACE_MS, MOST_GRACE_MS);
+        Some(if state.last_good.is_some() { following } else { state.since.0 } + grace_ms)
+    }
+}
+
+const HOUR_MS: u64 = 3_600_000;
+const LEAST_GRACE_MS: u64 = HOUR_MS / 4;
+const MOST_GRACE_MS: u64 = 6 * HOUR_MS;
+
+#[cfg(test)]
+mod tests {
+    use super::ProblemKind::{AwaitsLoad, Blocked, CheckFailed, Failed, Overdue, RetentionFailed};
+    use super::*;
+    use crate::base::types::workload::backup::Attempt;
+    use crate::base::types::workload::backup::coverage::{Gap, Reason};
+    use crate::base::types::workload::backup::repository::Listed;
+
+    /// The age in hours and the problems at `hour`, of a volume with generation 2 whose good copy is from 03:00.
+    fn check(
+        schedule: &str,
+        hour: u64,
+        change: impl FnOnce(&mut Judge, &mut BackupState, &mut Option<Gap>),
+    ) -> (Option<u64>, Vec<ProblemKind>) {
+        let mut judge =
+            Judge { now: Timestamp(hour * HOUR_MS), zone: TimeZone::UTC, is_on: true, is_on_standby: false };
+        let last_good = Some(Listed { time: Timestamp(3 * HOUR_MS), ..Listed::default() });
+        let (mut state, mut gap) = (BackupState { last_good, ..BackupState::default() }, None);
+        change(&mut judge, &mut state, &mut gap);
+        let part = PartStatus { name: "db".to_owned(), state: Some(state), gap, ..PartStatus::default() };
+        let part = judge.part(part, &[schedule.to_owned()].into(), 2);
+        (part.age_ms.map(|ms| ms / HOUR_MS), part.problems.iter().map(|it| it.kind).collect())
+    }
+
+    #[test]
+    fn a_copy_is_overdue_by_its_own_schedule() {
+        for (schedule, last_in_time) in [("0 3 * * *", 33), ("0 * * * *", 4), ("0 3 * * 4", 177)] {
+            assert_eq!(check(schedule, last_in_time, |_, _, _| {}), (Some(last_in_time - 3), vec![]), "{schedule}");
+            assert_eq!(check(schedule, last_in_time + 1, |_, _, _| {}).1, [Overdue], "{schedule}");
+        }
+    }
+
+    #[test]
+    fn a_part_that_never_had_a_good_copy_ages_too() {
+        assert_eq!(check("0 3 1 * *", 6, |_, state, _| state.last_good = None), (Some(6), vec![]));
+        assert_eq!(check("0 3 1 * *", 7, |_, state, _| state.last_good = None), (Some(7), vec![Overdue]));
+    }
+
+    #[test]
+    fn each_fault_is_a_problem_unless_no_backup_is_expected() {
+        let fail = |state: &mut BackupState| {
+            let fault = Some(Fault::default());
+            let attempt = Attempt { fault: fault.clone(), retention_fault: fault.clone(), ..Attempt::default() };
+            (state.blocked, state.last_save, state.last_check) = (fault, Some(attempt.clone()), Some(attempt));
+        };
+        let all = vec![Blocked, Failed, Overdue, CheckFailed, RetentionFailed];
+        assert_eq!(check("0 3 * * *", 50, |_, state, _| fail(state)), (Some(47), all));
+        for (is_on, is_on_standby, reason, age) in [
+            (false, false, None, None),
+            (true, true, None, Some(47)),
+            (true, false, Some(Reason::LabelNone), None),
+            (true, false, Some(Reason::NodeRemoved), Some(47)),
+        ] {
+            let judged = check("0 3 * * *", 50, |judge, state, gap| {
+                fail(state);
+                (judge.is_on, judge.is_on_standby) = (is_on, is_on_standby);
+                *gap = reason.map(|reason| Gap { reason, ..Gap::default() });
+            });
+            assert_eq!(judged, (age, vec![]));
+        }
+    }
+
+    #[test]
+    fn a_load_is_awaited_only_once_the_volume_was_replaced() {
+        assert_eq!(check("0 3 * * *", 4, |_, state, _| state.awaits_load_from = Some(2)).1, [AwaitsLoad]);
+        assert!(check("0 3 * * *", 4, |_, state, _| state.awaits_load_from = Some(3)).1.is_empty());
+    }
+}
