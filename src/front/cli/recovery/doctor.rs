@@ -5,6 +5,7 @@
 //! row to its table.
 
 mod addresses;
+mod backups;
 mod checks;
 pub mod facts;
 mod https;

@@ -3,6 +3,7 @@
 use super::facts::{Facts, ManagerFacts};
 use crate::base::types::api::StatusReport;
 
+mod backups;
 mod containers;
 mod daemon;
 mod disk;
@@ -56,7 +57,7 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in output order.
-const CHECKS: [(&str, Check); 36] = [
+const CHECKS: [(&str, Check); 37] = [
     ("daemon", daemon::daemon),
     ("stopped", daemon::stopped),
     ("version", daemon::version),
@@ -72,6 +73,7 @@ const CHECKS: [(&str, Check); 36] = [
     ("tunnel", tunnel::tunnel),
     ("ports", ports::published),
     ("https", https::https),
+    ("backups", backups::backups),
     ("task-ports", ports::task_ports),
     ("subnets", ports::subnets),
     ("addresses", ports::node_addresses),

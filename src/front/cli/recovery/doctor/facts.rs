@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::addresses::AddressFacts;
+use super::backups::BackupFacts;
 use super::https::HttpsFacts;
 use super::runtimes::{self, Flaw};
 use crate::base::pki::{self, Identity};
@@ -48,6 +49,7 @@ pub struct Facts {
     /// The node's ports, and the addresses of the swarm's nodes.
     pub addresses: AddressFacts,
     pub https: HttpsFacts,
+    pub backups: BackupFacts,
 }
 
 /// The answers of a running manager.
@@ -202,6 +204,7 @@ pub fn collect(common: &Common) -> Result<Facts, Failure> {
             worker.as_deref(),
         ),
         https: HttpsFacts::collect(&dir.path, running.then_some(socket.as_path()), common.timeout),
+        backups: BackupFacts::collect(&dir.path, running.then_some(socket.as_path()), common.timeout),
         socket,
         token: token(pid),
         process: pid.and_then(process),

@@ -133,6 +133,7 @@ fn healthy() -> Facts {
         token: None,
         addresses: Default::default(),
         https: Default::default(),
+        backups: Default::default(),
         worker: None,
     }
 }
@@ -388,6 +389,18 @@ fn damage_is_distinguished_from_other_failures() {
     };
     check(removed, "log", Fail, &["was removed"]);
     check(|facts| facts.dir.certificate = Some(Err("no".to_owned())), "certificate", Damage, &["node.crt"]);
+}
+
+#[test]
+fn backups_that_are_off_are_no_warning_and_an_overdue_one_is() {
+    use crate::base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
+    let mut status = BackupStatus::default();
+    status.parts.push(PartStatus { node: Some(NodeId(1)), ..PartStatus::default() });
+    check(|facts| facts.backups.status = Some(status.clone()), "backups", Severity::Ok, &["`skep backup enable`"]);
+    status.settings = Some(Default::default());
+    let (text, hint) = ("db is overdue".to_owned(), None);
+    status.parts[0].problems.push(Problem { kind: ProblemKind::Overdue, cause: None, text, hint });
+    check(|facts| facts.backups.status = Some(status), "backups", Severity::Warn, &["db is overdue"]);
 }
 
 #[test]
