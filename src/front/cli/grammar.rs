@@ -165,7 +165,7 @@ pub enum Command {
     Leave(LeaveArgs),
     /// Stop this node's tasks before its machine goes down; an installed node does that by itself
     Shutdown(ShutdownArgs),
-    /// Save, check or restore a backup of the swarm
+    /// Back up the swarm and its volumes, or restore the swarm
     #[command(subcommand)]
     Backup(BackupCommand),
     /// Recover from a lost majority: make this manager a swarm of its own

@@ -60,7 +60,7 @@ fn unused_flags(command: &Command, matches: &ArgMatches, path: &[&str]) -> Vec<S
                 | ["node", "add"]
                 | ["stack", "deploy" | "config" | "rm"]
                 | ["raft", "transfer" | "snapshot" | "rotate-key"]
-                | ["backup", "inspect" | "restore"]
+                | ["backup", "inspect" | "restore" | "enable" | "disable" | "now" | "check"]
         );
     let is_list = matches!(path, [.., "ls" | "ps" | "services"]);
     let unused = [

@@ -4,11 +4,14 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use crate::front::cli::workload::backup;
 use crate::front::command::passphrase::PassphraseArgs;
 use crate::front::command::unlock_key::UnlockArgs;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum BackupCommand {
+    #[command(flatten)]
+    Repository(backup::Command),
     /// Save the running swarm's state to a file
     Save(SaveArgs),
     /// Verify a backup and show what it holds

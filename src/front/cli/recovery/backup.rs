@@ -30,6 +30,7 @@ use crate::transport::client;
 /// `skep backup`.
 pub fn run(common: &Common, command: &BackupCommand, out: Output) -> Ended {
     match command {
+        BackupCommand::Repository(command) => crate::front::cli::workload::backup::run(common, command, out),
         BackupCommand::Save(args) => {
             let shown = shown(&args.file);
             save(common, args, out)

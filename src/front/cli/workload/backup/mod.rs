@@ -1,3 +1,132 @@
-//! The commands for backups with restic.
+//! The commands for backups with restic. They show the managers' judgement (`manager::backup::judge`).
 
+mod enable;
+mod key;
+mod list;
+mod request;
 pub mod source;
+mod trial;
+
+use std::path::Path;
+
+use clap::Subcommand;
+
+use super::service::cannot;
+use crate::base::types::Code;
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::backup::status::{BackupStatus, PartStatus};
+use crate::base::types::workload::backup::{BackupSettings, Work};
+use crate::base::types::workload::volumes::{path_name, path_of};
+use crate::front::command::args::Common;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::{Output, tell};
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum Command {
+    /// Save the swarm and its volumes to a restic repository, now and on a schedule; run it again to change only the settings that you give
+    Enable(Box<enable::EnableArgs>),
+    /// Stop making backups, and forget the settings; the repository stays as it is
+    Disable,
+    /// Make a backup now, and wait for it; exits 4 if a part fails
+    Now {
+        #[command(flatten)]
+        args: request::RequestArgs,
+        /// Save a volume also if it has become empty, or awaits a dump
+        #[arg(long, requires = "names")]
+        force: bool,
+    },
+    /// List the last good copy of everything, and what has no backup; with a name, all its good copies
+    #[command(visible_alias = "list")]
+    Ls {
+        /// A volume, a pinned path, or `swarm`
+        #[arg(value_name = "NAME")]
+        name: Option<String>,
+    },
+    /// Read the copies back from the repository; exits 5 if one is damaged
+    Check(request::RequestArgs),
+}
+
+pub fn run(common: &Common, command: &Command, out: Output) -> Ended {
+    let context = &mut CommandContext::open(common, out)?;
+    let exit = match command {
+        Command::Enable(args) => enable::run(context, args).map_err(cannot("enable", "backups")),
+        Command::Disable => disable(context).map_err(cannot("disable", "backups")),
+        Command::Now { args, force } => request::run(context, args, Work::Save, *force),
+        Command::Check(args) => request::run(context, args, Work::Check, false),
+        Command::Ls { name: None } => list::parts(context).map_err(cannot("list", "backups")),
+        Command::Ls { name: Some(name) } => list::copies(context, name).map_err(cannot("list the copies of", name)),
+    };
+    let flushed = context.out.flush();
+    exit.and_then(|exit| flushed.and(Ok(exit)))
+}
+
+fn disable(context: &mut CommandContext) -> Ended {
+    let stored = context.client.record::<BackupSettings>(BackupSettings::KEY, false, context.timeout)?;
+    if let Some(stored) = &stored {
+        context.client.remove_record::<BackupSettings>(BackupSettings::KEY, Some(stored.version), context.timeout)?;
+    }
+    match stored {
+        _ if context.out.json => _ = context.out.document(&serde_json::json!({ "enabled": false }))?,
+        Some(stored) => tell(&format!(
+            "Backups are off. Nothing in {} was deleted.\nThe swarm has forgotten the key and the credentials; keep yours to restore.",
+            clean(&stored.value.location.shown)
+        )),
+        None => tell("Backups are off already."),
+    }
+    DONE
+}
+
+/// The part that a person means. A volume that is called `swarm` goes by the name of its part, `volume-swarm`.
+fn find<'a>(status: &'a BackupStatus, name: &str) -> Result<Option<&'a PartStatus>, Failure> {
+    let (name, parts) = (claim_name(name), &status.parts);
+    let by_name = parts.iter().find(|it| it.name == name).or_else(|| parts.iter().find(|it| it.part.as_str() == name));
+    let has_path = |part: &&PartStatus| path_of(&part.name).is_some_and(|path| Path::new(path) == Path::new(&name));
+    match (by_name, &Vec::from_iter(parts.iter().filter(has_path))[..]) {
+        (Some(part), _) => Ok(Some(part)),
+        (None, []) => Ok(None),
+        (None, [part]) => Ok(Some(*part)),
+        (None, several) => Err(Failure::usage("several stacks have this path")
+            .with_hint(format!("name one of {}", names(several.iter().copied())))),
+    }
+}
+
+fn claim_name(name: &str) -> String {
+    match name.split_once(':') {
+        Some((stack, path)) if path_of(name) == Some(path) => path_name(stack, path),
+        _ => name.to_owned(),
+    }
+}
+
+fn not_found(name: &str) -> Failure {
+    Failure::refused(Code::NotFound, format!("no volume or path is called {name}"))
+        .with_hint(format!("`skep backup ls` lists them; the swarm's own state is `{}`", Part::swarm()))
+}
+
+fn names<'a>(parts: impl Iterator<Item = &'a PartStatus>) -> String {
+    Vec::from_iter(parts.map(|part| part.name.as_str())).join(", ")
+}
+
+/// A line, and one with its hint.
+fn with_hint(text: &str, hint: Option<&String>) -> String {
+    hint.map_or_else(|| format!("{}\n", clean(text)), |hint| format!("{}\n  hint: {}\n", clean(text), clean(hint)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_is_found_by_what_a_person_calls_it() {
+        let part = |name: &str| PartStatus { name: name.to_owned(), part: Part::of_claim(name), ..Default::default() };
+        let mut parts = vec![PartStatus { part: Part::swarm(), ..part("swarm") }];
+        parts.extend(["a:/srv/one", "a:/srv/two", "b:/srv/two", "db", "swarm"].map(part));
+        let status = BackupStatus { parts, ..BackupStatus::default() };
+        let check = |name| find(&status, name).map(|found| status.parts.iter().position(|it| Some(it) == found)).ok();
+        for (name, place) in [("swarm", 0), ("/srv/one/", 1), ("b:/srv//two/", 3), ("db", 4), ("volume-swarm", 5)] {
+            assert_eq!(check(name), Some(Some(place)), "{name}");
+        }
+        assert_eq!((check("d"), check("/srv/two")), (Some(None), None));
+    }
+}

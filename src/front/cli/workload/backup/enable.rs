@@ -1,0 +1,197 @@
+//! `skep backup enable`: tries the repository, and writes the settings.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+
+use super::key::KeyFile;
+use super::list;
+use super::source::SourceArgs;
+use super::trial::Trial;
+use crate::base::types::Expect;
+use crate::base::types::labels::schedule::{Schedule, time_zone};
+use crate::base::types::workload::backup::repository::Location;
+use crate::base::types::workload::backup::{BackupSettings, Retention};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::{tell, warn};
+use crate::front::command::parse;
+use crate::front::command::steps::milliseconds;
+
+#[derive(Clone, Debug, Args)]
+pub struct EnableArgs {
+    /// Any of restic's, such as s3:https://HOST/BUCKET or sftp:USER@HOST:/PATH; a --key-file that does not exist is created
+    #[arg(value_name = "REPOSITORY")]
+    repository: Option<String>,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// When backups are made, as five cron fields [default: 0 3 * * *]
+    #[arg(long, value_name = "CRON", value_parser = schedule)]
+    schedule: Option<String>,
+    /// The time zone of the schedules, such as Europe/Berlin [default: UTC]
+    #[arg(long, value_name = "ZONE", value_parser = zone)]
+    time_zone: Option<String>,
+    /// When data is read back [default: 0 5 * * 0]
+    #[arg(long, value_name = "CRON", value_parser = schedule)]
+    check_schedule: Option<String>,
+    /// The copies that stay; a period that is not named keeps none [default: last=5,hourly=24,daily=7,weekly=4,monthly=6]
+    #[arg(long, value_name = "PERIOD=N,...")]
+    keep: Option<Retention>,
+    /// The memory that restic may take on a node
+    #[arg(long, value_name = "SIZE", value_parser = parse::size)]
+    memory: Option<u64>,
+    /// The time that one backup or check may take
+    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    time_limit: Option<Duration>,
+    /// Return a setting to its default; may be repeated
+    #[arg(long, value_name = "SETTING", value_delimiter = ',')]
+    unset: Vec<Setting>,
+    /// Go on although a manager, or a node with a volume, cannot use the repository
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Setting {
+    Schedule,
+    TimeZone,
+    CheckSchedule,
+    Keep,
+    Memory,
+    TimeLimit,
+}
+
+pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
+    let is_json = context.out.json;
+    let stored = context.client.record::<BackupSettings>(BackupSettings::KEY, false, context.timeout)?;
+    let (location, key) = args.read_files(stored.is_some(), is_json)?;
+    let before = stored.as_ref().map(|stored| stored.value.clone()).unwrap_or_default();
+    let (mut settings, mut nodes) = (args.apply(before.clone()), Vec::new());
+    // A schedule can be changed while the repository is away.
+    if location != Location::default() || !args.names_settings() {
+        let status = context.client.backup_status(false, context.timeout)?;
+        let (key, limits, is_forced) = (key.as_ref(), settings.limits, args.force);
+        nodes = Trial { location: &location, key, limits, is_forced, is_json }.run(context, &status)?;
+    }
+    match (stored, &key) {
+        (Some(stored), None) => {
+            settings.location.take_credentials(location);
+            context.client.update_record(stored, |it| it.clone_from(&settings), context.timeout)?
+        }
+        (stored, key) => {
+            (settings.location, settings.key) = (location, key.as_ref().map(|it| it.key.clone()).unwrap_or_default());
+            let expect = stored.map_or(Expect::Absent, |stored| Expect::Version(stored.version));
+            context.client.put_record(&settings, Some(expect), context.timeout)?
+        }
+    };
+    if let Some((key, project)) = key.as_ref().and_then(|key| Some((key, key.project()?))) {
+        let (path, project) = (key.path.display(), project.display());
+        warn(
+            is_json,
+            &format!("{path} lies in the project {project}; move it before it is committed or built into an image"),
+        );
+    }
+    let status = context.client.backup_status(false, context.timeout);
+    let status = status.map_err(|it| Failure::from(it).with_hint("the settings are stored; see `skep backup ls`"))?;
+    if is_json {
+        let mut document = list::document(&status);
+        (document["key_created"], document["nodes"]) = (key.is_some_and(|key| key.is_new).into(), nodes.into());
+        context.out.document(&document)?;
+        return DONE;
+    }
+    let sections = [list::summary(&status), list::gaps(&status)];
+    context.out.text(&Vec::from_iter(sections.into_iter().filter(|it| !it.is_empty())).join("\n"))?;
+    context.out.flush()?;
+    if let Some(key) = key {
+        tell(&format!(
+            "\nKeep the key ({}), the repository's address and its credentials OUTSIDE the swarm, such as in a\n\
+             password manager. If all machines are lost, nothing can be restored without them.\n",
+            clean(&key.path.to_string_lossy())
+        ));
+    }
+    match before.location.shown == settings.location.shown || status.is_on_standby {
+        true => tell("The settings are stored."),
+        false => tell("The first backup has begun; `skep backup ls` shows how far it is."),
+    }
+    DONE
+}
+
+impl EnableArgs {
+    /// Without a repository, the location has only the credentials that change.
+    fn read_files(&self, is_on: bool, is_json: bool) -> Result<(Location, Option<KeyFile>), Failure> {
+        match &self.repository {
+            Some(address) => Ok((self.source.location(address, is_json)?, Some(KeyFile::read_or_draw(&self.source)?))),
+            None if !is_on => Err(Failure::usage("the repository is missing")
+                .with_hint("`skep backup enable s3:https://HOST/BUCKET --key-file FILE --env-file FILE`, for example")),
+            None if self.source.key_file.is_some() => Err(Failure::usage("--key-file needs the repository")
+                .with_hint("a repository keeps its key; for a new key, name an empty place for the backups")),
+            None => Ok((self.source.credentials(is_json)?, None)),
+        }
+    }
+
+    fn names_settings(&self) -> bool {
+        let has_text = [&self.schedule, &self.time_zone, &self.check_schedule].iter().any(|it| it.is_some());
+        has_text || self.keep.is_some() || self.memory.is_some() || self.time_limit.is_some() || !self.unset.is_empty()
+    }
+
+    fn apply(&self, mut settings: BackupSettings) -> BackupSettings {
+        for setting in &self.unset {
+            match setting {
+                Setting::Schedule => settings.schedule = None,
+                Setting::TimeZone => settings.time_zone = None,
+                Setting::CheckSchedule => settings.check_schedule = None,
+                Setting::Keep => settings.keep = Retention::default(),
+                Setting::Memory => settings.limits.memory_bytes = None,
+                Setting::TimeLimit => settings.limits.timeout_ms = None,
+            }
+        }
+        settings.limits.memory_bytes = self.memory.or(settings.limits.memory_bytes);
+        settings.limits.timeout_ms = self.time_limit.map(milliseconds).or(settings.limits.timeout_ms);
+        BackupSettings {
+            schedule: self.schedule.clone().or(settings.schedule),
+            time_zone: self.time_zone.clone().or(settings.time_zone),
+            check_schedule: self.check_schedule.clone().or(settings.check_schedule),
+            keep: self.keep.unwrap_or(settings.keep),
+            ..settings
+        }
+    }
+}
+
+fn schedule(text: &str) -> Result<String, String> {
+    Schedule::parse(text.trim()).map(|_| text.trim().to_owned())
+}
+
+fn zone(name: &str) -> Result<String, &'static str> {
+    time_zone(name).map(|_| name.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: EnableArgs,
+    }
+
+    /// The settings after these command lines.
+    fn check(lines: &[&str]) -> BackupSettings {
+        let run =
+            |settings, line: &&str| Line::parse_from(format!("enable {line}").split_whitespace()).args.apply(settings);
+        lines.iter().fold(BackupSettings::default(), run)
+    }
+
+    #[test]
+    fn enabling_again_changes_only_what_is_given_and_each_setting_can_be_unset() {
+        let all = "--schedule @hourly --time-zone Asia/Tokyo --check-schedule @daily --keep daily=2 --memory 1GiB --time-limit 1h";
+        let expected = BackupSettings { schedule: Some("@weekly".to_owned()), ..check(&[all]) };
+        assert_eq!((expected.keep.daily, expected.limits.timeout_ms), (2, Some(3_600_000)));
+        assert_eq!(check(&[all, "", "--schedule @weekly"]), expected);
+        let unset = "--unset schedule,time-zone,check-schedule,keep,memory,time-limit";
+        assert_eq!(check(&[all, unset]), BackupSettings::default());
+    }
+}

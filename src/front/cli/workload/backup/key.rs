@@ -1,0 +1,90 @@
+//! The file with the recovery key, as `skep backup enable` reads or creates it.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use super::source::SourceArgs;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::error::describe;
+use crate::base::types::Code;
+use crate::base::types::object::Sensitive;
+use crate::base::types::workload::backup::repository::RecoveryKey;
+use crate::front::command::exit::Failure;
+
+pub struct KeyFile {
+    pub path: PathBuf,
+    pub key: RecoveryKey,
+    /// The file did not exist, and the key is random.
+    pub is_new: bool,
+}
+
+impl KeyFile {
+    /// Writes nothing.
+    pub fn read_or_draw(args: &SourceArgs) -> Result<Self, Failure> {
+        let path = args.key_path()?.to_owned();
+        let is_new =
+            path != Path::new("-") && path.symlink_metadata().is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+        let key = match is_new {
+            true => {
+                RecoveryKey(Sensitive(format!("{:032x}{:032x}", OsEntropy.next_u128(), OsEntropy.next_u128()).into()))
+            }
+            false => args.key()?,
+        };
+        if key.0.0.len() < LEAST_CHARACTERS {
+            let why =
+                format!("the key in {} has fewer than {LEAST_CHARACTERS} visible ASCII characters", path.display());
+            return Err(Failure::refused(Code::InvalidArgument, why)
+                .with_hint("name a file that does not exist, and skep creates it with a random key"));
+        }
+        Ok(Self { path, key, is_new })
+    }
+
+    /// The key is on the disk when this returns, so nothing is ever encrypted with a key that a crash has lost.
+    pub fn create(&self) -> Result<(), Failure> {
+        let failure = |error| Failure::internal(format!("cannot create {}: {}", self.path.display(), describe(&error)));
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&self.path).map_err(failure)?;
+        let written = file.write_all(&self.key.0.0).and_then(|()| file.write_all(b"\n")).and_then(|()| file.sync_all());
+        let written = written.and_then(|()| File::open(self.directory()?)?.sync_all());
+        written.inspect_err(|_| drop(fs::remove_file(&self.path))).map_err(failure)
+    }
+
+    /// The git work tree or Compose project that the file lies in.
+    pub fn project(&self) -> Option<PathBuf> {
+        let directory = self.directory().ok().filter(|_| self.path != Path::new("-"))?;
+        let has_compose_file = COMPOSE_FILES.iter().any(|name| directory.join(name).exists());
+        directory.ancestors().find(|it| has_compose_file || it.join(".git").exists()).map(Path::to_owned)
+    }
+
+    fn directory(&self) -> io::Result<PathBuf> {
+        self.path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new(".")).canonicalize()
+    }
+}
+
+const LEAST_CHARACTERS: usize = 20;
+const COMPOSE_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_new_key_is_private_and_never_replaces_a_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let (top, path) = (dir.path().canonicalize().unwrap(), dir.path().join("a/key"));
+        [".git", "a"].iter().for_each(|name| fs::create_dir(top.join(name)).unwrap());
+        let open = || KeyFile::read_or_draw(&SourceArgs { key_file: Some(path.clone()), ..SourceArgs::default() });
+        let (first, second) = (open().unwrap(), open().unwrap());
+        assert!(first.is_new && first.key != second.key && !path.exists());
+        assert!(first.create().is_ok() && second.create().is_err());
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        assert!(open().is_ok_and(|again| !again.is_new && again.key == first.key));
+        assert_eq!(first.project(), Some(top));
+        fs::write(&path, "hunter2\n").unwrap();
+        assert!(open().is_err_and(|failure| failure.message.contains("fewer than 20")));
+    }
+}

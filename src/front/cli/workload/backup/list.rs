@@ -1,0 +1,240 @@
+//! `skep backup ls`.
+
+use serde_json::{Value, json};
+
+use super::{claim_name, find, not_found, with_hint};
+use crate::base::types::duration::{ago, short_duration};
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::backup::coverage::{DEFAULT_CHECK_SCHEDULE, DEFAULT_SCHEDULE, Gap};
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::status::{BackupStatus, PartStatus};
+use crate::base::types::workload::backup::{Method, Work};
+use crate::base::types::workload::volumes::{is_name, path_of};
+use crate::front::command::backup_jobs::{describe_progress, list_copies};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended};
+use crate::front::command::output::{self, tell, word};
+use crate::manager::backup::not_enabled;
+
+pub fn parts(context: &mut CommandContext) -> Ended {
+    let status = context.client.backup_status(context.stale, context.timeout)?;
+    if context.out.json {
+        context.out.document(&document(&status))?;
+        return DONE;
+    }
+    let problems = status.parts.iter().flat_map(|part| &part.problems);
+    let problems = problems.map(|it| with_hint(&format!("warning: {}", it.text), it.hint.as_ref())).collect();
+    let sections = [summary(&status), table(&status), problems, gaps(&status)];
+    context.out.text(&Vec::from_iter(sections.into_iter().filter(|it| !it.is_empty())).join("\n"))?;
+    DONE
+}
+
+/// Also of a volume that no longer exists.
+pub fn copies(context: &mut CommandContext, name: &str) -> Ended {
+    let status = context.client.backup_status(context.stale, context.timeout)?;
+    let shown = &status.settings.as_ref().ok_or_else(not_enabled)?.location.shown;
+    let known = find(&status, name)?;
+    let part = match known {
+        Some(known) => known.part.clone(),
+        None if is_name(name) || path_of(name).is_some() => Part::of_claim(&claim_name(name)),
+        None => return Err(not_found(name)),
+    };
+    let (copies, name) = (list_copies(context, &part)?, known.map_or(name, |it| it.name.as_str()));
+    if copies.is_empty() && known.is_none() {
+        return Err(not_found(name));
+    }
+    let repository = format!("{}{}{part}", shown.trim_end_matches('/'), if shown.ends_with(':') { "" } else { "/" });
+    if context.out.json {
+        let copies = Vec::from_iter(copies.iter().map(|copy| copy_row(&status, copy)));
+        context.out.document(&json!({ "name": name, "part": part, "repository": repository, "copies": copies }))?;
+        return DONE;
+    }
+    let row = |copy: &Listed| {
+        json!({
+            "id": format!("{:.8}", copy.snapshot),
+            "time": format!("{:.19}Z", copy.time.to_string()),
+            "age": ago(copy.time, status.now),
+            "size": binary_size(copy.size_bytes),
+            "pause": pause(copy),
+            "method": Some(copy.method).filter(|_| part != Part::swarm()),
+            "node": copy.hostname,
+            "swarm": if copy.lineage == status.lineage { "this".to_owned() } else { format!("other ({:.8})", copy.lineage) },
+        })
+    };
+    let columns = [
+        ("ID", "id"),
+        ("TIME", "time"),
+        ("MADE", "age"),
+        ("SIZE", "size"),
+        ("PAUSE", "pause"),
+        ("METHOD", "method"),
+        ("NODE", "node"),
+        ("SWARM", "swarm"),
+    ];
+    tell(&format!("Repository: {}", clean(&repository)));
+    context.out.text(&output::table(&columns, &Vec::from_iter(copies.iter().map(row))))?;
+    DONE
+}
+
+pub fn document(status: &BackupStatus) -> Value {
+    let part_row = |part: &PartStatus| {
+        let state = part.state.as_ref();
+        json!({
+            "name": part.name,
+            "part": part.part,
+            "node": node(part),
+            "services": part.services,
+            "method": part.method,
+            "state": state_word(status, part),
+            "age_seconds": part.age_ms.map(|ms| ms / 1000),
+            "last_good": part.last_good().map(|copy| copy_row(status, copy)),
+            "failures": state.map_or(0, |it| it.failures),
+            "running": state.map(|it| &it.running),
+            "last_save": state.map(|it| &it.last_save),
+            "last_check": state.map(|it| &it.last_check),
+            "problems": part.problems,
+        })
+    };
+    let gap_row = |part: &PartStatus| {
+        let Gap { reason, message, hint } = part.gap.as_ref()?;
+        Some(json!({
+            "name": part.name,
+            "node": node(part),
+            "services": part.services,
+            "reason": reason,
+            "harmless": reason.is_harmless(),
+            "message": message,
+            "hint": hint,
+            "last_good": part.last_good().map(|copy| copy_row(status, copy)),
+        }))
+    };
+    let settings = status.settings.as_ref();
+    json!({
+        "enabled": settings.is_some(),
+        "standby": status.is_on_standby,
+        "repository": settings.map(|it| &it.location.shown),
+        "schedule": settings.map(|it| it.schedule.as_deref().unwrap_or(DEFAULT_SCHEDULE)),
+        "time_zone": settings.map(|it| it.time_zone.as_deref().unwrap_or("UTC")),
+        "check_schedule": settings.map(|it| it.check_schedule.as_deref().unwrap_or(DEFAULT_CHECK_SCHEDULE)),
+        "keep": settings.map(|it| it.keep),
+        "memory_bytes": settings.map(|it| it.limits.memory_bytes),
+        "time_limit_ms": settings.map(|it| it.limits.timeout_ms),
+        "parts": Vec::from_iter(status.saved().map(part_row)),
+        "without_backup": Vec::from_iter(status.parts.iter().filter_map(gap_row)),
+    })
+}
+
+pub fn copy_row(status: &BackupStatus, copy: &Listed) -> Value {
+    json!({
+        "snapshot": copy.snapshot,
+        "time": copy.time,
+        "size_bytes": copy.size_bytes,
+        "added_bytes": copy.added_bytes,
+        "pause_ms": copy.pause_ms,
+        "method": copy.method,
+        "node": copy.hostname,
+        "run": copy.run,
+        "lineage": copy.lineage,
+        "own": copy.lineage == status.lineage,
+    })
+}
+
+pub fn summary(status: &BackupStatus) -> String {
+    let Some(settings) = &status.settings else {
+        return "Backups are off. `skep backup enable REPOSITORY --key-file FILE` would save:\n".to_owned();
+    };
+    let schedule = format!(
+        "{} ({}); check at {}",
+        settings.schedule.as_deref().unwrap_or(DEFAULT_SCHEDULE),
+        settings.time_zone.as_deref().unwrap_or("UTC"),
+        settings.check_schedule.as_deref().unwrap_or(DEFAULT_CHECK_SCHEDULE)
+    );
+    let memory = settings.limits.memory_bytes.map(|bytes| format!("{} of memory", binary_size(bytes)));
+    let limits = Vec::from_iter(memory.into_iter().chain(settings.limits.timeout_ms.map(short_duration)));
+    let standby = if status.is_on_standby { "no backup is made until `skep backup resume`" } else { "" };
+    let lines = [
+        ("Repository:", settings.location.shown.clone()),
+        ("Schedule:", schedule),
+        ("Keep:", settings.keep.to_string()),
+        ("Limits:", limits.join(", ")),
+        ("Standby:", standby.to_owned()),
+    ];
+    let filled = lines.iter().filter(|(_, value)| !value.is_empty());
+    filled.map(|(name, value)| format!("{name:12}{}\n", clean(value))).collect()
+}
+
+/// What has no backup, and why. What may be a mistake comes first.
+pub fn gaps(status: &BackupStatus) -> String {
+    let mut gaps = Vec::from_iter(status.parts.iter().filter_map(|part| Some((part, part.gap.as_ref()?))));
+    gaps.sort_by_key(|(_, gap)| gap.reason.is_harmless());
+    let line = |(part, gap): &(&PartStatus, &Gap)| {
+        let copy = part.last_good().map(|copy| format!(" (last saved {})", ago(copy.time, status.now)));
+        let text = format!("{}{}: {}", part.name, copy.unwrap_or_default(), gap.message);
+        let lines = with_hint(&text, gap.hint.as_ref().filter(|_| !gap.reason.is_harmless()));
+        lines.lines().map(|line| format!("  {line}\n")).collect::<String>()
+    };
+    if gaps.is_empty() {
+        String::new()
+    } else {
+        format!("Without a backup:\n{}", String::from_iter(gaps.iter().map(line)))
+    }
+}
+
+/// `None` if the method pauses nothing.
+pub fn pause(copy: &Listed) -> Option<String> {
+    let is_paused = matches!(copy.method, Method::Freeze | Method::Stop) && !copy.name.is_empty();
+    is_paused.then(|| format!("{:.1}s", copy.pause_ms as f64 / 1e3))
+}
+
+fn table(status: &BackupStatus) -> String {
+    let row = |part: &PartStatus| {
+        let (state, copy) = (part.state.as_ref(), part.last_good());
+        let check = state.and_then(|it| it.last_check.as_ref()).map(|check| {
+            format!("{}{}", if check.fault.is_some() { "failed " } else { "" }, ago(check.ended, status.now))
+        });
+        let running = state.and_then(|it| it.running.as_ref()).map(|running| {
+            let work = if running.work == Work::Check { "checking" } else { "running" };
+            format!("{work}: {}", describe_progress(&running.progress))
+        });
+        json!({
+            "name": part.name,
+            "node": node(part),
+            "method": part.method,
+            "age": copy.map_or_else(|| "none".to_owned(), |copy| ago(copy.time, status.now)),
+            "size": copy.map(|copy| binary_size(copy.size_bytes)),
+            "pause": copy.and_then(pause),
+            "check": check,
+            "state": running.unwrap_or_else(|| state_word(status, part).replace('_', " ")),
+        })
+    };
+    let columns = [
+        ("NAME", "name"),
+        ("NODE", "node"),
+        ("METHOD", "method"),
+        ("LAST GOOD", "age"),
+        ("SIZE", "size"),
+        ("PAUSE", "pause"),
+        ("CHECKED", "check"),
+        ("STATE", "state"),
+    ];
+    let shown = if status.settings.is_some() { &columns[..] } else { &columns[..3] };
+    output::table(shown, &Vec::from_iter(status.saved().map(row)))
+}
+
+fn state_word(status: &BackupStatus, part: &PartStatus) -> String {
+    match part.problems.first() {
+        _ if status.settings.is_none() => "off".to_owned(),
+        _ if part.state.as_ref().is_some_and(|state| state.running.is_some()) => "running".to_owned(),
+        Some(problem) => word(&json!(problem.kind)),
+        None if status.is_on_standby => "standby".to_owned(),
+        None if part.last_good().is_none() => "waiting".to_owned(),
+        None => "ok".to_owned(),
+    }
+}
+
+/// For the swarm, the node that has made the last copy.
+fn node(part: &PartStatus) -> Option<&str> {
+    let of_swarm = || part.last_good().filter(|_| part.part == Part::swarm()).map(|copy| copy.hostname.as_str());
+    Some(part.hostname.as_str()).filter(|name| !name.is_empty()).or_else(of_swarm)
+}

@@ -1,0 +1,250 @@
+//! `skep backup now` and `skep backup check`. The requests are records, so they outlast this command and the leader.
+
+use std::collections::BTreeSet;
+use std::io::{IsTerminal as _, stderr};
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::super::service::cannot;
+use super::super::service::progress::Progress;
+use super::{find, list, names, not_found, with_hint};
+use crate::base::sys::time::monotonic;
+use crate::base::types::Code;
+use crate::base::types::duration::short_duration;
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::backup::status::{BackupStatus, PartStatus};
+use crate::base::types::workload::backup::{Attempt, BackupRequest, Cause, Fault, Work};
+use crate::front::command::backup_jobs::describe_progress;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::{tell, warn};
+use crate::manager::backup::not_enabled;
+use crate::transport::client::ClientError;
+
+#[derive(Clone, Debug, Args)]
+pub struct RequestArgs {
+    /// Volumes, pinned paths, or `swarm` [default: everything]
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Return at once; `skep backup ls` shows the outcome
+    #[arg(short, long)]
+    detach: bool,
+}
+
+pub fn run(context: &mut CommandContext, args: &RequestArgs, work: Work, is_forced: bool) -> Ended {
+    let action = if work == Work::Save { "make" } else { "check" };
+    let parts = request(context, args, work, is_forced).map_err(cannot(action, "a backup"))?;
+    if args.detach {
+        match context.out.json {
+            true => {
+                _ = context.out.document(&json!({ "requested": Vec::from_iter(parts.iter().map(|it| &it.name)) }))?
+            }
+            false => tell("Requested. `skep backup ls` shows the progress and the outcome."),
+        }
+        return DONE;
+    }
+    let goes_on = |failure: Failure| failure.with_hint("the request stays; `skep backup ls` shows the outcome");
+    let (status, outcomes) = wait(context, parts, work).map_err(goes_on)?;
+    if context.out.json {
+        context.out.document(&json!({ "parts": Vec::from_iter(outcomes.iter().map(|it| it.row(&status, work))) }))?;
+    }
+    let failed = Vec::from_iter(outcomes.iter().filter(|it| it.attempt.fault.is_some()));
+    let noun = if work == Work::Save { "backup" } else { "check" };
+    let why = format!("the {noun} of {} failed", names(failed.iter().map(|it| &it.part)));
+    if failed.iter().any(|it| it.attempt.fault.as_ref().is_some_and(|fault| fault.cause == Cause::Damaged)) {
+        Err(Failure::damaged(why))
+    } else if failed.is_empty() {
+        DONE
+    } else {
+        Err(Failure::refused(Code::Unavailable, why))
+    }
+}
+
+/// Returns the parts as they were before.
+fn request(
+    context: &mut CommandContext,
+    args: &RequestArgs,
+    work: Work,
+    is_forced: bool,
+) -> Result<Vec<PartStatus>, Failure> {
+    let status = context.client.backup_status(false, context.timeout)?;
+    let parts = choose(&status, &args.names, work)?;
+    if args.names.is_empty() && work == Work::Save && status.unsaved().next().is_some() {
+        let unsaved = names(status.unsaved().map(|(part, _)| part));
+        warn(context.out.json, &format!("there is no backup of {unsaved:.300}; `skep backup ls` says why"));
+    }
+    for part in &parts {
+        let request = BackupRequest { part: part.part.clone(), work, is_forced };
+        // A second request does no harm.
+        match context.client.put_record(&request, None, context.timeout) {
+            Err(ClientError::OutcomeUnknown { .. }) => context.client.put_record(&request, None, context.timeout)?,
+            written => written?,
+        };
+    }
+    Ok(parts)
+}
+
+fn choose(status: &BackupStatus, names: &[String], work: Work) -> Result<Vec<PartStatus>, Failure> {
+    let refusal = |why: String, hint: &str| Failure::refused(Code::FailedPrecondition, why).with_hint(hint);
+    if status.settings.is_none() {
+        return Err(not_enabled().into());
+    } else if status.is_on_standby {
+        return Err(refusal("this restored swarm is on standby".to_owned(), "`skep backup resume` ends that"));
+    }
+    let mut chosen = Vec::<&PartStatus>::new();
+    for name in names {
+        let part = find(status, name)?.ok_or_else(|| not_found(name))?;
+        if let Some(gap) = part.gap.as_ref().filter(|_| work == Work::Save || part.last_good().is_none()) {
+            return Err(refusal(format!("{name} is not saved: {}", gap.message), gap.hint.as_deref().unwrap_or("")));
+        } else if work == Work::Check && part.last_good().is_none() {
+            return Err(refusal(format!("{name} has no good copy yet"), MAKES_ONE));
+        } else if !chosen.contains(&part) {
+            chosen.push(part);
+        }
+    }
+    if names.is_empty() {
+        chosen.extend(status.saved().filter(|part| work == Work::Save || part.last_good().is_some()));
+    }
+    // The leader lets the swarm wait for the volumes that are requested already.
+    chosen.sort_by_key(|part| part.part == Part::swarm());
+    match chosen.is_empty() {
+        true => Err(refusal("there is no good copy yet".to_owned(), MAKES_ONE)),
+        false => Ok(chosen.into_iter().cloned().collect()),
+    }
+}
+
+/// Prints the line of each part when it ends.
+fn wait(
+    context: &mut CommandContext,
+    mut open: Vec<PartStatus>,
+    work: Work,
+) -> Result<(BackupStatus, Vec<Outcome>), Failure> {
+    let (mut progress, mut outcomes, count) = (Progress::new(context.out.json), Vec::new(), open.len());
+    let (began, is_terminal) = (monotonic(), stderr().is_terminal());
+    let (mut answered_at, mut show_at) = (began, began);
+    loop {
+        match poll(context, work) {
+            Ok((requested, status)) => {
+                answered_at = monotonic();
+                for before in open.extract_if(.., |it| !requested.contains(&it.part)) {
+                    let outcome = Outcome::of(before, &status, work);
+                    if !context.out.json {
+                        progress.clear();
+                        context.out.text(&outcome.text(work))?;
+                        context.out.flush()?;
+                    }
+                    outcomes.push(outcome);
+                }
+                if open.is_empty() {
+                    return Ok((status, outcomes));
+                }
+                let awaited = BTreeSet::from_iter(open.iter().map(|it| &it.part));
+                let running = status.parts.iter().filter(|it| awaited.contains(&it.part)).filter_map(|part| {
+                    let running = part.state.as_ref()?.running.as_ref()?;
+                    Some(format!("{}: {}", part.name, describe_progress(&running.progress)))
+                });
+                let (running, headline) = (Vec::from_iter(running), format!("{} of {count} done", outcomes.len()));
+                if is_terminal {
+                    progress.show(&headline, || running.iter().map(|line| format!("  {line}")).collect());
+                } else if monotonic() >= show_at && (!running.is_empty() || monotonic() >= began + LOG_PERIOD) {
+                    progress.finish(&[vec![headline], running].concat().join("; "), Vec::new);
+                    show_at = monotonic() + LOG_PERIOD;
+                }
+            }
+            Err(error) if monotonic() > answered_at + PATIENCE => return Err(error.into()),
+            Err(_) => progress.show("waiting for a leader", Vec::new),
+        }
+        if context.is_limited && monotonic() > began + context.timeout {
+            return Err(Failure::refused(Code::DeadlineExceeded, format!("still waiting for {}", names(open.iter()))));
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+/// In this order, so that the status has the outcome of each request that is gone.
+fn poll(context: &mut CommandContext, work: Work) -> Result<(BTreeSet<Part>, BackupStatus), ClientError> {
+    let requests = context.client.records::<BackupRequest>("", false, context.timeout)?;
+    let requested = requests.into_iter().filter(|it| it.value.work == work).map(|it| it.value.part).collect();
+    Ok((requested, context.client.backup_status(false, context.timeout)?))
+}
+
+struct Outcome {
+    part: PartStatus,
+    attempt: Attempt,
+}
+
+impl Outcome {
+    /// A request also goes when backups are disabled, or its volume is removed. The last attempt is then an old one.
+    fn of(before: PartStatus, status: &BackupStatus, work: Work) -> Self {
+        let last = |part: &PartStatus| {
+            part.state
+                .as_ref()
+                .and_then(|it| if work == Work::Save { it.last_save.clone() } else { it.last_check.clone() })
+        };
+        let after = status.parts.iter().find(|it| it.part == before.part);
+        match after.and_then(|part| Some((part, last(part)?))).filter(|(_, it)| Some(it) != last(&before).as_ref()) {
+            Some((part, attempt)) => Self { part: part.clone(), attempt },
+            None => {
+                let fault = Some(Fault::new(Cause::Interrupted, "the request was withdrawn"));
+                Self { part: before, attempt: Attempt { fault, ..Attempt::default() } }
+            }
+        }
+    }
+
+    fn text(&self, work: Work) -> String {
+        let Attempt { began, ended, fault, retention_fault } = &self.attempt;
+        let (name, took) = (&self.part.name, short_duration(ended.0.saturating_sub(began.0)));
+        match (fault, self.part.last_good().filter(|_| work == Work::Save)) {
+            (Some(fault), _) => with_hint(&format!("{name}: failed: {}", fault.message), fault.hint.as_ref()),
+            (None, None) => with_hint(&format!("{name}: checked in {took}, no errors"), None),
+            (None, Some(copy)) => {
+                let (size, added) = (binary_size(copy.size_bytes), binary_size(copy.added_bytes));
+                let pause = list::pause(copy).map(|pause| format!(", paused for {pause}")).unwrap_or_default();
+                let kept = retention_fault.as_ref().map(|it| format!("; old copies were not removed: {}", it.message));
+                let (id, kept) = (&copy.snapshot, kept.unwrap_or_default());
+                let text = format!("{name}: saved {size} ({added} new) as {id:.8} in {took}{pause}{kept}");
+                with_hint(&text, retention_fault.as_ref().and_then(|it| it.hint.as_ref()))
+            }
+        }
+    }
+
+    fn row(&self, status: &BackupStatus, work: Work) -> Value {
+        let is_ok = self.attempt.fault.is_none();
+        json!({
+            "name": self.part.name,
+            "part": self.part.part,
+            "ok": is_ok,
+            "fault": self.attempt.fault,
+            "retention_fault": self.attempt.retention_fault,
+            "copy": self.part.last_good().filter(|_| is_ok && work == Work::Save).map(|it| list::copy_row(status, it)),
+        })
+    }
+}
+
+const MAKES_ONE: &str = "`skep backup now` makes one";
+const POLL: Duration = Duration::from_millis(200);
+const LOG_PERIOD: Duration = Duration::from_secs(5);
+/// For a manager that restarts, or an election.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::Timestamp;
+    use crate::base::types::workload::backup::BackupState;
+
+    #[test]
+    fn an_earlier_success_is_not_the_outcome_of_a_request() {
+        let part = |ended| {
+            let last_save = Some(Attempt { ended: Timestamp(ended), ..Attempt::default() });
+            PartStatus { state: Some(BackupState { last_save, ..BackupState::default() }), ..PartStatus::default() }
+        };
+        let is_ok = |parts| {
+            Outcome::of(part(1), &BackupStatus { parts, ..BackupStatus::default() }, Work::Save).attempt.fault.is_none()
+        };
+        assert_eq!([vec![part(2)], vec![part(1)], vec![]].map(is_ok), [true, false, false]);
+    }
+}

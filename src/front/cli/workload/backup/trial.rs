@@ -1,0 +1,230 @@
+//! Tries a repository from every node, before `skep backup enable` stores anything.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::key::KeyFile;
+use super::source::local_path;
+use crate::base::types::object::{Node, NodeState};
+use crate::base::types::workload::backup::order::{Access, Job, Outcome};
+use crate::base::types::workload::backup::repository::{Location, Part};
+use crate::base::types::workload::backup::status::BackupStatus;
+use crate::base::types::workload::backup::{Cause, Fault, Limits};
+use crate::base::types::{Code, Role};
+use crate::front::command::backup_jobs::{self, Runner, can_be_asked, failure_on};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::{tell, warn};
+use crate::manager::volumes::search::may_have_volumes;
+
+pub struct Trial<'a> {
+    /// With `key` it is complete. Without, it has only the credentials that change.
+    pub location: &'a Location,
+    pub key: Option<&'a KeyFile>,
+    pub limits: Limits,
+    /// One node that reaches the repository is enough.
+    pub is_forced: bool,
+    pub is_json: bool,
+}
+
+struct Tried {
+    runner: Runner,
+    /// It is up, and a manager or has a volume to save.
+    is_needed: bool,
+    /// restic's version and the repository's id.
+    answer: Option<Result<(String, String), Fault>>,
+}
+
+impl Trial<'_> {
+    /// Creates a new key's file, and the repository. Returns a row for each node.
+    pub fn run(&self, context: &mut CommandContext, status: &BackupStatus) -> Result<Vec<Value>, Failure> {
+        let with_data = BTreeSet::from_iter(status.saved().filter_map(|part| part.node));
+        let mut nodes = backup_jobs::nodes(context)?;
+        nodes.retain(|node| node.role == Role::Manager || may_have_volumes(node) || with_data.contains(&node.id));
+        let tried = |node: &Node| Tried {
+            runner: Runner::new(context, node.id, &node.description.hostname),
+            is_needed: node.status.state != NodeState::Down
+                && (node.role == Role::Manager || with_data.contains(&node.id)),
+            answer: obstacle(node).map(Err),
+        };
+        let mut nodes = Vec::from_iter(nodes.iter().map(tried));
+        let shown = status.settings.as_ref().filter(|_| self.key.is_none()).map_or(self.location, |it| &it.location);
+        let shown = &shown.shown;
+        if self.create(&mut nodes, status)? {
+            self.probe_others(&mut nodes);
+        }
+        check_is_shared(&nodes, shown)?;
+        self.check_faults(&nodes)?;
+        if local_path(shown).is_some() && nodes.iter().filter(|it| it.reached().is_some()).count() == 1 {
+            let risk = "unless another machine has the disk, the backups are lost with this one";
+            warn(self.is_json, &format!("{shown} is a directory of the node: {risk}"));
+        }
+        let row = |node: &Tried| json!({ "name": node.runner.hostname, "restic": node.reached().map(|it| &it.0), "error": node.fault() });
+        Ok(nodes.iter().map(row).collect())
+    }
+
+    /// Opens or creates the repository from the first node that can. Returns whether one could.
+    fn create(&self, nodes: &mut [Tried], status: &BackupStatus) -> Result<bool, Failure> {
+        let mut is_key_checked = false;
+        for node in nodes.iter_mut().filter(|node| node.answer.is_none()) {
+            self.say(&format!("trying the repository from {}", node.runner.hostname));
+            let mut fault = None;
+            if let Some(key) = self.key.filter(|_| !is_key_checked) {
+                fault = self.check_key(&node.runner, key, status)?;
+                is_key_checked = fault.is_none();
+            }
+            match fault.map_or_else(|| self.probe(&node.runner, true), Err) {
+                Err(fault) if !self.is_forced && !matches!(fault.cause, Cause::NoRestic | Cause::Interrupted) => {
+                    return Err(failure_on(&node.runner.hostname, self.with_advice(fault)));
+                }
+                answer => node.answer = Some(answer),
+            }
+            if node.reached().is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Refuses a wrong key, and stores a new one. Returns the fault of a node that cannot tell.
+    fn check_key(&self, runner: &Runner, key: &KeyFile, status: &BackupStatus) -> Result<Option<Fault>, Failure> {
+        let path = key.path.display();
+        match runner.run(Job::Find, self.access(&Job::Find)) {
+            Ok(Outcome::Found(true)) => {
+                let job = Job::List { part: Part::swarm() };
+                let copies = runner.list(&Part::swarm(), self.access(&job)).unwrap_or_default();
+                if let Some(copy) = copies.iter().rfind(|copy| copy.lineage != status.lineage) {
+                    let note =
+                        "they are kept, and `skep backup restore --from` on an empty machine brings that swarm back";
+                    let newest = &copy.time;
+                    warn(self.is_json, &format!("the repository has copies of another swarm, up to {newest}; {note}"));
+                }
+            }
+            Ok(_) if key.is_new => {
+                key.create()?;
+                self.say(&format!("created {path} with a new recovery key"));
+            }
+            Ok(_) => {}
+            Err(fault) if fault.cause == Cause::WrongKey => {
+                let why = match key.is_new {
+                    true => format!("the repository is in use already, and {path} does not exist"),
+                    false => format!("the key in {path} does not open the repository"),
+                };
+                return Err(Failure::refused(Code::FailedPrecondition, why)
+                    .with_hint("name the key file that it was created with, or an empty place for the backups"));
+            }
+            Err(fault) => return Ok(Some(fault)),
+        }
+        Ok(None)
+    }
+
+    fn probe_others(&self, nodes: &mut [Tried]) {
+        let mut others = Vec::from_iter(nodes.iter_mut().filter(|node| node.answer.is_none()));
+        for some in others.chunks_mut(MAX_ASKED) {
+            let names = Vec::from_iter(some.iter().map(|node| node.runner.hostname.as_str()));
+            self.say(&format!("trying the repository from {}", names.join(", ")));
+            std::thread::scope(|scope| {
+                for node in some {
+                    node.answer = Some(Err(Fault::new(Cause::Other, "cannot start a thread to ask it")));
+                    let ask = move || node.answer = Some(self.probe(&node.runner, false));
+                    // Without the thread, the answer above stays.
+                    let _ = std::thread::Builder::new().name("probe".to_owned()).spawn_scoped(scope, ask);
+                }
+            });
+        }
+    }
+
+    fn probe(&self, runner: &Runner, creates: bool) -> Result<(String, String), Fault> {
+        let job = Job::Probe { creates };
+        match runner.run(job.clone(), self.access(&job))? {
+            Outcome::Probed { version, repository } => Ok((version, repository)),
+            _ => Err(Fault::new(Cause::Other, "it sent an unexpected answer")),
+        }
+    }
+
+    fn check_faults(&self, nodes: &[Tried]) -> Result<(), Failure> {
+        let is_reached = nodes.iter().any(|node| node.reached().is_some());
+        let mut failed = Vec::from_iter(nodes.iter().filter_map(|node| Some((node, node.fault()?))));
+        failed.sort_by_key(|(node, _)| !node.is_needed);
+        let refuses = |node: &Tried| !is_reached || node.is_needed && !self.is_forced;
+        let refusal = failed.first().copied().filter(|(node, _)| refuses(node));
+        for (node, fault) in failed.iter().skip(refusal.iter().count()) {
+            let hint = fault.hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
+            warn(self.is_json, &format!("node {} cannot make backups: {}{hint}", node.runner.hostname, fault.message));
+        }
+        let Some((node, fault)) = refusal else { return Ok(()) };
+        let mut fault = self.with_advice(fault.clone());
+        if is_reached {
+            let or_else = "--force enables backups although this node makes none";
+            fault.hint = Some(fault.hint.map_or_else(|| or_else.to_owned(), |hint| format!("{hint}; {or_else}")));
+        }
+        Err(failure_on(&node.runner.hostname, fault))
+    }
+
+    fn with_advice(&self, fault: Fault) -> Fault {
+        let Location { shown, environment, files, .. } = self.location;
+        let is_credential = |name: &String| name.ends_with("_ACCESS_KEY") || name == "AWS_SHARED_CREDENTIALS_FILE";
+        if !shown.starts_with("s3:") || matches!(fault.cause, Cause::NoRestic | Cause::Interrupted) {
+            fault
+        } else if shown.starts_with("s3://") {
+            fault.with_hint("restic needs the server in the address: s3:https://s3.REGION.amazonaws.com/BUCKET")
+        } else if environment.keys().chain(files.keys()).any(is_credential) {
+            fault
+        } else {
+            fault.with_hint("no credentials were given: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in --env-file")
+        }
+    }
+
+    /// Without passwords, the manager completes it from the swarm's settings.
+    fn access(&self, job: &Job) -> Option<Access> {
+        let password = |part: Part| Some((part.clone(), self.key?.key.password(&part)));
+        let passwords = BTreeMap::from_iter(job.parts().into_iter().filter_map(password));
+        Some(Access { location: self.location.clone(), passwords, limits: self.limits })
+    }
+
+    fn say(&self, text: &str) {
+        if !self.is_json {
+            tell(&clean(text));
+        }
+    }
+}
+
+impl Tried {
+    fn reached(&self) -> Option<&(String, String)> {
+        self.answer.as_ref()?.as_ref().ok()
+    }
+
+    fn fault(&self) -> Option<&Fault> {
+        self.answer.as_ref()?.as_ref().err()
+    }
+}
+
+/// A volume that is saved to its own node's disk cannot be restored on another, so no flag passes over this.
+fn check_is_shared(nodes: &[Tried], shown: &str) -> Result<(), Failure> {
+    let Some((first, (_, id))) = nodes.iter().find_map(|node| Some((node, node.reached()?))) else { return Ok(()) };
+    let differs = |node: &&Tried| match &node.answer {
+        Some(Ok((_, other))) => other != id,
+        Some(Err(fault)) => local_path(shown).is_some() && matches!(fault.cause, Cause::NoRepository | Cause::WrongKey),
+        None => false,
+    };
+    let Some(other) = nodes.iter().find(differs) else { return Ok(()) };
+    let why = format!("{shown} is not the same place on {} and on {}", first.runner.hostname, other.runner.hostname);
+    Err(Failure::refused(Code::FailedPrecondition, why)
+        .with_hint("name a server that all nodes reach, or mount one network file system at this path on each"))
+}
+
+fn obstacle(node: &Node) -> Option<Fault> {
+    if node.status.state == NodeState::Down {
+        Some(Fault::new(Cause::NodeDown, "it is down").with_hint("`skep backup enable` tries all nodes again"))
+    } else {
+        (!can_be_asked(node)).then(|| {
+            Fault::new(Cause::Other, "its version of skep is too old")
+                .with_hint("run `skep install` of this version there")
+        })
+    }
+}
+
+/// At a time. A manager has a limit of streams.
+const MAX_ASKED: usize = 16;
