@@ -78,11 +78,6 @@ impl Contents {
         self.good().map(|marker| marker.copy.clone()).collect()
     }
 
-    /// The snapshot whose unchanged files a backup need not read.
-    pub fn parent(&self) -> Option<String> {
-        self.data.last().map(|snapshot| snapshot.id.clone())
-    }
-
     pub fn has(&self, id: &str) -> bool {
         self.data.iter().any(|snapshot| snapshot.is(id))
     }

@@ -31,6 +31,7 @@ pub fn cause(code: Option<i32>, errors: &str) -> Cause {
         _ if says(&["out of memory", "cannot allocate memory"]) => Cause::OutOfMemory,
         _ if says(&["repository is already locked"]) => Cause::Locked,
         _ if says(&["wrong password or no key found"]) => Cause::WrongKey,
+        _ if errors.lines().any(lacks_pack) => Cause::Damaged,
         _ if errors.lines().any(is_absent) => Cause::NoRepository,
         _ if says(NO_ANSWER) || says(REFUSED) || says(&["unable to open config file", "unable to open repo"]) => {
             Cause::Unreachable
@@ -50,7 +51,12 @@ pub fn is_hopeless(errors: &str) -> bool {
             || (line.starts_with("remove(<snapshot/") && REFUSED.iter().any(|phrase| line.contains(phrase)))
     };
     let at_opening = retries.iter().filter(|line| line.contains("(<config/") || line.starts_with("save(<lock/"));
-    retries.iter().any(is_final) || at_opening.count() >= OPENING_RETRIES
+    retries.iter().any(is_final) || at_opening.count() >= OPENING_RETRIES || errors.lines().any(lacks_pack)
+}
+
+/// A check says so, and then 0.14 retries each such pack for a minute.
+fn lacks_pack(line: &str) -> bool {
+    line.starts_with("pack ") && line.ends_with(": does not exist")
 }
 
 /// Whether an incomplete backup lacks only files that were deleted while it ran.

@@ -166,6 +166,13 @@ impl Process {
             command.env(name, format!("/proc/self/fd/{}", file.as_raw_fd()));
             files.push(file);
         }
+        // Before 0.16 restic knows these only as flags.
+        for (name, flag) in [("RESTIC_CACERT", "--cacert"), ("RESTIC_TLS_CLIENT_CERT", "--tls-client-cert")] {
+            let path = command.get_envs().find(|(it, _)| *it == name).and_then(|(_, path)| path.map(OsString::from));
+            if let Some(path) = path.filter(|_| restic.version < [0, 16, 0]) {
+                command.arg(flag).arg(path);
+            }
+        }
         command.current_dir(call.dir.unwrap_or(Path::new("/"))).stderr(Stdio::piped());
         command.stdin(call.input.map(PipeReader::try_clone).transpose()?.map_or_else(Stdio::null, Stdio::from));
         command.stdout(call.output.map(PipeWriter::try_clone).transpose()?.map_or_else(Stdio::piped, Stdio::from));

@@ -88,6 +88,10 @@ fn retries_end_early_only_when_they_cannot_succeed() {
         "Remove(<snapshot/1>)",
         "blob not removed, server response: 403 Forbidden (403)"
     )));
+    assert!(
+        faults::is_hopeless("pack 1f: does not exist")
+            && faults::cause(None, "pack 1f: does not exist") == Cause::Damaged
+    );
     let refused = retry("Stat(<config/0000000000>)", "connection refused");
     assert!(!faults::is_hopeless(&refused) && faults::is_hopeless(&refused.repeat(4)));
     assert!(!faults::is_hopeless(&retry("Save(<data/1>)", "503").repeat(20)));
