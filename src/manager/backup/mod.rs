@@ -34,6 +34,9 @@ mod rules;
 mod run;
 mod schedule;
 pub mod standby;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
 mod validate;
 mod writers;
 

@@ -1,0 +1,151 @@
+//! What the labels mean, and what clients may write.
+
+use super::DUMP;
+use super::swarm::*;
+use crate::base::types::object::{Sensitive, ServiceMode};
+use crate::base::types::workload::backup::coverage::Covered;
+use crate::base::types::workload::backup::repository::RecoveryKey;
+use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Retention, Standby, Work};
+use crate::base::types::{Code, Operation};
+use crate::manager::backup::coverage;
+use crate::manager::records::Rules;
+use crate::manager::settings::backup;
+
+/// The claims are on n3. Each row is a name with its method and group, or with its reason.
+#[track_caller]
+fn check(services: &[(&[&str], &[&str])], claims: &[&str], expected: &[&str]) {
+    let swarm = &mut Swarm::new();
+    services.iter().zip(1..).for_each(|((mounts, labels), number)| swarm.create(&format!("s{number}"), mounts, labels));
+    claims.iter().for_each(|name| swarm.pin(name, 3));
+    assert_eq!(rows(swarm), expected);
+}
+
+fn rows(swarm: &Swarm) -> Vec<String> {
+    let row = |Covered { name, plan, .. }| match plan {
+        Ok(plan) => format!("{name} {:?} {}", plan.method, plan.group),
+        Err(gap) => format!("{name} {:?}", gap.reason),
+    };
+    coverage(&swarm.state()).into_iter().map(row).collect()
+}
+
+#[test]
+fn writers_that_share_a_volume_are_paused_together_in_the_safer_way() {
+    let (stop, live) = (&["skep.backup=stop"][..], &["skep.backup=live"][..]);
+    check(&[(&["a", "b"], live), (&["b", "c"], stop)], &["a", "b", "c"], &["a Stop a", "b Stop a", "c Stop a"]);
+    check(&[(&["a"], live), (&["a:ro", "b"], stop)], &["a", "b", "c"], &["a Live a", "b Stop b", "c Live c"]);
+    check(&[(&["a"], &["skep.backup=none"]), (&["a"], &[])], &["a"], &["a Freeze a"]);
+    check(&[(&["a"], &["skep.backup=none"]), (&["a:ro"], &[])], &["a"], &["a LabelNone"]);
+}
+
+#[test]
+fn each_slot_with_its_own_volume_is_paused_alone() {
+    let (swarm, mut etcd) = (&mut Swarm::new(), service("etcd", &["d{{.Task.Slot}}"], &[]));
+    etcd.spec.mode = ServiceMode::Replicated { replicas: 2 };
+    swarm.commit(vec![Operation::Create(etcd.into())]);
+    ["d1", "d2"].into_iter().for_each(|name| swarm.pin(name, 3));
+    assert_eq!(rows(swarm), ["d1 Freeze d1", "d2 Freeze d2"]);
+    swarm.change_node(3, |node| node.description = Default::default());
+    assert_eq!(rows(swarm), ["d1 NodeTooOld", "d2 NodeTooOld"]);
+}
+
+#[test]
+fn a_dump_stands_for_one_volume() {
+    let labels = [DUMP[0], DUMP[1], "skep.backup.dump.volume=/at/b"];
+    check(&[(&["a", "b", "c"], &labels)], &["a", "b", "c"], &["a Freeze a", "b Dump b", "c Freeze a"]);
+    check(&[(&["a"], &DUMP), (&["a"], &["skep.backup=stop"])], &["a"], &["a Contradiction"]);
+}
+
+#[test]
+fn paths_count_below_the_project_and_once() {
+    check(
+        &[(&["/p/a:ro", "/srv/x", "/srv/y"], &["skep.backup.paths=/srv/y"]), (&["/p/a/db"], &["skep.backup=stop"])],
+        &["s:/p/a", "s:/p/a/db", "s:/srv/x", "s:/srv/y"],
+        &["s:/p/a Stop s:/p/a", "s:/p/a/db Nested", "s:/srv/x OutsideProject", "s:/srv/y Freeze s:/srv/y"],
+    );
+}
+
+#[test]
+fn data_without_a_backup_has_a_reason_and_the_machines_own_files_are_no_data() {
+    let labels = ["skep.backup.exclude=b", "skep.volumes.disposable=/at/c"];
+    check(
+        &[
+            (&["", "a", "s_b", "c", "/p/w", "/p/r:ro", "/var/run/docker.sock"], &labels),
+            (&["d"], &["skep.volumes=pin"]),
+        ],
+        &[],
+        &["a Unpinned", "c Disposable", "d NotCreated", "s1 at /at/ Unpinned", "s:/p/w UnclaimedPath", "s_b Excluded"],
+    );
+}
+
+#[test]
+fn labels_that_contradict_each_other_are_refused_and_idle_ones_get_a_warning() {
+    let is_valid = |mounts: &[&str], labels: &[&str]| backup::dump(&service("db", mounts, labels).spec).is_ok();
+    assert!(is_valid(&["a", "b:ro"], &DUMP) && !is_valid(&["a", "b"], &DUMP));
+    let with = |label| vec![DUMP[0], DUMP[1], label];
+    for labels in [
+        vec![DUMP[0]],
+        vec![DUMP[1]],
+        vec!["skep.backup=dump"],
+        with("skep.backup=live"),
+        with("skep.backup.dump.volume=x"),
+    ] {
+        assert!(!is_valid(&["a"], &labels), "{labels:?}");
+    }
+    let warnings = |mounts: &[&str], labels: &[&str]| backup::warnings(&service("db", mounts, labels).spec).len();
+    assert_eq!(
+        [warnings(&["a"], &DUMP), warnings(&[], &DUMP), warnings(&["a"], &["skep.backup.exclude=x"])],
+        [0, 1, 1]
+    );
+}
+
+#[test]
+fn bad_settings_are_refused_without_their_values_and_a_reader_gets_no_credential() {
+    fn variable(settings: &mut BackupSettings, name: &str) {
+        settings.location.environment.insert(name.to_owned(), Sensitive("hunter2".into()));
+    }
+    let state = Swarm::new().state();
+    let changes: [fn(&mut BackupSettings); 9] = [
+        |it| it.key = RecoveryKey::of_file(b"hunter2"),
+        |it| it.schedule = Some("daily".into()),
+        |it| it.check_schedule = Some("0 0 31 2 *".into()),
+        |it| it.time_zone = Some("Mars".into()),
+        |it| it.keep = Retention::NOTHING,
+        |it| it.limits.timeout_ms = Some(0),
+        |it| it.location.options = vec!["--hunter2".into()],
+        |it| variable(it, "RESTIC_PASSWORD_COMMAND"),
+        |it| variable(it, "A=hunter2"),
+    ];
+    for change in changes {
+        let mut bad = settings();
+        change(&mut bad);
+        assert!(
+            !format!("{:?}", BackupSettings::check_write(&state, None, Some(&bad)).unwrap_err()).contains("hunter2")
+        );
+    }
+    let mut good = settings();
+    variable(&mut good, "AWS_SECRET_ACCESS_KEY");
+    BackupSettings::check_write(&state, None, Some(&good)).unwrap();
+    let read = good.redacted();
+    assert!(read.location.environment.is_empty() && read.location.address.0.is_empty() && read.key.0.0.is_empty());
+}
+
+#[test]
+fn a_client_asks_only_for_what_can_run_and_cannot_forge_a_good_copy() {
+    let swarm = &mut Swarm::new();
+    swarm.pin("data", 3);
+    let ask = |swarm: &Swarm, name: &str, work| {
+        let request = BackupRequest { part: part(name), work, is_forced: false };
+        BackupRequest::check_write(&swarm.state(), None, Some(&request)).err().map(|status| status.code)
+    };
+    let refused = Some(Code::FailedPrecondition);
+    assert_eq!(ask(swarm, "data", Work::Save), refused);
+    swarm.put(&settings());
+    let answers = [ask(swarm, "data", Work::Save), ask(swarm, "data", Work::Check), ask(swarm, "x", Work::Save)];
+    assert_eq!(answers, [None, refused, Some(Code::NotFound)]);
+    swarm.put(&Standby::default());
+    assert_eq!(ask(swarm, "data", Work::Save), refused);
+
+    let may_write = |new: BackupState| BackupState::check_write(&swarm.state(), None, Some(&new)).is_ok();
+    assert!(may_write(BackupState { awaits_load_from: Some(3), ..BackupState::default() }));
+    assert!(!may_write(BackupState { last_good: Some(Default::default()), ..BackupState::default() }));
+}
