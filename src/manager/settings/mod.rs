@@ -289,9 +289,11 @@ mod tests {
             assert_eq!(labels::ALL.iter().filter(|other| other.key == key).count(), 1, "{key}");
             parse(key, label.example).expect(key);
             assert!(!label.reader.is_same(Some(label.example), None), "{key}");
-            let is_default_a_value = label.reader.check(label.default).is_ok();
+            // Any text but none is a command.
+            let mistake = if label.syntax == "COMMAND" { "" } else { "?" };
+            let is_default_a_value = label.reader.check(label.default).is_ok() && !mistake.is_empty();
             assert!(!is_default_a_value || label.reader.is_same(Some(label.default), None), "{key}");
-            assert!(parse(key, "?").expect_err(key).contains(&format!("the syntax is {key}={}", label.syntax)));
+            assert!(parse(key, mistake).expect_err(key).contains(&format!("the syntax is {key}={}", label.syntax)));
             let misspelt = parse(&key[..key.len() - 1], label.example).expect_err(key);
             assert!(misspelt.contains(&format!("did you mean {key}?")), "{misspelt}");
         }

@@ -145,7 +145,7 @@ table! {
         on_change: OnChange::Keeps,
         syntax: "freeze|stop|live|dump|none",
         example: "stop",
-        default: "freeze",
+        default: "freeze, or dump if the service has its commands",
         help: "How the volumes that the service writes to are kept consistent while they are saved.",
         set_by: None,
         page: Some("backups.md"),
