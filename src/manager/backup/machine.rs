@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::coverage;
 use super::jobs::Active;
 use super::pass::Pass;
-use crate::base::types::NodeId;
 use crate::base::types::object::{Node, Task, TaskState};
 use crate::base::types::workload::backup::coverage::Covered;
 use crate::base::types::workload::backup::order::{Event, Order, Reply};
 use crate::base::types::workload::backup::repository::Part;
 use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Fault};
 use crate::base::types::workload::volumes::Claim;
+use crate::base::types::{NodeId, Revision};
 use crate::consensus::store::State;
 use crate::manager::controller::{Batch, Changed, Clock, Controller};
 
@@ -58,6 +58,8 @@ pub(super) struct Memory {
     /// When the swarm is next compared with its last copy, and since when it has differed.
     pub compare_at_ms: u64,
     pub differs_since_ms: Option<u64>,
+    /// The version of the newest request, and when it was first seen.
+    pub newest_request: (Revision, u64),
     /// On the wall clock. What has failed before is tried again at once.
     pub settings_changed_ms: u64,
 }

@@ -52,6 +52,9 @@ impl<'a> Pass<'a> {
         let mut wishes = self.volumes_to_save(&calendar);
         let swarm = self.swarm_to_save(&calendar, &wishes);
         wishes.extend(swarm.into_iter().chain(self.parts_to_forget()).chain(self.parts_to_check(&calendar)));
+        if self.awaits_more_requests() {
+            return;
+        }
         wishes.sort_by_key(|wish| (wish.rank, wish.due_ms));
         for wish in wishes {
             let is_in_the_way =
@@ -71,6 +74,15 @@ impl<'a> Pass<'a> {
         let is_passed_over = |id: &NodeId| self.memory.passed_over.get(part).is_some_and(|it| it.0.contains(id));
         let mut all = of_claim.into_iter().chain([self.here]).chain(managers);
         all.find(|id| self.state.node(*id).is_some_and(is_usable) && !is_passed_over(id))
+    }
+
+    /// A client writes its requests one by one. Beginning with the first would pause a group of volumes twice.
+    fn awaits_more_requests(&mut self) -> bool {
+        let Some(newest) = self.requests.values().map(|(_, version)| *version).max() else { return false };
+        if newest > self.memory.newest_request.0 {
+            self.memory.newest_request = (newest, self.clock.now_ms());
+        }
+        !self.has_come(self.memory.newest_request.1 + GATHERING_MS)
     }
 
     fn volumes_to_save(&mut self, calendar: &Calendar<'_>) -> Vec<Wish<'a>> {
@@ -322,6 +334,7 @@ fn is_usable(node: &Node) -> bool {
 
 /// Each has a thread on the leader.
 pub(super) const MAX_JOBS: usize = 16;
+const GATHERING_MS: u64 = 300;
 const SETTLING_MS: u64 = 30 * SECOND_MS;
 /// For a task that keeps restarting, or never becomes healthy.
 const LONGEST_SETTLING_MS: u64 = 10 * MINUTE_MS;

@@ -35,6 +35,8 @@ pub(super) struct Copying {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stage {
     Unpaused,
+    /// Since this time the node is ready to freeze, but a writer is about to start.
+    Waiting(u64),
     Stopping,
     /// With the writers that the node has paused, and those that had ended.
     Paused(BTreeSet<ObjectId>),
@@ -74,7 +76,7 @@ impl Pass<'_> {
                     job.held = Some((self.claims_to_hold(node, &names, &tasks)?, self.clock.now_ms()));
                     job.stage = Stage::Stopping;
                 }
-                (Event::ReadyToPause, Stage::Unpaused) => self.pause(id, job, &tasks),
+                (Event::ReadyToPause, Stage::Unpaused) => job.stage = Stage::Waiting(self.clock.now_ms()),
                 (Event::Resumed, Stage::Paused(_)) => (job.stage, job.held) = (Stage::Resumed, None),
                 (Event::Copied, Stage::Unpaused) if matches!(job.method, Method::Freeze | Method::Stop) => {
                     return Err(unexpected());
@@ -87,6 +89,11 @@ impl Pass<'_> {
                 }
                 _ => return Err(unexpected()),
             }
+        }
+        if let Stage::Waiting(since_ms) = job.stage
+            && (self.has_come(since_ms + LONGEST_WAIT_MS) || tasks.iter().all(|task| self.is_steady(task)))
+        {
+            self.pause(id, job, &tasks);
         }
         let Some((held, since_ms)) = &job.held else { return Ok(()) };
         if self.has_come(since_ms + job.longest_pause_ms) {
@@ -121,6 +128,14 @@ impl Pass<'_> {
         }
         if !wanted.is_empty() {
             self.has_come(renew_ms);
+        }
+    }
+
+    /// The node freezes only what runs, and a task is reported as starting a moment before it does.
+    fn is_steady(&mut self, task: &Task) -> bool {
+        match task.status.state {
+            TaskState::Starting => self.has_come(self.clock.entered_ms(task) + LAUNCH_MS),
+            state => state > TaskState::Starting || task.desired_state != TaskState::Running,
         }
     }
 
@@ -192,4 +207,6 @@ fn is_live(task: &Task) -> bool {
     (TaskState::Assigned..=TaskState::Running).contains(&task.status.state)
 }
 
+const LAUNCH_MS: u64 = 5000;
+const LONGEST_WAIT_MS: u64 = 10_000;
 const RENEWAL_MS: u64 = LEASE_MS / 3;

@@ -4,7 +4,7 @@ mod labels;
 mod swarm;
 
 use self::swarm::*;
-use crate::base::types::object::NodeState;
+use crate::base::types::object::{NodeState, TaskState};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::backup::order::{Job, Reply, Save};
 use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Retention, Standby, Work};
@@ -104,6 +104,31 @@ fn a_writer_that_begins_in_the_pause_spoils_the_copy_and_a_later_one_does_not() 
         assert_eq!(swarm.cause("data"), cause);
         assert_eq!(swarm.nodes().replies.last() == Some(&Reply::Confirm), cause.is_none());
     }
+}
+
+#[test]
+fn the_pause_waits_for_a_writer_that_is_being_launched() {
+    let (swarm, _) = &mut saved(&[]);
+    let id = swarm.start_task("db", 3);
+    let mut task = swarm.task(id);
+    task.status.state = TaskState::Starting;
+    swarm.commit(vec![Operation::Update(task.into())]);
+    swarm.ask("data", Work::Save, false);
+    assert!(!swarm.run_until(4 * SECOND, |it| !it.nodes().replies.is_empty()));
+    swarm.await_answers(MINUTE);
+    assert!(matches!(&swarm.nodes().replies[..], [Reply::Pause { tasks }, Reply::Confirm] if tasks.contains(&id)));
+}
+
+#[test]
+fn requests_for_the_volumes_of_one_service_share_a_pause() {
+    let (swarm, _) = &mut saved(&[]);
+    swarm.create("app", &["data", "more"], &[]);
+    swarm.pin("more", 3);
+    assert_eq!(swarm.saves(MINUTE), ["save data+more on n3"]);
+    swarm.ask("data", Work::Save, false);
+    swarm.run(50);
+    swarm.ask("more", Work::Save, false);
+    assert_eq!(swarm.saves(MINUTE), ["save data+more on n3"]);
 }
 
 #[test]
@@ -281,7 +306,7 @@ fn states_follow_the_repository_the_claims_and_the_end_of_backups() {
     assert!(swarm.of("data").last_good.is_some());
     swarm.remove::<Claim>("data");
     swarm.ask("swarm", Work::Save, false);
-    swarm.run(100);
+    swarm.run(500);
     assert_eq!((records::of_kind(&swarm.state(), BackupState::KIND).count(), swarm.nodes().jobs.len()), (1, 1));
     swarm.remove::<BackupSettings>(BackupSettings::KEY);
     swarm.run(100);

@@ -201,6 +201,9 @@ impl Swarm {
                 self.writes += 1;
                 self.machine.ended(now, proposal.token, &ended);
             }
+            if is_done(self) {
+                break;
+            }
             let left_ms = if is_busy { Some(0) } else { self.machine.next_step_in_ms(now) };
             let nodes = &mut *self.nodes();
             let times = nodes.events.iter().map(|it| it.0).chain(left_ms.map(|left_ms| now.monotonic_ms + left_ms));
