@@ -68,6 +68,7 @@ const HELP: &[(&str, &str)] = &[
     ("skep_backup_age_seconds", "The age of the last good copy, or the time since the first one was due."),
     ("skep_backup_check_failed", "1 if the last check has failed."),
     ("skep_backup_failures", "Backups that have failed since the last good copy."),
+    ("skep_backup_jobs", "Backups, removals of old copies and checks that the leader has under way."),
     ("skep_backup_overdue", "1 if the schedule has promised a newer good copy."),
     ("skep_backup_pause_seconds", "How long the writers were paused for the last good copy."),
     ("skep_backup_size_bytes", "The size of the data in the last good copy."),
