@@ -41,6 +41,7 @@ fn a_pause_fails_no_health_check_and_ends_whatever_dies() {
         ("process", Runtime::Crun, "host"),
         ("crun", Runtime::Crun, IMAGE),
         ("runc", Runtime::Runc, IMAGE),
+        ("unified", Runtime::Crun, IMAGE),
         ("docker", Runtime::Runc, IMAGE),
     ];
     for (name, runtime, image) in kinds {
@@ -138,8 +139,11 @@ fn node(lan: &Lan, name: &str, runtime: Runtime) -> Host {
         "chmod +x wrapper; touch /run/restic; mount --bind {real} /run/restic; mount --bind wrapper {real}"
     ))
     .ok();
-    if name == "docker" {
-        host.start_engine();
+    match name {
+        "docker" => host.start_engine(),
+        // A hybrid machine would freeze with version 1.
+        "unified" => drop(host.sh("cd /sys/fs; test -e cgroup/cgroup.procs || mount -t cgroup2 none cgroup").ok()),
+        _ => {}
     }
     host.sh(&format!("ln -s {}/volumes/data/_data {DATA}", if host.has_engine() { "engine" } else { "data" })).ok();
     host.start_node(host.container_flags());
