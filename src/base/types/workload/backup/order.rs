@@ -80,7 +80,7 @@ pub struct Save {
 #[serde(default)]
 pub struct Volume {
     pub subject: Subject,
-    /// Of its claim. A copy that was installed with a lower one has been replaced.
+    /// Of its claim, for the leader. A node cannot compare it with its own: a volume that was created later has none.
     pub generation: u64,
     /// It has had no data in its last good copy either, or a user has said that it is meant to be empty.
     pub may_be_empty: bool,
