@@ -78,7 +78,9 @@ impl Judge {
             let from = state.last_good.as_ref().map_or(state.since, |copy| copy.time);
             part.age_ms = Some(self.now.0.saturating_sub(from.0));
             if part.gap.is_none() && !self.is_on_standby {
-                part.problems.extend(self.problems(name, state, schedules));
+                let is_told = part.has(ProblemKind::AwaitsLoad);
+                let problems = self.problems(name, state, schedules).into_iter();
+                part.problems.extend(problems.filter(|it| !is_told || it.cause != Some(Cause::AwaitsLoad)));
             }
         }
         part
@@ -92,7 +94,7 @@ impl Judge {
             hint: fault.hint.clone(),
         };
         let mut problems = Vec::new();
-        if let Some(fault) = state.blocked.as_ref().filter(|fault| fault.cause != Cause::AwaitsLoad) {
+        if let Some(fault) = &state.blocked {
             problems.push(of_fault(ProblemKind::Blocked, format!("the backup of {name} cannot begin"), fault));
         }
         if let Some((save, fault)) = state.last_save.as_ref().and_then(|it| Some((it, it.fault.as_ref()?))) {
