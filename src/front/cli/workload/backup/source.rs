@@ -75,6 +75,11 @@ fn check_address(address: &str) -> Result<(), Failure> {
     let (scheme, rest) = address.split_once(':').unwrap_or(("local", address));
     if address.is_empty() || address.contains(char::is_control) {
         Err(invalid("the repository's address is empty, or has a control character").with_hint(EXAMPLES))
+    } else if scheme == "rclone" && rest.contains('=') {
+        Err(invalid("a connection string of rclone would show in the list of processes on each node")
+            .with_hint("write rclone:REMOTE:PATH, and define the remote by RCLONE_CONFIG_* in --env-file"))
+    } else if without_login(address).matches('/').count() < address.matches('/').count() {
+        Err(invalid("the login in the repository's address has a slash").with_hint("move the login into --env-file"))
     } else if local_path(address).is_some() || SCHEMES.contains(&scheme) && !rest.is_empty() {
         Ok(())
     } else if scheme == "local" {
@@ -85,9 +90,6 @@ fn check_address(address: &str) -> Result<(), Failure> {
 }
 
 fn without_login(address: &str) -> String {
-    if address.starts_with("rclone:") && address.contains('=') {
-        return "rclone:(a connection string)".to_owned();
-    }
     let Some((start, rest)) = address.split_once("://") else { return address.to_owned() };
     let Some((login, place)) = rest.rsplit_once('@') else { return address.to_owned() };
     // A password may have a slash, and a path an @.
@@ -102,7 +104,6 @@ fn login_warning(address: &str) -> String {
     let instead = match address.split(':').next() {
         Some("rest") => "set RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD in --env-file",
         Some("s3") => "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in --env-file",
-        Some("rclone") => "set RCLONE_CONFIG_* in --env-file",
         _ => "give each node a key for ssh",
     };
     format!("the login in the address shows in the shell's history and the list of processes; {instead} instead")
@@ -207,7 +208,18 @@ mod tests {
         {
             assert_eq!((check_address(address), without_login(address)), (Ok(()), address.to_owned()));
         }
-        for address in ["", "backups", "./a", "local:a", "~/a", "https://h/b", "s3:", "u@h:/a"] {
+        for address in [
+            "",
+            "backups",
+            "./a",
+            "local:a",
+            "~/a",
+            "https://h/b",
+            "s3:",
+            "u@h:/a",
+            "rest:https://u:p/q@h/a",
+            "rclone::s3,secret_access_key=k:b",
+        ] {
             assert!(check_address(address).is_err(), "{address}");
         }
     }
