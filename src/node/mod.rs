@@ -71,6 +71,7 @@ pub(crate) use datadir::{has_current_defaults, joined_through, lock_data_dir, ph
 pub(crate) use lifecycle::DUPLICATE_STATE;
 pub use lifecycle::is_locked;
 pub use manager::greeting;
+pub(crate) use recovery::standby::prepare as prepare_standby;
 pub use recovery::{rebuild, recover, repair, restore};
 
 #[cfg(debug_assertions)]

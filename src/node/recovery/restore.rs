@@ -15,7 +15,7 @@ use crate::base::pki::seal::DataKey;
 use crate::base::sys::entropy::{Entropy, OsEntropy};
 use crate::base::sys::files::{Disk, RealDisk};
 use crate::base::sys::time::wall_ms;
-use crate::base::types::object::{NodeState, Profile};
+use crate::base::types::object::NodeState;
 use crate::base::types::{ClusterId, Lineage, NodeId, RaftId, Revision, Status, Term};
 use crate::consensus::store::State;
 use crate::manager::ca;
@@ -49,6 +49,11 @@ fn what(path: &Path) -> String {
 /// Checks that `state` can be restored to `path`. Writes nothing.
 pub fn check(path: &Path, state: &State) -> Result<(), StartError> {
     newcomer(path, state, None)?;
+    check_empty(path)
+}
+
+/// The part of [`check`] that needs no state.
+pub(crate) fn check_empty(path: &Path) -> Result<(), StartError> {
     let entries = match std::fs::read_dir(path) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
@@ -84,40 +89,65 @@ pub use PLACEHOLDER_ADDR as NOT_TOLD;
 
 /// Restores `state` to `path`. `name` is the new manager's name, by default the host name.
 pub fn restore(path: &Path, state: State, name: Option<String>, addr: &str) -> Result<Restored, StartError> {
-    restore_on(Arc::new(RealDisk), path, state, name, addr, open::segment_bytes)
+    restore_with(path, state, name, addr, || Ok(()))
 }
 
-fn restore_on(
-    disk: Arc<dyn Disk>,
+/// As [`restore`]. `add_files` runs while the directory is locked and marked as unfinished.
+pub(crate) fn restore_with<E: From<StartError>>(
     path: &Path,
     state: State,
     name: Option<String>,
     addr: &str,
-    segment_bytes: impl FnOnce(Profile) -> u64,
-) -> Result<Restored, StartError> {
-    check(path, &state)?;
-    let internal = |why: &dyn std::fmt::Display| {
-        let hint = "make room or repair the disk, and run the same command again";
-        StartError::new(StartFailure::Internal, what(path), why, hint)
-    };
-    let unwritten = |error: StartError| match error.failure {
-        StartFailure::Internal => internal(&format_args!("{}: {}", error.what, error.why)),
+    add_files: impl FnOnce() -> Result<(), E>,
+) -> Result<Restored, E> {
+    let (dir, file) = begin(Arc::new(RealDisk), path, &state, addr)?;
+    add_files()?;
+    let segment_bytes = open::segment_bytes(file.profile);
+    Ok(finish(Arc::new(RealDisk), (dir, file), state, name, addr, segment_bytes)?)
+}
+
+fn internal(path: &Path, why: &dyn std::fmt::Display) -> StartError {
+    let hint = "make room or repair the disk, and run the same command again";
+    StartError::new(StartFailure::Internal, what(path), why, hint)
+}
+
+fn unwritten(path: &Path, error: StartError) -> StartError {
+    match error.failure {
+        StartFailure::Internal => internal(path, &format_args!("{}: {}", error.what, error.why)),
         _ => error,
-    };
-    let dir = DataDir::open_on(disk.clone(), path)?;
+    }
+}
+
+/// Locks the directory, and marks it as unfinished.
+fn begin(disk: Arc<dyn Disk>, path: &Path, state: &State, addr: &str) -> Result<(DataDir, NodeFile), StartError> {
+    check(path, state)?;
+    let unwritten = |error| unwritten(path, error);
+    let dir = DataDir::open_on(disk, path)?;
     match dir.read().map_err(unwritten)?.map(|file| file.phase) {
         None => {}
         Some(Phase::Restoring) => dir.wipe_unfinished().map_err(unwritten)?,
         Some(_) => return Err(taken(path, "it already holds a manager")),
     }
     crate::node::datadir::bootstrap::time(what(path))?;
-    let cluster = state.cluster().ok_or_else(|| internal(&"the backup holds no swarm"))?;
-    let (cluster_id, profile) = (cluster.id, cluster.spec.raft.profile);
-    let root_pem = cluster.root_ca.certificate.clone();
-    let mut file = NodeFile::new(Phase::Restoring, profile);
+    let cluster = state.cluster().ok_or_else(|| internal(path, &"the backup holds no swarm"))?;
+    let mut file = NodeFile::new(Phase::Restoring, cluster.spec.raft.profile);
     file.advertise = Some(addr.to_owned()).filter(|addr| addr != PLACEHOLDER_ADDR);
     dir.mark_new().and_then(|()| dir.write(&file)).map_err(unwritten)?;
+    Ok((dir, file))
+}
 
+fn finish(
+    disk: Arc<dyn Disk>,
+    (dir, mut file): (DataDir, NodeFile),
+    state: State,
+    name: Option<String>,
+    addr: &str,
+    segment_bytes: u64,
+) -> Result<Restored, StartError> {
+    let path = dir.path();
+    let unwritten = |error| unwritten(path, error);
+    let cluster = state.cluster().expect("`begin` has checked it");
+    let (cluster_id, root_pem) = (cluster.id, cluster.root_ca.certificate.clone());
     let mut entropy = OsEntropy;
     let (mut node, identity) = newcomer(path, &state, name)?;
     let node_id = node.id;
@@ -135,8 +165,8 @@ fn restore_on(
     let (state, raft_id) = rebuild::succeed(state, lineage, successor, wall_ms(), &mut entropy);
     let revision = state.revision();
     let random: &dyn Fn() -> Box<dyn Entropy> = &|| Box::new(OsEntropy);
-    rebuild::write_log(disk, &dir.raft(), &keys.keyring(), state, segment_bytes(profile), random)
-        .map_err(|error| internal(&error))?;
+    rebuild::write_log(disk, &dir.raft(), &keys.keyring(), state, segment_bytes, random)
+        .map_err(|error| internal(path, &error))?;
     file.phase = Phase::Member;
     file.node_id = Some(node_id);
     file.cluster_id = Some(cluster_id);
@@ -178,6 +208,7 @@ fn newcomer(
 mod tests {
     use super::*;
     use crate::base::types::Kind;
+    use crate::base::types::object::Profile;
     use crate::consensus::wal::tests::faults::{FAULTS, FaultyDisk};
     use crate::node::{Config, Node};
 
@@ -227,7 +258,8 @@ mod tests {
     const SEGMENT_BYTES: u64 = 64 << 10;
 
     fn small(disk: impl Disk + 'static, path: &Path, state: State) -> Result<Restored, StartError> {
-        restore_on(Arc::new(disk), path, state, None, "a:1", |_| SEGMENT_BYTES)
+        let disk: Arc<dyn Disk> = Arc::new(disk);
+        finish(disk.clone(), begin(disk, path, &state, "a:1")?, state, None, "a:1", SEGMENT_BYTES)
     }
 
     #[test]

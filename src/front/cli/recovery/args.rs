@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use crate::front::cli::workload::backup;
+use crate::front::cli::workload::backup::source::SourceArgs;
+use crate::front::cli::workload::volume::restore::pick::Moment;
 use crate::front::command::passphrase::PassphraseArgs;
 use crate::front::command::unlock_key::UnlockArgs;
 
@@ -22,8 +24,10 @@ pub enum BackupCommand {
         #[command(flatten)]
         passphrase: PassphraseArgs,
     },
-    /// Restore the swarm from a backup into an empty data directory
+    /// Restore the swarm from a backup file or a repository into an empty data directory
     Restore(RestoreArgs),
+    /// Restore all volumes of a swarm that came from a repository, and start its services
+    Resume(ResumeArgs),
 }
 
 #[derive(Clone, Debug, Args)]
@@ -41,10 +45,19 @@ pub struct SaveArgs {
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
     /// The backup, or `-` for standard input
-    #[arg(value_name = "FILE|-")]
-    pub file: PathBuf,
+    #[arg(value_name = "FILE|-", required_unless_present = "from")]
+    #[arg(conflicts_with_all = ["from", "at", "key_file", "env_file", "option"])]
+    pub file: Option<PathBuf>,
     #[command(flatten)]
     pub passphrase: PassphraseArgs,
+    /// The repository that `skep backup enable` was given; the swarm then waits for `skep backup resume`
+    #[arg(long, value_name = "REPOSITORY", requires = "key_file")]
+    pub from: Option<String>,
+    #[command(flatten)]
+    pub source: SourceArgs,
+    /// With --from, the last copy before this time, or the copy with this id [default: the newest]
+    #[arg(long, value_name = "TIME|ID")]
+    pub at: Option<Moment>,
     /// The address at which other nodes reach the new manager [default: the one it advertises when it starts]
     #[arg(long, value_name = "ADDR")]
     pub advertise: Option<String>,
@@ -57,6 +70,36 @@ pub struct RestoreArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
+}
+
+#[derive(Clone, Debug, Default, Args)]
+pub struct ResumeArgs {
+    /// Give the volumes and labels of a former node to this node [default: the one with its name]; may be repeated
+    #[arg(long, value_name = "OLD=NEW", value_parser = pair)]
+    pub map: Vec<(String, String)>,
+    /// The node for all former nodes that have no other [default: one that the constraints allow]
+    #[arg(long, value_name = "NODE")]
+    pub node: Option<String>,
+    /// Take back a former worker that has survived, with its own volumes; may be repeated
+    #[arg(long, value_name = "NODE", conflicts_with = "drill")]
+    pub keep: Vec<String>,
+    /// Let this volume start empty although it has been saved; may be repeated
+    #[arg(long, value_name = "VOLUME")]
+    pub without: Vec<String>,
+    /// Start the tasks, but order no certificate, take no floating address and make no backup
+    #[arg(long)]
+    pub drill: bool,
+    /// Show the plan, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub yes: bool,
+}
+
+fn pair(text: &str) -> Result<(String, String), &'static str> {
+    let (old, new) = text.split_once('=').ok_or("write the former node, `=`, and the new one")?;
+    Ok((old.to_owned(), new.to_owned()))
 }
 
 #[derive(Clone, Debug, Args)]

@@ -11,18 +11,19 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, RenameFlags, linkat, openat, rename
 use serde_json::{Value, json};
 
 use super::args::{BackupCommand, RestoreArgs, SaveArgs};
+use super::opened::{Opened, describe_info, failed, manager_addr};
+use super::{repository, resume};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::types::api::BackupInfo;
-use crate::base::types::{Code, Kind, Revision};
-use crate::consensus::backup::{self, BackupError, Reader, Summary, Writer};
-use crate::consensus::store::State;
+use crate::base::types::{Code, Revision};
+use crate::consensus::backup::{BackupError, Summary, Writer};
 use crate::front::command::args::Common;
 use crate::front::command::context::{CommandContext, data_dir};
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{Ended, Exit, Failure};
 use crate::front::command::output::{Output, tell, warn};
 use crate::front::command::passphrase::{Passphrase, PassphraseArgs};
-use crate::front::command::{address, advertise, question};
+use crate::front::command::{address, question};
 use crate::manager::images::names;
 use crate::node::restore;
 use crate::transport::client;
@@ -40,10 +41,18 @@ pub fn run(common: &Common, command: &BackupCommand, out: Output) -> Ended {
             let attempted = || format!("cannot use the backup {}", shown(file));
             inspect(file, passphrase, out).map_err(|failure| failure.while_attempting(attempted))
         }
-        BackupCommand::Restore(args) => {
-            let attempted = || format!("cannot restore {}", shown(&args.file));
-            restore(common, args, out).map_err(|failure| failure.while_attempting(attempted))
+        BackupCommand::Restore(args @ RestoreArgs { file: Some(file), .. }) => {
+            let attempted = || format!("cannot restore {}", shown(file));
+            restore(common, args, file, out).map_err(|failure| failure.while_attempting(attempted))
         }
+        BackupCommand::Restore(args) => {
+            let address = args.from.as_deref().expect("the grammar requires a file or --from");
+            repository::restore(common, args, address, out)
+                .map_err(|failure| failure.while_attempting(|| "cannot restore the swarm".to_owned()))
+        }
+        BackupCommand::Resume(args) => resume::run(&mut CommandContext::open(common, out)?, args)
+            .map(|()| Exit::Done)
+            .map_err(|failure| failure.while_attempting(|| "cannot resume the swarm".to_owned())),
     }
 }
 
@@ -281,18 +290,18 @@ fn inspect(file: &Path, passphrase: &PassphraseArgs, mut out: Output) -> Ended {
     Ok(Exit::Done)
 }
 
-fn restore(common: &Common, args: &RestoreArgs, mut out: Output) -> Ended {
+fn restore(common: &Common, args: &RestoreArgs, file: &Path, mut out: Output) -> Ended {
     let advertised = address::advertised(args.advertise.as_deref(), out.json)?;
     if args.passphrase.is_stdin() && !args.yes && !args.dry_run {
         return Err(Failure::usage("the passphrase comes from standard input, so the question cannot be answered")
             .with_hint("add --yes"));
     }
-    if is_stream(&args.file) && !args.yes && !args.dry_run {
+    if is_stream(file) && !args.yes && !args.dry_run {
         return Err(Failure::usage("cannot ask for confirmation while reading the backup from standard input")
             .with_hint("add --yes"));
     }
     let dir = data_dir(common)?;
-    let opened = open(&args.file, &args.passphrase)?;
+    let opened = open(file, &args.passphrase)?;
     restore::check(&dir, &opened.state)?;
     if !names::fingerprint(&opened.state).is_empty() {
         warn(out.json, WITHOUT_IMAGES);
@@ -316,14 +325,7 @@ fn restore(common: &Common, args: &RestoreArgs, mut out: Output) -> Ended {
         dir.display()
     );
     question::ask(&question, args.yes, out.json, io::stdin().lock())?;
-    let addr = match &advertised {
-        Some(addr) => addr.clone(),
-        // The manager says where it listens when it starts; until then nobody asks.
-        None => advertise::choose(DEFAULT_LISTEN, None, None, advertise::interfaces)
-            .ok()
-            .flatten()
-            .unwrap_or_else(|| restore::PLACEHOLDER_ADDR.to_owned()),
-    };
+    let addr = manager_addr(advertised.clone());
     let mut report = opened.report();
     let locks = opened.state.cluster().is_some_and(|cluster| cluster.unlock_key().is_some());
     let lock = match locks {
@@ -371,16 +373,6 @@ fn restore(common: &Common, args: &RestoreArgs, mut out: Output) -> Ended {
     Ok(Exit::Done)
 }
 
-const DEFAULT_LISTEN: &str = "0.0.0.0:4242";
-
-/// A backup that was read to its end.
-struct Opened {
-    info: BackupInfo,
-    state: State,
-    sealed: bool,
-    bytes: u64,
-}
-
 fn open(file: &Path, args: &PassphraseArgs) -> Result<Opened, Failure> {
     if is_stream(file) && args.is_stdin() {
         return Err(Failure::usage("the backup and its passphrase cannot both come from standard input")
@@ -398,11 +390,7 @@ fn open(file: &Path, args: &PassphraseArgs) -> Result<Opened, Failure> {
     let mut head = Vec::new();
     input.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(|error| Failure::internal(error.to_string()))?;
     let mut input = BufReader::with_capacity(1 << 20, input);
-    let mut read = |passphrase: Option<&[u8]>| -> Result<Opened, BackupError> {
-        let mut reader = Reader::open(head.as_slice().chain(&mut input), passphrase)?;
-        let state = backup::load(&mut reader)?;
-        Ok(Opened { info: reader.info().clone(), state, sealed: reader.is_sealed(), bytes: reader.bytes_read() })
-    };
+    let mut read = |passphrase: Option<&[u8]>| Opened::read(head.as_slice().chain(&mut input), passphrase);
     let opened = match (read(passphrase.as_ref().map(|it| it.text.as_slice())), &passphrase) {
         (Err(BackupError::WrongPassphrase), Some(it)) if it.raw != it.text => read(Some(&it.raw)),
         (opened, _) => opened,
@@ -412,82 +400,6 @@ fn open(file: &Path, args: &PassphraseArgs) -> Result<Opened, Failure> {
 
 /// More than the preamble of a backup, which identifies its key.
 const HEAD_BYTES: u64 = 4096;
-
-fn failed(error: BackupError) -> Failure {
-    let failure = if error.is_damage() {
-        Failure::damaged(error.to_string())
-    } else if error.is_refusal() {
-        Failure::refused(Code::InvalidArgument, error.to_string())
-    } else {
-        Failure::internal(error.to_string())
-    };
-    failure.with_hint(error.hint())
-}
-
-impl Opened {
-    fn objects(&self) -> impl Iterator<Item = (Kind, u64, u64)> {
-        let state = &self.state;
-        let all = Kind::ALL.into_iter().map(|kind| (kind, state.count(kind) as u64, state.bytes(kind)));
-        all.filter(|(_, count, _)| *count > 0)
-    }
-
-    fn report(&self) -> Value {
-        let mut report = describe_info(&self.info);
-        let rows: Vec<Value> = self
-            .objects()
-            .map(|(kind, count, bytes)| json!({ "kind": kind.name(), "count": count, "bytes": bytes }))
-            .collect();
-        report["objects"] = rows.into();
-        report["bytes"] = self.bytes.into();
-        report["sealed"] = self.sealed.into();
-        report
-    }
-
-    fn text(&self) -> String {
-        let info = &self.info;
-        let mut text = format!(
-            "backup of swarm {} at revision {} (log index {}, term {})\n  made      {} by manager {}, skep {}\n  \
-             lineage   {}\n  file      {} bytes, {}\n",
-            info.cluster_id,
-            info.revision,
-            info.position.index,
-            info.position.term,
-            info.created_at,
-            info.node_id,
-            clean(&info.version),
-            info.lineage,
-            self.bytes,
-            if self.sealed { "encrypted" } else { "not encrypted" },
-        );
-        for member in &info.members {
-            text.push_str(&format!("  member    {} at {}\n", member.node_id, clean(&member.addr)));
-        }
-        for (kind, count, bytes) in self.objects() {
-            text.push_str(&format!("  {:<9} {count} ({bytes} bytes)\n", kind.name()));
-        }
-        text
-    }
-}
-
-fn describe_info(info: &BackupInfo) -> Value {
-    let members: Vec<Value> = info
-        .members
-        .iter()
-        .map(|member| json!({ "node_id": member.node_id, "raft_id": member.raft_id, "addr": member.addr, "role": member.role }))
-        .collect();
-    json!({
-        "created_at": info.created_at,
-        "version": info.version,
-        "node_id": info.node_id,
-        "cluster_id": info.cluster_id,
-        "lineage": info.lineage,
-        "index": info.position.index,
-        "term": info.position.term,
-        "revision": info.revision,
-        "feature_level": info.feature_level,
-        "members": members,
-    })
-}
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

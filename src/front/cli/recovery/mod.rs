@@ -7,6 +7,10 @@
 //! | `args` | their flags |
 //! | `wal` | `skep wal` |
 //! | `snapshot` | `skep snapshot` |
+//! | `opened` | a backup of the state that was read |
+//! | `repository` | `skep backup restore --from` |
+//! | `successors` | which new node takes the place of each former one |
+//! | `resume` | `skep backup resume` |
 //! | `backup` | `skep backup` |
 //! | `recover` | `skep recover` |
 //! | `doctor` | `skep doctor` |
@@ -16,6 +20,10 @@ pub mod args;
 pub mod backup;
 pub mod bundle;
 pub mod doctor;
+mod opened;
 pub mod recover;
+mod repository;
+mod resume;
 pub mod snapshot;
+mod successors;
 pub mod wal;

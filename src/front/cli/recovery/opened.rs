@@ -1,0 +1,117 @@
+//! A backup of the swarm's state, whether it comes from a file or from a repository.
+
+use std::io::Read;
+
+use serde_json::{Value, json};
+
+use crate::base::types::api::BackupInfo;
+use crate::base::types::{Code, Kind};
+use crate::consensus::backup::{self, BackupError, Reader};
+use crate::consensus::store::State;
+use crate::front::command::advertise;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::node::restore;
+
+/// A backup that was read to its end.
+pub struct Opened {
+    info: BackupInfo,
+    pub state: State,
+    sealed: bool,
+    bytes: u64,
+}
+
+pub fn failed(error: BackupError) -> Failure {
+    let failure = if error.is_damage() {
+        Failure::damaged(error.to_string())
+    } else if error.is_refusal() {
+        Failure::refused(Code::InvalidArgument, error.to_string())
+    } else {
+        Failure::internal(error.to_string())
+    };
+    failure.with_hint(error.hint())
+}
+
+impl Opened {
+    pub fn read(input: impl Read, passphrase: Option<&[u8]>) -> Result<Self, BackupError> {
+        let mut reader = Reader::open(input, passphrase)?;
+        let state = backup::load(&mut reader)?;
+        Ok(Self { info: reader.info().clone(), state, sealed: reader.is_sealed(), bytes: reader.bytes_read() })
+    }
+
+    /// A backup that has no passphrase.
+    pub fn of_bytes(bytes: &[u8]) -> Result<Self, Failure> {
+        Self::read(bytes, None).map_err(failed)
+    }
+
+    fn objects(&self) -> impl Iterator<Item = (Kind, u64, u64)> {
+        let state = &self.state;
+        let all = Kind::ALL.into_iter().map(|kind| (kind, state.count(kind) as u64, state.bytes(kind)));
+        all.filter(|(_, count, _)| *count > 0)
+    }
+
+    pub fn report(&self) -> Value {
+        let mut report = describe_info(&self.info);
+        let rows: Vec<Value> = self
+            .objects()
+            .map(|(kind, count, bytes)| json!({ "kind": kind.name(), "count": count, "bytes": bytes }))
+            .collect();
+        report["objects"] = rows.into();
+        report["bytes"] = self.bytes.into();
+        report["sealed"] = self.sealed.into();
+        report
+    }
+
+    pub fn text(&self) -> String {
+        let info = &self.info;
+        let mut text = format!(
+            "backup of swarm {} at revision {} (log index {}, term {})\n  made      {} by manager {}, skep {}\n  \
+             lineage   {}\n  file      {} bytes, {}\n",
+            info.cluster_id,
+            info.revision,
+            info.position.index,
+            info.position.term,
+            info.created_at,
+            info.node_id,
+            clean(&info.version),
+            info.lineage,
+            self.bytes,
+            if self.sealed { "encrypted" } else { "not encrypted" },
+        );
+        for member in &info.members {
+            text.push_str(&format!("  member    {} at {}\n", member.node_id, clean(&member.addr)));
+        }
+        for (kind, count, bytes) in self.objects() {
+            text.push_str(&format!("  {:<9} {count} ({bytes} bytes)\n", kind.name()));
+        }
+        text
+    }
+}
+
+pub fn describe_info(info: &BackupInfo) -> Value {
+    let members: Vec<Value> = info
+        .members
+        .iter()
+        .map(|member| json!({ "node_id": member.node_id, "raft_id": member.raft_id, "addr": member.addr, "role": member.role }))
+        .collect();
+    json!({
+        "created_at": info.created_at,
+        "version": info.version,
+        "node_id": info.node_id,
+        "cluster_id": info.cluster_id,
+        "lineage": info.lineage,
+        "index": info.position.index,
+        "term": info.position.term,
+        "revision": info.revision,
+        "feature_level": info.feature_level,
+        "members": members,
+    })
+}
+
+/// The manager says where it listens when it starts; until then nobody asks.
+pub fn manager_addr(advertised: Option<String>) -> String {
+    let chosen = || advertise::choose(DEFAULT_LISTEN, None, None, advertise::interfaces).ok().flatten();
+    advertised.or_else(chosen).unwrap_or_else(|| restore::PLACEHOLDER_ADDR.to_owned())
+}
+
+const DEFAULT_LISTEN: &str = "0.0.0.0:4242";

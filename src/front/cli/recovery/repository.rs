@@ -1,0 +1,286 @@
+//! `skep backup restore --from`: begins a swarm on an empty machine from its copy in a repository.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::Path;
+
+use serde_json::json;
+
+use super::args::RestoreArgs;
+use super::opened::{Opened, manager_addr};
+use crate::base::image::digest::Digest;
+use crate::base::sys::time::wall_ms;
+use crate::base::sys::tree;
+use crate::base::types::duration::ago;
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::backup::order::Access;
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{Cause, Fault, Standby};
+use crate::base::types::workload::pushed::Blob;
+use crate::base::types::workload::volumes::Claim;
+use crate::base::types::{Code, Status, Timestamp};
+use crate::consensus::store::State;
+use crate::front::cli::workload::service::progress::Progress;
+use crate::front::cli::workload::volume::restore::pick::{self, Moment};
+use crate::front::command::args::Common;
+use crate::front::command::context::{SYSTEM_DATA_DIR, data_dir, require_local};
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::{Output, warn};
+use crate::front::command::{address, question};
+use crate::manager::images::blobs::{BLOBS_DIR, Blobs};
+use crate::manager::images::names;
+use crate::manager::{https, records};
+use crate::node::{self, restore};
+use crate::worker::restic::{Repository, Restic};
+
+pub fn restore(common: &Common, args: &RestoreArgs, address: &str, mut out: Output) -> Ended {
+    require_local(common)?;
+    let advertised = address::advertised(args.advertise.as_deref(), out.json)?;
+    let (location, key) = (args.source.location(address, out.json)?, args.source.key()?);
+    let dir = data_dir(common)?;
+    restore::check_empty(&dir).map_err(|error| match node::phase(&dir) {
+        Some(_) => Failure::from(error).with_hint(format!(
+            "this machine is a node already; if its swarm is not needed, stop it (`systemctl stop skep`, then `skep \
+             shim --stop --data-dir {0}`), run `mv {0} {0}.old`, and repeat this command",
+            dir.display()
+        )),
+        None => error.into(),
+    })?;
+    let passwords = [(Part::swarm(), key.password(&Part::swarm()))].into();
+    let access = Access { location: location.clone(), passwords, ..Access::default() };
+    let restic = Restic::new(&access, None, || false).map_err(failed)?;
+    let repository = restic.repository(&Part::swarm()).map_err(failed)?;
+    let found = repository.contents().map_err(failed)?;
+    if found.gap.is_some() {
+        warn(out.json, "restic cannot read some snapshots of the swarm, so a newer copy may be missing here");
+    }
+    let copies = found.copies();
+    let (copy, until) = choose(&copies, args.at.as_ref())?;
+    let mut bytes = Vec::new();
+    repository.dump(copy, &mut bytes, &mut |_, _| {}).map_err(failed)?;
+    let opened = Opened::of_bytes(&bytes)?;
+    drop(bytes);
+    let mut report = opened.report();
+    report["copy"] = json!({ "id": copy.snapshot, "time": copy.time, "lineage": copy.lineage });
+    let (lineage, ancestors) = (copy.lineage.clone(), copy.ancestors.clone());
+    let standby = Standby { saved_at: copy.time, lineage, ancestors, until, ..Standby::default() };
+    let (contents, next) = (contents(&opened.state, copy), next_steps(&opened.state, &dir, args));
+    let state = node::prepare_standby(opened.state, standby, location, key)?;
+    restore::check(&dir, &state)?;
+    if !out.json {
+        out.text(&contents)?;
+        out.flush()?;
+    }
+    let mut summary = format!("dry run: the swarm can be restored to {}; nothing was changed\n", dir.display());
+    if !args.dry_run {
+        let question = format!(
+            "This restores the swarm in {}. It stays on standby, and leaves a living swarm alone, until `skep backup \
+             resume`.",
+            dir.display()
+        );
+        question::ask(&question, args.yes, out.json, io::stdin().lock())?;
+        let (blobs, name) = (names::blobs(&state), args.name.as_deref().map(clean));
+        let images = || restore_images(&repository, copy, &blobs, &dir, out.json);
+        let restored = restore::restore_with(&dir, state, name, &manager_addr(advertised), images)?;
+        report["restored"] = json!({
+            "node_id": restored.node_id,
+            "lineage": restored.lineage,
+            "addr": restored.addr,
+            "data_dir": dir.display().to_string(),
+        });
+        summary = format!("{} holds the swarm now, on standby. Next:\n{next}", dir.display());
+    }
+    if out.json { out.document(&report) } else { out.text(&summary) }?;
+    out.flush()?;
+    DONE
+}
+
+fn failed(fault: Fault) -> Failure {
+    let hint = match fault.cause {
+        Cause::NoRepository => "give the address that `skep backup enable` was given, without /swarm",
+        Cause::WrongKey => "give the key file that `skep backup enable` was given",
+        _ => return Status::from(fault).into(),
+    };
+    Status::from(fault.with_hint(hint)).into()
+}
+
+/// The copy, and the time after which copies of volumes do not belong to it. `copies` are oldest first.
+fn choose<'a>(copies: &'a [Listed], at: Option<&Moment>) -> Result<(&'a Listed, Option<Timestamp>), Failure> {
+    let until = match at {
+        Some(Moment::Time(time)) => Some(*time),
+        Some(_) => {
+            let copy = pick::choose(copies, &[], at).ok_or_else(|| {
+                Failure::refused(Code::NotFound, "no single copy of the swarm has this id")
+                    .with_hint("--at also takes a time, and --dry-run shows which copy that is")
+            })?;
+            // The volumes of a run are saved a little before or after the swarm.
+            let next = copies.iter().find(|it| it.lineage == copy.lineage && it.time > copy.time);
+            return Ok((copy, next.map(|next| Timestamp(copy.time.0.midpoint(next.time.0)))));
+        }
+        None => None,
+    };
+    let eligible = Vec::from_iter(copies.iter().filter(|it| until.is_none_or(|until| it.time <= until)));
+    let Some(newest) = eligible.last().copied() else {
+        return Err(Failure::refused(
+            Code::NotFound,
+            match copies.first() {
+                Some(oldest) => format!("the oldest copy of the swarm is from {}", oldest.time),
+                None => "the repository has no good copy of the swarm".to_owned(),
+            },
+        ));
+    };
+    let since_its_first = eligible.iter().skip_while(|it| it.lineage != newest.lineage);
+    let rivals = BTreeMap::from_iter(since_its_first.map(|it| (&it.lineage, *it)));
+    if rivals.len() == 1 {
+        return Ok((newest, until));
+    }
+    let describe = |it: &&Listed| {
+        let origin = it.ancestors.first().map(|parent| format!(", restored from {parent}")).unwrap_or_default();
+        clean(&format!("{:.8} of {} by {} (lineage {}{origin})", it.snapshot, it.time, it.hostname, it.lineage))
+    };
+    let listed = Vec::from_iter(rivals.values().map(describe)).join("; ");
+    let why = format!("several swarms have written here at the same time, and their newest copies are {listed}");
+    Err(Failure::refused(Code::FailedPrecondition, why).with_hint("choose one with --at ID"))
+}
+
+fn contents(state: &State, copy: &Listed) -> String {
+    let listed = |names: BTreeSet<String>| match names.len() {
+        0 => "none".to_owned(),
+        ..=LISTED_NAMES => clean(&Vec::from_iter(names).join(", ")),
+        count => count.to_string(),
+    };
+    let claims = records::list::<Claim>(state).filter(|claim| !claim.is_place());
+    format!(
+        "copy {:.8} of the swarm, made {} ({}) on {}\n  nodes     {}\n  services  {}\n  volumes   {}\n  images    {} \
+         pushed ({})\n",
+        clean(&copy.snapshot),
+        ago(copy.time, Timestamp(wall_ms())),
+        copy.time,
+        clean(&copy.hostname),
+        listed(state.nodes().map(|node| node.description.hostname.clone()).collect()),
+        listed(state.services().map(|service| service.spec.annotations.name.clone()).collect()),
+        listed(claims.map(|claim| claim.name).collect()),
+        names::fingerprint(state).len(),
+        binary_size(names::blobs(state).iter().map(|blob| blob.size).sum()),
+    )
+}
+
+fn next_steps(state: &State, dir: &Path, args: &RestoreArgs) -> String {
+    let flag = |name: &str, value: &Option<String>| value.as_ref().map(|it| format!(" --{name} {it}"));
+    let own = String::from_iter([flag("name", &args.name), flag("advertise", &args.advertise)].into_iter().flatten());
+    let features = match https::settings(state) {
+        Some(settings) if settings.floating_ip.is_some() => "--backup --https --floating",
+        Some(_) => "--backup --https",
+        None => "--backup",
+    };
+    let mut steps = vec![match dir == Path::new(SYSTEM_DATA_DIR) {
+        true => format!("start it: `skep install {features}{own}`"),
+        false => format!("start it: `skep run --data-dir {}{own}`", dir.display()),
+    }];
+    if state.cluster().is_some_and(|cluster| cluster.unlock_key().is_some()) {
+        steps.push("autolock is on: save what `skep unlock-key show` prints before this manager restarts".to_owned());
+    }
+    if state.nodes().count() > 1 {
+        steps.push(
+            "join the other machines as new nodes, such as with `skep node add USER@HOST`; one with the name of a \
+             former node gets its volumes"
+                .to_owned(),
+        );
+    }
+    steps.push("restore the volumes and start the services: `skep backup resume` (in a drill, add --drill)".to_owned());
+    steps.iter().zip(1..).map(|(step, number)| format!("{number}. {step}\n")).collect()
+}
+
+/// A blob that is missing or damaged in the copy costs its images, and not the whole recovery.
+fn restore_images(
+    repository: &Repository<'_>,
+    copy: &Listed,
+    blobs: &BTreeSet<Blob>,
+    dir: &Path,
+    is_json: bool,
+) -> Result<(), Failure> {
+    let unwritten = |error: io::Error| {
+        Failure::internal(format!("cannot write the images to {}: {error}", dir.display()))
+            .with_hint("make room or repair the disk, and run the same command again")
+    };
+    let (store, staged) = (Blobs::open(dir), dir.join(STAGING_DIR));
+    tree::remove(&staged).map_err(unwritten)?;
+    let wanted = Vec::from_iter(blobs.iter().filter(|blob| !store.has(blob)));
+    if let Some(snapshot) = copy.images.as_ref().filter(|_| !wanted.is_empty()) {
+        let (mut progress, total) = (Progress::new(is_json), blobs.iter().map(|blob| blob.size).sum());
+        store.check_space(total).map_err(unwritten)?;
+        let mut show = |done: u64, _: u64| {
+            progress.show(&format!("images: {} of {}", binary_size(done), binary_size(total)), Vec::new);
+        };
+        let result = repository.restore_snapshot(snapshot, &staged, total, &mut show);
+        progress.clear();
+        result.map_err(failed)?;
+    }
+    let mut missing = 0;
+    for blob in wanted {
+        match take_blob(&store, blob, &staged.join(BLOBS_DIR)) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => missing += 1,
+            result => result.map_err(unwritten)?,
+        }
+    }
+    if missing > 0 {
+        warn(
+            is_json,
+            &format!("the copy lacks {missing} of the {} parts of pushed images; push them again", blobs.len()),
+        );
+    }
+    tree::remove(&staged).map_err(unwritten)
+}
+
+/// Copies it, so that it is verified and synced, and belongs to this user.
+fn take_blob(store: &Blobs, blob: &Blob, from: &Path) -> io::Result<()> {
+    let path = from.join(Digest::parse(&blob.digest).map_err(io::Error::other)?.hex());
+    let (mut file, mut buffer) = (File::open(&path)?, vec![0; 1 << 20]);
+    let mut incoming = store.write(blob)?;
+    while let count @ 1.. = file.read(&mut buffer)? {
+        incoming.append(&buffer[..count])?;
+    }
+    incoming.finish()?;
+    fs::remove_file(path)
+}
+
+/// In the data directory, while a restore is unfinished.
+const STAGING_DIR: &str = "restored-images";
+const LISTED_NAMES: usize = 12;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    /// One letter for the lineage of each copy. They are 10 ms apart.
+    fn chosen(lineages: &str, at: Option<Moment>) -> Result<(u64, Option<u64>), String> {
+        let copy = |(lineage, number): (char, u64)| Listed {
+            snapshot: number.to_string().repeat(64),
+            lineage: lineage.to_string(),
+            time: Timestamp(number * 10),
+            ..Listed::default()
+        };
+        let copies = Vec::from_iter(lineages.chars().zip(1..).map(copy));
+        let chosen = choose(&copies, at.as_ref()).map_err(|failure| failure.text())?;
+        Ok((chosen.0.time.0, chosen.1.map(|until| until.0)))
+    }
+
+    #[test]
+    fn the_newest_copy_is_taken_unless_two_swarms_wrote_at_the_same_time() {
+        assert_eq!(chosen("aabb", None), Ok((40, None)));
+        let refusal = chosen("aaba", None).unwrap_err();
+        assert!(["33333333", "44444444", "--at ID"].iter().all(|it| refusal.contains(it)), "{refusal}");
+        assert!(chosen("", None).unwrap_err().contains("no good copy"));
+    }
+
+    #[test]
+    fn an_earlier_copy_limits_the_copies_of_volumes() {
+        assert_eq!(chosen("aaba", Some(Moment::Time(Timestamp(25)))), Ok((20, Some(25))));
+        assert_eq!(chosen("aaba", Some("22222222".parse().unwrap())), Ok((20, Some(30))));
+        assert_eq!(chosen("aaba", Some("33333333".parse().unwrap())), Ok((30, None)));
+        assert!(chosen("a", Some(Moment::Time(Timestamp(5)))).unwrap_err().contains("oldest"));
+    }
+}

@@ -1,0 +1,287 @@
+//! `skep backup resume`: restores all volumes of a swarm on standby, and then ends the standby.
+//!
+//! Each step is found from the swarm's state, so a command that is repeated skips what is done.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::args::ResumeArgs;
+use super::successors::{Lost, Plan, Swarm};
+use crate::base::sys::time::{monotonic, wall_ms};
+use crate::base::types::api::{Filter, Write};
+use crate::base::types::duration::ago;
+use crate::base::types::labels::BACKUP_LOAD;
+use crate::base::types::object::{Node, NodeState};
+use crate::base::types::record::Versioned;
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{BackupState, Method, Standby};
+use crate::base::types::workload::https::HttpsSettings;
+use crate::base::types::{Code, Kind, Object, Role, Timestamp};
+use crate::front::cli::workload::service::progress::Progress;
+use crate::front::cli::workload::service::wait::{Goal, Target, Waiter};
+use crate::front::cli::workload::service::{CommandError, WaitArgs, sites};
+use crate::front::cli::workload::volume::restore::dump::load_dumps;
+use crate::front::cli::workload::volume::restore::restore_claims;
+use crate::front::command::backup_jobs::list_copies;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::warn;
+use crate::front::command::question;
+use crate::manager::constraint::host;
+use crate::manager::https;
+
+/// By the name of the claim. A volume that is not in it starts empty.
+type Copies = BTreeMap<String, Listed>;
+
+pub fn run(context: &mut CommandContext, args: &ResumeArgs) -> Result<(), Failure> {
+    let swarm = read(context)?;
+    let plan = swarm.plan(args)?;
+    let copies = find_copies(context, &swarm, &plan, args)?;
+    show(context, &plan, &copies)?;
+    if args.dry_run {
+        return Ok(());
+    }
+    question::ask(&question(&plan, &copies, args), args.yes, context.out.json, std::io::stdin().lock())?;
+    rebuild(context, &swarm, &plan, &copies, &args.without).map_err(|failure| {
+        let separator = if failure.hint.is_empty() { "" } else { "; " };
+        let hint = format!("{}{separator}{AGAIN}", failure.hint);
+        failure.with_hint(hint)
+    })?;
+    let progress = Progress::new(context.out.json);
+    if args.drill {
+        change(context, |standby| standby.is_drill = true)?;
+        progress.note("the drill's tasks start; certificates, the floating address and backups stay off");
+    } else {
+        context.client.remove_record::<Standby>(Standby::KEY, None, context.timeout)?;
+        progress.note("the standby has ended");
+        remind_of_dns(context, &swarm.standby)?;
+    }
+    await_services(context, &swarm, &plan)?;
+    sites::announce(context, &Filter::default(), true, false);
+    Ok(())
+}
+
+fn standby(context: &mut CommandContext) -> Result<Versioned<Standby>, Failure> {
+    context.client.record(Standby::KEY, false, context.timeout)?.ok_or_else(|| {
+        Failure::refused(Code::FailedPrecondition, "the swarm is not on standby, so there is nothing to resume")
+            .with_hint("`skep service ls` shows what runs, and `skep volume restore NAME` restores one volume")
+    })
+}
+
+fn change(context: &mut CommandContext, change: impl FnOnce(&mut Standby)) -> Result<(), Failure> {
+    let read = standby(context)?;
+    Ok(context.client.update_record(read, change, context.timeout).map(drop)?)
+}
+
+fn nodes(context: &mut CommandContext) -> Result<Vec<Node>, Failure> {
+    let objects = context.client.list(Kind::Node, &Filter::default(), false, context.timeout)?;
+    Ok(objects.into_iter().filter_map(|it| if let Object::Node(node) = it { Some(*node) } else { None }).collect())
+}
+
+fn read(context: &mut CommandContext) -> Result<Swarm, Failure> {
+    let (standby, nodes) = (standby(context)?.value, nodes(context)?);
+    let services = context.client.services(&Filter::default(), false, context.timeout)?;
+    let services = services.into_iter().map(|summary| summary.service).collect();
+    Ok(Swarm { standby, nodes, services, volumes: context.client.volumes(false, context.timeout)? })
+}
+
+/// Only of the lineage that was restored, or else of its nearest ancestor. Any other has diverged from the restored state.
+fn find_copies(context: &mut CommandContext, swarm: &Swarm, plan: &Plan, args: &ResumeArgs) -> Result<Copies, Failure> {
+    if let Some(name) = args.without.iter().find(|name| swarm.volumes.iter().all(|it| it.claim.name != **name)) {
+        return Err(Failure::refused(Code::NotFound, format!("no volume has the name {}", clean(name)))
+            .with_hint("`skep volume ls` lists them"));
+    }
+    let states = context.client.records::<BackupState>("", false, context.timeout)?;
+    let (standby, mut progress, mut found) = (&swarm.standby, Progress::new(context.out.json), Copies::new());
+    for name in plan.lost.iter().flat_map(|lost| &lost.volumes).filter(|name| !args.without.contains(name)) {
+        let (part, shown) = (Part::of_claim(name), clean(name));
+        progress.show(&format!("looking for copies of {shown}"), Vec::new);
+        let listed = list_copies(context, &part);
+        progress.clear();
+        let mut copies = listed?;
+        copies.retain(|copy| standby.until.is_none_or(|until| copy.time <= until));
+        let mut lineages = std::iter::once(&standby.lineage).chain(&standby.ancestors);
+        let own = lineages.find_map(|lineage| copies.iter().rfind(|copy| copy.lineage == *lineage));
+        if own.is_none() && states.iter().any(|it| it.value.part == part && it.value.last_good.is_some()) {
+            let why = format!("{shown} has been saved, but the repository lists no copy that belongs to this swarm");
+            return Err(Failure::refused(Code::NotFound, why)
+                .with_hint(format!("check the repository; --without {shown} lets the volume start empty")));
+        }
+        if let Some(Listed { snapshot, time, .. }) = copies.last().filter(|newest| Some(*newest) != own) {
+            let text = format!(
+                "another swarm has made a newer copy of {name}, at {time}; `skep volume restore {name} --at \
+                 {snapshot:.8}` takes that afterwards"
+            );
+            warn(context.out.json, &clean(&text));
+        }
+        found.extend(own.map(|copy| (name.clone(), copy.clone())));
+    }
+    Ok(found)
+}
+
+fn show(context: &mut CommandContext, plan: &Plan, copies: &Copies) -> Result<(), Failure> {
+    let (out, now) = (&mut context.out, Timestamp(wall_ms()));
+    let kept = Vec::from_iter(plan.kept.iter().map(|node| &node.description.hostname));
+    if out.json {
+        let volume = |name: &String| {
+            let copy = copies.get(name);
+            json!({ "name": name, "copy": copy.map(|it| &it.snapshot), "time": copy.map(|it| it.time) })
+        };
+        let node = |it: &Lost| {
+            let (successor, volumes) = (it.successor.as_ref().map(|it| &it.1), it.volumes.iter().map(volume));
+            json!({ "name": it.name, "successor": successor, "labels": it.labels, "volumes": Value::from_iter(volumes) })
+        };
+        out.document(&json!({ "lost": Value::from_iter(plan.lost.iter().map(node)), "kept": kept }))?;
+    } else {
+        let mut lines = Vec::from_iter(kept.iter().map(|name| format!("former node {name} stays, with its volumes")));
+        for Lost { name, successor, labels, volumes, .. } in &plan.lost {
+            let successor = successor.as_ref().map(|(_, new)| format!(", and {new} gets")).unwrap_or_default();
+            lines.push(format!("former node {name} is removed{successor}"));
+            lines.extend(labels.iter().map(|(key, value)| format!("  label {key}={value}")));
+            lines.extend(volumes.iter().map(|name| match copies.get(name) {
+                Some(it) => {
+                    let kind = if it.method == Method::Dump { "dump" } else { "copy" };
+                    let (age, size) = (ago(it.time, now), binary_size(it.size_bytes));
+                    format!("  volume {name}, from the {kind} {:.8} made {age} ({size})", it.snapshot)
+                }
+                None => format!("  volume {name}, EMPTY, without a copy"),
+            }));
+        }
+        if lines.is_empty() {
+            lines.push("no former node is left, and no volume has to be restored".to_owned());
+        }
+        lines.iter().try_for_each(|line| out.line(&clean(line)).map(drop))?;
+    }
+    out.flush()?;
+    for name in &plan.unplaced {
+        warn(
+            out.json,
+            &clean(&format!("{name} will not run: no node meets its constraints, or not the one with its volumes")),
+        );
+    }
+    Ok(())
+}
+
+fn question(plan: &Plan, copies: &Copies, args: &ResumeArgs) -> String {
+    let mut text = match args.drill {
+        true => "This starts all tasks, with the real secrets. They can send mail and call other systems.".to_owned(),
+        false => "This starts all tasks, and takes over certificates, the floating address and backups. If the former \
+             swarm still runs, use --drill."
+            .to_owned(),
+    };
+    let empty = plan.lost.iter().flat_map(|lost| &lost.volumes).filter(|name| !copies.contains_key(*name));
+    let empty = Vec::from_iter(empty.map(|name| clean(name)));
+    if !empty.is_empty() {
+        text += &format!("\nThese volumes start empty: {}.", empty.join(", "));
+    }
+    if !args.drill && plan.lost.iter().flat_map(|lost| &lost.node).any(|node| node.role == Role::Worker) {
+        text += "\nA former worker that has survived has newer data: --keep NODE takes it back.";
+    }
+    text
+}
+
+/// Labels come first, because the services need them on the nodes with their volumes.
+fn rebuild(
+    context: &mut CommandContext,
+    swarm: &Swarm,
+    plan: &Plan,
+    copies: &Copies,
+    without: &[String],
+) -> Result<(), Failure> {
+    let successors = || plan.lost.iter().filter_map(|lost| Some((lost, lost.successor.as_ref()?.0)));
+    change(context, |standby| {
+        standby.kept_nodes = plan.kept.iter().map(|node| node.id).collect();
+        standby.successors.extend(successors().map(|(lost, to)| (lost.id, to)));
+    })?;
+    await_kept(context, plan)?;
+    for (lost, to) in successors().filter(|(lost, _)| !lost.labels.is_empty()) {
+        let (node, set, remove) = (to.to_string(), lost.labels.clone(), Vec::new());
+        let update = Write::UpdateNode { node, role: None, availability: None, set, remove, if_version: None };
+        context.client.write(update, context.timeout)?;
+    }
+    for (name, to) in successors().flat_map(|(lost, to)| lost.volumes.iter().map(move |name| (name, to))) {
+        restore_claims(context, std::slice::from_ref(name), to, copies)?;
+    }
+    for lost in plan.lost.iter().filter(|lost| lost.node.is_some()) {
+        context.client.write(Write::RemoveNode { node: lost.id.to_string(), force: true }, context.timeout)?;
+    }
+    // An application that met an empty database might create its tables, and the dump would then not load.
+    let (states, mut awaiting) = (context.client.records::<BackupState>("", false, context.timeout)?, BTreeSet::new());
+    for state in states.into_iter().filter(|state| state.value.awaited_dump.is_some()) {
+        if without.iter().any(|name| Part::of_claim(name) == state.value.part) {
+            // `awaits_load_from` stays, so that what a failed load has left is not saved as good.
+            context.client.update_record(state, |state| state.awaited_dump = None, context.timeout)?;
+        } else {
+            awaiting.insert(state.value.part);
+        }
+    }
+    if awaiting.is_empty() {
+        return Ok(());
+    }
+    let volumes = swarm.volumes.iter().filter(|volume| awaiting.contains(&Part::of_claim(&volume.claim.name)));
+    let users = BTreeSet::from_iter(volumes.flat_map(|volume| &volume.services));
+    let databases = swarm.services.iter().filter(|service| {
+        let annotations = &service.spec.annotations;
+        users.contains(&annotations.name) && annotations.labels.contains_key(BACKUP_LOAD.key)
+    });
+    change(context, |standby| standby.admitted.extend(databases.map(|service| service.id)))?;
+    load_dumps(context)
+}
+
+fn await_kept(context: &mut CommandContext, plan: &Plan) -> Result<(), Failure> {
+    let (mut progress, deadline) = (Progress::new(context.out.json), monotonic() + RECONNECT_WAIT);
+    for kept in &plan.kept {
+        let is_back = |node: &Node| node.id == kept.id && node.status.state == NodeState::Ready;
+        let name = clean(&kept.description.hostname);
+        while !nodes(context)?.iter().any(is_back) {
+            if monotonic() > deadline {
+                return Err(Failure::refused(Code::DeadlineExceeded, format!("{name} has not reconnected")).with_hint(
+                    "restart its daemon with --peer HOST:PORT of this manager, or repeat the command without --keep",
+                ));
+            }
+            progress.show(&format!("waiting for {name} to reconnect"), Vec::new);
+            std::thread::sleep(POLL);
+        }
+    }
+    progress.clear();
+    Ok(())
+}
+
+fn remind_of_dns(context: &mut CommandContext, standby: &Standby) -> Result<(), Failure> {
+    let settings = context.client.record::<HttpsSettings>(HttpsSettings::KEY, false, context.timeout)?;
+    let Some(settings) = settings.map(|it| it.value).filter(|it| it.floating_ip.is_none()) else { return Ok(()) };
+    let nodes = nodes(context)?;
+    let hosts = BTreeSet::from_iter(nodes.iter().filter(|node| https::is_entry(&settings, node)).map(host));
+    if hosts.iter().any(|host| !standby.former_hosts.contains(*host)) {
+        let hosts = clean(&Vec::from_iter(hosts).join(", "));
+        warn(
+            context.out.json,
+            &format!("the entry nodes are at {hosts} now; point the DNS records of the sites there"),
+        );
+    }
+    Ok(())
+}
+
+fn await_services(context: &mut CommandContext, swarm: &Swarm, plan: &Plan) -> Result<(), Failure> {
+    let names = swarm.services.iter().filter(|it| !it.spec.mode.is_job()).map(|it| &it.spec.annotations.name);
+    let target = |service: &String| Target { service: service.clone(), goal: Goal::Tasks, written: None };
+    let targets = Vec::from_iter(names.filter(|name| !plan.unplaced.contains(*name)).map(target));
+    let failure = match Waiter::new(context, WaitArgs { quiet: false, fail_fast: false }).wait(context, &targets) {
+        Ok(_) => return Ok(()),
+        Err(CommandError::Failure(failure)) => failure,
+        Err(CommandError::ServiceFailed(it)) => Failure::refused(Code::FailedPrecondition, it.reason)
+            .with_hint(format!("`skep service why {}` says more", it.service)),
+    };
+    Err(failure
+        .while_attempting(|| "the volumes are restored and the tasks may start, but a service does not run".to_owned()))
+}
+
+const AGAIN: &str =
+    "the swarm stays on standby: `skep backup resume` goes on, and its --without VOLUME passes over one";
+/// A worker first waits a minute for its former managers.
+const RECONNECT_WAIT: Duration = Duration::from_secs(150);
+const POLL: Duration = Duration::from_millis(200);

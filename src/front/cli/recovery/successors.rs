@@ -1,0 +1,244 @@
+//! Which node of a restored swarm takes the place of each former one. All volumes of a former node go to its successor, so tied
+//! volumes stay together.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::args::ResumeArgs;
+use crate::base::types::object::{Availability, MembershipState, Node, NodeState, Service};
+use crate::base::types::workload::backup::Standby;
+use crate::base::types::workload::facts::ExecutorState;
+use crate::base::types::workload::volumes::VolumeSummary;
+use crate::base::types::{Code, NodeId, Role};
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::manager::constraint::{Constraint, has_platform};
+
+/// The swarm on standby, as the command has read it.
+pub struct Swarm {
+    pub standby: Standby,
+    pub nodes: Vec<Node>,
+    pub services: Vec<Service>,
+    pub volumes: Vec<VolumeSummary>,
+}
+
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// Former workers that keep their place.
+    pub kept: Vec<Node>,
+    pub lost: Vec<Lost>,
+    /// The services that no node's labels, name or role will suit.
+    pub unplaced: BTreeSet<String>,
+}
+
+#[derive(Debug, Default)]
+pub struct Lost {
+    pub id: NodeId,
+    pub name: String,
+    /// `None` if it was removed already.
+    pub node: Option<Node>,
+    pub volumes: Vec<String>,
+    /// With its name. `None` if there is nothing to pass on.
+    pub successor: Option<(NodeId, String)>,
+    /// Those that the successor lacks.
+    pub labels: BTreeMap<String, String>,
+}
+
+impl Swarm {
+    pub fn plan(&self, args: &ResumeArgs) -> Result<Plan, Failure> {
+        let kept = self.kept(&args.keep)?;
+        let is_lost = |id: NodeId| self.standby.former_nodes.contains_key(&id) && kept.iter().all(|it| it.id != id);
+        let mut lost = self.lost(is_lost);
+        let is_up = |node: &&Node| {
+            (node.status.state, node.spec.membership) == (NodeState::Ready, MembershipState::Accepted)
+                && !is_lost(node.id)
+        };
+        // They gain labels as the plan grows.
+        let mut nodes = Vec::from_iter(self.nodes.iter().filter(is_up).cloned());
+        let find = |reference: &str| named(&nodes, reference, "no node that is up").map(|node| node.id);
+        let fallback = args.node.as_deref().map(find).transpose()?;
+        let mut given = BTreeMap::new();
+        for (old, new) in &args.map {
+            let olds = Vec::from_iter(lost.iter().filter(|it| is_named(it.id, &it.name, old)));
+            // A command that is repeated names nodes that it has removed.
+            if olds.is_empty() && !self.standby.former_nodes.iter().any(|(id, name)| is_named(*id, name, old)) {
+                return Err(not_found("no former node", old));
+            }
+            let new = find(new)?;
+            given.extend(olds.iter().map(|it| (it.id, new)));
+        }
+        for former in &lost {
+            let earlier = self.standby.successors.get(&former.id).filter(|id| nodes.iter().any(|it| it.id == **id));
+            let namesake = nodes.iter().find(|node| node.description.hostname.eq_ignore_ascii_case(&former.name));
+            if let Some(id) = namesake.map(|node| node.id).or(fallback).or(earlier.copied()) {
+                given.entry(former.id).or_insert(id);
+            }
+        }
+        // Of two labels with one key, the first wins. The services that have volumes cannot go elsewhere.
+        lost.sort_by_key(|it| (it.volumes.is_empty(), !given.contains_key(&it.id), it.name.clone()));
+        for former in &mut lost {
+            let labels = former.node.iter().flat_map(|node| node.spec.annotations.labels.clone());
+            former.labels = labels.collect();
+            if former.volumes.is_empty() && former.labels.is_empty() {
+                continue;
+            }
+            let id = given.get(&former.id).copied().map_or_else(|| self.choose(former, &nodes, &given), Ok)?;
+            given.insert(former.id, id);
+            let node = nodes.iter_mut().find(|node| node.id == id).expect("successors are chosen from these");
+            former.labels.retain(|key, _| !node.spec.annotations.labels.contains_key(key));
+            node.spec.annotations.labels.extend(former.labels.clone());
+            former.successor = Some((id, node.description.hostname.clone()));
+        }
+        let is_placed = |service: &Service| {
+            let mut bound = lost.iter().filter(|it| self.users(it).any(|user| user.id == service.id));
+            let suits_successor = |it: &Lost| nodes.iter().any(|node| given[&it.id] == node.id && suits(service, node));
+            nodes.iter().chain(&kept).any(|node| suits(service, node)) && bound.all(suits_successor)
+        };
+        let unplaced = self.services.iter().filter(|it| !is_placed(it)).map(|it| it.spec.annotations.name.clone());
+        let unplaced = unplaced.collect();
+        Ok(Plan { kept, lost, unplaced })
+    }
+
+    /// Those that are named now, and those that an earlier command has taken back.
+    fn kept(&self, references: &[String]) -> Result<Vec<Node>, Failure> {
+        let is_former_worker = |it: &&Node| self.standby.former_nodes.contains_key(&it.id) && it.role == Role::Worker;
+        let mut workers = Vec::from_iter(self.nodes.iter().filter(is_former_worker).cloned());
+        let ids = references.iter().map(|it| named(&workers, it, "no former worker").map(|node| node.id));
+        let ids = ids.collect::<Result<BTreeSet<_>, _>>()?;
+        // A node gets an address by reporting it.
+        workers.retain(|node| ids.contains(&node.id) || !node.status.addr.is_empty());
+        Ok(workers)
+    }
+
+    fn lost(&self, is_lost: impl Fn(NodeId) -> bool) -> Vec<Lost> {
+        let of = |node: &Node| {
+            let name = node.description.hostname.clone();
+            (node.id, Lost { id: node.id, name, node: Some(node.clone()), ..Lost::default() })
+        };
+        let mut lost = BTreeMap::from_iter(self.nodes.iter().filter(|node| is_lost(node.id)).map(of));
+        for VolumeSummary { claim, .. } in self.volumes.iter().filter(|it| it.is_node_removed || is_lost(it.claim.node))
+        {
+            let removed = || Lost { id: claim.node, name: claim.hostname.clone(), ..Lost::default() };
+            lost.entry(claim.node).or_insert_with(removed).volumes.push(claim.name.clone());
+        }
+        lost.into_values().collect()
+    }
+
+    /// A node that suits the services with the former node's volumes once it has its labels, and succeeds the fewest others.
+    fn choose(&self, former: &Lost, nodes: &[Node], given: &BTreeMap<NodeId, NodeId>) -> Result<NodeId, Failure> {
+        let is_fit = |node: &&Node| {
+            let mut labelled = (*node).clone();
+            labelled.spec.annotations.labels = former.labels.clone();
+            labelled.spec.annotations.labels.extend(node.spec.annotations.labels.clone());
+            let has_executor =
+                |it: &Service| node.description.executor(it.spec.task.executor()) != ExecutorState::Missing;
+            node.spec.availability == Availability::Active
+                && self.users(former).all(|service| suits(service, &labelled) && has_executor(service))
+        };
+        let rank = |node: &&Node| {
+            let has_other_role = former.node.as_ref().is_some_and(|it| it.role != node.role);
+            (given.values().filter(|id| **id == node.id).count(), has_other_role, node.description.hostname.clone())
+        };
+        let only = nodes.first().filter(|_| nodes.len() == 1);
+        nodes.iter().filter(is_fit).min_by_key(rank).or(only).map(|node| node.id).ok_or_else(|| {
+            let name = clean(&former.name);
+            Failure::refused(Code::FailedPrecondition, format!("no node suits the services with volumes on {name}"))
+                .with_hint(format!("join a node with that name, or name one with --map {name}=NODE"))
+        })
+    }
+
+    fn users<'a>(&'a self, former: &'a Lost) -> impl Iterator<Item = &'a Service> {
+        let volumes = self.volumes.iter().filter(|volume| volume.claim.node == former.id);
+        let names = BTreeSet::from_iter(volumes.flat_map(|volume| &volume.services));
+        self.services.iter().filter(move |service| names.contains(&service.spec.annotations.name))
+    }
+}
+
+fn suits(service: &Service, node: &Node) -> bool {
+    Constraint::of(&service.spec.task).iter().all(|it| it.holds(node)) && has_platform(&service.spec.task, node)
+}
+
+fn is_named(id: NodeId, name: &str, reference: &str) -> bool {
+    name.eq_ignore_ascii_case(reference) || id.to_string() == reference
+}
+
+fn named<'a>(nodes: &'a [Node], reference: &str, none: &str) -> Result<&'a Node, Failure> {
+    let mut found = nodes.iter().filter(|node| is_named(node.id, &node.description.hostname, reference));
+    match (found.next(), found.next()) {
+        (Some(node), None) => Ok(node),
+        (None, _) => Err(not_found(none, reference)),
+        _ => Err(Failure::usage(format!("several nodes have the name {}", clean(reference))).with_hint("give its id")),
+    }
+}
+
+fn not_found(none: &str, reference: &str) -> Failure {
+    Failure::refused(Code::NotFound, format!("{none} has the name or id {}", clean(reference)))
+        .with_hint("`skep node ls` lists the nodes")
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::base::types::object::Placement;
+    use crate::base::types::workload::volumes::Claim;
+
+    /// The former worker `a` has the label `disk=ssd` and the volume of the service `db`.
+    fn swarm(new_nodes: &[(&str, Role)], constraint: &str) -> Swarm {
+        let mut service = Service::default();
+        service.spec.annotations.name = "db".to_owned();
+        service.spec.task.placement =
+            Some(Placement { constraints: vec![constraint.to_owned()], ..Placement::default() });
+        let node = |id, name: &str, role, state| {
+            let mut node = Node::new(NodeId(id), role);
+            (node.description.hostname, node.status.state) = (name.to_owned(), state);
+            node.description
+                .update_facts(|it| _ = it.executors.insert(service.spec.task.executor().to_owned(), Ok(())));
+            node
+        };
+        let mut nodes = vec![node(1, "a", Role::Worker, NodeState::Down)];
+        nodes[0].spec.annotations.labels.insert("disk".to_owned(), "ssd".to_owned());
+        nodes.extend(new_nodes.iter().zip(2..).map(|((name, role), id)| node(id, name, *role, NodeState::Ready)));
+        let claim = Claim { name: "data".to_owned(), node: NodeId(1), ..Claim::default() };
+        Swarm {
+            standby: Standby { former_nodes: [(NodeId(1), "a".to_owned())].into(), ..Standby::default() },
+            nodes,
+            services: vec![service],
+            volumes: vec![VolumeSummary { claim, services: vec!["db".to_owned()], is_node_removed: false }],
+        }
+    }
+
+    fn planned(swarm: &Swarm, args: &ResumeArgs) -> String {
+        let describe = |it: &Lost| format!("{:?} {:?} {}", it.volumes, it.labels, it.successor.clone().unwrap().1);
+        match swarm.plan(args) {
+            Ok(plan) => {
+                plan.lost.iter().map(describe).chain(plan.unplaced.iter().map(|it| format!(" !{it}"))).collect()
+            }
+            Err(failure) => failure.text(),
+        }
+    }
+
+    #[test]
+    fn volumes_and_labels_go_to_the_namesake_or_else_to_a_node_that_the_constraints_allow() {
+        let (m, w, a) = (("m", Role::Manager), ("w", Role::Worker), ("a", Role::Manager));
+        for (nodes, constraint, expected) in [
+            (&[m, w, a][..], "node.labels.disk==ssd", "a"),
+            (&[m, w], "node.labels.disk==ssd", "w"),
+            (&[m, w], "node.role==manager", "m"),
+            (&[m], "node.hostname==a", "m !db"),
+        ] {
+            let expected = format!(r#"["data"] {{"disk": "ssd"}} {expected}"#);
+            assert_eq!(planned(&swarm(nodes, constraint), &ResumeArgs::default()), expected);
+        }
+        assert!(planned(&swarm(&[m, w], "node.hostname==a"), &ResumeArgs::default()).contains("--map a=NODE"));
+    }
+
+    #[test]
+    fn flags_choose_the_successor_or_keep_a_survivor() {
+        let swarm = swarm(&[("m", Role::Manager), ("a", Role::Worker)], "node.labels.disk==ssd");
+        let map = |old: &str| ResumeArgs { map: vec![(old.to_owned(), "m".to_owned())], ..ResumeArgs::default() };
+        assert!(planned(&swarm, &map("a")).ends_with(" m"));
+        assert!(planned(&swarm, &map("x")).contains("no former node has the name or id x"));
+        let plan = swarm.plan(&ResumeArgs { keep: vec!["a".to_owned()], ..ResumeArgs::default() }).unwrap();
+        assert_eq!((plan.kept.len(), plan.lost.len(), plan.unplaced.len()), (1, 0, 0));
+    }
+}

@@ -1,0 +1,23 @@
+//! What `skep backup restore --from` changes in a saved state before it becomes a swarm.
+
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::workload::backup::repository::{Location, RecoveryKey};
+use crate::base::types::workload::backup::{BackupSettings, Standby};
+use crate::base::types::{Change, ChangeId, Code, Outcome, Status, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::orchestrator::record::to_be_replaced;
+use crate::manager::{backup, records};
+
+/// Puts the state on standby, with the repository that it was just read from. The stored credentials may have been revoked.
+pub fn prepare(mut state: State, standby: Standby, location: Location, key: RecoveryKey) -> Result<State, Status> {
+    let mut operations = backup::standby::enter(&state, standby, to_be_replaced)?;
+    let settings = BackupSettings { location, key, ..backup::settings(&state).unwrap_or_default() };
+    operations.extend(records::put(&state, &settings)?);
+    let (id, after, time) = (ChangeId(OsEntropy.next_u128()), state.revision(), Timestamp(wall_ms()));
+    let term = state.applied().term;
+    match state.apply_change(Change { id, after, time, term: None, operations }, term).0 {
+        Outcome::Committed(_) => Ok(state),
+        outcome => Err(Status::new(Code::Internal, format!("the saved swarm cannot be put on standby: {outcome:?}"))),
+    }
+}
