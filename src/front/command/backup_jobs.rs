@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::context::CommandContext;
 use super::exit::Failure;
+use super::output::warn;
 use crate::base::types::api::Filter;
 use crate::base::types::object::{Node, NodeState};
 use crate::base::types::size::binary_size;
@@ -25,6 +26,7 @@ pub struct Runner {
     /// That of the manager. An older one would drop the connection without a word.
     feature_level: u32,
     timeout: Duration,
+    is_json: bool,
 }
 
 /// A job that a node has accepted. It ends when the last clone is dropped.
@@ -36,7 +38,14 @@ pub struct OpenJob {
 impl Runner {
     pub fn new(context: &CommandContext, id: NodeId, hostname: &str) -> Self {
         let (dialer, feature_level) = (context.client.dialer(), context.client.hello().feature_level);
-        Self { id, hostname: hostname.to_owned(), dialer, feature_level, timeout: context.timeout }
+        Self {
+            id,
+            hostname: hostname.to_owned(),
+            dialer,
+            feature_level,
+            timeout: context.timeout,
+            is_json: context.out.json,
+        }
     }
 
     /// Without `access`, the manager takes the swarm's settings.
@@ -57,7 +66,7 @@ impl Runner {
 
     /// The good copies, oldest first.
     pub fn list(&self, part: &Part, access: Option<Access>) -> Result<Vec<Listed>, Fault> {
-        self.open(Job::List { part: part.clone() }, access).map_err(not_accepted)?.copies()
+        self.open(Job::List { part: part.clone() }, access).map_err(not_accepted)?.copies(self.is_json)
     }
 }
 
@@ -81,14 +90,19 @@ impl OpenJob {
         }
     }
 
-    fn copies(&self) -> Result<Vec<Listed>, Fault> {
+    fn copies(&self, is_json: bool) -> Result<Vec<Listed>, Fault> {
         let (mut json, malformed) = (Vec::new(), || interrupted(unexpected()));
         loop {
             match self.stream.receive().map_err(interrupted)? {
                 Message::Data(data) if json.len() < MAX_LIST_BYTES => json.extend(data),
                 Message::End => {}
                 Message::Json(event) => match serde_json::from_str(&event).map_err(|_| malformed())? {
-                    Event::Ended(Ok(_)) => return serde_json::from_slice(&json).map_err(|_| malformed()),
+                    Event::Ended(Ok(outcome)) => {
+                        if let Outcome::ListedInPart(gap) = outcome {
+                            warn(is_json, &format!("some copies may be missing from the list: {}", gap.message));
+                        }
+                        return serde_json::from_slice(&json).map_err(|_| malformed());
+                    }
                     Event::Ended(Err(fault)) if fault.cause == Cause::NoRepository => return Ok(Vec::new()),
                     Event::Ended(Err(fault)) => return Err(fault),
                     _ => {}
@@ -104,7 +118,7 @@ pub fn list_copies(context: &mut CommandContext, part: &Part) -> Result<Vec<List
     let (mut first, mut unreachable) = (None, 0);
     for node in nodes(context)?.iter().filter(|node| can_be_asked(node)) {
         let runner = Runner::new(context, node.id, &node.description.hostname);
-        let fault = match runner.open(Job::List { part: part.clone() }, None).map(|job| job.copies()) {
+        let fault = match runner.open(Job::List { part: part.clone() }, None).map(|job| job.copies(runner.is_json)) {
             Ok(Ok(copies)) => return Ok(copies),
             Ok(Err(fault)) => fault,
             Err(status) if status.code == Code::PermissionDenied => return Err(status.into()),

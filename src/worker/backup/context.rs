@@ -50,17 +50,6 @@ impl<'a> Context<'a> {
         self.send(event).and_then(|()| self.stream.receive_reply())
     }
 
-    pub fn ask_within(&self, event: &Event, patience: Duration) -> Result<Reply, Fault> {
-        // A limit of zero is none.
-        self.stream.set_silence(Some(patience.max(Duration::from_millis(1))));
-        let reply = self.ask(event);
-        self.stream.set_silence(None);
-        reply.map_err(|fault| match self.is_cancelled() {
-            true => fault,
-            false => Fault::new(Cause::TimedOut, "the leader has not answered in time"),
-        })
-    }
-
     pub fn is_cancelled(&self) -> bool {
         is_lost(self.stream)
     }

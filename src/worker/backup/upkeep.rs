@@ -30,9 +30,20 @@ pub fn find(job: &Context<'_>) -> Result<Outcome, Fault> {
 }
 
 pub fn list(job: &Context<'_>, part: &Part) -> Result<Outcome, Fault> {
-    let json = serde_json::to_vec(&job.restic.repository(part)?.contents()?.copies()).expect("its keys are strings");
+    let repository = job.restic.repository(part)?;
+    let contents = match repository.contents() {
+        Err(fault) if fault.cause == Cause::NoRepository => repository.check_place().and(Err(fault)),
+        result => result,
+    }?;
+    let copies = contents.copies();
+    let outcome = match contents.gap {
+        Some(gap) if copies.is_empty() => return Err(gap),
+        Some(gap) => Outcome::ListedInPart(gap),
+        None => Outcome::Listed,
+    };
+    let json = serde_json::to_vec(&copies).expect("its keys are strings");
     let sent = json.chunks(CHUNK_BYTES).try_for_each(|chunk| job.stream.send(&Message::Data(chunk.to_vec())));
-    sent.map(|()| Outcome::Listed).map_err(interrupted)
+    sent.map(|()| outcome).map_err(interrupted)
 }
 
 pub fn forget(job: &Context<'_>, part: &Part, lineage: &str, keep: &Retention) -> Result<Outcome, Fault> {
@@ -50,6 +61,7 @@ pub fn check(job: &Context<'_>, part: &Part, percent: u8) -> Result<Outcome, Fau
     job.progress(Phase::Checking, 0, 0);
     let repository = job.restic.repository(part)?;
     let contents = repository.contents()?;
+    contents.gap.clone().map_or(Ok(()), Err)?;
     repository.check(percent, &mut |done, total| job.progress(Phase::Checking, done, total))?;
     let Some(marker) = contents.markers.iter().find(|it| it.is_readable && !it.named().all(|id| contents.has(id)))
     else {

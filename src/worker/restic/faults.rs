@@ -32,6 +32,10 @@ pub fn cause(code: Option<i32>, errors: &str) -> Cause {
         _ if says(&["repository is already locked"]) => Cause::Locked,
         _ if says(&["wrong password or no key found"]) => Cause::WrongKey,
         _ if errors.lines().any(lacks_pack) => Cause::Damaged,
+        // The answer of Azure has several lines.
+        _ if says(&["unable to open config file"]) && says(&["code: blobnotfound", "code: containernotfound"]) => {
+            Cause::NoRepository
+        }
         _ if errors.lines().any(is_absent) => Cause::NoRepository,
         _ if says(NO_ANSWER) || says(REFUSED) || says(&["unable to open config file", "unable to open repo"]) => {
             Cause::Unreachable
@@ -66,7 +70,8 @@ pub fn has_only_vanished(errors: &str, is_gone: impl Fn(&str) -> bool) -> bool {
     let has_vanished = |line: &Value| {
         line["error"]["Err"] == libc::ENOENT
             || line["error"]["message"].as_str().is_some_and(|it| it.ends_with("no such file or directory"))
-            || line["item"].as_str().is_some_and(&is_gone)
+            // JSON has changed a name that is not UTF-8.
+            || line["item"].as_str().is_some_and(|item| !item.contains('\u{fffd}') && is_gone(item))
     };
     !failures.is_empty() && failures.iter().all(has_vanished)
 }
@@ -82,6 +87,14 @@ pub fn explain(cause: Cause, errors: &str, location: &Location, part: &Part) -> 
         Cause::Locked => (
             format!("{place} is locked: {said}"),
             Some("the lock ends with its restic; skep removes a dead one's after 30 minutes at the latest"),
+        ),
+        Cause::Unreachable if said.contains("BucketExists: Access Denied") => (
+            format!("cannot create {place}: {said}"),
+            Some("allow s3:ListBucket on the whole bucket, or use restic 0.15 or later"),
+        ),
+        _ if location.address.0.starts_with(b"rest:") && said.contains("create repo") && said.contains("404") => (
+            format!("cannot create {place}: {said}"),
+            Some("rest-server allows two levels of directories, and skep adds one: use rest:https://HOST/USER"),
         ),
         Cause::Unreachable if said.contains("Host key verification failed") => (
             format!("cannot reach {place}: {said}"),
@@ -148,8 +161,14 @@ fn gist(errors: &str) -> String {
 pub fn scrub(message: &str, location: &Location) -> String {
     let is_public = |name: &str| ["REGION", "NO_PROXY", "HOME", "SSL_CERT"].iter().any(|it| name.contains(it));
     let values = location.environment.iter().filter(|(name, _)| !is_public(name)).map(|(_, value)| text(value));
-    let mut message =
-        message.replace(text(&location.address).trim_end_matches('/'), location.shown.trim_end_matches('/'));
+    let (address, mut message) = (text(&location.address), message.to_owned());
+    // restic quotes an address with or without its scheme.
+    if address.contains(['@', '=']) {
+        let bare = |address| str::split_once(address, ':').map_or(address, |(_, rest)| rest);
+        for (secret, shown) in [(&*address, &*location.shown), (bare(&address), bare(&location.shown))] {
+            message = message.replace(secret.trim_end_matches('/'), shown.trim_end_matches('/'));
+        }
+    }
     for secret in values.filter(|value| value.len() >= SHORTEST_SECRET) {
         message = message.replace(&secret, "***");
     }
@@ -159,15 +178,7 @@ pub fn scrub(message: &str, location: &Location) -> String {
     message.chars().map(|c| if c.is_control() { ' ' } else { c }).take(LONGEST_MESSAGE).collect()
 }
 
-const ABSENT: &[&str] = &[
-    "no such file or directory",
-    "does not exist",
-    "doesn't exist",
-    "object not found",
-    "blobnotfound",
-    "containernotfound",
-    ": 404",
-];
+const ABSENT: &[&str] = &["no such file or directory", "does not exist", "doesn't exist", "object not found", ": 404"];
 const NO_ANSWER: &[&str] = &[
     "dial tcp",
     "dial unix",

@@ -22,6 +22,8 @@ pub fn address(location: &Location, part: &Part) -> Result<String, Fault> {
             return invalid("names no bucket");
         }
         "local" | "s3" => slash,
+        // restic's error would quote the password.
+        "rest" if has_slash_in_password(rest) => return invalid("has a slash in its password; write it as %2F"),
         "rest" => return Ok(format!("rest:{}{slash}{part}/", with_login(rest, location))),
         // After a colon, a slash would make the path absolute.
         "sftp" | "rclone" | "b2" if rest.ends_with(':') => "",
@@ -48,7 +50,10 @@ pub fn environment(
 ) -> Result<BTreeMap<String, String>, Fault> {
     let mut variables = machine;
     variables.extend(location.environment.iter().map(|(name, value)| (name.clone(), text(value))));
-    variables.retain(|name, _| !name.starts_with("RESTIC_PASSWORD") && !name.starts_with("RESTIC_REPOSITORY"));
+    // With `RESTIC_HOST`, restic would list none of skep's snapshots.
+    variables.retain(|name, _| {
+        !["RESTIC_PASSWORD", "RESTIC_REPOSITORY", "RESTIC_HOST"].iter().any(|it| name.starts_with(it))
+    });
     let own = [
         ("RESTIC_REPOSITORY", address(location, part)?),
         ("RESTIC_PASSWORD", text(password)),
@@ -78,6 +83,14 @@ pub fn with_proxies(location: &mut Location) {
             location.environment.insert(name.to_owned(), Sensitive(value.into_bytes()));
         }
     }
+}
+
+fn has_slash_in_password(url: &str) -> bool {
+    let Some((authority, path)) = url.split_once("://").and_then(|(_, rest)| rest.split_once('/')) else {
+        return false;
+    };
+    let has_no_port = authority.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_err());
+    has_no_port && path.contains('@') && !authority.contains(['@', '['])
 }
 
 /// restic before 0.16.1 reads the login of a REST server only from the address.

@@ -1,4 +1,4 @@
-//! The commands. Only `backup`, `forget` and the test of writing take a lock.
+//! The commands. Only `backup`, `forget` and the test of writing need a lock.
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
@@ -65,7 +65,10 @@ impl Repository<'_> {
     pub fn contents(&self) -> Result<Contents, Fault> {
         let call = Call { arguments: words(&["snapshots", "--json", "--no-lock"]), ..Call::default() };
         let ended = self.succeed(&call, &mut |_| {})?;
-        // restic leaves out a snapshot that it cannot load, and exits with 0.
+        // restic leaves out a snapshot that it cannot load, and exits with 0. 0.14 does so even if it cannot list any.
+        if ended.errors.contains("could not load snapshots") {
+            return Err(self.fault(&ended));
+        }
         let is_gap = |line: &str| line.starts_with("Ignoring") || line.contains("could not load snapshot");
         let gap = ended.errors.lines().any(is_gap).then(|| self.fault(&ended));
         Contents::parse(&ended.output).map(|contents| Contents { gap, ..contents }).ok_or_else(unreadable)
@@ -79,22 +82,26 @@ impl Repository<'_> {
         config["id"].as_str().map(str::to_owned).ok_or_else(unreadable)
     }
 
-    /// Creates a missing repository only beside that of [`Part::probe`]. Without that one, the address leads to another place
-    /// than when backups were enabled, such as the mount point of a missing disk.
     pub fn open_or_create(&self) -> Result<Contents, Fault> {
         match self.contents() {
-            Err(fault) if fault.cause == Cause::NoRepository => {}
+            Err(fault) if fault.cause == Cause::NoRepository => self.check_place()?,
             result => return result,
         }
-        // A wrong password shows as well that it exists.
+        self.create().map(|()| Contents::default())
+    }
+
+    /// Fails without the repository of [`Part::probe`]. The address then leads to another place than when backups were
+    /// enabled, such as the mount point of a missing disk, and a missing repository proves nothing.
+    pub fn check_place(&self) -> Result<(), Fault> {
         match (Repository { part: Part::probe(), ..*self }).id(false) {
             Err(fault) if fault.cause == Cause::NoRepository => {
                 let why = format!("the repositories at {} are gone", self.restic.access.location.shown);
                 let hint = "mount their disk, or begin anew there with `skep backup enable`";
-                Err(Fault::new(Cause::NoRepository, why).with_hint(hint))
+                Err(Fault::new(Cause::Unreachable, why).with_hint(hint))
             }
+            // A wrong password shows as well that it exists.
             Err(fault) if fault.cause != Cause::WrongKey => Err(fault),
-            _ => self.create().map(|()| Contents::default()),
+            _ => Ok(()),
         }
     }
 
@@ -186,9 +193,11 @@ impl Repository<'_> {
         total_bytes: u64,
         progress: Progress<'_>,
     ) -> Result<(), Fault> {
-        let mut arguments = words(&["restore", "--json", "--no-lock", checked_id(id)?, "--target"]);
+        let mut arguments = words(&["restore", "--json", checked_id(id)?, "--target"]);
         arguments.push(std::path::absolute(target).map_err(cannot_run)?.into());
         arguments.extend((self.restic.version >= [0, 15, 0]).then(|| "--sparse".into()));
+        // restic would fail to remove the label that SELinux gives each new file.
+        arguments.extend((self.restic.version >= [0, 18, 0]).then(|| "--exclude-xattr=security.selinux".into()));
         // Before 0.16 restic reports no progress.
         let estimate =
             |it: &Activity| (if total_bytes > 0 { it.written_bytes.min(total_bytes) } else { 0 }, total_bytes);
@@ -196,7 +205,7 @@ impl Repository<'_> {
             let (done, total) = activity.status.unwrap_or_else(|| estimate(activity));
             progress(done, total);
         };
-        let ended = self.succeed(&Call { arguments, kind: Kind::Restoring, ..Call::default() }, &mut report)?;
+        let ended = self.read(Call { arguments, ..Call::default() }, &mut report)?;
         if ended.errors.contains("ignoring error") { Err(self.fault(&ended)) } else { Ok(()) }
     }
 
@@ -204,11 +213,12 @@ impl Repository<'_> {
     /// is cancelled.
     pub fn dump(&self, copy: &Listed, mut output: impl Write + Send, progress: Progress<'_>) -> Result<(), Fault> {
         let path = format!("/{}", checked_root(copy)?);
-        let arguments = words(&["dump", "--no-lock", checked_id(&copy.snapshot)?, &path]);
+        let arguments = words(&["dump", checked_id(&copy.snapshot)?, &path]);
         let ((mut reader, writer), peer) = (io::pipe().map_err(cannot_run)?, &Peer::default());
         let drain = move || {
             let mut buffer = vec![0; BUFFER_BYTES];
             while let count @ 1.. = read_some(&mut reader, &mut buffer)? {
+                peer.has_data.store(true, SeqCst);
                 awaited(peer, || output.write_all(&buffer[..count]))?;
             }
             output.flush()
@@ -216,7 +226,7 @@ impl Repository<'_> {
         let mut report = |it: &Activity| progress(it.written_bytes.min(copy.size_bytes), copy.size_bytes);
         let run = move || {
             let (output, peer) = (Some(&writer), Some(peer));
-            self.succeed(&Call { arguments, kind: Kind::Restoring, output, peer, ..Call::default() }, &mut report)
+            self.read(Call { arguments, output, peer, ..Call::default() }, &mut report)
         };
         let (drained, ended) = beside(drain, run)?;
         drained.map_err(|error| fault_of(error, "cannot pass the copy on")).and(ended).map(drop)
@@ -291,6 +301,20 @@ impl Repository<'_> {
             (Err((fault, _)), (Ok(_), _) | (_, true)) => Err(fault),
             (_, (ended, _)) => summary(&ended?, name),
         }
+    }
+
+    /// A lock keeps a prune from removing the data meanwhile. If restic cannot have one, it reads without.
+    fn read(&self, call: Call<'_>, progress: &mut dyn FnMut(&Activity)) -> Result<Ended, Fault> {
+        let mut call = Call { kind: Kind::Restoring, locks: true, ..call };
+        let ended = run::run(self.restic, &self.part, self.password, &call, progress)?;
+        let lacks_lock = ["create lock", "already locked", "Save(<lock/"].iter().any(|it| ended.errors.contains(it));
+        if ended.code == Some(0) {
+            return Ok(ended);
+        } else if !lacks_lock || call.peer.is_some_and(|peer| peer.has_data.load(SeqCst)) {
+            return Err(self.fault(&ended));
+        }
+        call.arguments.push("--no-lock".into());
+        self.succeed(&Call { locks: false, ..call }, progress)
     }
 
     fn succeed(&self, call: &Call<'_>, progress: &mut dyn FnMut(&Activity)) -> Result<Ended, Fault> {

@@ -62,6 +62,8 @@ pub struct Peer {
     /// restic waits for it, and so need not make progress.
     pub is_awaited: AtomicBool,
     pub has_failed: AtomicBool,
+    /// It has got a part of the output.
+    pub has_data: AtomicBool,
 }
 
 /// What a running restic has done.

@@ -36,6 +36,8 @@ fn a_part_lies_one_level_below_every_kind_of_address() {
         ("rclone:remote:", "rclone:remote:swarm"),
         ("rclone:remote:a", "rclone:remote:a/swarm"),
         ("s3:https://host/", "the address SHOWN names no bucket"),
+        ("rest:https://u:p/w@host", "the address SHOWN has a slash in its password; write it as %2F"),
+        ("rest:https://host:80/u@x", "rest:https://host:80/u@x/swarm/"),
         ("backups", "the address SHOWN is no absolute path"),
         ("ftp:host", "the address SHOWN is of no kind that restic knows"),
     ] {
@@ -45,14 +47,19 @@ fn a_part_lies_one_level_below_every_kind_of_address() {
 
 #[test]
 fn the_users_variables_replace_the_defaults_but_not_the_repository_or_its_password() {
-    let given =
-        [("GOGC", "9"), ("RESTIC_PASSWORD_FILE", "/x"), ("RESTIC_REST_USERNAME", "u"), ("RESTIC_REST_PASSWORD", "p@/")];
+    let given = [
+        ("GOGC", "9"),
+        ("RESTIC_HOST", "web1"),
+        ("RESTIC_PASSWORD_FILE", "/x"),
+        ("RESTIC_REST_USERNAME", "u"),
+        ("RESTIC_REST_PASSWORD", "p@/"),
+    ];
     let machine = BTreeMap::from(render::go_settings(300 << 20, 16).map(|(name, value)| (name.to_owned(), value)));
     let password = Sensitive(b"derived".to_vec());
     let all = render::environment(&location("rest:http://host", &given), &Part::probe(), &password, machine).unwrap();
     assert_eq!([&all["GOGC"], &all["GOMAXPROCS"], &all["RESTIC_PASSWORD"]], ["9", "2", "derived"]);
     assert_eq!(all["RESTIC_REPOSITORY"], "rest:http://u:p%40%2F@host/probe/");
-    assert!(!all.contains_key("RESTIC_PASSWORD_FILE"));
+    assert!(!all.contains_key("RESTIC_PASSWORD_FILE") && !all.contains_key("RESTIC_HOST"));
 }
 
 #[test]
@@ -66,6 +73,7 @@ fn only_a_backend_that_says_so_has_no_repository() {
         "stat /x/config: no such file or directory",
         "Stat: The specified key does not exist.",
         "<config/> does not exist",
+        "blob.GetProperties: HEAD https://h/config\n---\nRESPONSE 404\nERROR CODE: BlobNotFound",
     ] {
         assert_eq!(check(why), Cause::NoRepository, "{why}");
     }
@@ -100,7 +108,7 @@ fn retries_end_early_only_when_they_cannot_succeed() {
 #[test]
 fn a_fault_quotes_no_credentials() {
     let location = location("rest:https://user:hunter2@host/", &[("AZURE_ACCOUNT_KEY", "c2VjcmV0"), ("N", "1")]);
-    let errors = "Fatal: 1 Head \"https://user:hunter2@host/config?sig=abc\": bad key c2VjcmV0\x1b\nat rest:https://user:hunter2@host/swarm/";
+    let errors = "Fatal: 1 Head \"https://user:***@host/config?sig=abc\": bad key c2VjcmV0\x1b\nat rest:https://user:hunter2@host/swarm/";
     let message = faults::explain(Cause::Other, errors, &location, &Part::swarm()).message;
     let said = "1 Head \"https://host/config\": bad key *** ; at SHOWN/swarm/";
     assert_eq!(message, format!("restic has failed on the repository swarm at SHOWN: {said}"));

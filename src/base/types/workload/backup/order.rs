@@ -137,6 +137,8 @@ pub enum Outcome {
     Found(bool),
     /// The copies were sent as the `Data` of a JSON list of [`Listed`], oldest first, because they may not fit into a message.
     Listed,
+    /// As `Listed`, but some snapshots could not be read, so a newer copy may be missing.
+    ListedInPart(Fault),
     /// In the order of the volumes.
     Saved(Vec<Listed>),
     /// With the path of the replaced copy.
