@@ -15,10 +15,12 @@
 //! | `command` | runs the commands that dump and load in a task |
 //! | `save` | **saves volumes** |
 //! | `swarm` | saves the swarm's state and its pushed images |
+//! | `restore` | stages a copy beside its volume, and puts it in place |
 
 mod command;
 mod context;
 mod pause;
+mod restore;
 mod retention;
 mod save;
 mod swarm;
@@ -102,7 +104,6 @@ fn run(order: &Order, stream: &Stream, data_dir: &Path, setup: Option<&StoreSetu
 }
 
 fn dispatch(job: &Context<'_>, what: &Job) -> Result<Outcome, Fault> {
-    let unknown = || Err(Fault::new(Cause::Other, "this node cannot run such a job"));
     match what {
         Job::Save(save) => save::run(job, save),
         Job::Probe { creates } => upkeep::probe(job, *creates),
@@ -110,7 +111,7 @@ fn dispatch(job: &Context<'_>, what: &Job) -> Result<Outcome, Fault> {
         Job::Load { part, copy, task, command } => command::load(job, part, copy, *task, command),
         Job::List { part } => upkeep::list(job, part),
         Job::SaveSwarm { run, digests } => swarm::save(job, run, digests),
-        Job::Restore { .. } => unknown(),
+        Job::Restore { part, copy, subject, staging } => restore::run(job, part, copy, subject, staging),
         Job::Forget { part, lineage, keep } => upkeep::forget(job, part, lineage, keep),
         Job::Check { part, percent } => upkeep::check(job, part, *percent),
     }

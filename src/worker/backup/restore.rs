@@ -1,0 +1,117 @@
+//! The job `Restore`: restic writes a copy beside the volume, and it takes the volume's place as an import does.
+
+use std::path::Path;
+use std::{fs, io};
+
+use super::context::Context;
+use crate::base::sys::error::describe;
+use crate::base::sys::tree;
+use crate::base::types::Status;
+use crate::base::types::workload::backup::order::{Event, Outcome, Phase, Reply};
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{Cause, Fault, Method};
+use crate::base::types::workload::volumes::path_of;
+use crate::base::types::workload::volumes::transfer::{Staging, Subject};
+use crate::transport::stream::backup::interrupted;
+use crate::transport::stream::unexpected;
+use crate::worker::data::{Staged, replace};
+
+/// Under another name than its own, a dump is restored as a file.
+pub(super) fn run(
+    job: &Context<'_>,
+    part: &Part,
+    copy: &Listed,
+    subject: &Subject,
+    staging: &Staging,
+) -> Result<Outcome, Fault> {
+    let fill = |staged: &Staged<'_>, existing: Option<&Path>| -> Result<u64, Fault> {
+        if copy.method != Method::Dump || *part != Part::of_claim(&subject.name) {
+            let (repository, download) = (job.restic.repository(part)?, staged.path().join(DOWNLOAD));
+            let top =
+                repository.restore(copy, &download, &mut |done, total| job.progress(Phase::Restoring, done, total))?;
+            check(&top, &download, copy.size_bytes)?;
+            arrange(staged, &top, path_of(&subject.name).is_some()).map_err(failed)?;
+            // restic has brought the labels of the node that made the copy.
+            existing.map_or(Ok(()), |it| staged.label_as(it)).map_err(failed)?;
+        }
+        staged.sync().map_err(failed)?;
+        match job.ask(&Event::Staged)? {
+            Reply::Install { generation } => Ok(generation),
+            _ => Err(interrupted(unexpected())),
+        }
+    };
+    let refused = |Status { message, hint, .. }| Fault {
+        cause: Cause::Other,
+        message,
+        hint: Some(hint).filter(|it| !it.is_empty()),
+    };
+    replace(job.data_dir, job.setup, subject, staging, fill).map_err(refused)?.map(Outcome::Installed)
+}
+
+/// `top` comes from the repository, and must not lead to other files of the node.
+fn check(top: &Path, download: &Path, expected_bytes: u64) -> Result<(), Fault> {
+    let damaged = |why: String| Fault::new(Cause::Damaged, why).with_hint("--at chooses another copy");
+    let inside = download.canonicalize().ok().zip(top.strip_prefix(download).ok()).map(|(dir, rest)| dir.join(rest));
+    if inside.is_none() || top.canonicalize().ok() != inside {
+        return Err(damaged("the copy lacks its top directory".to_owned()));
+    }
+    let found_bytes = length(top).map_err(failed)?;
+    if found_bytes < expected_bytes {
+        return Err(damaged(format!("restic has written {found_bytes} of the copy's {expected_bytes} bytes")));
+    }
+    Ok(())
+}
+
+/// Of all regular files, with each hard link counted as restic does.
+fn length(top: &Path) -> io::Result<u64> {
+    let (mut pending, mut bytes) = (vec![top.to_owned()], 0);
+    while let Some(path) = pending.pop() {
+        let found = path.symlink_metadata()?;
+        if found.is_dir() {
+            pending.extend(fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?);
+        } else if found.is_file() {
+            bytes += found.len();
+        }
+    }
+    Ok(bytes)
+}
+
+/// Makes `top` itself the staged data, so that it keeps its owner, mode and attributes. A volume is always a directory, so it
+/// gets a single file as its only entry.
+fn arrange(staged: &Staged<'_>, top: &Path, is_path: bool) -> io::Result<()> {
+    match top.file_name().filter(|_| !is_path && !top.is_dir()) {
+        Some(name) => {
+            fs::rename(top, staged.path().join(name)).and_then(|()| tree::remove(&staged.path().join(DOWNLOAD)))
+        }
+        None => staged.keep_only(top),
+    }
+}
+
+fn failed(error: io::Error) -> Fault {
+    let cause = if error.kind() == io::ErrorKind::StorageFull { Cause::DiskFull } else { Cause::Other };
+    Fault::new(cause, format!("cannot stage it: {}", describe(&error)))
+}
+
+const DOWNLOAD: &str = ".skep-download";
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_download_that_is_short_or_lies_elsewhere_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let (download, other) = (dir.path().join("download"), dir.path().join("other"));
+        for top in [download.join("data/inner"), other.clone()] {
+            fs::create_dir_all(&top).unwrap();
+            fs::write(top.join("file"), "12345").unwrap();
+        }
+        fs::hard_link(download.join("data/inner/file"), download.join("data/link")).unwrap();
+        std::os::unix::fs::symlink(other, download.join("away")).unwrap();
+        let cause = |top: &str, bytes| check(&download.join(top), &download, bytes).err().map(|fault| fault.cause);
+        assert_eq!([cause("data", 10), cause("data/link", 5)], [None; 2]);
+        let refused = [cause("data", 11), cause("missing", 0), cause("away", 0), cause("../other", 0)];
+        assert_eq!(refused, [Some(Cause::Damaged); 4]);
+    }
+}
