@@ -1,7 +1,9 @@
 //! The job `Restore`: restic writes a copy beside the volume, and it takes the volume's place as an import does.
 
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::Path;
-use std::{fs, io};
 
 use super::context::Context;
 use crate::base::sys::error::describe;
@@ -33,6 +35,15 @@ pub(super) fn run(
             arrange(staged, &top, path_of(&subject.name).is_some()).map_err(failed)?;
             // restic has brought the labels of the node that made the copy.
             existing.map_or(Ok(()), |it| staged.label_as(it)).map_err(failed)?;
+        } else {
+            // A dump that cannot be read must show before the volume is emptied for it.
+            job.restic.repository(part)?.dump(copy, io::sink(), &mut |done, total| {
+                job.progress(Phase::Checking, done, total);
+            })?;
+            if let Some(top) = copy.top.filter(|_| existing.is_none() && rustix::process::geteuid().is_root()) {
+                chown(staged.path(), Some(top.uid), Some(top.gid)).map_err(failed)?;
+                fs::set_permissions(staged.path(), Permissions::from_mode(top.mode)).map_err(failed)?;
+            }
         }
         staged.sync().map_err(failed)?;
         match job.ask(&Event::Staged)? {

@@ -13,6 +13,7 @@ mod reflink;
 mod walk;
 
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use self::changes::Baseline;
@@ -23,7 +24,7 @@ use crate::base::sys::error::describe;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::Timestamp;
 use crate::base::types::workload::backup::order::{Event, Outcome, Phase, Reply, Save, Volume};
-use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::repository::{Listed, Ownership, Part};
 use crate::base::types::workload::backup::{Cause, Fault, Method};
 use crate::worker::data::{Copies, Source, Staged, Stores};
 use crate::worker::restic::{Pass, Repository, Summary};
@@ -190,7 +191,7 @@ impl Item<'_> {
     }
 
     fn describe(&self, Save { run, method, .. }: &Save, summary: &Summary, copied: &Copied) -> Listed {
-        let contents = &self.source.contents;
+        let (contents, top) = (&self.source.contents, self.source.path.metadata().ok().filter(|it| it.is_dir()));
         Listed {
             snapshot: summary.snapshot.clone(),
             time: copied.time,
@@ -208,6 +209,7 @@ impl Item<'_> {
             is_file: self.source.path.is_file(),
             settings: contents.settings.clone(),
             owners: contents.owners,
+            top: top.map(|it| Ownership { uid: it.uid(), gid: it.gid(), mode: it.mode() & 0o7777 }),
             ..Listed::default()
         }
     }

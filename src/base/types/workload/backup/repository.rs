@@ -127,6 +127,16 @@ pub struct Listed {
     pub is_file: bool,
     pub settings: Settings,
     pub owners: Owners,
+    /// Of the volume's top directory. A dump does not have it, and its database must be able to write there on a new node.
+    pub top: Option<Ownership>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ownership {
+    pub uid: u32,
+    pub gid: u32,
+    /// Without the bits of the file's type.
+    pub mode: u32,
 }
 
 fn sha256_hex(parts: &[&[u8]]) -> String {
