@@ -166,7 +166,8 @@ impl<'a> Holdings<'a> {
     fn area_of(&self, Holding { path, store, .. }: &Holding<'_>) -> Result<Area, String> {
         if path.parent().is_none_or(|parent| mount_of(parent).0 != mount_of(path).0) {
             return Err(format!(
-                "{} is a mount point, which cannot be replaced; mount the disk above it",
+                "{} is a mount point, which cannot be replaced; mount the disk above it, or put the data into a new volume \
+                 (with --as in a restore) and copy it by hand",
                 path.display()
             ));
         }

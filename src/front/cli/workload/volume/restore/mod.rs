@@ -142,6 +142,9 @@ fn restore(session: &mut Session<'_>, args: &RestoreArgs) -> Result<(Group, BTre
         for claim in session.plan(&intent)?.claims {
             if !copies.contains_key(&claim.name) {
                 let all = list(session, &target, &claim.name)?;
+                if all.is_empty() && last_good.iter().any(|copy| copy.name == claim.name) {
+                    return Err(missing_copy(&claim.name, &target));
+                }
                 copies.extend(
                     pick::companion(&all, &lineages, args.at.as_ref(), first).map(|it| (claim.name, it.clone())),
                 );
@@ -281,6 +284,16 @@ fn check_unused_name(context: &mut CommandContext, new: &str, original: &str) ->
 fn in_use(name: &str, why: &str) -> Failure {
     Failure::refused(Code::AlreadyExists, format!("the name {name} is in use: {why}"))
         .with_hint("give --as another name")
+}
+
+/// A repository that is not mounted must not make a volume start empty.
+fn missing_copy(name: &str, target: &Peer) -> Failure {
+    let why = format!("{name} is tied to it and was saved, but node {} finds no copy of that", target.hostname);
+    Failure::refused(Code::FailedPrecondition, why).with_hint(format!(
+        "check that the node reaches the repository; else add --only, and start with an empty one after `skep volume release \
+         {name} --node {}`",
+        target.hostname
+    ))
 }
 
 fn no_copy(name: &str, copies: &[Listed]) -> Failure {
