@@ -184,7 +184,8 @@ fn saved(m: &Host, name: &str) -> String {
     let listed = m.skep("--json backup ls data").json();
     let id = listed["copies"].as_array().unwrap().last().unwrap()["snapshot"].as_str().unwrap();
     let password = "$( (echo volume-data; tr -cd '!-~' <key) | sha256sum | cut -c-64)";
-    m.sh(&format!("RESTIC_PASSWORD={password} /run/restic -r repository/volume-data dump {id} /_data/{name}")).ok()
+    m.sh(&format!("RESTIC_PASSWORD={password} /run/restic --no-lock -r repository/volume-data dump {id} /_data/{name}"))
+        .ok()
 }
 
 const VOLUME: &str = "-l skep.volumes=pin --mount src=data,dst=/data";

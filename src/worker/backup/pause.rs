@@ -65,8 +65,11 @@ impl Pause {
         if !pause.running.is_empty() {
             let until_ms = began_ms.saturating_add(longest_ms);
             let tasks = Vec::from_iter(pause.running.iter().map(|(task, _)| *task));
-            pause.guard = Some(Guard::start(until_ms).map_err(|why| Fault::new(Cause::Writer, why))?);
-            pause.freezer.begin(&tasks, until_ms).map_err(|error| failed(&error))?;
+            let guard = pause.guard.insert(Guard::start(until_ms).map_err(|why| Fault::new(Cause::Writer, why))?);
+            pause
+                .freezer
+                .begin(&tasks, until_ms, procfs::stat(guard.pid).map(|stat| stat.id))
+                .map_err(|error| failed(&error))?;
             pause.freeze()?;
         }
         pause.check().map(|()| pause)

@@ -45,6 +45,8 @@ enum Entry {
 struct Header {
     boot_id: String,
     owner: ProcessId,
+    /// The owner's child, which thaws if the owner dies.
+    guard: Option<ProcessId>,
     until_ms: u64,
     tasks: Vec<ObjectId>,
 }
@@ -58,11 +60,11 @@ struct Note {
 
 impl Freezer {
     /// Notes that this process is about to pause `tasks`.
-    pub fn begin(&self, tasks: &[ObjectId], until_ms: u64) -> io::Result<()> {
+    pub fn begin(&self, tasks: &[ObjectId], until_ms: u64, guard: Option<ProcessId>) -> io::Result<()> {
         self.interrupt();
         let owner = procfs::stat(procfs::own_pid()).ok_or(io::ErrorKind::NotFound)?.id;
         File::create(&self.0)?;
-        self.append(&Entry::Began(Header { boot_id: procfs::boot_id(), owner, until_ms, tasks: tasks.to_vec() }))
+        self.append(&Entry::Began(Header { boot_id: procfs::boot_id(), owner, guard, until_ms, tasks: tasks.to_vec() }))
     }
 
     /// Does not wait until they are frozen.
@@ -103,6 +105,11 @@ impl Freezer {
     /// Ends a pause whose time is over, or whose owner has died.
     pub fn maintain(&self) {
         self.thaw_if(|header| procfs::uptime_ms() >= header.until_ms || !header.owner.is_alive());
+    }
+
+    /// It becomes a child of the shim when it is needed, and must not be killed as a leftover then.
+    pub fn is_guard(&self, pid: i32) -> bool {
+        self.read().and_then(|note| note.header.guard).is_some_and(|guard| guard.pid == pid && guard.is_alive())
     }
 
     pub fn is_paused(&self, task: ObjectId) -> bool {
@@ -240,7 +247,7 @@ mod tests {
         assert!(freezer.freeze(&handles).is_err() && !handles[0].is_set(), "no note, no freeze");
         assert!(!freezer.excuses(Duration::MAX));
 
-        freezer.begin(&[task], u64::MAX).and_then(|()| freezer.freeze(&handles)).unwrap();
+        freezer.begin(&[task], u64::MAX, None).and_then(|()| freezer.freeze(&handles)).unwrap();
         File::options().append(true).open(&freezer.0).unwrap().write_all(b"\n{\"freezes\":[{\"v2").unwrap();
         freezer.maintain();
         freezer.release(other);
@@ -254,7 +261,7 @@ mod tests {
         freezer.interrupt();
         assert!(handles[0].is_set());
 
-        freezer.begin(&[task], 0).and_then(|()| freezer.freeze(&handles)).unwrap();
+        freezer.begin(&[task], 0, None).and_then(|()| freezer.freeze(&handles)).unwrap();
         assert!(!freezer.excuses(Duration::ZERO), "the time of the pause is long over");
         freezer.maintain();
         assert!(!handles[0].is_set());

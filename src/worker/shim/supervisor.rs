@@ -314,6 +314,7 @@ impl Supervisor {
         let spared: BTreeSet<i32> = self.tasks.values().flat_map(|entry| entry.task.spared_processes()).collect();
         found.retain(|pid| !self.context.children.contains_key(pid) && !spared.contains(pid));
         found.retain(|pid| !tunnel::is_own_process(*pid) && !child::is_kept(*pid));
+        found.retain(|pid| !self.context.layout.freezer().is_guard(*pid));
         found.iter().for_each(|pid| kill_group_of(*pid));
         found.extend(self.orphans().into_iter().filter(|pid| !spared.contains(pid)));
         // The program of an exec descends from a helper, and would keep the task's cgroup from being deleted.
