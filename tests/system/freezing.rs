@@ -5,7 +5,7 @@ use crate::needs;
 
 #[test]
 #[ignore = "slow"]
-fn writes_through_a_mapping_are_in_the_copy() {
+fn writes_through_a_mapping_are_in_the_copy_and_directories_alone_are_no_data() {
     let Some(lan) = start() else { return };
     let m = node(&lan, "m", Runtime::Crun);
     let script = "import mmap, os, time
@@ -31,6 +31,10 @@ time.sleep(1000)";
     check();
     m.until(&format!("touch /run/rest; test -e {DATA}/rests"));
     check();
+
+    m.sh(&format!("rm {DATA}/*; mkdir {DATA}/lost+found")).ok();
+    let said = m.sh("! skep backup now data 2>&1").ok();
+    assert!(said.contains("data has become empty"), "{said}");
 }
 
 #[test]

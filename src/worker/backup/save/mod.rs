@@ -56,6 +56,12 @@ pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {
             return Err(Fault::new(Cause::Writer, format!("{} was replaced during its backup", item.name)));
         }
     }
+    // A program may have made its directories where the disk with its data is missing.
+    if let Some((volume, _)) =
+        save.volumes.iter().zip(&copied.summaries).find(|(it, copy)| copy.size_bytes == 0 && !it.may_be_empty)
+    {
+        return Err(emptied(&volume.subject.name));
+    }
     let Reply::Confirm = job.ask(&Event::Copied)? else { return Err(unexpected()) };
     let mark = |(item, summary): (&Item<'_>, &Summary)| {
         let listed = item.describe(save, summary, &copied);
@@ -204,7 +210,7 @@ impl Item<'_> {
             size_bytes: summary.size_bytes,
             added_bytes: summary.added_bytes,
             pause_ms: copied.pause_ms,
-            is_empty: contents.is_empty && summary.size_bytes == 0,
+            is_empty: summary.size_bytes == 0,
             root: summary.root.clone(),
             is_file: self.source.path.is_file(),
             settings: contents.settings.clone(),
@@ -235,11 +241,7 @@ fn locate(job: &Context<'_>, save: &Save) -> Result<Vec<Source>, Fault> {
 fn check(volume: &Volume, method: Method, Source { contents, .. }: &Source) -> Result<(), Fault> {
     let name = &volume.subject.name;
     if contents.is_empty && !volume.may_be_empty {
-        let hint = format!(
-            "`skep volume restore {name}` brings back the last good copy; if it is meant to be empty, run \
-             `skep backup now --force {name}`"
-        );
-        return Err(Fault::new(Cause::Vanished, format!("{name} has become empty")).with_hint(hint));
+        return Err(emptied(name));
     }
     if let Some(point) = contents.inner_mount.as_ref().filter(|_| method != Method::Dump) {
         let why = format!("a file system is mounted at {point}, inside {name}");
@@ -268,6 +270,14 @@ fn in_parallel<T: Sync, R: Send>(all: &[T], work: impl Fn(&T) -> Result<R, Fault
         });
         results.collect()
     })
+}
+
+fn emptied(name: &str) -> Fault {
+    let hint = format!(
+        "`skep volume restore {name}` brings back the last good copy; if it is meant to be empty, run \
+         `skep backup now --force {name}`"
+    );
+    Fault::new(Cause::Vanished, format!("{name} has become empty")).with_hint(hint)
 }
 
 fn unexpected() -> Fault {
