@@ -12,12 +12,13 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
 use super::procfs;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::error::describe;
+use crate::base::sys::time::wall_ms;
 use crate::base::types::ObjectId;
 use crate::base::types::workload::details::Notes;
 use crate::base::types::workload::legacy::sentences;
@@ -111,18 +112,17 @@ impl Cgroup {
 
     /// Limits the memory of one run of a program, where the shim can. Deletes what killed helpers have left of that name.
     pub fn of_program(name: &str, memory_bytes: u64) -> Self {
-        static RUNS: AtomicU64 = AtomicU64::new(0);
         let (mut cgroup, prefix) = (Self::default(), format!("skep-{name}-"));
         let is_usable = |(version, dir): &(Version, PathBuf)| *version == Version::V1 || enable(dir, "memory").is_ok();
         let Some((version, parent)) = parent("memory").filter(is_usable) else { return cgroup };
         for entry in fs::read_dir(&parent).into_iter().flatten().flatten() {
-            let owner = |name: &str| name.strip_prefix(&prefix)?.split('-').next()?.parse().ok();
-            if entry.file_name().to_str().and_then(owner).is_some_and(|pid| procfs::stat(pid).is_none()) {
-                // One that has a process stays.
+            let made_ms = |name: &str| name.strip_prefix(&prefix)?.split('-').next()?.parse::<u64>().ok();
+            if entry.file_name().to_str().and_then(made_ms).is_some_and(|ms| wall_ms().abs_diff(ms) > 60_000) {
+                // One that has a process stays. A new one may await its process.
                 let _ = fs::remove_dir(entry.path());
             }
         }
-        let dir = parent.join(format!("{prefix}{}-{}", procfs::own_pid(), RUNS.fetch_add(1, Ordering::Relaxed)));
+        let dir = parent.join(format!("{prefix}{}-{:016x}", wall_ms(), OsEntropy.next_u64()));
         let limits = Limits { memory_bytes: Some(memory_bytes), ..Limits::default() };
         // The program runs without the limit too.
         let _ = cgroup.add_dir(version, dir.clone()).and_then(|()| limits.write("memory", version, &dir));

@@ -66,7 +66,9 @@ impl Scratch {
     /// `is_own` asks for a cache that goes with the job.
     pub fn cache(&self, is_own: bool) -> Option<PathBuf> {
         let (root, (own, _)) = self.root.as_ref().zip(self.own.as_ref()).filter(|(root, _)| !is_low_on_space(root))?;
-        Some(if self.shares_cache && !is_own { root } else { own }.join(CACHE))
+        let dir = if self.shares_cache && !is_own { root } else { own }.join(CACHE);
+        // A check of restic 0.14 does not create it.
+        DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok().map(|()| dir)
     }
 
     /// For the packs that await their upload. `/tmp` may be a small file system in memory, so memory is the last resort.
