@@ -13,6 +13,7 @@ mod frame;
 mod needs;
 
 mod audit;
+mod backups;
 mod certificates;
 mod conduct;
 mod databases;

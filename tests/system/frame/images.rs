@@ -52,8 +52,8 @@ impl Image {
         Some(image)
     }
 
-    /// Runs as the user postgres, creates its database in `/data` if there is none, and trusts every client. It also has `psql`
-    /// and `pg_isready`.
+    /// Runs as the user postgres, creates its database in `/data` if there is none, and trusts every client. It also has `psql`,
+    /// `pg_isready`, `pg_dump` and `pg_restore`.
     pub fn postgres() -> Option<Self> {
         Self::postgres_in("/data")
     }
@@ -66,7 +66,7 @@ impl Image {
         let home = home?;
         let image =
             Self::of_programs(&[], json!({"Cmd": ["sh", "/start"], "User": "postgres", "StopSignal": "SIGINT"}))?;
-        for name in ["postgres", "initdb", "psql", "pg_isready"] {
+        for name in ["postgres", "initdb", "psql", "pg_isready", "pg_dump", "pg_restore"] {
             image.add_program(&home.join("bin").join(name));
         }
         for file in ["lib/plpgsql.so", "lib/dict_snowball.so", "/usr/share/postgresql", "/usr/share/zoneinfo/UTC"] {
@@ -117,6 +117,11 @@ impl Image {
         let path = self.path(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, contents).unwrap();
+    }
+
+    pub fn write_program(&self, path: &str, script: &str) {
+        self.write(path, script);
+        fs::set_permissions(self.path(path), fs::Permissions::from_mode(0o755)).unwrap();
     }
 
     /// Copies a file or directory of the machine to the same path in the image, with the libraries that the file needs.

@@ -9,13 +9,14 @@
 //! ```
 //!
 //! A [`Swarm`] is three such hosts, with or without dockerd. What needs systemd, a firewall or AppArmor runs in a [`Guest`].
-//! A test of routes takes [`Pebble`], a [`WebApp`] and an [`Https`] client.
+//! A test of routes takes [`Pebble`], a [`WebApp`] and an [`Https`] client. A test of backups takes a [`Bucket`].
 //!
 //! Dropping a host kills all that runs in it, also when a test has failed. The end of its logs is printed then.
 
 // No test file uses all of it.
 #![allow(dead_code)]
 
+mod bucket;
 mod docker;
 mod guest;
 mod host;
@@ -32,6 +33,7 @@ mod webapp;
 use std::cell::Cell;
 use std::net::Ipv4Addr;
 
+pub use self::bucket::{Bucket, Restic};
 pub use self::docker::Container;
 pub use self::guest::Guest;
 pub use self::host::{Host, binary, quote};
