@@ -39,47 +39,67 @@ time.sleep(1000)";
 
 #[test]
 #[ignore = "slow"]
-fn a_pause_fails_no_health_check_and_ends_whatever_dies() {
+fn a_process_thaws_whatever_dies() {
+    check_pause("process", Runtime::Crun, "host");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_container_of_crun_thaws_whatever_dies() {
+    check_pause("crun", Runtime::Crun, IMAGE);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_container_of_runc_thaws_whatever_dies() {
+    check_pause("runc", Runtime::Runc, IMAGE);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_cgroup_of_version_2_thaws_whatever_dies() {
+    check_pause("unified", Runtime::Runc, IMAGE);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_container_of_docker_thaws_whatever_dies() {
+    check_pause("docker", Runtime::Runc, IMAGE);
+}
+
+/// Also, no pause fails a health check, and a frozen task gets its stop signal.
+fn check_pause(name: &str, runtime: Runtime, image: &str) {
     let Some(lan) = start() else { return };
-    let kinds = [
-        ("process", Runtime::Crun, "host"),
-        ("crun", Runtime::Crun, IMAGE),
-        ("runc", Runtime::Runc, IMAGE),
-        ("unified", Runtime::Crun, IMAGE),
-        ("docker", Runtime::Runc, IMAGE),
-    ];
-    for (name, runtime, image) in kinds {
-        let m = node(&lan, name, runtime);
-        let health = "--health-cmd 'sleep 0.2' --health-interval 100ms --health-timeout 2s --health-retries 1";
-        create_writer(&m, &format!("{health} -l skep.backup.max-pause=5s {image}"));
-        enable(&m);
-        let tasks = || Vec::from_iter(m.rows("service ps db").iter().map(|row| row["id"].to_string()));
-        let before = tasks();
-        m.spawn("session", "skep exec db.1 sh -c 'while :; do echo >>$SKEP_VOLUMES_DIR/data/log; sleep 0.02; done'");
-        let helper = "$(cat /run/held)";
+    let m = node(&lan, name, runtime);
+    let health = "--health-cmd 'sleep 0.2' --health-interval 100ms --health-timeout 2s --health-retries 1";
+    create_writer(&m, &format!("{health} -l skep.backup.max-pause=5s {image}"));
+    enable(&m);
+    let tasks = || Vec::from_iter(m.rows("service ps db").iter().map(|row| row["id"].to_string()));
+    let before = tasks();
+    m.spawn("session", "skep exec db.1 sh -c 'while :; do echo >>$SKEP_VOLUMES_DIR/data/log; sleep 0.02; done'");
+    let helper = "$(cat /run/held)";
 
-        hold(&m);
-        m.sh(&format!("kill -STOP {helper}")).ok();
-        until_it_writes(&m);
-        m.sh(&format!("kill -CONT {helper}; rm /run/hold")).ok();
-        m.until("skep --json backup ls | grep -q pause_too_long");
+    hold(&m);
+    m.sh(&format!("kill -STOP {helper}")).ok();
+    until_it_writes(&m);
+    m.sh(&format!("kill -CONT {helper}; rm /run/hold")).ok();
+    m.until("skep --json backup ls | grep -q pause_too_long");
 
-        hold(&m);
-        m.sh(&format!("kill -KILL {helper} $(pgrep -P {helper} -f ' thaw '); rm /run/hold")).ok();
-        until_it_writes(&m);
+    hold(&m);
+    m.sh(&format!("kill -KILL {helper} $(pgrep -P {helper} -f ' thaw '); rm /run/hold")).ok();
+    until_it_writes(&m);
 
-        hold(&m);
-        m.sh(&format!("kill -KILL {helper} $(cat data/shim/lock) $(cat node.pid); rm /run/hold")).ok();
-        until_it_writes(&m);
-        m.start_node(m.container_flags());
-        m.skep("backup now data").ok();
-        assert_eq!(tasks(), before);
+    hold(&m);
+    m.sh(&format!("kill -KILL {helper} $(cat data/shim/lock) $(cat node.pid); rm /run/hold")).ok();
+    until_it_writes(&m);
+    m.start_node(m.container_flags());
+    m.skep("backup now data").ok();
+    assert_eq!(tasks(), before);
 
-        m.skep("service update -q --label-add skep.backup.max-pause=10m db").ok();
-        hold(&m);
-        m.skep("service scale -d db=0").ok();
-        m.until(&format!("test -e {DATA}/stopped; rm /run/hold"));
-    }
+    m.skep("service update -q --label-add skep.backup.max-pause=10m db").ok();
+    hold(&m);
+    m.skep("service scale -d db=0").ok();
+    m.until(&format!("test -e {DATA}/stopped; rm /run/hold"));
 }
 
 #[test]
