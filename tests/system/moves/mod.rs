@@ -3,6 +3,7 @@
 mod engines;
 mod interrupted;
 mod restores;
+mod scheduled;
 mod speed;
 
 use crate::frame::{Host, IMAGE, Lan};
