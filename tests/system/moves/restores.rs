@@ -1,7 +1,7 @@
-//! `skep volume restore`, from a repository in a directory that all hosts have.
+//! `skep volume restore` and `skep backup restore --from`, from a repository in a directory that all hosts have.
 
 use super::{DESCRIBE, FILL, create, homes, in_task};
-use crate::frame::{Host, Lan};
+use crate::frame::{Host, IMAGE, Lan};
 use crate::needs;
 
 #[test]
@@ -82,6 +82,50 @@ fn a_dump_is_loaded_into_an_empty_volume_which_is_not_saved_until_then() {
     m.skep("backup now trial").ok();
     m.sh("skep volume rm --yes trial; skep volume restore --yes trial").ok();
     assert_eq!(m.sh("skep volume export trial | tar -xO").ok(), "rows");
+}
+
+#[test]
+#[ignore = "slow: runs restic some thirty times"]
+fn a_restored_manager_leaves_a_living_worker_alone_until_it_is_kept() {
+    let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
+    let (m, w) = (lan.host("m"), lan.host("w"));
+    m.start_node("--containers builtin");
+    w.join(&m, "worker", "--containers builtin");
+    m.sh("skep node update -l disk=ssd m; skep volume claim data m; skep volume claim files w").ok();
+    let dump = "-l 'skep.backup.dump=cat /data/rows' -l 'skep.backup.load=cat >/data/rows'";
+    create(&m, &format!("--constraint node.labels.disk==ssd {dump}"), "sleep 1000");
+    m.skep(&format!("service create -q --name web --mount src=files,dst=/files {IMAGE} sleep 2000")).ok();
+    in_task(&m, "echo rows >/data/rows");
+    m.sh("skep exec web.1 sh -c 'echo saved >/files/a'; skep cluster update --autolock").ok();
+    let repository = format!("{}/repository", lan.outside.path().display());
+    m.sh(&format!("skep backup enable {repository} --key-file recovery.key; skep backup now")).ok();
+    m.skep("exec web.1 sh -c 'echo newer >/files/a'").ok();
+    let survivor = || w.sh("pgrep -fx 'sleep 2000'").stdout;
+    let before = survivor();
+
+    let restore = |key: &str| m.skep(&format!("backup restore --yes --from {repository} --key-file {key}"));
+    restore("recovery.key").refused_with_hint(3, &["is a node already"]);
+    m.kill("node", "KILL");
+    m.sh("skep shim --stop; mv data lost; echo another-key-of-some-length >other.key; chmod 600 other.key").ok();
+    restore("other.key").refused_with_hint(3, &["give the key file"]);
+    let printed = restore("recovery.key").ok();
+    assert!(printed.contains("unlock-key show"), "{printed}");
+    m.start_node("--containers builtin");
+    m.until_says("status", "--keep w");
+    for line in ["node ls", "service ls", "service why db"] {
+        assert!(m.skep(&format!("{line} 2>&1")).ok().contains("skep backup resume"), "{line}");
+    }
+    assert_eq!((m.processes("sleep 1000"), survivor()), (0, before.clone()));
+
+    let away = format!("mv {repository}/volume-data {repository}/away; skep backup resume --yes --keep w");
+    m.sh(&away).refused_with_hint(3, &["--without data"]);
+    m.sh(&format!("mv {repository}/away {repository}/volume-data")).ok();
+    println!("{printed}\n{}", m.skep("backup resume --yes --keep w 2>&1").ok());
+    assert_eq!((homes(&m), in_task(&m, "cat /data/rows")), ("m w".to_owned(), "rows".to_owned()));
+    assert_eq!((m.skep("exec web.1 cat /files/a").ok(), survivor()), ("newer".to_owned(), before));
+    assert_eq!(m.rows("node ls").len(), 2);
+    m.skep("backup resume").refused_with_hint(3, &["not on standby"]);
+    m.skep("backup now").ok();
 }
 
 /// Returns when everything has a good copy.
