@@ -27,17 +27,17 @@ fn one_command_replaces_a_lost_node_whose_copy_is_then_neither_used_nor_saved_no
     assert_eq!(h2.processes(DATABASE), 1);
     swarm.lan.set_link(h2, "up");
     h2.until_eq(0, || h2.processes(DATABASE));
-    let describe = || h2.sh("cd data/volumes/shop_data/_data; find . -type f | sort | xargs cksum | cksum").ok();
-    let left = describe();
+    let describe = |dir: &str| h2.sh(&format!("cd {dir}; find . -type f | sort | xargs cksum | cksum")).ok();
+    let left = describe("data/volumes/shop_data/_data");
     site.await_rows(h2, 1002);
     h1.skep("service update -q --force shop_db").ok();
     h1.skep("backup now").ok();
     assert_ne!(row(h1, "shop_data")["last_good"]["node"], "h2");
     h1.skep("volume restore --yes shop_data").ok();
     site.await_rows(h2, 1002);
-    assert_eq!((h2.processes(DATABASE), describe()), (0, left));
     let replaced = h1.rows("volume ls --replaced");
-    assert!(replaced.iter().any(|copy| copy["node"] == "h2" && copy["name"] == "shop_data"), "{replaced:?}");
+    let kept = replaced.iter().find(|copy| copy["node"] == "h2").unwrap()["path"].as_str().unwrap();
+    assert_eq!((h2.processes(DATABASE), describe(kept)), (0, left));
     h1.skep("backup check").ok();
 }
 
