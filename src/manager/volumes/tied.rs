@@ -19,13 +19,9 @@ pub struct Tied<'a> {
 }
 
 impl<'a> Tied<'a> {
-    /// `name` and the claimed paths of its stack that overlap it. With `follows_services` also all else that their tasks
+    /// The `pending` names, and the claimed paths of their stack that overlap one. With `follows_services` also all else that their tasks
     /// mount, and so on. A path without a claim ties nothing.
-    pub fn of(state: &'a State, name: &str, follows_services: bool) -> Self {
-        Self::of_all(state, vec![name.to_owned()], follows_services)
-    }
-
-    pub fn of_all(state: &'a State, mut pending: Vec<String>, follows_services: bool) -> Self {
+    pub fn of(state: &'a State, mut pending: Vec<String>, follows_services: bool) -> Self {
         let paths = records::list::<Claim>(state).filter(|it| !it.is_place() && path_of(&it.name).is_some());
         let paths = Vec::from_iter(paths.map(|claim| claim.name));
         let mut rest = Vec::new();

@@ -20,7 +20,7 @@ pub(super) fn plan(state: &State, intent: &Intent) -> Result<Plan, Status> {
     record::check_protocol(state.feature_level())?;
     let (name, target) = (&intent.name, usable(state, intent.to)?);
     let (names, is_restore) = (intent.restored.iter().chain([name]), !intent.restored.is_empty());
-    let (tied, stored) = (Tied::of_all(state, names.cloned().collect(), intent.is_move), volumes::find(state, name));
+    let (tied, stored) = (Tied::of(state, names.cloned().collect(), intent.is_move), volumes::find(state, name));
     // A backup outlasts both the claim and the stack.
     let is_known_path = path_of(name).is_some() && (is_restore || stored.is_some() || !tied.tasks.is_empty());
     if !is_name(name) && !is_known_path {
@@ -106,7 +106,7 @@ fn hold(
 /// on a node that is down is stopped in the same change, so that it never serves the old data when the node returns.
 fn reopen_slots(state: &State, names: Vec<String>) -> Vec<Operation> {
     let mut operations = Vec::new();
-    for (service, sample) in Tied::of_all(state, names, false).tasks.iter().filter(|(it, _)| !it.spec.mode.is_job()) {
+    for (service, sample) in Tied::of(state, names, false).tasks.iter().filter(|(it, _)| !it.spec.mode.is_job()) {
         let tasks = state.tasks(Selector::Slot(service.id, sample.slot));
         let tasks = Vec::from_iter(tasks.filter(|task| task.desired_state != TaskState::Remove));
         let newest = tasks.iter().map(|task| Record::of(task).sequence).max();

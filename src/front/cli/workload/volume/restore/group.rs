@@ -202,10 +202,16 @@ impl Group {
             if !member.copy().is_some_and(|copy| self.is_loaded(copy)) {
                 dump::clear(session, &member.claim.name)?;
             }
+        }
+        Ok(kept)
+    }
+
+    /// Takes the names from the copies that the former nodes have.
+    pub fn retire(&self, session: &mut Session<'_>) {
+        for member in &self.members {
             let plain = Subject { settings: Default::default(), ..member.subject.clone() };
             replaced::retire(session, &plain, matches!(member.fate, Fate::Nested));
         }
-        Ok(kept)
     }
 
     /// The copies that a task has to load.

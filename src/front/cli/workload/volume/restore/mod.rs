@@ -162,6 +162,7 @@ fn restore(session: &mut Session<'_>, args: &RestoreArgs) -> Result<(Group, BTre
     }
     confirm(session, &group, args.yes || args.trial.is_some())?;
     let kept = group.install(session)?;
+    group.retire(session);
     Ok((group, kept))
 }
 
