@@ -35,7 +35,8 @@ fn a_swarm_on_standby_starts_only_what_is_admitted_and_then_all_that_was_lost() 
     world.create(&Spec::job("done", 1, 1).runs(exits));
     world.create(&Spec::replicated("unplaced", 1).constraint("node.hostname==n2"));
     world.settle();
-    world.create(&Spec::job("nightly", 1, 1).runs(exits).label("skep.schedule", "0 * * * *"));
+    let nightly = Spec::job("nightly", 1, 1).runs(exits).label("skep.schedule", "0 * * * *");
+    world.create(&nightly.label("skep.schedule.run-at-creation", "false"));
     restore(&mut world);
     world.run(3 * 3_600_000);
     assert!(world.node(2).processes.is_empty());
