@@ -9,6 +9,7 @@ use crate::base::types::{NodeId, ObjectId, Revision, Term, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::orchestrator::record::Record;
 use crate::manager::settings::{self, Settings};
+use crate::manager::volumes;
 
 #[derive(Default)]
 pub struct Timers {
@@ -101,10 +102,13 @@ impl Timers {
     fn check_disconnect_wait(&self, now_ms: u64, before: &State, service: &Service, old: &Task, task: &Task) {
         let Some(node) = task.node_id.filter(|id| before.node(*id).is_some()) else { return };
         let is_drained = self.drained_ms.get(&node).is_some_and(|at_ms| now_ms <= at_ms + COMMIT_MS);
+        // The commit of a restore or an import takes the task's volume elsewhere, which ends the wait.
+        let is_restored = || volumes::claims(before, old).iter().any(|claim| claim.hold.is_some());
         if let Some(since_ms) = self.down_since_ms.get(&node)
             && Record::of(task).is_lost
             && !Record::of(old).is_lost
             && !is_drained
+            && !is_restored()
         {
             let wait_ms = Settings::of(&service.spec).disconnect_wait_ms;
             self.check_deadline(now_ms, *since_ms, wait_ms, "the wait for the node", task);
