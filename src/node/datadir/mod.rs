@@ -203,10 +203,16 @@ pub struct DataDir {
     path: PathBuf,
     /// Durable writes go through this disk, so that tests can fail any system call.
     disk: Arc<dyn Disk>,
-    /// Holds the lock.
-    _lock: File,
+    lock: File,
     /// Held while `node.json` is replaced, so that [`Self::update`] undoes no other thread's write.
     writing: Mutex<()>,
+}
+
+impl Drop for DataDir {
+    /// A child that another thread has just forked shares the descriptor until it executes, so closing it would not do.
+    fn drop(&mut self) {
+        let _ = flock(&self.lock, FlockOperation::Unlock);
+    }
 }
 
 impl DataDir {
@@ -295,7 +301,7 @@ impl DataDir {
             }
             Err(error) => return Err(fail(error.into())),
         }
-        Ok(Self { path: path.to_owned(), disk, _lock: lock, writing: Mutex::default() })
+        Ok(Self { path: path.to_owned(), disk, lock, writing: Mutex::default() })
     }
 
     /// Refuses a directory that is not skep's, and finishes operations that a crash interrupted.
