@@ -89,8 +89,9 @@ fn share_blocks(mut source: &File, target: &Path) -> io::Result<()> {
 fn copy_attributes(entry: &Entry<'_>, source: Option<&File>, target: &Path) -> io::Result<()> {
     let stat = &entry.stat;
     lchown(target, Some(stat.stx_uid), Some(stat.stx_gid))?;
+    // No name fits into one byte. Most files have none, and need no buffers.
     if let Some(source) = source
-        && rustix::fs::flistxattr(source, &mut [0_u8; 0][..])? > 0
+        && rustix::fs::flistxattr(source, &mut [0_u8; 1][..]) != Ok(0)
     {
         let (mut names, mut value) = (vec![0_u8; XATTR_BYTES], vec![0_u8; XATTR_BYTES]);
         let length = rustix::fs::flistxattr(source, &mut names[..])?;
