@@ -171,12 +171,13 @@ fn next_steps(state: &State, dir: &Path, args: &RestoreArgs) -> String {
     let flag = |name: &str, value: &Option<String>| value.as_ref().map(|it| format!(" --{name} {it}"));
     let own = String::from_iter([flag("name", &args.name), flag("advertise", &args.advertise)].into_iter().flatten());
     let features = match https::settings(state) {
-        Some(settings) if settings.floating_ip.is_some() => "--backup --https --floating",
-        Some(_) => "--backup --https",
-        None => "--backup",
+        Some(settings) if settings.floating_ip.is_some() => " --https --floating",
+        Some(_) => " --https",
+        None => "",
     };
+    let install = format!("skep install --backup{features}{own}");
     let mut steps = vec![match dir == Path::new(SYSTEM_DATA_DIR) {
-        true => format!("start it: `skep install {features}{own}`"),
+        true => format!("start it: `{install}`"),
         false => format!("start it: `skep run --data-dir {}{own}`", dir.display()),
     }];
     if state.cluster().is_some_and(|cluster| cluster.unlock_key().is_some()) {

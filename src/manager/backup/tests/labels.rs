@@ -126,7 +126,11 @@ fn bad_settings_are_refused_without_their_values_and_a_reader_gets_no_credential
     variable(&mut good, "AWS_SECRET_ACCESS_KEY");
     BackupSettings::check_write(&state, None, Some(&good)).unwrap();
     let read = good.redacted();
-    assert!(read.location.environment.is_empty() && read.location.address.0.is_empty() && read.key.0.0.is_empty());
+    assert!(
+        read.location.environment.values().all(|it| it.0.is_empty())
+            && read.location.address.0.is_empty()
+            && read.key.0.0.is_empty()
+    );
 }
 
 #[test]
