@@ -16,7 +16,10 @@ enum Fault {
     Leader,
     HangingBucket,
     FullDisk,
-    StaleLock,
+    /// The exclusive lock of a removal of old copies that was killed.
+    OwnLock,
+    /// That of a backup on a machine that is lost.
+    ForeignLock,
 }
 
 #[test]
@@ -46,7 +49,7 @@ fn check(restic: Restic) -> Option<()> {
     bucket.slow_down(h2, "16mbit");
     let scene = Scene { h1, h2, h3, outside: &swarm.lan.outside, bucket };
     use Fault::*;
-    for fault in [Daemon, Shim, AllOfSkep, Leader, FullDisk, StaleLock, HangingBucket] {
+    for fault in [Daemon, Shim, AllOfSkep, Leader, FullDisk, OwnLock, ForeignLock, HangingBucket] {
         scene.cut_backup(fault);
         scene.cut_restore(fault);
     }
@@ -95,9 +98,9 @@ impl Scene<'_> {
     fn cut_restore(&self, fault: Fault) {
         let Self { h2, h3, .. } = self;
         self.settle();
+        self.prepare(fault);
         let restore = format!("volume restore --yes --at {} data", copies(h3, "data").last().unwrap());
         h2.sh(&format!("echo newer >{DATA}/saved")).ok();
-        self.prepare(fault);
         h3.spawn("command", &format!("skep {restore}"));
         h2.until("pgrep -f '[r]estic.* restore'");
         if fault != Fault::FullDisk {
@@ -110,8 +113,8 @@ impl Scene<'_> {
         self.mend(fault);
         h2.until(BEATS);
         let found = h2.sh(&format!("cat {DATA}/saved")).ok();
-        // These two need not stop a restore.
-        assert!(found == "newer" || [Fault::Leader, Fault::StaleLock].contains(&fault), "{found}");
+        // These need not stop a restore.
+        assert!(found == "newer" || [Fault::Leader, Fault::OwnLock, Fault::ForeignLock].contains(&fault), "{found}");
 
         if found == "newer" {
             h3.skep(&restore).ok();
@@ -128,18 +131,26 @@ impl Scene<'_> {
         self.h2.until(BEATS);
     }
 
-    /// Leaves the lock of a backup on a lost machine, and that of one which was killed on the node itself.
     fn prepare(&self, fault: Fault) {
-        if fault == Fault::StaleLock {
-            let lock = |command: &str| {
-                format!(
-                    "{}; locks() {{ restic list locks --no-lock | wc -l; }}; before=$(locks)
-                     until [ $(locks) -gt $before ]; do {command} & sleep $((n += 1)); kill -9 $! || true; done",
-                    self.bucket.opening("volume-data")
-                )
-            };
-            self.outside.sh(&lock("restic backup --stdin --limit-upload 10 </dev/urandom")).ok();
-            self.h2.sh(&lock("restic backup --stdin --limit-upload 10 </dev/urandom")).ok();
+        let is_locked = self.bucket.is_locked("volume-data");
+        match fault {
+            Fault::OwnLock => self.h2.until_eq(Some(0), || {
+                self.h3.skep("backup now data").ok();
+                let kill = format!(
+                    "until pgrep -f '[r]estic.* forget'; do sleep 0.02; done
+                    while pgrep -f '[r]estic.* forget' && ! {is_locked}; do :; done; pkill -9 -f '[r]estic.* forget'"
+                );
+                self.h2.write("kill", kill);
+                self.h2.sh(&format!("sh -e kill; {is_locked}")).code
+            }),
+            Fault::ForeignLock => {
+                let backup = "restic backup --stdin --limit-upload 10 </dev/urandom";
+                let opening = self.bucket.opening("volume-data");
+                self.outside
+                    .sh(&format!("{opening}; {backup} & until {is_locked}; do sleep 0.1; done; kill -9 $!"))
+                    .ok();
+            }
+            _ => {}
         }
     }
 
@@ -155,7 +166,7 @@ impl Scene<'_> {
             Fault::Leader => self.h1.kill("node", "KILL"),
             Fault::HangingBucket => self.bucket.signal("STOP"),
             Fault::FullDisk => drop(self.h2.sh("cat /dev/zero >data/fill")),
-            Fault::StaleLock => {}
+            Fault::OwnLock | Fault::ForeignLock => {}
         }
     }
 
@@ -165,7 +176,7 @@ impl Scene<'_> {
             Fault::Leader => self.h1.start_node("--containers builtin"),
             Fault::HangingBucket => self.bucket.signal("CONT"),
             Fault::FullDisk => drop(self.h2.sh("rm data/fill").ok()),
-            Fault::Shim | Fault::AllOfSkep | Fault::StaleLock => {}
+            Fault::Shim | Fault::AllOfSkep | Fault::OwnLock | Fault::ForeignLock => {}
         }
         self.h3.until("skep exec db.1 true");
     }

@@ -71,10 +71,11 @@ fn parts(manager: &Host) -> Vec<Value> {
     manager.skep("--json backup ls").json()["parts"].as_array().unwrap().clone()
 }
 
-/// Waits until nothing runs or has failed.
+/// Waits until no backup runs or has failed.
 #[track_caller]
 fn await_rest(manager: &Host) {
-    manager.until_eq(None, || parts(manager).into_iter().find(|row| row["state"] != "ok").map(|it| it.to_string()));
+    let is_busy = |row: &Value| row["state"] != "ok" && row["state"] != "retention_failed";
+    manager.until_eq(None, || parts(manager).into_iter().find(is_busy).map(|it| it.to_string()));
 }
 
 /// The ids of the good copies in the repository, oldest first.

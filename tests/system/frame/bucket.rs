@@ -66,6 +66,12 @@ impl<'a> Bucket<'a> {
         )
     }
 
+    /// A command that succeeds if a part has a lock. It is quicker than restic.
+    pub fn is_locked(&self, part: &str) -> String {
+        let url = format!("{OUTSIDE}:8888/buckets/bucket/shop/{part}/locks/");
+        format!("curl -sH 'Accept: application/json' {url} | grep -q FullPath")
+    }
+
     /// With `STOP` it takes connections and answers nothing, until `CONT`.
     #[track_caller]
     pub fn signal(&self, signal: &str) {
