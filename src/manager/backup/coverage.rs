@@ -117,7 +117,8 @@ impl<'a> Data<'a> {
             schedules.insert(settings.schedule.as_deref().unwrap_or(DEFAULT_SCHEDULE).to_owned());
         }
         let keep = all().filter_map(|labels| BACKUP_KEEP.of(labels)).reduce(Retention::union);
-        let of_files = self.writers.iter().map(|it| it.method()).max().unwrap_or(Method::Live);
+        // Without a writer nothing is frozen, but one may start during the backup.
+        let of_files = self.writers.iter().map(|it| it.method()).max().unwrap_or(Method::Freeze);
         Ok(Plan {
             method: if dump.is_some() { Method::Dump } else { of_files },
             dump,

@@ -112,7 +112,7 @@ impl<'a> Pass<'a> {
         self.states.insert(Part::swarm(), BackupState { lineages, ..swarm });
 
         let default_keep = super::settings(self.state).map(|it| it.keep);
-        for Covered { part, plan, services, .. } in self.covered.iter().filter(|it| it.node.is_some()) {
+        for Covered { name, part, plan, services, .. } in self.covered.iter().filter(|it| it.node.is_some()) {
             let (old, reason) = (former.remove(part), plan.as_ref().err().map(|gap| gap.reason));
             let is_left_out = match reason {
                 None => Some(false),
@@ -125,6 +125,11 @@ impl<'a> Pass<'a> {
             let mut state = current(part, old);
             if state.is_left_out && plan.is_ok() {
                 state.since = now;
+            }
+            // After a restore, the advice to restore must not stand until the next attempt, which may be hours away.
+            let generation = self.claims.get(name).map_or(state.generation, |claim| claim.generation);
+            if std::mem::replace(&mut state.generation, generation) != generation && state.failures > 0 {
+                (state.failures, state.last_save) = (0, None);
             }
             state.is_left_out = is_left_out.unwrap_or(state.is_left_out);
             if let Some(plan) = plan.as_ref().ok().filter(|_| !services.is_empty()) {

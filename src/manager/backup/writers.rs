@@ -152,6 +152,10 @@ impl Pass<'_> {
             let moved = || Fault::new(Cause::Interrupted, format!("{name} was moved, replaced or released meanwhile"));
             check_unheld(claim.ok_or_else(moved)?)?;
         }
+        let plans = self.covered.iter().filter(|it| job.generations.contains_key(&it.name)).flat_map(|it| &it.plan);
+        if job.method == Method::Live && plans.map(|plan| plan.method).max() > Some(Method::Live) {
+            return Err(Fault::new(Cause::Interrupted, "a service that needs a pause has begun to use it"));
+        }
         if job.dump_task.is_some_and(|id| self.state.task(id).is_none_or(|it| it.status.state != TaskState::Running)) {
             return Err(Fault::new(Cause::Writer, "the task that made the dump has ended"));
         }

@@ -32,7 +32,7 @@ fn rows(swarm: &Swarm) -> Vec<String> {
 fn writers_that_share_a_volume_are_paused_together_in_the_safer_way() {
     let (stop, live) = (&["skep.backup=stop"][..], &["skep.backup=live"][..]);
     check(&[(&["a", "b"], live), (&["b", "c"], stop)], &["a", "b", "c"], &["a Stop a", "b Stop a", "c Stop a"]);
-    check(&[(&["a"], live), (&["a:ro", "b"], stop)], &["a", "b", "c"], &["a Live a", "b Stop b", "c Live c"]);
+    check(&[(&["a"], live), (&["a:ro", "b"], stop)], &["a", "b", "c"], &["a Live a", "b Stop b", "c Freeze c"]);
     check(&[(&["a"], &["skep.backup=none"]), (&["a"], &[])], &["a"], &["a Freeze a"]);
     check(&[(&["a"], &["skep.backup=none"]), (&["a:ro"], &[])], &["a"], &["a LabelNone"]);
 }

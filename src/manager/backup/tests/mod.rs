@@ -7,7 +7,7 @@ use self::swarm::*;
 use crate::base::types::object::{NodeState, TaskState};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::backup::order::{Job, Reply, Save};
-use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Retention, Standby, Work};
+use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Method, Retention, Standby, Work};
 use crate::base::types::workload::volumes::Claim;
 use crate::base::types::workload::volumes::transfer::Hold;
 use crate::base::types::{Kind, Lineage, NodeId, ObjectId, Operation, Role};
@@ -104,6 +104,33 @@ fn a_writer_that_begins_in_the_pause_spoils_the_copy_and_a_later_one_does_not() 
         assert_eq!(swarm.cause("data"), cause);
         assert_eq!(swarm.nodes().replies.last() == Some(&Reply::Confirm), cause.is_none());
     }
+}
+
+#[test]
+fn a_service_that_begins_during_a_backup_is_frozen_or_ends_a_live_one() {
+    let (swarm, task) = &mut saved(&["skep.backup=live"]);
+    swarm.ask("data", Work::Save, false);
+    assert!(swarm.run_until(MINUTE, |swarm| !swarm.nodes().jobs.is_empty()));
+    swarm.create("other", &["data"], &[]);
+    swarm.await_answers(MINUTE);
+    assert_eq!(swarm.cause("data"), Some(Cause::Interrupted));
+
+    ["db", "other"].iter().for_each(|name| swarm.remove_service(name));
+    swarm.end_task(*task);
+    swarm.ask("data", Work::Save, false);
+    swarm.await_answers(MINUTE);
+    assert_eq!(last_save(swarm).method, Method::Freeze);
+}
+
+#[test]
+fn a_restore_ends_the_failures_of_the_data_that_it_replaces() {
+    let (swarm, _) = &mut saved(&[]);
+    swarm.nodes().faults.insert(SAVE, Cause::Vanished);
+    swarm.ask("data", Work::Save, false);
+    swarm.run(10 * HOUR);
+    swarm.nodes().faults.clear();
+    swarm.put(&Claim { generation: 9, ..swarm.claim("data") });
+    assert_eq!((swarm.saves(MINUTE), swarm.cause("data")), (vec![SAVE.to_owned()], None));
 }
 
 #[test]

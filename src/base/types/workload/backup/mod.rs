@@ -109,6 +109,8 @@ pub struct BackupState {
     pub last_save: Option<Attempt>,
     /// Backups that have failed since the last good one.
     pub failures: u32,
+    /// Of the claim. Failures concern only the data that had it.
+    pub generation: u64,
     pub last_check: Option<Attempt>,
     pub running: Option<Running>,
     /// From this generation of its claim on, the volume was emptied for a dump that has not been loaded. It is not saved.
