@@ -219,7 +219,11 @@ impl Repository<'_> {
             let mut buffer = vec![0; BUFFER_BYTES];
             while let count @ 1.. = read_some(&mut reader, &mut buffer)? {
                 peer.has_data.store(true, SeqCst);
-                awaited(peer, || output.write_all(&buffer[..count]))?;
+                if let Err(error) = awaited(peer, || output.write_all(&buffer[..count])) {
+                    // A closed pipe would kill restic before it has removed its lock.
+                    peer.has_failed.store(true, SeqCst);
+                    return io::copy(&mut reader, &mut io::sink()).and(Err(error));
+                }
             }
             output.flush()
         };
