@@ -22,13 +22,18 @@ use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::output::{Output, tell};
+use crate::front::command::question;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
     /// Save the swarm and its volumes to a restic repository, now and on a schedule; run it again to change only the settings that you give
     Enable(Box<enable::EnableArgs>),
     /// Stop making backups, and forget the settings; the repository stays as it is
-    Disable,
+    Disable {
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+    },
     /// Make a backup now, and wait for it; exits 4 if a part fails
     Now {
         #[command(flatten)]
@@ -52,7 +57,7 @@ pub fn run(common: &Common, command: &Command, out: Output) -> Ended {
     let context = &mut CommandContext::open(common, out)?;
     let exit = match command {
         Command::Enable(args) => enable::run(context, args).map_err(cannot("enable", "backups")),
-        Command::Disable => disable(context).map_err(cannot("disable", "backups")),
+        Command::Disable { yes } => disable(context, *yes).map_err(cannot("disable", "backups")),
         Command::Now { args, force } => request::run(context, args, Work::Save, *force),
         Command::Check(args) => request::run(context, args, Work::Check, false),
         Command::Ls { name: None } => list::parts(context).map_err(cannot("list", "backups")),
@@ -62,9 +67,12 @@ pub fn run(common: &Common, command: &Command, out: Output) -> Ended {
     exit.and_then(|exit| flushed.and(Ok(exit)))
 }
 
-fn disable(context: &mut CommandContext) -> Ended {
+fn disable(context: &mut CommandContext, is_confirmed: bool) -> Ended {
     let stored = context.client.record::<BackupSettings>(BackupSettings::KEY, false, context.timeout)?;
     if let Some(stored) = &stored {
+        let text =
+            "This stops all backups, and the swarm forgets the key. Without your key file no copy can be read again.";
+        question::ask(text, is_confirmed, context.out.json, std::io::stdin().lock())?;
         context.client.remove_record::<BackupSettings>(BackupSettings::KEY, Some(stored.version), context.timeout)?;
     }
     match stored {
