@@ -104,7 +104,7 @@ impl Scene<'_> {
         h3.spawn("command", &format!("skep {restore}"));
         h2.until("pgrep -f '[r]estic.* restore'");
         if fault != Fault::FullDisk {
-            h2.until("find data/volumes/.copies -name 'churn' -newer data/volumes/data/_data/saved | grep -v /old/");
+            h2.until("find data/volumes/.copies -path '*/new/*' -name _data | grep .");
         }
         let began = Instant::now();
         self.cause(fault);
@@ -165,7 +165,7 @@ impl Scene<'_> {
             }
             Fault::Leader => self.h1.kill("node", "KILL"),
             Fault::HangingBucket => self.bucket.signal("STOP"),
-            Fault::FullDisk => drop(self.h2.sh("cat /dev/zero >data/fill")),
+            Fault::FullDisk => drop(self.h2.sh(FILL).ok()),
             Fault::OwnLock | Fault::ForeignLock => {}
         }
     }
@@ -191,5 +191,8 @@ const DATA: &str = "data/volumes/data/_data";
 /// Each pass has 6 MB to send. The beat needs no room on the disk.
 const WRITER: &str = "while :; do touch /data/beat; sleep 0.05; done &
     while :; do dd if=/dev/urandom of=/data/churn bs=1M count=6 conv=notrunc 2>/dev/null; sleep 1; done & exec sleep 100000";
+/// The manager gives up its reserve meanwhile.
+const FILL: &str = "pkill -STOP -x restic; for n in $(seq 10); do cat /dev/zero >>data/fill || sleep 0.1; done
+    pkill -CONT -x restic";
 const WRITER_PID: &str = "pgrep -xf 'sleep 100000'";
 const BEATS: &str = "{ touch /run/mark; sleep 0.7; [ data/volumes/data/_data/beat -nt /run/mark ]; }";
