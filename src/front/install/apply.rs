@@ -456,7 +456,7 @@ To encrypt the traffic of tasks between machines, install wireguard-tools on eac
     skep cluster update --encrypt-traffic
 To serve sites over HTTPS:
     skep https enable --email ADDRESS
-To back up the swarm and its volumes, run `skep install --backup` on each machine, and:
+To back up the swarm and its volumes, install restic on each machine, and run:
     skep backup enable REPOSITORY --key-file FILE
 To use the docker command with this swarm:
     export DOCKER_HOST=unix://{docker_socket}

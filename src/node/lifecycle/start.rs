@@ -110,7 +110,10 @@ pub fn start(
         }
         Phase::Restoring => {
             let what = format!("cannot start from {}", dir.path().display());
-            let hint = format!("run the restore again: `skep backup restore FILE --data-dir {}`", dir.path().display());
+            let hint = format!(
+                "run the restore again: `skep backup restore FILE --data-dir {}`, or with --from in place of FILE",
+                dir.path().display()
+            );
             return Err(StartError::refused(what, "a restore of a backup into it did not finish", hint));
         }
         Phase::Joining => {

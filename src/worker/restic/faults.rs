@@ -88,6 +88,10 @@ pub fn explain(cause: Cause, errors: &str, location: &Location, part: &Part) -> 
             format!("{place} is locked: {said}"),
             Some("the lock ends with its restic; skep removes a dead one's after 30 minutes at the latest"),
         ),
+        _ if said.contains("MakeBucket: Access Denied") => (
+            format!("the bucket of {} does not exist, and the credentials may not create it", location.shown),
+            Some("check the bucket's name, or create it"),
+        ),
         Cause::Unreachable if said.contains("BucketExists: Access Denied") => (
             format!("cannot create {place}: {said}"),
             Some("allow s3:ListBucket on the whole bucket, or use restic 0.15 or later"),

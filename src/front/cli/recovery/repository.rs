@@ -148,7 +148,7 @@ fn choose<'a>(copies: &'a [Listed], at: Option<&Moment>) -> Result<(&'a Listed, 
 fn contents(state: &State, copy: &Listed) -> String {
     let listed = |names: BTreeSet<String>| match names.len() {
         0 => "none".to_owned(),
-        ..=LISTED_NAMES => clean(&Vec::from_iter(names).join(", ")),
+        1..=LISTED_NAMES => clean(&Vec::from_iter(names).join(", ")),
         count => count.to_string(),
     };
     let claims = records::list::<Claim>(state).filter(|claim| !claim.is_place());

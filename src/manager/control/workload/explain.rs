@@ -188,7 +188,9 @@ impl<'a> Explainer<'a> {
         if !warnings.is_empty() {
             self.add(Some(task), format!("runs, but {warnings}"));
         }
-        if let Some(text) = lost::awaited_dump(self.state, task) {
+        // The restore itself waits for a new task, and must not be warned of its own work.
+        let has_run = self.now_ms.saturating_sub(task.status.timestamp.0) > 10_000;
+        if let Some(text) = lost::awaited_dump(self.state, task).filter(|_| has_run) {
             self.add(None, text);
         }
         if let Some(left) = volumes::left_behind(self.state, task) {

@@ -36,9 +36,14 @@ impl NodeHandler {
     /// Turns away the nodes that a swarm on standby does not serve. `skep status` names the former workers among them.
     pub(super) fn check_standby(&mut self, node: NodeId) -> Result<(), Status> {
         let Some(member) = &self.member else { return Ok(()) };
-        let Some(status) = member.store.view(|state| standby::refusal(state, node)) else { return Ok(()) };
         let name = |state: &crate::consensus::store::State| {
             Some(state.node(node).filter(|it| it.role == Role::Worker)?.description.hostname.clone())
+        };
+        let Some(status) = member.store.view(|state| standby::refusal(state, node)) else {
+            if self.refusals.contains_key(&Some(node)) && member.store.view(name).is_some() {
+                self.refusals.remove(&Some(node));
+            }
+            return Ok(());
         };
         if let Some(name) = member.store.view(name) {
             let told = format!(

@@ -92,7 +92,8 @@ fn choose(status: &BackupStatus, names: &[String], work: Work) -> Result<Vec<Par
     if status.settings.is_none() {
         return Err(not_enabled().into());
     } else if status.is_on_standby {
-        return Err(refusal("this restored swarm is on standby".to_owned(), "`skep backup resume` ends that"));
+        let hint = "unless it is a drill, `skep backup resume` ends that";
+        return Err(refusal("this restored swarm is on standby".to_owned(), hint));
     }
     let mut chosen = Vec::<&PartStatus>::new();
     for name in names {

@@ -190,10 +190,12 @@ fn find_target(
                 lacking = lacking.or(Some(failure_on(&target.hostname, fault)))
             }
             listing => {
+                let copies = listing.map_err(|fault| failure_on(&target.hostname, fault))?;
                 let why = claim
                     .map_or_else(|| "it has no claim".to_owned(), |it| format!("its node {} is lost", it.hostname));
-                session.note(&format!("{name}: {why}, so it goes to {}; --node chooses another", target.hostname));
-                let copies = listing.map_err(|fault| failure_on(&target.hostname, fault))?;
+                if !copies.is_empty() {
+                    session.note(&format!("{name}: {why}, so it goes to {}; --node chooses another", target.hostname));
+                }
                 return Ok((target, copies));
             }
         }
@@ -299,12 +301,14 @@ fn missing_copy(name: &str, target: &Peer) -> Failure {
 
 fn no_copy(name: &str, copies: &[Listed]) -> Failure {
     match copies.first() {
-        None => Failure::refused(Code::NotFound, "the repository has no good copy of it")
-            .with_hint("`skep backup ls` shows what is saved"),
-        Some(oldest) => {
-            Failure::refused(Code::NotFound, format!("--at matches no single copy; the oldest is of {}", oldest.time))
-                .with_hint(format!("`skep backup ls {name}` lists them"))
-        }
+        None => Failure::refused(Code::NotFound, "the repository has no good copy of it").with_hint(
+            "`skep backup ls` shows what is saved; the name of a stack's volume begins with that of the stack",
+        ),
+        Some(oldest) => Failure::refused(
+            Code::NotFound,
+            format!("no copy is that old, or has that id; the oldest is of {}", oldest.time),
+        )
+        .with_hint(format!("`skep backup ls {name}` lists them")),
     }
 }
 
