@@ -179,7 +179,10 @@ impl Pass<'_> {
     fn note_copy(&mut self, job: &Active, part: &Part, copy: Listed) {
         let Some(state) = self.states.get_mut(part) else { return };
         let is_first = state.last_good.replace(copy).is_none();
-        self.memory.to_forget.insert(part.clone(), job.node);
+        // An older copy may be the only sound one.
+        if state.damage().is_none() {
+            self.memory.to_forget.insert(part.clone(), job.node);
+        }
         match &job.purpose {
             Purpose::Swarm(contents) => (state.contents, self.memory.differs_since_ms) = (Some(contents.clone()), None),
             Purpose::Volumes(copying) => {

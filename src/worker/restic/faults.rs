@@ -86,7 +86,9 @@ pub fn explain(cause: Cause, errors: &str, location: &Location, part: &Part) -> 
         ),
         Cause::Locked => (
             format!("{place} is locked: {said}"),
-            Some("the lock ends with its restic; skep removes a dead one's after 30 minutes at the latest"),
+            Some(
+                "the lock ends with its restic; skep removes a dead one's after 30 minutes at the latest, and `restic unlock` on its machine at once",
+            ),
         ),
         _ if said.contains("MakeBucket: Access Denied") => (
             format!("the bucket of {} does not exist, and the credentials may not create it", location.shown),
@@ -122,7 +124,10 @@ pub fn explain(cause: Cause, errors: &str, location: &Location, part: &Part) -> 
         ),
         Cause::Damaged => (
             format!("{place} is damaged: {said}"),
-            Some("the section \"Troubleshooting\" of restic's manual says how to repair it"),
+            Some(
+                "if the node's data is sound, move that repository's directory away, and run `skep backup now` and `skep backup \
+                 check`; else try an earlier copy, or repair it with restic",
+            ),
         ),
         _ if said.contains("already contains keys") => (
             format!("the creation of {place} was interrupted"),

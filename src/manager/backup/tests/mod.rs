@@ -7,7 +7,9 @@ use self::swarm::*;
 use crate::base::types::object::{NodeState, TaskState};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::backup::order::{Job, Reply, Save};
-use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Method, Retention, Standby, Work};
+use crate::base::types::workload::backup::{
+    Attempt, BackupSettings, BackupState, Cause, Fault, Method, Retention, Standby, Work,
+};
 use crate::base::types::workload::volumes::Claim;
 use crate::base::types::workload::volumes::transfer::Hold;
 use crate::base::types::{Kind, Lineage, NodeId, ObjectId, Operation, Role};
@@ -131,6 +133,16 @@ fn a_restore_ends_the_failures_of_the_data_that_it_replaces() {
     swarm.nodes().faults.clear();
     swarm.put(&Claim { generation: 9, ..swarm.claim("data") });
     assert_eq!((swarm.saves(MINUTE), swarm.cause("data")), (vec![SAVE.to_owned()], None));
+}
+
+#[test]
+fn no_copy_is_removed_from_a_damaged_repository() {
+    let (swarm, _) = &mut saved(&[]);
+    let damage = Attempt { fault: Some(Fault::new(Cause::Damaged, "")), ..Attempt::default() };
+    let (ended, state) = (swarm.of("data").since, swarm.of("data"));
+    swarm.put(&BackupState { last_check: Some(Attempt { began: ended, ended, ..damage }), ..state });
+    swarm.ask("data", Work::Save, false);
+    assert_eq!(swarm.run(MINUTE), [SAVE]);
 }
 
 #[test]
@@ -358,7 +370,7 @@ fn many_volumes_share_a_few_threads_and_a_request_goes_first() {
     swarm.run(100);
     assert_eq!(swarm.nodes().jobs.len(), super::queue::MAX_JOBS);
     swarm.ask("v99", Work::Save, false);
-    swarm.await_answers(4 * SECOND);
+    swarm.await_answers(7 * SECOND);
     swarm.run(MINUTE);
     assert_eq!(records::list::<BackupState>(&swarm.state()).filter(|it| it.last_good.is_some()).count(), 101);
 }

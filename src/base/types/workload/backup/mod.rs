@@ -131,6 +131,13 @@ pub struct BackupState {
     pub contents: Option<String>,
 }
 
+impl BackupState {
+    /// What the last check has found. A new copy shares data with the old ones, and so perhaps their damage.
+    pub fn damage(&self) -> Option<&Fault> {
+        self.last_check.as_ref()?.fault.as_ref().filter(|fault| fault.cause == Cause::Damaged)
+    }
+}
+
 impl Record for BackupState {
     const KIND: &'static str = " skep.backup-state";
 

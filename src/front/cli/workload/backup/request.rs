@@ -187,7 +187,13 @@ impl Outcome {
         };
         let after = status.parts.iter().find(|it| it.part == before.part);
         match after.and_then(|part| Some((part, last(part)?))).filter(|(_, it)| Some(it) != last(&before).as_ref()) {
-            Some((part, attempt)) => Self { part: part.clone(), attempt },
+            Some((part, mut attempt)) => {
+                let damage = part.state.as_ref().and_then(|it| it.damage()).filter(|_| attempt.fault.is_none());
+                let message =
+                    "it was saved, but the last check has found damage, which the new copy may share".to_owned();
+                attempt.fault = damage.map(|it| Fault { message, ..it.clone() }).or(attempt.fault);
+                Self { part: part.clone(), attempt }
+            }
             None => {
                 let fault = Some(Fault::new(Cause::Interrupted, "the request was withdrawn"));
                 Self { part: before, attempt: Attempt { fault, ..Attempt::default() } }
