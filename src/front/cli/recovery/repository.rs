@@ -132,7 +132,12 @@ fn choose<'a>(copies: &'a [Listed], at: Option<&Moment>) -> Result<(&'a Listed, 
         ));
     };
     let since_its_first = eligible.iter().skip_while(|it| it.lineage != newest.lineage);
-    let rivals = BTreeMap::from_iter(since_its_first.map(|it| (&it.lineage, *it)));
+    // A swarm that was set up anew after a loss has the same names, and none of the data.
+    let is_kin = |it: &Listed| {
+        [&it.lineage].into_iter().chain(&it.ancestors).any(|it| *it == newest.lineage || newest.ancestors.contains(it))
+    };
+    let strangers = eligible.iter().filter(|it| !is_kin(it));
+    let rivals = BTreeMap::from_iter(strangers.chain(since_its_first).map(|it| (&it.lineage, *it)));
     if rivals.len() == 1 {
         return Ok((newest, until));
     }
@@ -141,7 +146,7 @@ fn choose<'a>(copies: &'a [Listed], at: Option<&Moment>) -> Result<(&'a Listed, 
         clean(&format!("{:.8} of {} by {} (lineage {}{origin})", it.snapshot, it.time, it.hostname, it.lineage))
     };
     let listed = Vec::from_iter(rivals.values().map(describe)).join("; ");
-    let why = format!("several swarms have written here at the same time, and their newest copies are {listed}");
+    let why = format!("several swarms have written here, and their newest copies are {listed}");
     Err(Failure::refused(Code::FailedPrecondition, why).with_hint("choose one with --at ID"))
 }
 
@@ -256,11 +261,12 @@ const LISTED_NAMES: usize = 12;
 mod tests {
     use super::*;
 
-    /// One letter for the lineage of each copy. They are 10 ms apart.
+    /// One letter for the lineage of each copy. They are 10 ms apart, and `b` was restored from `a`.
     fn chosen(lineages: &str, at: Option<Moment>) -> Result<(u64, Option<u64>), String> {
         let copy = |(lineage, number): (char, u64)| Listed {
             snapshot: number.to_string().repeat(64),
             lineage: lineage.to_string(),
+            ancestors: Vec::from_iter((lineage == 'b').then(|| "a".to_owned())),
             time: Timestamp(number * 10),
             ..Listed::default()
         };
@@ -270,10 +276,12 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_copy_is_taken_unless_two_swarms_wrote_at_the_same_time() {
+    fn the_newest_copy_is_taken_unless_another_swarm_is_unrelated_or_wrote_at_the_same_time() {
         assert_eq!(chosen("aabb", None), Ok((40, None)));
         let refusal = chosen("aaba", None).unwrap_err();
         assert!(["33333333", "44444444", "--at ID"].iter().all(|it| refusal.contains(it)), "{refusal}");
+        let refusal = chosen("aac", None).unwrap_err();
+        assert!(["22222222", "33333333", "--at ID"].iter().all(|it| refusal.contains(it)), "{refusal}");
         assert!(chosen("", None).unwrap_err().contains("no good copy"));
     }
 

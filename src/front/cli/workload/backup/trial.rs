@@ -96,8 +96,7 @@ impl Trial<'_> {
                 let job = Job::List { part: Part::swarm() };
                 let copies = runner.list(&Part::swarm(), self.access(&job)).unwrap_or_default();
                 if let Some(copy) = copies.iter().rfind(|copy| copy.lineage != status.lineage) {
-                    let note =
-                        "they are kept, and `skep backup restore --from` on an empty machine brings that swarm back";
+                    let note = "they are kept, and `skep backup restore --from` on an empty machine lists both swarms and restores either";
                     let newest = &copy.time;
                     warn(self.is_json, &format!("the repository has copies of another swarm, up to {newest}; {note}"));
                 }

@@ -128,6 +128,9 @@ fn restore(session: &mut Session<'_>, args: &RestoreArgs) -> Result<(Group, BTre
     let first = pick::choose(&own, &lineages, args.at.as_ref()).ok_or_else(|| no_copy(&name, &own))?;
     if pick::is_foreign(first, &own, &lineages) {
         session.warn(&format!("the copy of {name} was made by another swarm, which this one does not come from"));
+    } else if let Some(other) = own.iter().rfind(|it| pick::is_foreign(it, &own, &lineages)) {
+        let (id, time) = (&other.snapshot, other.time);
+        session.warn(&format!("another swarm has saved {name} too, last at {time}; --at {id:.8} takes that copy"));
     }
     let mut copies = BTreeMap::from([(intent.name.clone(), first.clone())]);
     if intent.is_move {
