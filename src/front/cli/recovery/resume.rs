@@ -23,6 +23,7 @@ use crate::base::types::{Code, Kind, Object, Role, Timestamp};
 use crate::front::cli::workload::service::progress::Progress;
 use crate::front::cli::workload::service::wait::{Goal, Target, Waiter};
 use crate::front::cli::workload::service::{CommandError, WaitArgs, sites};
+use crate::front::cli::workload::volume::nodes::resolve_name;
 use crate::front::cli::workload::volume::restore::dump::load_dumps;
 use crate::front::cli::workload::volume::restore::restore_claims;
 use crate::front::command::backup_jobs::list_copies;
@@ -39,6 +40,8 @@ type Copies = BTreeMap<String, Listed>;
 
 pub fn run(context: &mut CommandContext, args: &ResumeArgs) -> Result<(), Failure> {
     let swarm = read(context)?;
+    let without = args.without.iter().map(|name| resolve_name(context, name)).collect::<Result<_, _>>()?;
+    let args = &ResumeArgs { without, ..args.clone() };
     let plan = swarm.plan(args)?;
     let copies = find_copies(context, &swarm, &plan, args)?;
     show(context, &plan, &copies)?;

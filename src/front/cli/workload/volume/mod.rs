@@ -2,7 +2,7 @@
 
 mod archive;
 mod claim;
-mod nodes;
+pub mod nodes;
 mod relocate;
 mod replaced;
 pub mod restore;

@@ -8,6 +8,7 @@ use super::nodes::{Peer, ask_each, history, resolve_name, subject};
 use super::session::Session;
 use crate::base::types::size::binary_size;
 use crate::base::types::workload::volumes::transfer::{Action, Replaced, Retired, Step, Subject};
+use crate::base::types::workload::volumes::{Claim, PLACE_PREFIX};
 use crate::base::types::{Code, Timestamp};
 use crate::front::cli::workload::service::cannot;
 use crate::front::command::context::CommandContext;
@@ -67,6 +68,17 @@ fn retire_on(session: &mut Session<'_>, peer: &Peer, subject: &Subject, is_neste
 
 pub fn list(context: &mut CommandContext, is_quiet: bool) -> Result<(), Failure> {
     let peers = Peer::all(context)?;
+    for Claim { name, outdated_on, .. } in
+        context.client.records::<Claim>("", false, context.timeout)?.iter().map(|it| &it.value)
+    {
+        for Peer { hostname, .. } in peers.iter().filter(|peer| outdated_on.contains(&peer.id)) {
+            let name = name.trim_start_matches(PLACE_PREFIX);
+            let text = format!(
+                "{hostname} also has an outdated copy of {name} in its place; `skep volume export --node {hostname} {name}` reads it"
+            );
+            warn(context.out.json, &clean(&text));
+        }
+    }
     let (copies, is_json) = (copies(context, peers), context.out.json);
     if is_quiet && !is_json {
         let names = BTreeSet::from_iter(copies.iter().map(|(_, copy)| &copy.name));

@@ -16,6 +16,7 @@ use crate::base::types::workload::backup::order::Job;
 use crate::base::types::workload::backup::repository::{Listed, Part};
 use crate::base::types::workload::volumes::transfer::{Intent, Plan, Staging, Subject, contains};
 use crate::base::types::workload::volumes::{Claim, path_of};
+use crate::front::cli::workload::service::cannot;
 use crate::front::command::exit::Failure;
 
 pub struct Group {
@@ -179,7 +180,11 @@ impl Group {
             let part = Part::of_claim(&self.trial_of.as_ref().unwrap_or(subject).name);
             let staging = Staging { expected_bytes, may_replace: self.trial_of.is_none(), is_move: true };
             let restore = Job::Restore { part, copy: Box::new(copy.clone()), subject: subject.clone(), staging };
-            staged.push(job::stage(session, &subject.name, &self.target, restore)?);
+            // It may not be the volume that the command names.
+            staged.push(
+                job::stage(session, &subject.name, &self.target, restore)
+                    .map_err(cannot("restore volume", &subject.name))?,
+            );
             expected_bytes -= size(copy);
         }
         // The claims stay those that the user has seen, so that the hold is refused if they have changed.
