@@ -87,6 +87,8 @@ struct Installation {
 struct Before {
     options: String,
     phase: Option<Phase>,
+    /// No node has run from the data directory.
+    is_new: bool,
     version: Option<String>,
     daemon: UnitState,
     shim: UnitState,
@@ -143,7 +145,7 @@ impl Installation {
 
     /// Each new node is offered HAProxy, because it may become an entry node. An upgrade brings it only on request.
     fn add_packages(&mut self, args: &InstallArgs, for_containers: &[Package]) -> Result<(), Failure> {
-        let is_new = !plan::is_member(self.before.phase) && self.flags.get("executor") != Some("none");
+        let is_new = self.before.is_new && self.flags.get("executor") != Some("none");
         let mut for_https = requirements::missing_for_https(args.https || is_new, args.floating, Path::new("/"));
         if args.https {
             packages::offer(&std::mem::take(&mut for_https), true, self.json)?;
@@ -403,7 +405,8 @@ impl Before {
         };
         // A `node.json` that cannot be read is no empty directory. The daemon says what is wrong with it.
         let phase = node::phase(dir).or(dir.join("node.json").exists().then_some(Phase::Member));
-        Ok(Self { options, phase, version, daemon, shim })
+        let is_new = !plan::is_member(phase) || node::is_just_restored(dir);
+        Ok(Self { options, phase, is_new, version, daemon, shim })
     }
 
     /// An upgrade opens nothing. A node that moves to another address takes its rules along.
@@ -416,7 +419,7 @@ impl Before {
         let (opened, stored) = (record.firewall.as_ref(), options::read(&self.options).unwrap_or_default());
         let has_moved =
             opened.is_some() && ["listen", "advertise"].iter().any(|name| flags.get(name) != stored.get(name));
-        let for_swarm = args.open_firewall.is_some() || !plan::is_member(self.phase);
+        let for_swarm = args.open_firewall.is_some() || self.is_new;
         let asked = [(for_swarm, Purpose::Swarm), (args.https, Purpose::Https), (args.floating, Purpose::Vrrp)];
         let mut purposes = BTreeSet::from_iter(asked.into_iter().filter(|it| it.0).map(|it| it.1));
         purposes.extend(opened.filter(|_| has_moved).into_iter().flat_map(|opened| &opened.purposes));

@@ -560,6 +560,12 @@ pub fn first_advertised(path: &Path) -> Option<String> {
     start(path)?.advertise
 }
 
+/// Whether the directory holds a manager that a restore has made, and that has never run.
+pub(crate) fn is_just_restored(path: &Path) -> bool {
+    let file = std::fs::read(path.join(NODE_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    file.is_some_and(|file: NodeFile| file.phase == Phase::Member && file.boot == 0)
+}
+
 /// The manager that the directory's node has joined through, if it did not create the swarm.
 pub(crate) fn joined_through(path: &Path) -> Option<String> {
     start(path)?.join

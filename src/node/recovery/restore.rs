@@ -247,7 +247,9 @@ mod tests {
         let again = restore(&path, state.clone(), None, "a:1").unwrap();
         assert_ne!(again.node_id, restored.node_id);
         assert_ne!(Some(again.lineage), file.lineage);
+        assert!(datadir::is_just_restored(&path));
         let node = Node::start(Config::local(&path)).unwrap();
+        assert!(!datadir::is_just_restored(&path));
         assert_eq!((node.node_id(), node.raft_id()), (again.node_id, again.raft_id));
         node.stop(std::time::Duration::from_secs(5));
         // A completed restore is not overwritten.

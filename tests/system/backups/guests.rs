@@ -38,11 +38,9 @@ fn a_database_is_saved_on_one_guest_and_comes_back_there_and_on_the_other() {
     two.write("/root/recovery.key", &one.root("cat /root/recovery.key").ok());
     one.cut_power();
     two.root("apt-get install -y restic").ok();
-    run(
-        &two,
-        "./skep backup restore --from /home/op/backups --key-file /root/recovery.key --data-dir /var/lib/skep --yes",
-    );
+    run(&two, "./skep backup restore --from /home/op/backups --key-file /root/recovery.key --yes");
     run(&two, "./skep install --install-packages --backup");
+    assert!(two.root("ufw status").ok().contains("4242"), "other machines can join");
     run(&two, "skep backup resume --yes");
     assert_eq!(sql(&two, "select count(*) from t"), "1000");
 }

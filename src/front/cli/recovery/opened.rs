@@ -114,4 +114,10 @@ pub fn manager_addr(advertised: Option<String>) -> String {
     advertised.or_else(chosen).unwrap_or_else(|| restore::PLACEHOLDER_ADDR.to_owned())
 }
 
+/// As [`manager_addr`] on the machine that will run it. Of several addresses it takes the one that a first start would.
+pub fn new_machines_addr(advertised: Option<String>) -> String {
+    let candidates = || advertise::first_candidates(DEFAULT_LISTEN, None);
+    manager_addr(advertised.or_else(|| advertise::choose(DEFAULT_LISTEN, None, None, candidates).ok().flatten()))
+}
+
 const DEFAULT_LISTEN: &str = "0.0.0.0:4242";

@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::json;
 
 use super::args::RestoreArgs;
-use super::opened::{Opened, manager_addr};
+use super::opened::{Opened, new_machines_addr};
 use crate::base::image::digest::Digest;
 use crate::base::sys::time::wall_ms;
 use crate::base::sys::tree;
@@ -83,7 +83,7 @@ pub fn restore(common: &Common, args: &RestoreArgs, address: &str, mut out: Outp
         question::ask(&question, args.yes, out.json, io::stdin().lock())?;
         let (blobs, name) = (names::blobs(&state), args.name.as_deref().map(clean));
         let images = || restore_images(&repository, copy, &blobs, &dir, out.json);
-        let restored = restore::restore_with(&dir, state, name, &manager_addr(advertised), images)?;
+        let restored = restore::restore_with(&dir, state, name, &new_machines_addr(advertised), images)?;
         report["restored"] = json!({
             "node_id": restored.node_id,
             "lineage": restored.lineage,
