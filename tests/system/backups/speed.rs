@@ -3,7 +3,7 @@
 use super::{await_rest, enable, row};
 use crate::frame::{Bucket, Containers, Host, IMAGE, Restic, Runtime, Swarm};
 
-/// By hand, a consistent copy is a live pass and a second one. skep's time also has the run that marks the copy as good.
+/// Both sides run restic four times: a list, a live pass, a second pass, and the mark of a good copy.
 #[test]
 #[ignore = "a measurement"]
 fn of_a_backup() {
@@ -19,14 +19,13 @@ fn of_a_backup() {
     for host in [h2, h3] {
         let (name, version) = (&host.name, host.sh("restic version | cut -d' ' -f2").ok());
         let flags = format!("-l skep.volumes=pin --mount src={name},dst=/data --constraint node.hostname=={name}");
-        h1.skep(&format!("service create -q --name {name} {flags} {IMAGE} sleep 100000")).ok();
+        h1.skep(&format!("service create -q --name {name} --stop-signal KILL {flags} {IMAGE} sh -c '{WRITER}'")).ok();
         h1.skep(&format!("backup now {name}")).ok();
         let opening = format!("{}; cd data/volumes/{name}", bucket.opening(&format!("by-hand-{name}")));
         host.sh(&format!("{opening}; restic init")).ok();
-        for (what, megabytes) in [("1 GB, all new", 1000), ("10 MB of it changed", 10)] {
+        host.sh(&format!("cd data/volumes/{name}/_data; head -c 990M /dev/urandom | split -a 4 -b 1M; sync -f .")).ok();
+        for what in ["1 GB, all new", "10 MB of it changed"] {
             await_rest(h1);
-            let write = format!("head -c {megabytes}M /dev/urandom | split -a 4 -b 1M; sync -f .; sleep 5");
-            host.sh(&format!("cd data/volumes/{name}/_data; {write}")).ok();
             let seconds = |host: &Host, script: &str| {
                 let ended = host.sh(script);
                 (ended.took.as_secs_f64(), ended.ok()).0
@@ -34,11 +33,17 @@ fn of_a_backup() {
             let passes = seconds(host, &format!("{opening}; restic backup _data; restic backup _data"));
             let by_hand = passes + seconds(host, &format!("{opening}; restic snapshots; echo | restic backup --stdin"));
             let skep = seconds(h1, &format!("skep backup now {name}"));
+            // The next row must not share the machine with the removal of this one's live pass.
+            host.until("sleep 1; ! pgrep -x restic");
             let frozen = row(h1, name)["last_good"]["pause_ms"].as_f64().unwrap() / 1000.0;
             let (ratio, bare) = (skep / by_hand, skep / passes);
             println!(
                 "| {version} | {what} | {skep:.1} s | {by_hand:.1} s | {ratio:.2} | {passes:.1} s | {bare:.2} | {frozen:.2} s |"
             );
         }
+        h1.skep(&format!("service rm {name}")).ok();
     }
 }
+
+/// Rewrites ten files of 1 MB each second.
+const WRITER: &str = "cd /data; while :; do head -c 10485760 /dev/urandom | split -b 1m - busy; sleep 1; done";

@@ -37,11 +37,11 @@ impl<'a> Bucket<'a> {
         let (outside, weed) = (&lan.outside, weed?);
         outside
             .write("s3.env", format!("export AWS_ACCESS_KEY_ID=skep\nexport AWS_SECRET_ACCESS_KEY={}\n", Self::SECRET));
-        // It leaves sockets in /tmp, whatever TMPDIR is.
+        // It leaves sockets in /tmp, whatever TMPDIR is. A shell is its parent, because nsenter would stop with it.
         let run = format!(
             ". ./s3.env; mkdir -p s3 /run/s3; mount --bind s3 /run/s3; cd /run/s3; mount -t tmpfs tmpfs /tmp
-             exec /run/weed server -dir=/run/s3 -ip={OUTSIDE} -s3 -master.volumeSizeLimitMB=256 -volume.max=60 \
-                 -volume.minFreeSpace=0"
+             /run/weed server -dir=/run/s3 -ip={OUTSIDE} -s3 -master.volumeSizeLimitMB=256 -volume.max=60 \
+                 -volume.minFreeSpace=0 & echo $! >/run/weed.pid; wait"
         );
         outside.sh(&format!("chmod 600 s3.env; touch /run/weed; mount --bind {} /run/weed", weed.display())).ok();
         outside.spawn("bucket", &format!("unshare --mount sh -ec {}", quote(&run)));
@@ -75,7 +75,7 @@ impl<'a> Bucket<'a> {
     /// With `STOP` it takes connections and answers nothing, until `CONT`.
     #[track_caller]
     pub fn signal(&self, signal: &str) {
-        self.outside.sh(&format!("kill -s {signal} $(cat bucket.pid)")).ok();
+        self.outside.sh(&format!("kill -s {signal} $(cat /run/weed.pid)")).ok();
     }
 
     /// Limits what a host sends to the bucket and gets from it, until the host boots. Other traffic stays fast.
