@@ -51,7 +51,7 @@ services:
   db:
     image: postgres
     restart: always
-    labels: {skep.backup.max-pause: 2m}
+    deploy: {labels: {skep.backup.max-pause: 2m}}
     volumes: ['data:/data']
 volumes: {data: {}}
 ";
