@@ -20,6 +20,7 @@ fn of_a_backup() {
         let (name, version) = (&host.name, host.sh("restic version | cut -d' ' -f2").ok());
         let flags = format!("-l skep.volumes=pin --mount src={name},dst=/data --constraint node.hostname=={name}");
         h1.skep(&format!("service create -q --name {name} --stop-signal KILL {flags} {IMAGE} sh -c '{WRITER}'")).ok();
+        host.until(&format!("[ -s data/volumes/{name}/_data/10 ]"));
         h1.skep(&format!("backup now {name}")).ok();
         let opening = format!("{}; cd data/volumes/{name}", bucket.opening(&format!("by-hand-{name}")));
         host.sh(&format!("{opening}; restic init")).ok();
@@ -46,4 +47,5 @@ fn of_a_backup() {
 }
 
 /// Rewrites ten files of 1 MB each second.
-const WRITER: &str = "cd /data; while :; do head -c 10485760 /dev/urandom | split -b 1m - busy; sleep 1; done";
+const WRITER: &str =
+    "cd /data; while :; do for n in $(seq 10); do head -c 1048576 /dev/urandom >$n; done; sleep 1; done";

@@ -12,7 +12,9 @@ fn the_leader_stops_saves_and_starts_a_service_and_a_move_does_not_wait_for_that
     m.start_node("--containers builtin");
     w.join(&m, "worker", "--containers builtin");
     m.skep("volume claim data w").ok();
-    create(&m, "-l skep.backup=stop", "sh -c 'echo started >>/data/starts; exec sleep 1000'");
+    // Without a change, restic would not run during the stop, which would be too short to see.
+    let writer = "sh -c 'echo started >>/data/starts; while :; do touch /data/beat; sleep 0.2; done'";
+    create(&m, "-l skep.backup=stop", writer);
     m.skep(&format!("backup enable {}/repository --key-file recovery.key", lan.outside.path().display())).ok();
     m.until_eq("m", || saved_on(&m, "swarm"));
     m.until_says("service ps db", "shutdown");
