@@ -38,7 +38,7 @@ impl Server {
             if let Some(why) = self.obstacle(node).or_else(|| self.entry_obstacle(node, request)) {
                 return Err(Status::new(Code::FailedPrecondition, format!("{node_name}: {why}")));
             }
-            match self.open(Some(stream), node, request, &by).map_err(|it| naming(&node_name, it))? {
+            match self.open_once_connected(stream, node, request, &by).map_err(|it| naming(&node_name, it))? {
                 Some((server, first)) => {
                     entry.end_with(if matches!(first, Message::NotStarted(_)) { "not started" } else { "ok" });
                     stream.send(&first)?;
@@ -58,6 +58,25 @@ impl Server {
         let result = reach();
         entry.end(result.as_ref());
         result
+    }
+
+    /// As [`Self::open`], with a short wait for a node that has just started, or that is on its way from a lost manager to
+    /// another. Metrics and backups do not wait, because they are asked for again.
+    fn open_once_connected(
+        &self,
+        client: &Stream,
+        node: NodeId,
+        request: &Request,
+        by: &Admitted,
+    ) -> Result<Option<(Stream, Message)>, Status> {
+        let waits = by.relays() && matches!(request, Request::Task { .. } | Request::Volumes { .. });
+        let deadline = monotonic() + RECONNECT_WAIT;
+        loop {
+            match self.open(Some(client), node, request, by)? {
+                None if waits && monotonic() < deadline => std::thread::sleep(RECONNECT_WAIT / 20),
+                opened => return Ok(opened),
+            }
+        }
     }
 
     /// Sends the request to the node, directly or through the manager that it has its assignments from. Returns the stream,
@@ -193,4 +212,5 @@ impl Server {
 }
 
 const DIAL_BACK_TIMEOUT: Duration = Duration::from_secs(5);
+const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 const LONGEST_USAGE_WAIT: Duration = Duration::from_secs(15);
