@@ -156,12 +156,12 @@ fn a_skipped_worker_that_is_connected_loses_its_connection_when_the_rotation_end
     std::fs::create_dir(worker.dir.join("pki/.node.key.new")).unwrap();
     swarm.managers[0].skep(&["ca", "rotate"]).ok();
     swarm.managers[0].skep(&["ca", "rotate", "--wait", "--skip", "w1"]).ok();
-    let warnings = |status: &Value| status["warnings"].to_string();
-    let status = eventually("it has no manager any more", || {
-        let status = worker.status()?;
-        (status["state"] == "no manager" && warnings(&status).contains("the root was replaced")).then_some(status)
+    // The hint comes with its next attempt to connect. A failed renewal may name the cause before that.
+    let status = eventually("it says what to do", || {
+        worker.status().filter(|status| status["warnings"].to_string().contains("on an empty data directory"))
     });
-    assert!(warnings(&status).contains("join again on an empty data directory"), "{status}");
+    assert_eq!(status["state"], "no manager");
+    assert!(status["warnings"].to_string().contains("the root was replaced"), "{status}");
     let log = swarm.managers[0].log_since(0);
     assert!(log.contains("no longer signed by a trusted root"), "{log}");
     swarm.managers[0].stop();
