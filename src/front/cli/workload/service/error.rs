@@ -24,6 +24,8 @@ pub struct ServiceFailure {
     pub task: Option<ObjectId>,
     /// The last lines of that task, without control characters.
     pub log: Vec<String>,
+    /// Replaces the usual one.
+    pub hint: Option<String>,
 }
 
 impl From<Failure> for CommandError {
@@ -76,6 +78,11 @@ impl ServiceFailure {
     }
 
     fn hint(&self) -> String {
-        format!("`skep service ps {0}` lists its tasks, and `skep service logs {0}` prints their output", self.service)
+        let service = &self.service;
+        self.hint.clone().unwrap_or_else(|| {
+            format!(
+                "`skep service ps {service}` lists its tasks, and `skep service logs {service}` prints their output"
+            )
+        })
     }
 }

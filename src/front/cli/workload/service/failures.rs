@@ -80,6 +80,7 @@ impl FailureWatch {
             reason: format!("task {} {verb} on {}: {}", found.name, found.node_name, found.task.status.error),
             task: Some(found.task.id),
             log: logs::last_lines(&context.client, found.task.id),
+            hint: None,
         }
     }
 

@@ -51,6 +51,15 @@ pub struct Waiter {
     deadline: Instant,
     is_quiet: bool,
     fails_fast: bool,
+    monitored: Monitored,
+}
+
+/// The services that a wait which fails fast watches for their monitor period after they have converged.
+#[derive(Clone, Copy)]
+pub enum Monitored {
+    None,
+    Written,
+    All,
 }
 
 /// Looks for trouble in all services of a command, so that the failure of one is seen while the command waits for another.
@@ -81,7 +90,13 @@ impl Waiter {
             deadline: monotonic() + limit,
             is_quiet: args.quiet || context.out.json,
             fails_fast: args.fail_fast,
+            monitored: Monitored::All,
         }
+    }
+
+    /// With the same deadline. Its waits end when the first task fails.
+    pub const fn failing_fast(&self, monitored: Monitored) -> Self {
+        Self { fails_fast: true, monitored, ..*self }
     }
 
     pub fn progress(&self) -> Progress {
@@ -142,7 +157,12 @@ impl Waiter {
     /// How long a service that has just converged is watched further.
     fn aftermath(&self, target: &Target, summary: &ServiceSummary) -> Duration {
         let spec = &summary.service.spec;
-        match self.fails_fast && !is_proven(target, summary) {
+        let is_monitored = match self.monitored {
+            Monitored::None => false,
+            Monitored::Written => target.written.is_some(),
+            Monitored::All => true,
+        };
+        match self.fails_fast && is_monitored && !is_proven(target, summary) {
             true => Duration::from_millis(settings::update_config(spec.update).monitor_ms.unwrap_or(0)),
             false if target.written.is_some() && !settings::ports(spec).is_empty() => PORT_REPORTS,
             false => Duration::ZERO,
@@ -178,6 +198,7 @@ impl Waiter {
                                 reason,
                                 task,
                                 log,
+                                hint: None,
                             }));
                         }
                         Convergence::Converging { obstacle } => {
