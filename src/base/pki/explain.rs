@@ -3,6 +3,7 @@
 use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
 
 use super::PkiError;
+use super::user::ForeignManager;
 use crate::base::types::Timestamp;
 use crate::base::types::duration::short_duration;
 
@@ -57,6 +58,9 @@ const CLOCKS_AGREE_MS: u64 = 2000;
 
 fn explain_certificate(bad: &Bad) -> (String, String) {
     let ours = match bad {
+        Bad::Other(other) if other.0.is::<ForeignManager>() => {
+            return (ForeignManager.to_string(), ForeignManager::HINT.to_owned());
+        }
         Bad::Other(other) => other.0.downcast_ref::<PkiError>(),
         _ => None,
     };

@@ -241,7 +241,7 @@ pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, PkiError> {
 }
 
 /// The value of an attribute that the subject has exactly once.
-fn only<'a>(certificate: &'a X509Certificate<'_>, oid: &Oid<'static>) -> Option<&'a str> {
+pub(super) fn only<'a>(certificate: &'a X509Certificate<'_>, oid: &Oid<'static>) -> Option<&'a str> {
     let mut values = certificate.subject().iter_by_oid(oid);
     match (values.next(), values.next()) {
         (Some(value), None) => value.as_str().ok(),

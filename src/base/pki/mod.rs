@@ -33,6 +33,10 @@
 //! [`seal`] encrypts what a manager writes to its disk, with the manager's data keys ([`Keyring`]). The data keys and
 //! the node's private key share one file ([`keyfile`]). With autolock, an [`UnlockKey`] seals that file.
 //!
+//! # Users
+//!
+//! `user` has the certificates of users. A server lets one through the handshake, and [`classify`] takes it for none.
+//!
 //! # Sites
 //!
 //! `site` has the keys and certificates of HTTPS, which share nothing with those of nodes.
@@ -63,6 +67,7 @@ pub(crate) mod testing;
 pub mod tls;
 pub mod token;
 mod unlock;
+pub(crate) mod user;
 
 pub use ca::{BACKDATED_MS, RootCa, RootFacts, check_request, root_facts};
 pub use explain::{CLOCKS, UNKNOWN_ROOT, clock_words, concerns_time, explain};

@@ -160,7 +160,7 @@ pub(super) fn client_settings(identity: Option<&NodeIdentity>, trust: Trust) -> 
     settings_with(identity, verifier)
 }
 
-fn server_verifier(
+pub(super) fn server_verifier(
     roots_pem: &str,
     identity: Option<&NodeIdentity>,
     admits_expired: bool,
@@ -172,7 +172,7 @@ fn server_verifier(
     Ok(ServerVerifier { provider: provider(), inner, cluster_id, admits_expired })
 }
 
-fn settings_with(
+pub(super) fn settings_with(
     identity: Option<&NodeIdentity>,
     verifier: Arc<dyn ServerCertVerifier>,
 ) -> Result<ClientConfig, PkiError> {
@@ -204,7 +204,7 @@ impl TimeProvider for Clock {
 }
 
 /// Selects ring explicitly, because the process-wide default provider belongs to the embedding program.
-fn provider() -> Arc<CryptoProvider> {
+pub(super) fn provider() -> Arc<CryptoProvider> {
     #[allow(deprecated, reason = "the provider with post-quantum key exchange needs more than a C compiler to build")]
     Arc::new(rustls::crypto::ring::default_provider())
 }
@@ -279,7 +279,9 @@ macro_rules! signatures_by_provider {
     };
 }
 
-/// Wraps rustls' client verifier: accepts expired certificates, and adds [`check_identity`].
+pub(super) use signatures_by_provider;
+
+/// Wraps rustls' client verifier: accepts expired certificates and those of users, and adds [`check_identity`].
 #[derive(Debug)]
 struct ClientVerifier {
     provider: Arc<CryptoProvider>,
@@ -310,6 +312,10 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         check_length(end_entity, intermediates)?;
+        if super::user::Claim::of(end_entity).is_some() {
+            // The handshake proves that the client holds the key. The store says whose key it is.
+            return Ok(ClientCertVerified::assertion());
+        }
         let verified = self.inner.verify_client_cert(end_entity, intermediates, now);
         let verified = match verified {
             Err(error) if is_expiry(&error) => match last_second(end_entity, now) {
@@ -336,7 +342,7 @@ fn check_length(leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Res
 }
 
 /// The most certificates after the leaf. A real chain has at most a cross-signed root and the root itself.
-const MAX_INTERMEDIATES: usize = 3;
+pub(super) const MAX_INTERMEDIATES: usize = 3;
 const MAX_CHAIN_BYTES: usize = 16 << 10;
 
 /// The last valid second of an expired leaf; `None` if the leaf has not expired. rustls reports expiry before it checks
@@ -348,7 +354,7 @@ fn last_second(leaf: &CertificateDer<'_>, now: UnixTime) -> Option<UnixTime> {
 
 /// Wraps rustls' server verifier and adds [`check_identity`].
 #[derive(Debug)]
-struct ServerVerifier {
+pub(super) struct ServerVerifier {
     provider: Arc<CryptoProvider>,
     inner: Arc<WebPkiServerVerifier>,
     /// Our swarm, once we belong to one.

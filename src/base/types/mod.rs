@@ -23,6 +23,7 @@ pub(crate) mod record;
 pub mod selector;
 pub(crate) mod session;
 pub(crate) mod size;
+pub(crate) mod user;
 pub mod workload;
 
 pub use change::{Change, Expect, Operation, Outcome, Refusal};
