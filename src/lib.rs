@@ -108,6 +108,7 @@
 //! | `manager/constraint` | placement constraints |
 //! | `manager/settings` | what a service's spec means: defaults, `skep.` labels, equality in effect |
 //! | `manager/records` | typed state in hidden resources: the registry of kinds, and their reads, writes and delivery |
+//! | `manager/users` | users: whether a key works, and what each role may do with an object |
 //! | `manager/images` | the images that were pushed: their names in the store, and their blobs on disk |
 //! | `manager/volumes` | the claims that keep tasks with their named volumes |
 //! | `manager/allocator` | gives out published ports, subnets and addresses |

@@ -17,4 +17,5 @@ pub mod roles;
 pub(crate) mod scheduler;
 pub(crate) mod settings;
 pub mod term;
+pub(crate) mod users;
 pub(crate) mod volumes;

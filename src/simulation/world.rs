@@ -10,6 +10,7 @@ use super::check::Checker;
 use super::node::{EXECUTORS, SimNode};
 use super::spec::{GIB, Spec};
 use crate::base::sys::entropy::{Entropy as _, SeededEntropy};
+use crate::base::types::access::Principal;
 use crate::base::types::log::Command;
 use crate::base::types::object::*;
 use crate::base::types::workload::ServiceSummary;
@@ -189,7 +190,7 @@ impl World {
         let state = self.state();
         let request =
             WorkloadWriteRequest { change: ChangeId(self.random.next_u128()), after: state.revision(), write };
-        match workload::decide::<()>(&state, &request, 0, self.wall_ms(), Vec::new) {
+        match workload::decide::<()>(&state, &request, Principal::DAEMON, 0, self.wall_ms(), Vec::new) {
             Step::Propose(change) => {
                 self.commit(change.operations);
                 self.checker.specs.accepted(&request.write, &self.state());

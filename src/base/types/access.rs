@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::user::UserRef;
 use super::{Caller, NodeId, ObjectId, Role};
 
 /// The feature level from which a node can be told for whom a request is made.
@@ -18,6 +19,8 @@ pub(crate) enum Principal {
     Node { node: NodeId, role: Role, is_expired: bool },
     /// A caller on the control socket or the Docker socket of `node`, which is `None` on that node itself.
     Local { node: Option<NodeId>, caller: LocalCaller },
+    /// A user by a key that the store has.
+    User(UserRef),
 }
 
 /// Who has connected to a Unix socket of a node.
@@ -61,6 +64,9 @@ pub(crate) enum Permission {
 }
 
 impl Principal {
+    /// This node's own process.
+    pub const DAEMON: Self = Self::local(LocalCaller::Daemon);
+
     /// A caller on a socket of this node.
     pub const fn local(caller: LocalCaller) -> Self {
         Self::Local { node: None, caller }
@@ -70,7 +76,7 @@ impl Principal {
     pub fn passed_on_by(self, origin: NodeId) -> Self {
         match self {
             Self::Local { node: None, caller } => Self::Local { node: Some(origin), caller },
-            Self::Anonymous | Self::Node { .. } | Self::Local { .. } => self,
+            Self::Anonymous | Self::Node { .. } | Self::Local { .. } | Self::User(_) => self,
         }
     }
 
@@ -98,6 +104,7 @@ impl fmt::Display for Principal {
             Self::Node { node, role, is_expired: true } => write!(f, "{} {node} (expired)", role.name()),
             Self::Local { node: None, caller } => caller.fmt(f),
             Self::Local { node: Some(node), caller } => write!(f, "{caller} on node {node}"),
+            Self::User(user) => write!(f, "user {}", user.name()),
         }
     }
 }

@@ -33,6 +33,7 @@ use bytes::Bytes;
 
 use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
+use crate::base::types::access::Principal;
 use crate::base::types::api::{Answer, BackupRequest, Call, CertificateReport, LinkReport, RaftReport, RaftState};
 use crate::base::types::error::{Code, Status};
 use crate::base::types::limits::MAX_CHANGE_BYTES;
@@ -184,6 +185,18 @@ impl Control {
     /// [`Responder::decide`](crate::transport::net::requests::Responder::decide). `now_ms` is the wall clock, used for
     /// the timestamps of objects. Calls to the CA are refused as unimplemented.
     pub fn decide(&self, request: &Incoming, attempt: u32, confirmed: bool, now_ms: u64) -> Step<Feed> {
+        self.decide_for(request, Principal::from(&request.caller), attempt, confirmed, now_ms)
+    }
+
+    /// As [`Self::decide`], with the request's principal.
+    pub(crate) fn decide_for(
+        &self,
+        request: &Incoming,
+        _by: Principal,
+        attempt: u32,
+        confirmed: bool,
+        now_ms: u64,
+    ) -> Step<Feed> {
         if let Some(step) = self.stranger(request, confirmed) {
             return step;
         }

@@ -3,6 +3,7 @@
 use super::rules::{Entry, Limit, Rules, Series};
 use crate::base::types::Status;
 use crate::base::types::access::Permission;
+use crate::base::types::user::User;
 use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
 use crate::base::types::workload::defaults::ServiceDefaults;
 use crate::base::types::workload::https::HttpsSettings;
@@ -22,6 +23,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<Certificate>(),
     Entry::of::<Order>(),
     Entry::of::<PrivateRoot>(),
+    Entry::of::<User>(),
     Entry::of::<Claim>(),
     Entry::of::<EntryReport>(),
     Entry::of::<PushedImage>(),

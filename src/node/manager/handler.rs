@@ -23,6 +23,7 @@ use crate::base::codec::request::Ping;
 use crate::base::sys::metrics::{Histogram, Metrics};
 use crate::base::sys::queue::Sender;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::access::Principal;
 use crate::base::types::api::{
     Admin, Answer, Call, DiskLevel, FEATURE_LEVEL, Hello, LinkReport, PROTOCOL, Query, ResolveAddress,
     SetAddressRequest, SnapshotRequest,
@@ -428,7 +429,12 @@ impl Handler for NodeHandler {
     }
 
     fn request(&mut self, now: Instant, request: Incoming, out: &mut Outbox) {
-        self.take_request(now, request, out);
+        let by = Principal::from(&request.caller);
+        self.take_request(now, request, by, out);
+    }
+
+    fn request_by(&mut self, now: Instant, request: Incoming, by: Principal, out: &mut Outbox) {
+        self.take_request(now, request, by, out);
     }
 
     fn cancelled(&mut self, stream: StreamId, out: &mut Outbox) {

@@ -9,6 +9,7 @@ use crate::base::sys::metrics::Metrics;
 use crate::base::sys::queue::{Sender, bounded};
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::access::Principal;
 use crate::base::types::workload::wire::WorkloadRead;
 use crate::base::types::{Code, Status};
 use crate::consensus::store::Store;
@@ -24,6 +25,7 @@ const QUEUE: usize = 256;
 #[derive(Debug)]
 pub struct Query {
     pub stream: StreamId,
+    pub by: Principal,
     pub what: WorkloadRead,
     pub deadline: Instant,
 }
@@ -32,7 +34,7 @@ pub struct Query {
 pub fn spawn(store: Arc<Store>, net: NetHandle<Completion>, metrics: &Metrics) -> io::Result<(Sender<Query>, Thread)> {
     let (queries, inbox) = bounded::<Query>(QUEUE, metrics.queue("queries"));
     let thread = thread::spawn("queries", move || {
-        while let Some(Query { stream, what, deadline }) = inbox.recv() {
+        while let Some(Query { stream, by: _, what, deadline }) = inbox.recv() {
             let result = match monotonic() < deadline {
                 true => workload::read(&store.snapshot(), wall_ms(), &what).map(|it| envelope::encode_v2(&it).into()),
                 false => Err(Status::new(Code::DeadlineExceeded, "other reads were answered until its time was over")

@@ -1,5 +1,6 @@
 //! Routes calls from the `Requests` state machine to `control`, the certificate authority and the dispatcher.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use super::workloads::{AssignmentFeed, Workloads};
 use crate::base::codec::envelope;
 use crate::base::sys::entropy::OsEntropy;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::access::Principal;
 use crate::base::types::api::{Answer, Call, IssueRequest, Query};
 use crate::base::types::{Caller, Change, Code, NodeId, ObjectId, Outcome, Refusal, Status, session};
 use crate::consensus::store::{RecentChanges, State, Store};
@@ -16,7 +18,7 @@ use crate::manager::control::{self, Control};
 use crate::manager::dispatcher;
 use crate::manager::dispatcher::presence::SessionTable;
 use crate::manager::dispatcher::takeover::{Claim, Takeovers};
-use crate::transport::net::handler::Incoming;
+use crate::transport::net::handler::{Incoming, StreamId};
 use crate::transport::net::requests::{Pull, Responder, Step};
 
 #[derive(Debug)]
@@ -31,6 +33,8 @@ pub struct Router {
     pub workloads: Workloads,
     /// The requests of machines that claim a node which another machine holds.
     pub takeovers: Takeovers<Incoming>,
+    /// The principals of the requests for services and tasks that were just left to the handler.
+    elsewhere: BTreeMap<StreamId, Principal>,
 }
 
 /// A response stream of one of the services.
@@ -61,12 +65,17 @@ fn step<W>(step: Step<W>, wrap: impl FnOnce(W) -> Feed) -> Step<Feed> {
 
 impl Router {
     pub fn new(control: Control, attendance: SessionTable) -> Self {
-        let (workloads, takeovers) = Default::default();
-        Self { control, gate: RateLimiter::default(), attendance, workloads, takeovers }
+        let (workloads, takeovers, elsewhere) = Default::default();
+        Self { control, gate: RateLimiter::default(), attendance, workloads, takeovers, elsewhere }
     }
 
     pub fn with_workloads(self, workloads: Workloads) -> Self {
         Self { workloads, ..self }
+    }
+
+    /// The principal of a query or a session's call that was left to the handler. The handler must take each one.
+    pub fn take_principal(&mut self, request: &Incoming) -> Principal {
+        self.elsewhere.remove(&request.stream).unwrap_or_else(|| Principal::from(&request.caller))
     }
 
     fn store(&self) -> &Arc<Store> {
@@ -154,9 +163,16 @@ impl Responder for Router {
     }
 
     fn decide(&mut self, request: &Incoming, attempt: u32, confirmed: bool) -> Step<Feed> {
+        self.decide_for(request, Principal::from(&request.caller), attempt, confirmed)
+    }
+
+    fn decide_for(&mut self, request: &Incoming, by: Principal, attempt: u32, confirmed: bool) -> Step<Feed> {
         match request.call {
             _ if envelope::is_v2(&request.body) => {
-                let decided = self.workloads.decide(&self.control, &self.attendance, request, attempt, confirmed);
+                let decided = self.workloads.decide(&self.control, &self.attendance, request, by, attempt, confirmed);
+                if matches!(decided, Ok(Step::Elsewhere)) {
+                    self.elsewhere.insert(request.stream, by);
+                }
                 decided.map_or_else(Step::Refuse, |decided| step(decided, Feed::Assignments))
             }
             Call::Report | Call::Issue if self.must_wait(request) => Step::Elsewhere,
@@ -184,7 +200,7 @@ impl Responder for Router {
                     _ => step,
                 }
             }
-            _ => step(self.control.decide(request, attempt, confirmed, wall_ms()), Feed::Control),
+            _ => step(self.control.decide_for(request, by, attempt, confirmed, wall_ms()), Feed::Control),
         }
     }
 

@@ -12,6 +12,7 @@ use super::streams::Rendezvous;
 use crate::base::codec::envelope;
 use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::access::Principal;
 use crate::base::types::api::Call;
 use crate::base::types::workload::WORKLOAD_LEVEL;
 use crate::base::types::workload::instance::Instance;
@@ -72,6 +73,7 @@ impl Workloads {
         control: &Control,
         attendance: &SessionTable,
         request: &Incoming,
+        by: Principal,
         attempt: u32,
         confirmed: bool,
     ) -> Result<Step<AssignmentFeed>, Status> {
@@ -88,7 +90,7 @@ impl Workloads {
         Ok(match request.call {
             Call::Write => {
                 let state = store.snapshot();
-                control::workload::decide(&state, &decode(request)?, attempt, wall_ms(), || {
+                control::workload::decide(&state, &decode(request)?, by, attempt, wall_ms(), || {
                     self.levels.below(&state, here, WORKLOAD_LEVEL)
                 })
             }

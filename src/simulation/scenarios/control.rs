@@ -1,4 +1,5 @@
 use super::*;
+use crate::base::types::access::Principal;
 use crate::base::types::workload::TaskFilter;
 use crate::base::types::workload::wire::{StatusBatch, WorkloadAnswer, WorkloadRead, WorkloadWriteRequest};
 use crate::base::types::{ChangeId, Code, Kind, NodeId, Operation, Outcome, Term};
@@ -46,7 +47,8 @@ fn of_two_writes_that_claim_one_port_at_once_the_second_is_refused_by_apply() {
     let changes = [(1, "a"), (2, "b")].map(|(id, name)| {
         let write = WorkloadWrite::CreateService(Spec::replicated(name, 1).publish(PublishMode::Ingress, 0).0.into());
         let request = WorkloadWriteRequest { change: ChangeId(id), after: state.revision(), write };
-        let Step::Propose(change) = crate::manager::control::workload::decide::<()>(&state, &request, 0, 1, Vec::new)
+        let Step::Propose(change) =
+            crate::manager::control::workload::decide::<()>(&state, &request, Principal::DAEMON, 0, 1, Vec::new)
         else {
             panic!()
         };
@@ -130,7 +132,10 @@ fn services_are_refused_until_every_manager_has_the_level() {
     world.commit(vec![Operation::Update(old.into())]);
     let write = WorkloadWrite::CreateService(Spec::replicated("a", 1).0.into());
     let request = WorkloadWriteRequest { change: ChangeId(1), after: world.state().revision(), write };
-    let step = crate::manager::control::workload::decide::<()>(&world.state(), &request, 0, 1, || vec![NodeId(2)]);
+    let step =
+        crate::manager::control::workload::decide::<()>(&world.state(), &request, Principal::DAEMON, 0, 1, || {
+            vec![NodeId(2)]
+        });
     let Step::RefuseIfConfirmed(status) = step else { panic!("{step:?}") };
     assert!(status.code == Code::FailedPrecondition && status.message.ends_with(": n2"), "{status:?}");
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::base::types::access::Principal;
 use crate::base::types::record::{Record, ReportedRecord};
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::entry::EntryReport;
@@ -252,7 +253,9 @@ fn of_two_concurrent_claims_one_fails() {
             let name = format!("s{index}");
             let write = WorkloadWrite::CreateService(site(&name, routes[index]).label(STACK_LABEL, &name).0.into());
             let request = WorkloadWriteRequest { change: ChangeId(1 + index as u128), after: state.revision(), write };
-            let Step::Propose(change) = workload::decide::<()>(&state, &request, 0, world.now_ms, Vec::new) else {
+            let Step::Propose(change) =
+                workload::decide::<()>(&state, &request, Principal::DAEMON, 0, world.now_ms, Vec::new)
+            else {
                 panic!()
             };
             matches!(world.try_commit(change.operations), Outcome::Committed(_))

@@ -72,6 +72,7 @@ const fn granted(principal: Principal) -> &'static [Permission] {
             &[View, Read, ReadKeys, Deploy, Exec, Administer, Operate, Attach]
         }
         Principal::Local { caller: LocalCaller::Task { is_read_only: true, .. }, .. } => &[View],
+        Principal::User(_) => &[],
     }
 }
 
@@ -99,6 +100,9 @@ fn denial(principal: Principal, Operation { name, permission, .. }: &Operation) 
         }
         Principal::Local { caller: LocalCaller::Task { .. }, .. } => denied("is not allowed from a task"),
         Principal::Local { .. } => denied("is a call between managers, not for the local socket"),
+        Principal::User(user) => {
+            denied(&format!("is not allowed for user {}, whose role is {}", user.name(), user.role))
+        }
     }
 }
 

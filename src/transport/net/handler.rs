@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::base::sys::time::Instant;
+use crate::base::types::access::Principal;
 use crate::base::types::api::{Call, Forwarded, Hello};
 use crate::base::types::{Caller, NodeId, RaftId, Standing, Status};
 
@@ -142,6 +143,12 @@ pub trait Handler: Send {
     fn turned_away(&mut self, peer: Option<NodeId>, status: &Status, out: &mut Outbox);
     /// Handles an incoming request.
     fn request(&mut self, now: Instant, request: Incoming, out: &mut Outbox);
+    /// As [`Handler::request`], with the principal. The loop calls only this. A user's [`Incoming::caller`] is anonymous.
+    #[doc(hidden)]
+    #[allow(private_interfaces, reason = "only this crate calls or overrides it")]
+    fn request_by(&mut self, now: Instant, request: Incoming, _by: Principal, out: &mut Outbox) {
+        self.request(now, request, out);
+    }
     /// The caller cancelled a request, or its connection closed.
     fn cancelled(&mut self, stream: StreamId, out: &mut Outbox);
     /// The receiver of a stream granted credit. `available` is the new total in bytes. A stream starts with

@@ -43,6 +43,7 @@ use super::handler::{Incoming, Reply, StreamId};
 use super::routes::{self, Served};
 use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
+use crate::base::types::access::Principal;
 use crate::base::types::api::{Call, Forwarded, LeaveRequest, WriteRequest};
 use crate::base::types::error::{Code, Status};
 use crate::base::types::limits::MAX_CHANGE_BYTES;
@@ -93,6 +94,7 @@ type Key = u64;
 #[derive(Debug)]
 struct Pending {
     incoming: Incoming,
+    by: Principal,
     phase: Phase,
     /// How many times the write's change was rebuilt after a conflict.
     attempt: u32,
@@ -247,7 +249,7 @@ impl<S: Responder> Requests<S> {
     /// Handles one event and appends its effects, in order.
     pub fn step(&mut self, now: Instant, event: Event, effects: &mut Vec<Effect>) {
         match event {
-            Event::Request(incoming) => self.on_request(now, incoming, effects),
+            Event::Request(incoming) => self.on_request(now, Principal::from(&incoming.caller), incoming, effects),
             Event::Cancelled(stream) => self.on_cancelled(now, stream, effects),
             Event::Credit(stream, available) => self.streams.credit(stream, available),
             Event::Replied { token, reply } => self.on_replied(now, token, reply, effects),
@@ -260,6 +262,13 @@ impl<S: Responder> Requests<S> {
             Event::WrittenNearby(changes) => self.read_throttle.written_nearby(now, changes),
             Event::TurnEnded => self.on_turn_ended(now, effects),
         }
+        #[cfg(debug_assertions)]
+        self.check_invariants();
+    }
+
+    /// Handles [`Event::Request`] for a principal that [`Incoming::caller`] cannot express.
+    pub(crate) fn request_by(&mut self, now: Instant, incoming: Incoming, by: Principal, effects: &mut Vec<Effect>) {
+        self.on_request(now, by, incoming, effects);
         #[cfg(debug_assertions)]
         self.check_invariants();
     }
@@ -320,7 +329,7 @@ impl<S: Responder> Requests<S> {
         let (mut tokens, mut locks, mut queued_bytes) = (0, BTreeSet::new(), 0);
         for (key, pending) in &self.requests {
             assert!(self.timers.contains(&(pending.incoming.deadline, *key)), "a request without a deadline");
-            strangers += usize::from(routes::is_stranger(&pending.incoming.caller));
+            strangers += usize::from(pending.by.is_stranger());
             match &pending.phase {
                 Phase::Deciding => panic!("a request that nobody will look at again"),
                 Phase::Held(_) => held_bytes += pending.incoming.body.len(),

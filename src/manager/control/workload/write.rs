@@ -5,6 +5,7 @@ use super::super::{encode, refusal, validate as validate_data};
 use super::{login, networks, transfers, validate};
 use crate::base::codec::envelope;
 use crate::base::template;
+use crate::base::types::access::Principal;
 use crate::base::types::api::Answer;
 use crate::base::types::object::{
     Annotations, Cluster, Config, Driver, JobStatus, Meta, Runtime, Secret, Service, ServiceMode, ServiceSpec,
@@ -31,6 +32,7 @@ use crate::transport::net::requests::Step;
 pub(crate) fn decide<W>(
     state: &State,
     request: &WorkloadWriteRequest,
+    by: Principal,
     attempt: u32,
     now_ms: u64,
     outdated: impl FnOnce() -> Vec<NodeId>,
@@ -45,7 +47,7 @@ pub(crate) fn decide<W>(
     if state.feature_level() < WORKLOAD_LEVEL {
         return Step::RefuseIfConfirmed(not_upgraded(state, &outdated()));
     }
-    match operations(state, request, now_ms) {
+    match operations(state, request, by, now_ms) {
         Ok(operations) => {
             Step::Propose(Change { id, after: request.after, time: Timestamp(now_ms), term: None, operations })
         }
@@ -106,7 +108,12 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
     }
 }
 
-fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Result<Vec<Operation>, Reject> {
+fn operations(
+    state: &State,
+    request: &WorkloadWriteRequest,
+    _by: Principal,
+    now_ms: u64,
+) -> Result<Vec<Operation>, Reject> {
     match &request.write {
         WorkloadWrite::CreateService(spec) => create(state, object_id(request.change, Kind::Service), spec, now_ms),
         WorkloadWrite::UpdateService { service, spec, if_version } => {

@@ -9,7 +9,7 @@ const EFFECTS_KEPT: usize = 256;
 
 impl NodeHandler {
     /// Handles a request from the control socket or from another node.
-    pub(super) fn take_request(&mut self, now: Instant, mut request: Incoming, out: &mut Outbox) {
+    pub(super) fn take_request(&mut self, now: Instant, mut request: Incoming, by: Principal, out: &mut Outbox) {
         if request.call == Call::Diagnose {
             let answer = Answer::Diagnosis(Box::new(self.diagnose(now)));
             out.answer(request.stream, control::encode(&answer));
@@ -64,7 +64,8 @@ impl NodeHandler {
             }
             _ => {}
         }
-        self.drive(now, Event::Request(request), out);
+        self.step(out, |requests, effects| requests.request_by(now, request, by, effects));
+        self.drain_backlog(now, out);
     }
 
     /// Passes a request to rotate the data key to the key manager's thread, because the net thread must not wait for
@@ -97,18 +98,26 @@ impl NodeHandler {
     /// Steps the `Requests` state machine and carries out its effects until no event is left.
     pub(super) fn drive(&mut self, now: Instant, event: Event, out: &mut Outbox) {
         self.backlog.push_back(event);
+        self.drain_backlog(now, out);
+    }
+
+    fn drain_backlog(&mut self, now: Instant, out: &mut Outbox) {
         while let Some(event) = self.backlog.pop_front() {
-            let Some(member) = &mut self.member else { return };
-            let mut effects = std::mem::take(&mut self.effects);
-            member.requests.step(now, event, &mut effects);
-            for effect in effects.drain(..) {
-                self.carry_out(effect, out);
-            }
-            // Reuse the buffer: every request needs one, and even a few effects are too large for the allocator's
-            // cache.
-            if effects.capacity() <= EFFECTS_KEPT {
-                self.effects = effects;
-            }
+            self.step(out, |requests, effects| requests.step(now, event, effects));
+        }
+    }
+
+    fn step(&mut self, out: &mut Outbox, step: impl FnOnce(&mut Requests<Router>, &mut Vec<Effect>)) {
+        let Some(member) = &mut self.member else { return };
+        let mut effects = std::mem::take(&mut self.effects);
+        step(&mut member.requests, &mut effects);
+        for effect in effects.drain(..) {
+            self.carry_out(effect, out);
+        }
+        // Reuse the buffer: every request needs one, and even a few effects are too large for the allocator's
+        // cache.
+        if effects.capacity() <= EFFECTS_KEPT {
+            self.effects = effects;
         }
     }
 

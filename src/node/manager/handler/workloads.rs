@@ -11,8 +11,9 @@ impl NodeHandler {
     /// Serves a request about services or tasks (envelope version 2) that the `Requests` state machine has left to the
     /// handler.
     pub(super) fn serve_workload(&mut self, request: &Incoming, out: &mut Outbox) {
-        let Some(member) = &self.member else { return };
+        let Some(member) = &mut self.member else { return };
         let (stream, deadline) = (request.stream, request.deadline);
+        let by = member.requests.service_mut().take_principal(request);
         let effect = match (request.call, request.caller.node_id()) {
             (Call::Session, Some(from)) => {
                 out.answer(stream, Bytes::new());
@@ -22,7 +23,7 @@ impl NodeHandler {
             _ => match decode(request) {
                 Ok(WorkloadQuery::Read { what, .. }) => {
                     let busy = || Status::new(Code::ResourceExhausted, "this manager is busy: too many reads wait");
-                    let refused = member.queries.try_send(queries::Query { stream, what, deadline }).is_err();
+                    let refused = member.queries.try_send(queries::Query { stream, by, what, deadline }).is_err();
                     refused.then(|| logbroker::Effect::Answer { caller: stream, result: Err(busy()) })
                 }
                 Ok(WorkloadQuery::Logs { node, tasks, relayed }) => {

@@ -104,6 +104,7 @@ pub struct Inputs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Requester {
     Local,
+    User,
     Manager(NodeId),
     Worker(NodeId),
 }
@@ -165,6 +166,7 @@ impl Server {
             Principal::Local { .. } => (Requester::Local, self.here),
             Principal::Node { node, role: Role::Manager, .. } => (Requester::Manager(node), node),
             Principal::Node { node, role: Role::Worker, .. } => (Requester::Worker(node), node),
+            Principal::User(_) => (Requester::User, self.here),
             Principal::Anonymous => return Err(io::Error::other("it has no certificate")),
         };
         let counted = Counted::new(self.clone(), node, requester).filter(|_| !is_kept_back(&socket));
@@ -178,7 +180,7 @@ impl Server {
         stream.set_silence(Some(REQUEST_TIMEOUT));
         let Some((request, stated)) = stream.receive().ok().and_then(Message::into_request) else { return };
         let (node, standing) = match requester {
-            Requester::Local => (self.here, None),
+            Requester::Local | Requester::User => (self.here, None),
             Requester::Manager(node) => (node, Some(Standing::Manager)),
             Requester::Worker(node) => (node, Some(Standing::Worker)),
         };
@@ -286,7 +288,7 @@ impl Server {
 impl Admitted {
     /// Whether the request may be passed to other managers.
     fn relays(&self) -> bool {
-        self.requester == Requester::Local
+        matches!(self.requester, Requester::Local | Requester::User)
     }
 
     /// Refuses a request for an object that is not the caller's own.

@@ -118,7 +118,7 @@ impl<S: Responder> Requests<S> {
             self.drop_timer(*until, key);
         }
         let pending = self.requests.remove(&key)?;
-        self.strangers -= usize::from(routes::is_stranger(&pending.incoming.caller));
+        self.strangers -= usize::from(pending.by.is_stranger());
         self.by_stream.remove(&pending.incoming.stream);
         self.timers.remove(&(pending.incoming.deadline, key));
         match pending.phase {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::base::sys::metrics::Metrics;
 use crate::base::sys::time::Instant;
+use crate::base::types::access::Principal;
 use crate::base::types::api::{Call, Forwarded};
 use crate::base::types::error::Status;
 use crate::base::types::{Change, NodeId, ObjectId, Outcome};
@@ -24,6 +25,13 @@ pub trait Responder: Send {
     /// Decides what to do with `request`. `attempt` counts the rebuilds of one write after conflicts; `confirmed`: a
     /// ReadIndex round that began after the request arrived has been applied here.
     fn decide(&mut self, request: &Incoming, attempt: u32, confirmed: bool) -> Step<Self::Stream>;
+
+    /// As [`Self::decide`], with the request's principal. The state machine calls only this.
+    #[doc(hidden)]
+    #[allow(private_interfaces, reason = "only this crate calls or overrides it")]
+    fn decide_for(&mut self, request: &Incoming, _by: Principal, attempt: u32, confirmed: bool) -> Step<Self::Stream> {
+        self.decide(request, attempt, confirmed)
+    }
 
     /// Whether [`Self::decide`] would take milliseconds. Only a few such requests are served in each iteration of the
     /// socket loop.

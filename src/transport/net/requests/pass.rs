@@ -9,7 +9,7 @@ use super::*;
 const SESSIONS_PER_NODE: usize = 8;
 
 impl<S: Responder> Requests<S> {
-    pub(super) fn on_request(&mut self, now: Instant, incoming: Incoming, effects: &mut Vec<Effect>) {
+    pub(super) fn on_request(&mut self, now: Instant, by: Principal, incoming: Incoming, effects: &mut Vec<Effect>) {
         let stream = incoming.stream;
         if self.by_stream.contains_key(&stream) || self.streams.contains(stream) {
             // The stream is already in use, so an answer would be mistaken for that of the earlier request.
@@ -20,7 +20,7 @@ impl<S: Responder> Requests<S> {
             effects.push(Effect::Refuse { stream, status });
             return;
         }
-        let of_stranger = usize::from(routes::is_stranger(&incoming.caller));
+        let of_stranger = usize::from(by.is_stranger());
         if self.requests.len() >= self.limits.requests || self.strangers + of_stranger > self.limits.strangers {
             effects.push(Effect::Refuse { stream, status: overloaded("requests are under way") });
             return;
@@ -33,7 +33,7 @@ impl<S: Responder> Requests<S> {
         self.next_key += 1;
         self.by_stream.insert(stream, key);
         self.timers.insert((incoming.deadline, key));
-        let pending = Pending { incoming, phase: Phase::Deciding, attempt: 0, confirmed: false, in_doubt: false };
+        let pending = Pending { incoming, by, phase: Phase::Deciding, attempt: 0, confirmed: false, in_doubt: false };
         self.requests.insert(key, pending);
         self.place(now, key, effects);
     }
@@ -85,7 +85,7 @@ impl<S: Responder> Requests<S> {
     pub(super) fn decide_now(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {
         let Some(pending) = self.requests.get_mut(&key) else { return };
         pending.phase = Phase::Deciding;
-        let step = self.service.decide(&pending.incoming, pending.attempt, pending.confirmed);
+        let step = self.service.decide_for(&pending.incoming, pending.by, pending.attempt, pending.confirmed);
         self.follow(now, key, step, effects);
     }
 
@@ -99,7 +99,7 @@ impl<S: Responder> Requests<S> {
                 return self.finish_refused(key, status, effects);
             }
             pending.attempt += 1;
-            step = self.service.decide(&pending.incoming, pending.attempt, pending.confirmed);
+            step = self.service.decide_for(&pending.incoming, pending.by, pending.attempt, pending.confirmed);
         }
         let Some(pending) = self.requests.get_mut(&key) else { return };
         match step {

@@ -71,7 +71,7 @@ impl<H: Handler> Net<H> {
         if let Some(open) = self.connections.get_mut(id).and_then(|it| it.incoming.get_mut(&header.stream)) {
             open.entry = Some(audit::Entry::begin(module_path!(), principal, action));
         }
-        self.handler.request(self.now, incoming, &mut self.out);
+        self.handler.request_by(self.now, incoming, principal, &mut self.out);
     }
 
     /// Adjusts the role from the caller's certificate to the role that the store now allows, such as after a demotion.
