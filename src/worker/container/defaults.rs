@@ -7,12 +7,12 @@ use crate::base::types::ObjectId;
 use crate::base::types::object::{ContainerSpec, Driver, Mount, MountKind};
 use crate::base::types::workload::docker_socket::clean;
 use crate::base::types::workload::process::Rotation;
+use crate::base::types::workload::volumes::system::is_reserved;
 use crate::worker::executor::container::{Description, environment};
 use crate::worker::executor::health::HealthCheck;
 use crate::worker::executor::ignored::Ignored;
 use crate::worker::executor::spec::DEFAULT_PATH;
 use crate::worker::image::ImageConfig;
-use crate::worker::oci::targets::is_reserved;
 
 /// `hostname` is the default one.
 pub fn apply(

@@ -10,12 +10,7 @@ use std::path::{Component, Path, PathBuf};
 use super::config::Mount;
 use super::paths::cannot;
 use crate::base::types::workload::docker_socket::clean;
-
-/// Whether a mount at this clean path would cover or change a file system of the kernel.
-pub fn is_reserved(path: &Path) -> bool {
-    let is_of_kernel = ["/proc", "/sys", "/dev"].iter().any(|dir| path.starts_with(dir));
-    path == Path::new("/") || is_of_kernel && !path.starts_with("/dev/shm")
-}
+use crate::base::types::workload::volumes::system::is_reserved;
 
 /// The clean paths at which the `VOLUME`s of an image give a container a volume.
 pub fn volume_targets<'a>(declared: impl IntoIterator<Item = &'a String>) -> Vec<String> {

@@ -18,6 +18,12 @@ pub fn is_on_every_node(mount: &Mount) -> bool {
     ON_EVERY_NODE.iter().any(|it| path.starts_with(it)) && !REMOVABLE_MEDIA.iter().any(|it| path.starts_with(it))
 }
 
+/// Whether a mount at this clean path in a container would cover or change a file system of the kernel.
+pub fn is_reserved(path: &Path) -> bool {
+    let is_of_kernel = ["/proc", "/sys", "/dev"].iter().any(|dir| path.starts_with(dir));
+    path == Path::new("/") || is_of_kernel && !path.starts_with("/dev/shm")
+}
+
 const ON_EVERY_NODE: [&str; 9] =
     ["/dev", "/proc", "/sys", "/run", "/var/run", "/lib/modules", "/etc/localtime", "/etc/timezone", "/etc/machine-id"];
 const REMOVABLE_MEDIA: [&str; 2] = ["/run/media", "/var/run/media"];
