@@ -94,6 +94,9 @@ impl Pull {
     }
 
     fn request(&self) -> Result<Request, EngineError> {
+        if pushed::is_reserved(&self.image) {
+            return Err(refused(pushed::NOT_PUSHED.to_owned()));
+        }
         let (name, tag) = split_reference(&self.image);
         let query = Query::default().with("fromImage", name).with("tag", tag);
         let request = Request::new("POST", format!("/images/create?{query}"));

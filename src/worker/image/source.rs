@@ -18,6 +18,7 @@ use crate::base::image::reference::Reference;
 use crate::base::sys::mutex::lock;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Sensitive;
+use crate::base::types::workload::pushed;
 
 /// What a name stands for in its registry: an index, or the manifest of one image.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,6 +99,9 @@ impl Source {
         credentials: &Sensitive,
         patience: Patience,
     ) -> Result<Self, PullError> {
+        if pushed::is_reserved(name) {
+            return Err(PullError::NotFound(pushed::NOT_PUSHED.to_owned()));
+        }
         let reference = Reference::parse(name).map_err(PullError::Invalid)?;
         let (settings, login) =
             (Arc::new(PullSettings::read(dirs)?), Login::from_spec(credentials, &reference.registry)?);
@@ -226,3 +230,22 @@ pub fn check_digest(registry: &Registry, found: &Digest, expected: &Digest) -> R
 
 const MAX_KEPT: usize = 256;
 const MAX_NESTED_INDEXES: usize = 4;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn every_stack_has_valid_names_of_its_own_for_which_no_registry_is_asked(
+            stack in "[aA0][aA0_-]{0,60}",
+            name in "[a-zA-Z0-9._-]{1,30}"
+        ) {
+            let image = format!("{}:1", pushed::of_stack(&stack, &name));
+            assert_eq!(Reference::parse(&image).map(|it| it.familiar()), Ok(image.clone()));
+            assert_eq!(pushed::stack_of(&image), Some(stack));
+            let source = Source::new(&SettingsDirs::from_environment(), &image, &Sensitive::default(), Patience::default());
+            assert_eq!(source.err(), Some(PullError::NotFound(pushed::NOT_PUSHED.to_owned())));
+        }
+    }
+}

@@ -33,3 +33,16 @@ fn a_task_warns_of_a_failed_pull_unless_its_image_was_built_on_the_node() {
     let warnings = [1, 2, 3].map(|number| sentences::read(&it.statuses[&ObjectId(number)]).notes.warnings);
     assert_eq!(warnings, ["", warning, ""]);
 }
+
+#[test]
+fn the_engine_never_pulls_the_image_of_a_stack() {
+    let mut it = Fixture::start();
+    let mut of_stack = launch(1, ContainerSpec::default());
+    let container = ContainerSpec { image: "skep.alt/shop/web".to_owned(), ..ContainerSpec::default() };
+    of_stack.task.spec.runtime = Runtime::Container(container.into());
+    it.executor.start(of_stack);
+    it.until(|it| it.statuses.get(&ObjectId(1)).is_some_and(|status| status.state >= TaskState::Running));
+    assert_eq!(it.engine.count("pull"), 0);
+    it.run(2);
+    assert_eq!(it.engine.count("pull"), 1);
+}

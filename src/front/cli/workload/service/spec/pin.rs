@@ -7,6 +7,7 @@ use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::{ContainerSpec, Runtime, ServiceSpec};
 use crate::base::types::workload::image::{added_digest, is_pinned, pinned};
+use crate::base::types::workload::pushed;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::Failure;
 use crate::worker::image::resolve_digest;
@@ -30,8 +31,12 @@ pub fn pin<'a>(
             image.into_iter().for_each(|image| container.image = pinned(&container.image, &image.digest));
         }
     }
-    containers.retain(|container| !is_pinned(&container.image) && (is_demanded || !is_off()));
-    Ok(ask_registries(containers))
+    containers.retain(|container| !is_pinned(&container.image));
+    let missing = containers.extract_if(.., |container| pushed::is_reserved(&container.image));
+    let mut warnings = Vec::from_iter(missing.map(|it| format!("cannot find {}: {}", it.image, pushed::NOT_PUSHED)));
+    containers.retain(|_| is_demanded || !is_off());
+    warnings.extend(ask_registries(containers));
+    Ok(warnings)
 }
 
 /// All look-ups run at once and share one deadline. One that hangs, as in DNS, ends with the process.
