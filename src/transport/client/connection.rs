@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{SockRef, TcpKeepalive};
 
 use super::local::connect_unix;
@@ -16,7 +17,9 @@ use crate::base::codec::request::Ping;
 use crate::base::pki;
 use crate::base::sys::lookup;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::api::Hello;
 use crate::base::types::limits::MAX_FRAME_BYTES;
+use crate::base::types::workload::stream;
 use crate::base::types::{Code, Status};
 use crate::transport::stream::Stream;
 
@@ -31,6 +34,24 @@ pub struct Connection {
     next_stream: u32,
     /// Whether to query the other side's clock when a certificate is refused for its validity period.
     compares_clocks: bool,
+    /// The place of the other side among the managers of a context.
+    pub(super) manager: usize,
+    liveness: Option<Liveness>,
+}
+
+/// Finds out that a manager's machine is off, which TCP does not report: a ping after a pause, and a time for its answer.
+struct Liveness {
+    patience: Duration,
+    state: Heard,
+    /// When the state changes, unless bytes arrive.
+    due: Instant,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Heard {
+    Recently,
+    Pinged,
+    Silent,
 }
 
 impl std::fmt::Debug for Connection {
@@ -115,8 +136,18 @@ impl Connection {
         Ok(Self::over(Box::new(transport), format!("the manager on {}", target.destination), false))
     }
 
-    /// Turns a connection without TLS into a stream, after it has asked for one.
-    pub(super) fn into_stream(self) -> Result<Stream, ClientError> {
+    /// Turns a connection without TLS into a stream. `hello` is the manager's.
+    pub(super) fn request_stream(mut self, hello: &Hello, deadline: Instant) -> Result<Stream, ClientError> {
+        let unfit = |why, hint| ClientError::Unreachable(Status::new(Code::FailedPrecondition, why).with_hint(hint));
+        if hello.feature_level < stream::LEVEL {
+            let hint = "upgrade it, or use the socket of another manager";
+            return Err(unfit("the manager's version of skep is too old for this", hint));
+        }
+        if hello.raft_id.is_none() {
+            let hint = "run the command on a manager; `skep status` shows what this node is";
+            return Err(unfit("this node is not a running manager", hint));
+        }
+        self.send(FrameKind::Hello, 0, pki::tls::STREAM_PROTOCOL, deadline)?;
         let socket = self.socket().try_clone_to_owned().map_err(|error| self.lost(&error))?;
         SockRef::from(&socket).set_write_timeout(None).map_err(|error| self.lost(&error))?;
         Ok(Stream::new(socket, None, self.received))
@@ -153,7 +184,17 @@ impl Connection {
     }
 
     fn over(transport: Box<dyn Transport>, peer: String, compares_clocks: bool) -> Self {
-        Self { transport, peer, received: Vec::new(), next_stream: 1, compares_clocks }
+        Self { transport, peer, received: Vec::new(), next_stream: 1, compares_clocks, manager: 0, liveness: None }
+    }
+
+    /// From now on, waiting for a frame fails if the other side does not answer a ping within `patience`.
+    pub(super) fn set_patience(&mut self, patience: Option<Duration>) {
+        self.liveness =
+            patience.map(|patience| Liveness { patience, state: Heard::Recently, due: monotonic() + QUIET });
+    }
+
+    pub(super) fn has_fallen_silent(&self) -> bool {
+        self.liveness.as_ref().is_some_and(|liveness| liveness.state == Heard::Silent)
     }
 
     /// The name of the other side, for error messages.
@@ -179,6 +220,10 @@ impl Connection {
         // `END` on a hello opens the connection for our calls only, and not as a peer link for Raft messages.
         let flags = if kind == FrameKind::Hello { frame::END } else { 0 };
         frame::write(&mut bytes, kind, flags, stream, body);
+        if let Some(liveness) = &mut self.liveness {
+            // A ping would wait behind these bytes.
+            liveness.due = liveness.due + SLOWEST_BYTE * bytes.len() as u32;
+        }
         self.transport.until(Some(deadline.max(monotonic() + SHORTEST_WAIT)));
         self.transport.write_all(&bytes).and_then(|()| self.transport.flush()).map_err(|error| self.lost(&error))
     }
@@ -188,7 +233,7 @@ impl Connection {
     pub fn receive(&mut self, deadline: Option<Instant>) -> Result<(Header, Vec<u8>), ClientError> {
         loop {
             let Some((header, body)) = self.take_frame()? else {
-                self.fill(deadline)?;
+                self.fill_while_alive(deadline)?;
                 continue;
             };
             match header.kind {
@@ -231,6 +276,30 @@ impl Connection {
         let body = self.received[HEADER..end].to_vec();
         self.received.drain(..end);
         Ok(Some((header, body)))
+    }
+
+    /// As [`Self::fill`], but it may return early to ping.
+    fn fill_while_alive(&mut self, deadline: Option<Instant>) -> Result<(), ClientError> {
+        let Some(Liveness { patience, state, due }) = self.liveness else { return self.fill(deadline) };
+        match self.fill(Some(deadline.map_or(due, |deadline| deadline.min(due)))) {
+            Err(error) if error.status().code == Code::DeadlineExceeded && monotonic() < due => {
+                return if deadline.is_some_and(|deadline| deadline < due) { Err(error) } else { Ok(()) };
+            }
+            Err(error) if error.status().code == Code::DeadlineExceeded => {}
+            result => return result.map(|()| self.set_patience(Some(patience))),
+        }
+        // The caller may have been busy, so that nothing has looked at the socket for a while.
+        if poll(&mut [PollFd::new(&self.socket(), PollFlags::IN)], Some(&Timespec::default())) == Ok(1) {
+            self.set_patience(Some(patience));
+            return Ok(());
+        }
+        let state = if state == Heard::Recently { Heard::Pinged } else { Heard::Silent };
+        self.liveness = Some(Liveness { patience, state, due: monotonic() + patience });
+        if state == Heard::Silent {
+            return Err(ClientError::Lost(Status::new(Code::Unavailable, format!("{} has fallen silent", self.peer))));
+        }
+        let ping = Ping { sent_ns: monotonic().as_nanos(), wall_ms: wall_ms(), ..Ping::default() };
+        self.send(FrameKind::Ping, 0, &ping.encode(), monotonic() + patience)
     }
 
     /// Reads once into `received`.
@@ -435,6 +504,10 @@ fn prefixed(peer: &str, mut status: Status) -> Status {
     status
 }
 
+/// How long a connection with [`Liveness`] may be quiet before a ping.
+const QUIET: Duration = Duration::from_millis(200);
+/// The time for a byte at 0.8 Mbit/s.
+const SLOWEST_BYTE: Duration = Duration::from_micros(10);
 /// A pong that cannot be written in this time means that the manager does not read.
 const PONG_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for querying the other side's clock. It is short, because the result only improves a message.

@@ -215,7 +215,9 @@ impl Client {
     ) -> Result<Vec<NodeAnswer>, ClientError> {
         let timeout = timeout.min(NODE_TIMEOUT);
         let (deadline, deadline_ms) = (monotonic() + timeout + GRACE, (timeout.as_millis() as u32).max(1));
+        let patience = self.target.patience();
         let connection = self.connection(deadline)?;
+        connection.set_patience(patience);
         let mut open = BTreeMap::new();
         for (node, tasks) in by_node {
             let body = envelope::encode_v2(&WorkloadQuery::Logs { node, tasks, relayed: false });
@@ -364,11 +366,20 @@ impl Logs {
                 }
             }
         }
-        let answers = self.client.ask_nodes(by_node, self.timeout);
-        if answers.is_err() {
-            self.client.connection = None;
+        let timeout = self.timeout;
+        let retry_span = if self.client.has_several_managers() { timeout } else { Duration::ZERO };
+        let answers = self.client.read(retry_span, |client, _| {
+            client.ask_nodes(by_node.clone(), timeout).map_err(|error| {
+                let error = client.fail_over(error);
+                client.connection = None;
+                error
+            })
+        })?;
+        if self.client.has_several_managers() && answers.iter().any(|(_, answer)| answer.is_err()) {
+            // It may be the manager that is cut off. A read that needs the majority then goes on to another.
+            let _ = self.client.query(super::managers::majority_probe(), false, timeout.min(NODE_TIMEOUT));
         }
-        for (node, answer) in answers? {
+        for (node, answer) in answers {
             match answer {
                 Ok(pages) if pages.iter().any(|(id, _)| self.unread.contains(id)) => self.take_pages(node, pages),
                 Ok(_) => self.give_up(node, "it answered for none of its tasks".to_owned()),

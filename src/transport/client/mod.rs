@@ -17,6 +17,8 @@
 //! - [`Session`] ends with its connection, and detects a manager that has gone silent.
 //! - [`Watch`] resumes after the last revision that it returned when the connection breaks, and reports when it cannot.
 //!   It never skips an event.
+//! - The client of a context has several managers. It goes on to the next when one fails, falls silent or cannot
+//!   reach a majority, and never to another swarm.
 //! - Every wait is bounded: a manager that stops answering costs the timeout plus [`GRACE`].
 //!
 //! Not here: what requests mean, and who may make them.
@@ -51,6 +53,7 @@ mod https;
 mod images;
 mod local;
 mod logs;
+mod managers;
 mod networks;
 mod overview;
 mod records;
@@ -73,6 +76,7 @@ pub use error::ClientError;
 pub use local::connect_unix;
 pub(crate) use local::connect_unix_from;
 pub use logs::{LogEvent, LogOptions, Logs};
+pub(crate) use managers::ManagerAddress;
 pub use root::{given_root, own_root};
 pub use session::Session;
 pub(crate) use ssh::SshTarget;
@@ -136,6 +140,8 @@ enum Target {
     ActingFor(PathBuf, Principal),
     Tls(Box<TlsTarget>),
     Ssh(SshTarget),
+    /// The managers of a context.
+    Any(Arc<managers::Managers>),
 }
 
 impl Client {
@@ -169,6 +175,9 @@ impl Client {
 
     /// Makes a call without retrying. After [`ClientError::Lost`], a call that changes state may have taken effect.
     pub fn call<B: Serialize>(&mut self, call: Call, body: &B, timeout: Duration) -> Result<Answer, ClientError> {
+        if call == Call::Admin {
+            self.target.announce_change();
+        }
         self.attempt(call, &envelope::encode(body), monotonic() + timeout)
     }
 
@@ -313,6 +322,7 @@ impl Client {
         mut in_doubt: bool,
         deadline: Instant,
     ) -> Result<Written, ClientError> {
+        self.target.announce_change();
         let mut backoff = Backoff::default();
         loop {
             let connected = self.connection(deadline).map(|_| ());
@@ -413,14 +423,19 @@ impl Client {
     ) -> Result<T, ClientError> {
         self.connection(deadline)?;
         let mut connection = self.connection.take().expect("it was just made");
+        // Other calls are for this manager alone, and are not repeated.
+        let may_fail_over = matches!(call, Call::Query | Call::Write);
+        connection.set_patience(self.target.patience().filter(|_| may_fail_over));
         let remaining = deadline.since(monotonic());
         // Zero would select the manager's default timeout.
         let deadline_ms = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX).max(1);
         let result = exchange(&mut connection, &request::encode(call, deadline_ms, None, body), deadline + GRACE)
             .and_then(|answer| decode(&answer).map_err(ClientError::undecodable));
+        self.connection = Some(connection);
+        let result = result.map_err(|error| if may_fail_over { self.fail_over(error) } else { error });
         // The connection stays usable after a refusal. After any other error its state is unknown.
-        if matches!(result, Ok(_) | Err(ClientError::Refused(_))) {
-            self.connection = Some(connection);
+        if !matches!(result, Ok(_) | Err(ClientError::Refused(_))) {
+            self.connection = None;
         }
         result
     }
@@ -455,6 +470,7 @@ impl Target {
             Self::Local(path) | Self::ActingFor(path, _) => Connection::local(path, deadline)?,
             Self::Tls(target) => Connection::tls(target, deadline)?,
             Self::Ssh(target) => Connection::ssh(target, Some(deadline))?,
+            Self::Any(managers) => return managers.connect(deadline),
         };
         let hello = self.read_hello(&mut connection, deadline)?;
         if let Self::ActingFor(_, principal) = self {
@@ -478,7 +494,7 @@ impl Target {
             _ => return Err(ClientError::garbled("a first frame that is not a hello")),
         };
         let expected = match self {
-            Self::Local(_) | Self::ActingFor(..) | Self::Ssh(_) => None,
+            Self::Local(_) | Self::ActingFor(..) | Self::Ssh(_) | Self::Any(_) => None,
             Self::Tls(target) => target.expected,
         };
         match expected {

@@ -33,6 +33,7 @@ pub(crate) struct SshTarget {
     socket: String,
     /// Whose `ssh` has made the first connection.
     user: Arc<OnceLock<SshUser>>,
+    has_connect_timeout: bool,
 }
 
 impl SshTarget {
@@ -57,12 +58,18 @@ impl SshTarget {
         Some(match port.filter(|_| is_word(user, "@") && is_host) {
             Some(port) => {
                 let socket = if path == "/" { String::new() } else { path.to_owned() };
-                Ok(Self { destination: destination.replace(['[', ']'], ""), port, socket, user: Arc::default() })
+                let destination = destination.replace(['[', ']'], "");
+                Ok(Self { destination, port, socket, user: Arc::default(), has_connect_timeout: false })
             }
             // The text is not repeated, because it may hold a password.
             None => Err(Status::new(Code::InvalidArgument, "the socket is not ssh://[USER@]HOST[:PORT][/SOCKET]")
                 .with_hint("keys, passwords and jump hosts are for ssh itself: see ~/.ssh/config")),
         })
+    }
+
+    /// For a machine that may be off. `ssh` would otherwise try for minutes, also after this process has ended.
+    pub fn with_connect_timeout(self) -> Self {
+        Self { has_connect_timeout: true, ..self }
     }
 
     /// Returns once the node has sent its first byte. Without a deadline, `ssh` may ask a person.
@@ -125,6 +132,7 @@ impl SshTarget {
         let mut command = user.command();
         command.args(SshUser::QUIET.iter().filter(|_| is_quiet));
         command.args(["-T", "-o", "ServerAliveInterval=15", "-o", "ClearAllForwardings=yes"]);
+        command.args(self.has_connect_timeout.then_some("-oConnectTimeout=10"));
         if let Some(dir) = control_dir(user) {
             command.args(["-o", "ControlMaster=auto", "-o", "ControlPersist=10", "-S"]).arg(dir.join("skep-%C"));
         }

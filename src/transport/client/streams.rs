@@ -5,20 +5,19 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::{Client, ClientError, Connection, Target, TlsTarget};
-use crate::base::codec::frame::FrameKind;
-use crate::base::pki::tls::STREAM_PROTOCOL;
 use crate::base::sys::metrics::Gauge;
 use crate::base::sys::mutex::lock;
 use crate::base::sys::queue::{Received, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Task;
-use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskAction, TaskUsage, VolumeAction};
+use crate::base::types::workload::stream::{Message, Request, TaskAction, TaskUsage, VolumeAction};
 use crate::base::types::workload::survey::{Query, Survey};
+use crate::base::types::workload::volumes::transfer;
 use crate::base::types::{Code, NodeId, Status};
 use crate::transport::stream::{Stream, naming, unexpected};
 
-/// Opens streams to one manager. Any thread may use a clone.
+/// Opens streams to a client's manager. Any thread may use a clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer(Target);
 
@@ -39,6 +38,9 @@ impl Dialer {
 
     /// Connects and sends a request. `timeout` is for connecting.
     pub fn request(&self, request: Request, timeout: Duration) -> Result<Stream, Status> {
+        if is_change(&request) {
+            self.0.announce_change();
+        }
         self.open(&Message::Open(request), timeout)
     }
 
@@ -114,20 +116,26 @@ impl Dialer {
 
     fn connect(&self, timeout: Duration) -> Result<Stream, Status> {
         let deadline = monotonic() + timeout;
-        if let Target::Tls(target) = &self.0 {
-            return Connection::tls_stream(target, deadline).map_err(ClientError::into_status);
+        let stream = match &self.0 {
+            Target::Tls(target) => Connection::tls_stream(target, deadline),
+            Target::Any(managers) => managers.stream(deadline),
+            other => {
+                other.connect(deadline).and_then(|(connection, hello)| connection.request_stream(&hello, deadline))
+            }
+        };
+        stream.map_err(ClientError::into_status)
+    }
+}
+
+/// Whether a request changes what the swarm stores. What a command does in a task is not known.
+fn is_change(request: &Request) -> bool {
+    use transfer::Action::{DeleteReplaced, Retire, Write};
+    match request {
+        Request::Volumes { action: VolumeAction::Transfer(action), .. } => {
+            matches!(**action, Write { .. } | Retire { .. } | DeleteReplaced { .. })
         }
-        let (mut connection, hello) = self.0.connect(deadline).map_err(ClientError::into_status)?;
-        if hello.feature_level < LEVEL {
-            return Err(Status::new(Code::FailedPrecondition, "the manager's version of skep is too old for this")
-                .with_hint("upgrade it, or use the socket of another manager"));
-        }
-        if hello.raft_id.is_none() {
-            return Err(Status::new(Code::FailedPrecondition, "this node is not a running manager")
-                .with_hint("run the command on a manager; `skep status` shows what this node is"));
-        }
-        connection.send(FrameKind::Hello, 0, STREAM_PROTOCOL, deadline).map_err(ClientError::into_status)?;
-        connection.into_stream().map_err(ClientError::into_status)
+        Request::Volumes { action, .. } => matches!(action, VolumeAction::Remove(_) | VolumeAction::Adopt(_)),
+        other => matches!(other, Request::Push { .. } | Request::Collect),
     }
 }
 

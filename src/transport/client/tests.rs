@@ -18,6 +18,8 @@ use crate::base::types::log::Position;
 use crate::base::types::object::{Config, ConfigSpec};
 use crate::base::types::{ClusterId, Index, Lineage, RaftId, Role, Term};
 
+mod failover;
+
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SHORT: Duration = Duration::from_millis(60);
 const NODE: NodeId = NodeId(7);

@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use super::connection::SHORTEST_WAIT;
+use super::managers::majority_probe;
 use super::{Backoff, Client, ClientError};
 use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
 use crate::base::codec::{envelope, request};
 use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::api::{Call, WatchItem, WatchRequest};
+use crate::base::types::api::{Call, Query, WatchItem, WatchRequest};
 use crate::base::types::limits::MAX_FRAME_BYTES;
 use crate::base::types::{Code, Lineage, Revision, Status};
 
 /// The time that a reconnect attempt gets even if the caller's deadline is sooner.
 const MIN_RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a watch with several managers asks whether its own reaches the majority. One that does not stays quiet.
+const PROBE_PERIOD: Duration = Duration::from_secs(2);
 
 /// A stream of [`WatchItem`]s. As an iterator it waits for ever and ends after an error.
 #[derive(Debug)]
@@ -33,6 +36,8 @@ pub struct Watch {
     outage: Option<Outage>,
     /// Bytes consumed since the manager was last granted flow-control credit.
     ungranted: u32,
+    /// When the manager is next asked for the majority; `None` if there is no other to go on to.
+    probe_at: Option<Instant>,
     ended: bool,
 }
 
@@ -62,6 +67,7 @@ impl Watch {
             begun: false,
             outage: None,
             ungranted: 0,
+            probe_at: None,
             ended: false,
         };
         watch.open(monotonic() + reconnect_timeout)?;
@@ -92,9 +98,9 @@ impl Watch {
                 self.resume(deadline)?;
                 continue;
             }
-            match self.receive(deadline) {
+            match self.receive_or_probe(deadline) {
                 Ok(item) => {
-                    if let Some(item) = self.admit(item) {
+                    if let Some(item) = item.and_then(|item| self.admit(item)) {
                         return Ok(Some(item));
                     }
                 }
@@ -133,6 +139,34 @@ impl Watch {
         Some(item)
     }
 
+    /// Returns `None` if there is no item yet, although the deadline has not passed.
+    fn receive_or_probe(&mut self, deadline: Option<Instant>) -> Result<Option<WatchItem>, ClientError> {
+        let Some(probe_at) = self.probe_at else { return self.receive(deadline).map(Some) };
+        if let Some(connection) = self.client.connection.as_mut().filter(|_| probe_at <= monotonic()) {
+            let query = envelope::encode(&Query { stale: false, what: majority_probe() });
+            let next = monotonic() + PROBE_PERIOD;
+            self.probe_at = Some(next);
+            // A connection that has broken fails the next read too.
+            let _ = connection.open(&request::encode(Call::Query, PROBE_PERIOD.as_millis() as u32, None, &query), next);
+            return Ok(None);
+        }
+        match self.receive(Some(deadline.map_or(probe_at, |deadline| deadline.min(probe_at)))) {
+            Ok(item) => Ok(Some(item)),
+            Err(ClientError::Lost(status)) if status.code == Code::DeadlineExceeded => {
+                if deadline.is_some_and(|deadline| deadline <= probe_at) {
+                    Err(ClientError::Lost(status))
+                } else {
+                    Ok(None)
+                }
+            }
+            Err(error) => match self.client.fail_over(error) {
+                // No manager has a majority, and this one will report the changes as well as any when there is one.
+                ClientError::Refused(status) if status.hopeless && self.stream.is_some() => Ok(None),
+                error => Err(error),
+            },
+        }
+    }
+
     fn receive(&mut self, deadline: Option<Instant>) -> Result<WatchItem, ClientError> {
         let stream = self.stream;
         let connection =
@@ -142,7 +176,11 @@ impl Watch {
         loop {
             let (header, body) = connection.receive(deadline)?;
             if Some(header.stream) != stream {
-                continue;
+                let refusal = (header.kind == FrameKind::Error).then(|| ClientError::refusal(&body));
+                match refusal.filter(|refusal| refusal.status().hopeless) {
+                    Some(of_probe) => return Err(of_probe),
+                    None => continue,
+                }
             }
             match header.kind {
                 FrameKind::Answer if header.flags & END != 0 => {
@@ -166,7 +204,10 @@ impl Watch {
                     }
                     return envelope::decode(&body, MAX_FRAME_BYTES).map_err(ClientError::undecodable);
                 }
-                FrameKind::Error => return Err(ClientError::refusal(&body)),
+                FrameKind::Error => {
+                    self.stream = None;
+                    return Err(ClientError::refusal(&body));
+                }
                 FrameKind::Credit => {}
                 _ => return Err(ClientError::garbled("an unexpected frame in a watch")),
             }
@@ -224,7 +265,10 @@ impl Watch {
 
     fn open(&mut self, deadline: Instant) -> Result<(), ClientError> {
         let body = request::encode(Call::Watch, u32::MAX, None, &envelope::encode(&self.request));
+        let patience = self.client.target.patience();
+        self.probe_at = patience.map(|_| monotonic() + PROBE_PERIOD);
         let connection = self.client.connection(deadline)?;
+        connection.set_patience(patience);
         let stream = connection.open(&body, deadline)?;
         // One change may exceed the initial credit. With one maximum frame of extra credit, every item always fits.
         let credit = u32::try_from(MAX_FRAME_BYTES).expect("4 MiB fits into 32 bits");
