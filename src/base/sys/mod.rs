@@ -13,6 +13,7 @@
 pub(crate) mod child;
 pub(crate) mod credentials;
 pub mod entropy;
+pub(crate) mod environment;
 pub(crate) mod error;
 pub mod faults;
 pub mod files;

@@ -14,6 +14,7 @@ use super::label_help;
 use super::recovery::args::{BackupCommand, DebugCommand, RecoverArgs, SnapshotCommand, WalCommand};
 use super::swarm::ca::CaCommand;
 use super::swarm::cluster::ClusterCommand;
+use super::swarm::contexts::ContextCommand;
 use super::swarm::nodes::NodeCommand;
 use super::swarm::raft::{LeaveArgs, RaftCommand};
 use super::swarm::resources::{DataCommand, ExtensionCommand, ResourceCommand};
@@ -71,6 +72,7 @@ impl Cli {
             cli.common.socket.clear();
         }
         cli.common.is_dir_given = given("data_dir", ValueSource::CommandLine);
+        cli.common.is_about_this_machine = cli.command.is_about_this_machine();
         let looks_beside = matches!(cli.command, Command::Doctor | Command::Debug(_));
         if looks_beside && given("socket", ValueSource::CommandLine) && given("data_dir", ValueSource::EnvVariable) {
             // These commands then examine the directory that holds the socket.
@@ -185,6 +187,9 @@ pub enum Command {
     /// Benchmark a running swarm
     #[command(subcommand)]
     Bench(BenchCommand),
+    /// Save swarms under names, and choose the one that commands go to
+    #[command(subcommand)]
+    Context(ContextCommand),
     /// Print a completion script for a shell
     Completions {
         /// The shell
@@ -199,6 +204,23 @@ pub enum Command {
 }
 
 impl Command {
+    /// Whether it follows no context. Some of these may still go to one machine with `--socket ssh://`.
+    pub const fn is_about_this_machine(&self) -> bool {
+        self.is_local()
+            || matches!(
+                self,
+                Self::Shim(_)
+                    | Self::Leave(_)
+                    | Self::Shutdown(_)
+                    | Self::Unlock(_)
+                    | Self::Wal(_)
+                    | Self::Snapshot(_)
+                    | Self::Raft(RaftCommand::Snapshot | RaftCommand::RotateKey)
+                    | Self::Backup(BackupCommand::Restore(_))
+                    | Self::Network(NetworkCommand::Connect { .. } | NetworkCommand::Disconnect { .. })
+            )
+    }
+
     /// Whether it works on this machine's files, processes or sockets, so that `--socket ssh://` would mislead.
     pub const fn is_local(&self) -> bool {
         matches!(

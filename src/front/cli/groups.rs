@@ -15,7 +15,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Operate the swarm", &["node", "members", "token", "cluster", "backup", "ca", "unlock-key"]),
     ("Diagnose and repair", &["doctor", "debug", "recover", "raft", "wal", "snapshot"]),
     ("Build on skep", &["watch", "extension", "resource", "bench"]),
-    ("Other commands", &["completions", "version", "help"]),
+    ("Other commands", &["context", "completions", "version", "help"]),
 ];
 
 /// The same grammar with a grouped help. Use it only to print help: it hides the commands from completions.

@@ -46,7 +46,7 @@ use crate::front::command::context::{CommandContext, require_local};
 use crate::front::command::exit::{DONE, Ended};
 pub use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::output::{self, Output};
-use crate::front::command::{escape, journal, unlock_key};
+use crate::front::command::{escape, journal, remote, unlock_key};
 pub use crate::front::daemon::lifecycle::{Daemon, Stopped};
 use crate::front::{daemon, install};
 pub use crate::node::Config as Options;
@@ -80,7 +80,7 @@ pub fn main() -> ExitCode {
     if let Err(error) = crate::consensus::wal::report_media_errors() {
         output::tell(&format!("skep: cannot install the handler for disk read errors: {error}"));
     }
-    let cli = match Cli::read(&arguments) {
+    let mut cli = match Cli::read(&arguments) {
         Ok(cli) => cli,
         Err(error) => {
             let exit = not_parsed(&error, &arguments);
@@ -88,6 +88,10 @@ pub fn main() -> ExitCode {
         }
     };
     let json = cli.common.json;
+    if let Err(failure) = remote::take_variable(&mut cli.common) {
+        complain(&failure.into(), json);
+        return Exit::Usage.into();
+    }
     review::warnings(&arguments).iter().for_each(|warning| output::warn(json, warning));
     if let Command::Exec(args) = &cli.command {
         let ended = exec::run(&cli.common, args, Output::new(Box::new(std::io::stdout()), json));
@@ -177,6 +181,7 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         Command::Extension(command) => connected(&|context| swarm::resources::extension(context, command)),
 
         Command::Bench(command) => offline(&|out| bench::run(common, command, out)),
+        Command::Context(command) => offline(&|out| swarm::contexts::run(common, command, out)),
         Command::Completions { shell } => offline(&|out| completions(*shell, out)),
         Command::Version => offline(&version),
     };
@@ -211,7 +216,7 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
         let _ = error.print();
         return Exit::Done;
     }
-    let mut text = error.render().to_string();
+    let mut text = remote::without_lines(&error.render().to_string());
     // The error quotes the argument, and a line break in it would begin a line that passes for ours.
     let typed = arguments.iter().filter_map(|argument| argument.to_str());
     for part in

@@ -8,6 +8,7 @@ use clap::{Args, ValueEnum};
 
 use super::format::FormatArg;
 use super::parse;
+use crate::base::types::object::Sensitive;
 use crate::base::types::{Revision, Role};
 use crate::transport::client::WriteId;
 
@@ -49,6 +50,17 @@ pub struct Common {
     /// Whether the directory was given on the command line, and not in the environment.
     #[arg(skip)]
     pub is_dir_given: bool,
+    /// The context whose swarm the command goes to, unless there is a socket or a data directory [env: SKEP_CONTEXT]
+    #[arg(long, global = true, value_name = "NAME", value_parser = hidden, help_heading = "Common options")]
+    pub context: Option<Sensitive>,
+    /// Such a command follows no context.
+    #[arg(skip)]
+    pub is_about_this_machine: bool,
+}
+
+/// The value may be a context's line, with its key.
+fn hidden(text: &str) -> Result<Sensitive, String> {
+    if text.is_empty() { Err("it is empty; was a variable not set?".to_owned()) } else { Ok(Sensitive(text.into())) }
 }
 
 /// One of `words`, in lower case however it was typed.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::args::{Common, WriteArgs};
 use super::exit::Failure;
 use super::output::{Output, warn};
+use super::remote;
 use crate::base::sys::time::monotonic;
 use crate::base::types::Code;
 use crate::base::types::api::{Admin, Answer, Call, QueryKind, Write};
@@ -24,20 +25,23 @@ pub struct CommandContext {
     pub timeout: Duration,
     /// Whether `timeout` was given, and holds for the whole command.
     pub is_limited: bool,
+    /// Empty with a context.
     pub socket: PathBuf,
     /// That of `--data-dir`, or the default one. With `--socket` it may be another node's.
     pub data_dir: Option<PathBuf>,
 }
 
 impl CommandContext {
-    /// Connects to the control socket that the flags name.
+    /// Connects to the control socket that the flags name, or to a manager of the context.
     pub fn open(common: &Common, out: Output) -> Result<Self, Failure> {
-        let socket = socket_of(common)?;
-        let client = match SshTarget::parse(&socket) {
-            Some(target) => {
+        let selected = remote::select(common)?;
+        let socket = if selected.is_some() { PathBuf::new() } else { socket_of(common)? };
+        let client = match (&selected, SshTarget::parse(&socket)) {
+            (Some(selected), _) => selected.connect(common.timeout, out.json)?,
+            (None, Some(target)) => {
                 Client::ssh(target.map_err(|it| Failure::usage(it.message).with_hint(it.hint))?, common.timeout)?
             }
-            None => Client::local(&socket, common.timeout)?,
+            (None, None) => Client::local(&socket, common.timeout)?,
         };
         Ok(Self {
             client,
@@ -46,8 +50,13 @@ impl CommandContext {
             timeout: common.timeout,
             is_limited: common.is_limited,
             socket,
-            data_dir: data_dir(common).ok(),
+            data_dir: data_dir(common).ok().filter(|_| selected.is_none()),
         })
+    }
+
+    /// Whether the manager may be on another machine.
+    pub fn is_remote(&self) -> bool {
+        self.socket.as_os_str().is_empty() || SshTarget::parse(&self.socket).is_some()
     }
 
     /// A read, linearizable unless `--stale`.

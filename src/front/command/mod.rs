@@ -12,6 +12,7 @@
 //! | `objects` | objects as rows and documents |
 //! | `format` | `--format` |
 //! | `args` | shared flags |
+//! | `remote` | contexts: the swarm that a command goes to |
 //! | `context` | the connection to a node |
 //! | `terminal` | the size and the raw mode of the user's terminal |
 //! | `text` | text files as people save them |
@@ -42,6 +43,7 @@ pub mod output;
 pub mod parse;
 pub mod passphrase;
 pub mod question;
+pub mod remote;
 pub mod several;
 pub mod steps;
 pub mod terminal;

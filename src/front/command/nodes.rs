@@ -16,6 +16,10 @@ pub fn resolve_self(context: &mut CommandContext, node: &str) -> Result<String, 
             context.client.query(QueryKind::Inspect(Kind::Node, node.to_owned()), true, context.timeout)
         && status.code == Code::NotFound
     {
+        if context.client.has_several_managers() {
+            return Err(Failure::usage("the context has several managers, so no node is `self`")
+                .with_hint("name the node; `skep node ls` lists them"));
+        }
         let Answer::Status(status) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
         return Ok(status.node_id.to_string());
     }

@@ -16,6 +16,7 @@ pub fn ask(question: &str, assumed: bool, json: bool, mut input: impl BufRead) -
         return Err(Failure::refused(Code::FailedPrecondition, "this cannot be undone; nothing was changed")
             .with_hint("run the command without --json to confirm, or add --yes"));
     }
+    super::remote::announce();
     // Whoever does not see the question does not answer it either.
     tell(&format!("{question}\nType `yes` to continue:"));
     let mut answer = String::new();

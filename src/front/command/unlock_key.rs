@@ -64,16 +64,26 @@ fn ask() -> Result<UnlockKey, Failure> {
     if !stdin.is_terminal() {
         return read(&mut stdin.lock(), "standard input");
     }
-    let _ = write!(io::stderr(), "Unlock key: ");
+    parse(&read_unseen("unlock key", MAX_BYTES)?, "what was typed")
+}
+
+/// At most `limit` bytes of standard input. On a terminal it asks for `what`, and reads one line without showing it.
+pub fn read_unseen(what: &str, limit: usize) -> Result<Zeroizing<Vec<u8>>, Failure> {
+    let stdin = io::stdin();
+    if !stdin.is_terminal() {
+        let mut text = Zeroizing::new(Vec::with_capacity(limit + 1));
+        let read = stdin.lock().take(limit as u64).read_to_end(&mut text);
+        return read.map(|_| text).map_err(|error| Failure::internal(format!("cannot read standard input: {error}")));
+    }
+    let _ = write!(io::stderr(), "{}{}: ", what[..1].to_uppercase(), &what[1..]);
     let _ = io::stderr().flush();
     let typed = {
         let _quiet = Quiet::begin(&stdin)
             .map_err(|error| Failure::internal(format!("cannot turn off the terminal's echo: {error}")))?;
-        type_line(&mut stdin.lock())
+        type_line(&mut stdin.lock(), limit)
     };
     let _ = writeln!(io::stderr());
-    let typed = typed.ok_or_else(|| Failure::refused(Code::FailedPrecondition, "no unlock key was typed"))?;
-    parse(&typed, "what was typed")
+    typed.ok_or_else(|| Failure::refused(Code::FailedPrecondition, format!("no {what} was typed")))
 }
 
 /// A terminal that shows nothing and hands over each byte, signals' too, so that it is put right whatever is typed.
@@ -106,8 +116,8 @@ const BACKSPACE: u8 = 0x08;
 const KILL: u8 = 0x15;
 
 /// A line from a terminal that hands over each byte; `None` when it was given up.
-fn type_line(input: &mut impl Read) -> Option<Zeroizing<Vec<u8>>> {
-    let mut line = Zeroizing::new(Vec::with_capacity(MAX_BYTES));
+fn type_line(input: &mut impl Read, limit: usize) -> Option<Zeroizing<Vec<u8>>> {
+    let mut line = Zeroizing::new(Vec::with_capacity(limit));
     loop {
         let mut byte = [0; 1];
         if input.read(&mut byte).ok()? == 0 {
@@ -118,7 +128,7 @@ fn type_line(input: &mut impl Read) -> Option<Zeroizing<Vec<u8>>> {
             INTERRUPT | END => return None,
             ERASE | BACKSPACE => drop(line.pop()),
             KILL => line.clear(),
-            byte if line.len() < MAX_BYTES => line.push(byte),
+            byte if line.len() < limit => line.push(byte),
             _ => {}
         }
     }
@@ -186,7 +196,7 @@ mod tests {
     #[test]
     fn a_typed_line_is_mended_and_given_up_as_on_any_terminal() {
         let check = |typed: &[u8], expected: Option<&[u8]>| {
-            assert_eq!(type_line(&mut &typed[..]).as_deref().map(Vec::as_slice), expected, "{typed:?}");
+            assert_eq!(type_line(&mut &typed[..], MAX_BYTES).as_deref().map(Vec::as_slice), expected, "{typed:?}");
         };
         check(b"abc\n", Some(b"abc"));
         check(b"abd\x7fc\r", Some(b"abc"));

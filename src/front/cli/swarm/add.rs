@@ -21,7 +21,6 @@ use crate::front::install::firewall::{Source, admit_command};
 use crate::front::install::options::Flags;
 use crate::front::install::registries::RegistrySettings;
 use crate::front::install::{OWN_BINARY, admit_nodes, progress, refusal};
-use crate::transport::client::SshTarget;
 use crate::worker::image::SettingsDirs;
 
 mod host;
@@ -137,7 +136,7 @@ fn registry_settings(context: &CommandContext, args: &AddArgs) -> Result<Registr
             Failure::usage("--with-registry-auth contradicts `--registry-settings none`").with_hint("leave out one")
         );
     }
-    let is_remote = SshTarget::parse(&context.socket).is_some();
+    let is_remote = context.is_remote();
     if args.registry_settings == Some(SettingsMode::None) || is_remote && !args.names_registries() {
         return Ok(RegistrySettings::default());
     }

@@ -21,7 +21,6 @@ use crate::front::command::exit::{Ended, Exit, Failure};
 use crate::front::command::nodes::resolve_all;
 use crate::front::command::output::{Output, Written, table, tell};
 use crate::front::command::text::TextFile;
-use crate::transport::client::SshTarget;
 use crate::transport::client::{given_root, own_root};
 
 #[derive(Clone, Debug, Subcommand)]
@@ -184,7 +183,7 @@ fn wait_for_root_file(context: &mut CommandContext, target: &str) {
     let Ok(Answer::Diagnosis(diagnosis)) = context.client.call(Call::Diagnose, &(), context.timeout) else { return };
     // The log's path is relative to the manager's working directory if its --data-dir is.
     let beside = [Path::new(&diagnosis.raft.disk.dir), &context.socket].map(|path| path.with_file_name("pki/root.crt"));
-    if SshTarget::parse(&context.socket).is_some() {
+    if context.is_remote() {
         return;
     }
     let Some(file) = beside.iter().find(|file| file.is_absolute() && file.exists()).or(beside.last()) else { return };

@@ -11,6 +11,7 @@
 //! | `nodes` | `skep node` and `skep members` |
 //! | `unlock` | `skep unlock` and `skep unlock-key` |
 //! | `encryption` | `skep cluster update --encrypt-traffic` |
+//! | `contexts` | `skep context` |
 //! | `cluster` | `skep cluster` |
 //! | `ca` | `skep ca` |
 //! | `raft` | `skep raft` and `skep leave` |
@@ -19,6 +20,7 @@
 pub mod add;
 pub mod ca;
 pub mod cluster;
+pub mod contexts;
 mod encryption;
 pub mod nodes;
 pub mod raft;

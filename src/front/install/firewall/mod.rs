@@ -28,7 +28,6 @@ use crate::front::command::exit::Failure;
 use crate::front::command::output::warn;
 use crate::front::command::{address, advertise};
 use crate::node;
-use crate::transport::client::SshTarget;
 use crate::worker::executor::container::protocol_name;
 use crate::worker::shim;
 
@@ -192,7 +191,7 @@ pub fn warn_of_closed_entry(context: &CommandContext, has_floating_ip: bool) {
 
 /// With its listing.
 fn local_firewall(context: &CommandContext) -> Option<(Firewall, String)> {
-    let can_ask = rustix::process::geteuid().is_root() && SshTarget::parse(&context.socket).is_none();
+    let can_ask = rustix::process::geteuid().is_root() && !context.is_remote();
     can_ask.then(|| Firewall::active(link_of(&own_addresses(&Flags::default())).as_deref(), &[])).flatten()
 }
 

@@ -22,6 +22,8 @@ pub struct Facts {
     pub level: u32,
     /// The node of the manager that was asked.
     pub here: NodeId,
+    /// That manager is any one of a context's, so its node is not the project's own machine.
+    pub is_here_arbitrary: bool,
     pub nodes: Vec<Node>,
     /// With the places of volumes.
     pub claims: BTreeMap<String, Claim>,
@@ -39,7 +41,8 @@ pub struct Facts {
 impl Facts {
     /// Reads nothing for a stack that has no use for it.
     pub fn read(client: &mut Client, stack: &Stack, timeout: Duration) -> Result<Self, ClientError> {
-        let mut facts = Self { here: client.hello().node_id, ..Self::default() };
+        let (here, is_here_arbitrary) = (client.hello().node_id, client.has_several_managers());
+        let mut facts = Self { here, is_here_arbitrary, ..Self::default() };
         if stack.dialect != Dialect::Compose && stack.services.iter().all(|it| claimable(&it.spec).is_empty()) {
             return Ok(facts);
         }

@@ -160,9 +160,9 @@ impl Situation<'_> {
         };
         let fitting = Vec::from_iter(holders.iter().copied().filter(|id| allowed.iter().any(|node| node.id == *id)));
         match fitting[..] {
-            _ if fitting.contains(&here) => Whereabouts::On(here),
+            _ if fitting.contains(&here) && !self.facts.is_here_arbitrary => Whereabouts::On(here),
             [node] => Whereabouts::On(node),
-            [] if holders.contains(&here) => Whereabouts::On(here),
+            [] if holders.contains(&here) && !self.facts.is_here_arbitrary => Whereabouts::On(here),
             [] if is_own => Whereabouts::On(holders[0]),
             [] => Whereabouts::Empty(Vec::new()),
             _ => Whereabouts::Several(fitting),

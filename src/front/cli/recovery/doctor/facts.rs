@@ -465,6 +465,8 @@ mod tests {
             socket: vec![node.socket().to_owned()],
             data_dir: None,
             is_dir_given: false,
+            context: None,
+            is_about_this_machine: true,
         };
         let out = Output::new(Box::new(std::io::sink()), false);
         let mut context = context::CommandContext::open(&common, out).unwrap();

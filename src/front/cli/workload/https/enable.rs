@@ -19,7 +19,6 @@ use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::output::{tell, warn};
 use crate::front::command::text::TextFile;
 use crate::front::install::firewall::warn_of_closed_entry;
-use crate::transport::client::SshTarget;
 
 #[derive(Clone, Debug, Args)]
 pub struct EnableArgs {
@@ -116,8 +115,8 @@ fn write(context: &mut CommandContext, args: &EnableArgs) -> Result<HttpsSetting
     let stored = context.client.record::<HttpsSettings>(HttpsSettings::KEY, false, context.timeout)?;
     let before = stored.as_ref().map(|stored| stored.value.clone()).unwrap_or_default();
     let is_new = |address: &IpAddr| before.floating_ip.as_ref().is_none_or(|it| it.address != *address);
-    // Over ssh this machine is on another network.
-    let is_tried = !args.force && SshTarget::parse(&context.socket).is_none();
+    // Over ssh or a context, this machine is on another network.
+    let is_tried = !args.force && !context.is_remote();
     args.floating_ip.filter(|address| is_tried && is_new(address)).map_or(Ok(()), vacancy::check)?;
     let settings = args.apply(before, acme_ca.map(|file| file.pem()))?;
     match stored {

@@ -14,7 +14,7 @@ use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::docker_api::SOCKET_FILE;
-use crate::transport::client::{SshTarget, connect_unix};
+use crate::transport::client::connect_unix;
 
 pub fn connect(context: &CommandContext, target: &ContainerArgs, aliases: &[String], ip: Option<Ipv4Addr>) -> Ended {
     let endpoint = json!({ "Aliases": aliases, "IPAMConfig": ip.map(|ip| json!({ "IPv4Address": ip })) });
@@ -26,7 +26,7 @@ pub fn disconnect(context: &CommandContext, target: &ContainerArgs, force: bool)
 }
 
 fn call(context: &CommandContext, target: &ContainerArgs, action: &str, body: &Value) -> Ended {
-    if SshTarget::parse(&context.socket).is_some() {
+    if context.is_remote() {
         return Err(Failure::usage("a container is connected on its own machine, and the socket is ssh://")
             .with_hint("log in there to run the command"));
     }

@@ -1,0 +1,187 @@
+//! `skep context`.
+
+use std::path::Path;
+
+use clap::Subcommand;
+use serde_json::{Value, json};
+
+use crate::base::types::{ClusterId, Code};
+use crate::front::command::args::Common;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::{Output, tell, warn};
+use crate::front::command::remote::{self, Context, LOCAL, MAX_LINE_BYTES, MAX_MANAGERS, SavedContexts};
+use crate::front::command::{address, unlock_key};
+use crate::transport::client::{Client, ManagerAddress, SshTarget};
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum ContextCommand {
+    /// Save a swarm under a name: by ssh://, or with the line of `skep user add` on standard input
+    Add {
+        /// The name
+        name: String,
+        /// ssh://[USER@]HOST for each manager; or HOST[:PORT], to replace the addresses in the line
+        #[arg(value_name = "MANAGER")]
+        managers: Vec<String>,
+        /// Replace a context that has this name
+        #[arg(short, long)]
+        force: bool,
+    },
+    /// Send later commands to a context's swarm
+    Use {
+        /// A saved context, or `local` for this machine's node
+        name: String,
+    },
+    /// List the contexts
+    #[command(alias = "list")]
+    Ls,
+    /// Forget contexts; their keys stay valid until they expire or their users are removed
+    #[command(alias = "remove")]
+    Rm {
+        /// The names
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+    },
+}
+
+pub fn run(common: &Common, command: &ContextCommand, out: &mut Output) -> Ended {
+    let saved = SavedContexts::of_user()?;
+    match command {
+        ContextCommand::Add { name, managers, force } => {
+            let context = add(common, &saved, name, managers, *force)
+                .map_err(|failure| failure.while_attempting(|| "cannot add the context".to_owned()))?;
+            let is_current = saved.current().is_ok_and(|current| current == *name);
+            match out.json {
+                true => out.document(&row(name, Some(&context), is_current))?,
+                false => out.line(name)?,
+            };
+            if !out.json && !is_current {
+                tell(&format!("hint: choose it with `skep context use {name}`, or with --context for one command"));
+            }
+        }
+        ContextCommand::Use { name } => {
+            saved.set_current(name)?;
+            if common.context.is_some() || !common.socket.is_empty() || common.data_dir.is_some() {
+                warn(out.json, "SKEP_CONTEXT, SKEP_SOCKET and SKEP_DATA_DIR come first, and one of them is set");
+            }
+            match out.json {
+                true => out.document(&json!({ "name": name }))?,
+                false => out.line(name)?,
+            };
+        }
+        ContextCommand::Ls => list(common, &saved, out)?,
+        ContextCommand::Rm { names } => {
+            for name in names {
+                saved.remove(name)?;
+                if saved.current().is_ok_and(|current| current == *name) {
+                    warn(out.json, &format!("{name} was in use; commands fail until `skep context use` names another"));
+                }
+                if !out.json {
+                    out.line(name)?;
+                }
+            }
+            if out.json {
+                out.document(&json!({ "removed": names }))?;
+            }
+        }
+    }
+    DONE
+}
+
+fn add(
+    common: &Common,
+    saved: &SavedContexts,
+    name: &str,
+    managers: &[String],
+    force: bool,
+) -> Result<Context, Failure> {
+    if saved.contains(name)? && !force {
+        return Err(Failure::refused(Code::AlreadyExists, format!("a context is named {name}"))
+            .with_hint("add --force to replace it"));
+    }
+    if managers.iter().any(|manager| manager.len() > MAX_ADDRESS_BYTES || remote::without_lines(manager) != *manager) {
+        return Err(Failure::usage("a manager is an address, and other users of this machine can read an argument")
+            .with_hint("give the line of `skep user add` on standard input"));
+    }
+    if managers.len() > MAX_MANAGERS {
+        return Err(Failure::usage(format!("a context has at most {MAX_MANAGERS} managers")));
+    }
+    let context = if managers.iter().any(|manager| SshTarget::parse(Path::new(manager)).is_some()) {
+        let context = Context { swarm: ClusterId(0), managers: managers.to_vec(), user: None };
+        Context { swarm: find_swarm(common, &context)?, ..context }
+    } else {
+        let complete = |it: &String| address::complete("the manager", it, Some(address::DEFAULT_PORT), common.json);
+        let managers = managers.iter().map(complete).collect::<Result<Vec<_>, _>>()?;
+        let line = unlock_key::read_unseen("context's line", MAX_LINE_BYTES)?;
+        if line.trim_ascii().is_empty() {
+            return Err(Failure::usage("standard input is empty")
+                .with_hint("give it the line of `skep user add`, or name the managers as ssh://[USER@]HOST"));
+        }
+        let given = Context::from_line(&String::from_utf8_lossy(&line))?;
+        if managers.is_empty() { given } else { Context { managers, ..given } }
+    };
+    context.addresses()?;
+    saved.write(name, &context)?;
+    Ok(context)
+}
+
+/// Asks each machine for its swarm. Here `ssh` may ask a person, so that it learns each machine's key.
+fn find_swarm(common: &Common, context: &Context) -> Result<ClusterId, Failure> {
+    let (mut found, mut failures) = (None, Vec::new());
+    for (address, name) in context.addresses()?.into_iter().zip(&context.managers) {
+        let ManagerAddress::Ssh(target) = address else { continue };
+        match Client::ssh(target.with_connect_timeout(), common.timeout).map(|client| client.hello().clone()) {
+            Ok(hello) if hello.raft_id.is_none() => failures.push(
+                Failure::refused(Code::FailedPrecondition, format!("{name} is not a running manager"))
+                    .with_hint("`skep members` on a manager lists the managers"),
+            ),
+            Ok(hello) => {
+                let (swarm, first) = *found.get_or_insert((hello.cluster_id, name));
+                if swarm != hello.cluster_id {
+                    let message = format!("{first} and {name} belong to different swarms");
+                    return Err(Failure::refused(Code::FailedPrecondition, message).with_hint("add a context for each"));
+                }
+            }
+            Err(error) => failures.push(error.into()),
+        }
+    }
+    let Some((swarm, _)) = found else { return Err(failures.swap_remove(0)) };
+    for failure in failures {
+        warn(common.json, &format!("{}; the context names it all the same", failure.message));
+    }
+    Ok(swarm)
+}
+
+/// The current one is the one that other commands would follow now, which may be the line in `SKEP_CONTEXT`.
+fn list(common: &Common, saved: &SavedContexts, out: &mut Output) -> Result<(), Failure> {
+    let selected = remote::select(common).inspect_err(|failure| warn(out.json, &failure.message));
+    let mut rows = vec![row(LOCAL, None, matches!(selected, Ok(None)))];
+    let selected = selected.ok().flatten();
+    for name in saved.names()? {
+        let context = saved.read(&name).inspect_err(|it| warn(out.json, &format!("{name}: {}", it.message))).ok();
+        rows.push(row(&name, context.as_ref(), selected.as_ref().is_some_and(|it| it.name.as_ref() == Some(&name))));
+    }
+    rows.extend(selected.filter(|it| it.name.is_none()).map(|it| row("$SKEP_CONTEXT", Some(&it.context), true)));
+    if !out.json {
+        for row in &mut rows {
+            row["current"] = if row["current"] == true { "*" } else { "" }.into();
+            let managers = row["managers"].as_array().into_iter().flatten().filter_map(Value::as_str);
+            row["managers"] = Vec::from_iter(managers).join(",").into();
+        }
+    }
+    let columns =
+        [("NAME", "name"), ("CURRENT", "current"), ("SWARM", "swarm"), ("USER", "user"), ("MANAGERS", "managers")];
+    out.rows(&columns, &rows).map(drop)
+}
+
+fn row(name: &str, context: Option<&Context>, is_current: bool) -> Value {
+    json!({
+        "name": name,
+        "current": is_current,
+        "swarm": context.map(|it| it.swarm),
+        "user": context.and_then(|it| it.user.as_ref()).map(|user| &user.name),
+        "managers": context.map_or(&[][..], |it| &it.managers),
+    })
+}
+
+/// A host name, a user and the path of a socket.
+const MAX_ADDRESS_BYTES: usize = 512;

@@ -1,0 +1,157 @@
+//! Contexts: which swarm a command goes to, when it is not that of this machine's node.
+//!
+//! The first of these decides: `--socket` or `--data-dir` or their variables, `--context`, `SKEP_CONTEXT`, the Compose
+//! file, `skep context use`. Commands about this machine follow no context.
+//!
+//! Not here: the choice among a context's managers (`transport::client`).
+//!
+//! | part | charter |
+//! |---|---|
+//! | `line` | a context as one word |
+//! | `saved` | the files of saved contexts |
+
+use std::path::Path;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::args::Common;
+use super::escape::clean;
+use super::exit::Failure;
+use super::output::{tell, tell_json, warn};
+use crate::base::pki;
+use crate::base::sys::environment;
+use crate::base::sys::mutex::lock;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::object::Sensitive;
+use crate::transport::client::{Client, ManagerAddress, SshTarget, TlsTarget};
+
+mod line;
+mod saved;
+
+pub use line::{Context, MAX_LINE_BYTES, MAX_MANAGERS, UserKey, without_lines};
+pub use saved::{LOCAL, SavedContexts};
+
+/// The context that a command follows.
+pub struct Selected {
+    /// `None` for a line that was given as it is.
+    pub name: Option<String>,
+    pub context: Context,
+}
+
+/// Moves `SKEP_CONTEXT` into `common`, where `--context` comes first. No child program inherits the key then.
+pub fn take_variable(common: &mut Common) -> Result<(), Failure> {
+    let (variable, json) = (environment::take(VARIABLE).filter(|value| !value.is_empty()), common.json);
+    match &common.context {
+        None => common.context = variable.map(|value| Sensitive(value.into_encoded_bytes())),
+        Some(_) if common.is_about_this_machine => {
+            return Err(Failure::usage("this command is about this machine, and takes no --context")
+                .with_hint("log in to the node to run it there"));
+        }
+        Some(_) if !follows_contexts(common) => {
+            warn(json, "--context has no effect: --socket, --data-dir, SKEP_SOCKET or SKEP_DATA_DIR comes first");
+        }
+        Some(given) if given.0.starts_with(line::PREFIX.as_bytes()) => {
+            warn(json, "other users of this machine can read a key in --context; put the line into SKEP_CONTEXT");
+        }
+        Some(_) => {}
+    }
+    Ok(())
+}
+
+/// `None` if the command goes to a control socket.
+pub fn select(common: &Common) -> Result<Option<Selected>, Failure> {
+    if !follows_contexts(common) {
+        return Ok(None);
+    }
+    let name = match &common.context {
+        Some(given) => {
+            let text = std::str::from_utf8(&given.0).unwrap_or_default().trim();
+            if text.len() > saved::MAX_NAME_LENGTH || text.contains(line::PREFIX) {
+                let attempted = || format!("cannot use {VARIABLE} or --context");
+                let context = Context::from_line(text).map_err(|it| it.while_attempting(attempted))?;
+                return Ok(Some(Selected { name: None, context }));
+            }
+            text.to_owned()
+        }
+        None => match SavedContexts::of_user() {
+            Ok(saved) => saved.current()?,
+            Err(_) => return Ok(None),
+        },
+    };
+    if name == LOCAL {
+        return Ok(None);
+    }
+    Ok(Some(Selected { context: SavedContexts::of_user()?.read(&name)?, name: Some(name) }))
+}
+
+fn follows_contexts(common: &Common) -> bool {
+    !common.is_about_this_machine && common.socket.is_empty() && common.data_dir.is_none()
+}
+
+impl Selected {
+    pub fn connect(&self, timeout: Duration, json: bool) -> Result<Client, Failure> {
+        let Context { swarm, user, managers } = &self.context;
+        let claim = user.as_ref().and_then(|user| pki::user::Claim::of_pem(&user.certificate_pem).ok());
+        if let Some(warning) = claim.and_then(|claim| claim.expiry_warning(wall_ms())) {
+            warn(json, &warning);
+        }
+        let user = user.as_ref().map(|user| user.name.as_str());
+        *lock(&NOTICE) = Some(match json {
+            true => Notice::Json(json!({ "swarm": swarm, "context": self.name, "user": user })),
+            false => {
+                let place = self.name.as_ref().map_or(format!("at {}", managers[0]), |it| format!("of context {it}"));
+                let user = user.map(|user| format!(", as user {user}")).unwrap_or_default();
+                Notice::Text(clean(&format!("skep: changing swarm {swarm} {place}{user}")))
+            }
+        });
+        Ok(Client::any(*swarm, self.context.addresses()?, announce, timeout)?)
+    }
+}
+
+impl Context {
+    /// A context never mixes a key with `ssh`: going on to the next manager would change who the caller is.
+    pub fn addresses(&self) -> Result<Vec<ManagerAddress>, Failure> {
+        let config =
+            self.user.as_ref().map(|it| pki::user::client_config(&it.certificate_pem, &it.key_pem, &it.roots_pem));
+        let config =
+            config.transpose().map_err(|error| Failure::usage(format!("the context's key is not usable: {error}")))?;
+        let address = |manager: &String| match (SshTarget::parse(Path::new(manager)), &config) {
+            (Some(Ok(target)), None) => Ok(ManagerAddress::Ssh(target)),
+            (Some(Err(status)), _) => {
+                Err(Failure::usage("a manager is not ssh://[USER@]HOST[:PORT][/SOCKET]").with_hint(status.hint))
+            }
+            (None, Some(config)) => Ok(ManagerAddress::Tls(Box::new(TlsTarget {
+                addr: manager.clone(),
+                server_name: pki::manager_name(),
+                config: config.clone(),
+                expected: None,
+                hello: None,
+            }))),
+            _ => Err(Failure::usage("a context reaches all its managers by ssh://, or all with a user's key")),
+        };
+        self.managers.iter().map(address).collect()
+    }
+}
+
+/// Says on standard error which swarm the command changes: once, and only through a context. The client calls it before
+/// a change.
+pub fn announce() {
+    let notice = lock(&NOTICE).take();
+    match notice {
+        Some(Notice::Json(object)) => tell_json(&object),
+        Some(Notice::Text(text)) => tell(&text),
+        None => {}
+    }
+}
+
+enum Notice {
+    Text(String),
+    Json(serde_json::Value),
+}
+
+/// A process runs one command, whose questions, clients and streams share this.
+static NOTICE: Mutex<Option<Notice>> = Mutex::new(None);
+
+const VARIABLE: &str = "SKEP_CONTEXT";

@@ -1,0 +1,155 @@
+//! The contexts that a person has saved.
+//!
+//! In `$XDG_CONFIG_HOME/skep`, `contexts/NAME` holds a context's line, and `current-context` the name of the one in
+//! use. Files have mode 0600, and are replaced atomically.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use zeroize::Zeroizing;
+
+use super::line::{Context, PREFIX};
+use crate::base::sys::error::describe;
+use crate::base::sys::files::{self, Disk as _, RealDisk};
+use crate::base::types::Code;
+use crate::front::command::exit::Failure;
+
+pub struct SavedContexts {
+    dir: PathBuf,
+}
+
+/// The name that stands for no context, and so for this machine's node.
+pub const LOCAL: &str = "local";
+
+impl SavedContexts {
+    pub fn of_user() -> Result<Self, Failure> {
+        let absolute = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let config = absolute("XDG_CONFIG_HOME").or_else(|| absolute("HOME").map(|home| home.join(".config")));
+        config.map(|config| Self { dir: config.join("skep") }).ok_or_else(|| {
+            Failure::usage("HOME is not set, so there are no saved contexts")
+                .with_hint("set HOME, or put the line that `skep user add` prints into SKEP_CONTEXT")
+        })
+    }
+
+    /// In alphabetical order.
+    pub fn names(&self) -> Result<Vec<String>, Failure> {
+        let dir = self.dir.join(CONTEXTS);
+        let entries = match std::fs::read_dir(&dir) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries.map_err(cannot("read", &dir))?,
+        };
+        let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+        let mut names = Vec::from_iter(names.filter(|name| is_name(name)));
+        names.sort();
+        Ok(names)
+    }
+
+    pub fn read(&self, name: &str) -> Result<Context, Failure> {
+        let path = self.existing(name)?;
+        let line = Zeroizing::new(std::fs::read_to_string(&path).map_err(cannot("read", &path))?);
+        Context::from_line(&line).map_err(|it| it.while_attempting(|| format!("cannot read {}", path.display())))
+    }
+
+    pub fn contains(&self, name: &str) -> Result<bool, Failure> {
+        Ok(self.path(name)?.exists())
+    }
+
+    pub fn write(&self, name: &str, context: &Context) -> Result<(), Failure> {
+        replace(&self.path(name)?, &context.to_line())
+    }
+
+    /// A context that is in use stays the current one, so that no later command goes to this machine unasked.
+    pub fn remove(&self, name: &str) -> Result<(), Failure> {
+        let path = self.existing(name)?;
+        std::fs::remove_file(&path).map_err(cannot("remove", &path))
+    }
+
+    /// The name that `skep context use` has set, or [`LOCAL`].
+    pub fn current(&self) -> Result<String, Failure> {
+        let path = self.dir.join(CURRENT);
+        // Also if HOME is another user's, which this one cannot enter.
+        if !path.exists() {
+            return Ok(LOCAL.to_owned());
+        }
+        let name = std::fs::read_to_string(&path).map_err(cannot("read", &path))?.trim().to_owned();
+        if !is_name(&name) {
+            return Err(Failure::usage(format!("{} does not hold the name of a context", path.display()))
+                .with_hint("choose one with `skep context use`"));
+        }
+        Ok(name)
+    }
+
+    pub fn set_current(&self, name: &str) -> Result<(), Failure> {
+        if name != LOCAL {
+            self.read(name)?;
+        }
+        replace(&self.dir.join(CURRENT), name)
+    }
+
+    fn existing(&self, name: &str) -> Result<PathBuf, Failure> {
+        Some(self.path(name)?).filter(|path| path.exists()).ok_or_else(|| {
+            Failure::refused(Code::NotFound, format!("no context is named {name}"))
+                .with_hint("`skep context ls` lists the contexts, and `skep context use` chooses one")
+        })
+    }
+
+    fn path(&self, name: &str) -> Result<PathBuf, Failure> {
+        if name == LOCAL {
+            return Err(Failure::usage("the context `local` is built in, and means this machine's node"));
+        }
+        if !is_name(name) {
+            // The text is not repeated, because it may be a line with a key.
+            return Err(Failure::usage(format!(
+                "a context's name has at most {MAX_NAME_LENGTH} letters, digits, `.`, `_` and `-`, and begins with a \
+                 letter or a digit"
+            )));
+        }
+        Ok(self.dir.join(CONTEXTS).join(name))
+    }
+}
+
+pub(super) fn is_name(text: &str) -> bool {
+    text.len() <= MAX_NAME_LENGTH
+        && text.starts_with(|it: char| it.is_ascii_alphanumeric())
+        && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
+        && !text.starts_with(PREFIX)
+}
+
+fn replace(path: &Path, line: &str) -> Result<(), Failure> {
+    let text = Zeroizing::new(format!("{line}\n"));
+    let created = path.parent().map_or(Ok(()), |dir| RealDisk.create_dir(dir));
+    created.and_then(|()| files::replace(&RealDisk, path, text.as_bytes())).map_err(cannot("write", path))
+}
+
+fn cannot<'a>(verb: &'a str, path: &'a Path) -> impl Fn(io::Error) -> Failure + 'a {
+    move |error| Failure::internal(format!("cannot {verb} {}: {}", path.display(), describe(&error)))
+}
+
+const CONTEXTS: &str = "contexts";
+const CURRENT: &str = "current-context";
+pub(super) const MAX_NAME_LENGTH: usize = 40;
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::super::line::tests::context;
+    use super::*;
+
+    #[test]
+    fn a_context_is_saved_for_its_owner_alone_and_a_name_stays_in_the_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let saved = SavedContexts { dir: dir.path().join("skep") };
+        assert_eq!((saved.names().unwrap().len(), saved.current().unwrap().as_str()), (0, LOCAL));
+        assert_eq!(saved.set_current("prod").unwrap_err().code, "NotFound");
+        saved.write("prod", &context()).unwrap();
+        saved.set_current("prod").unwrap();
+        assert_eq!(saved.read(&saved.current().unwrap()).unwrap(), context());
+        assert_eq!(saved.path("prod").unwrap().metadata().unwrap().mode() & 0o777, 0o600);
+        for name in ["../prod", "", ".prod", "a/b", LOCAL, context().to_line().as_str()] {
+            assert!(!saved.write(name, &context()).unwrap_err().text().contains(PREFIX));
+        }
+        assert_eq!(saved.names().unwrap(), ["prod"]);
+    }
+}
