@@ -43,7 +43,7 @@ impl Rules for Claim {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { name: _, node: _, hostname: _, exists: _, generation: _, outdated_on: _, hold: _ } = &self;
+        let Self { name: _, node: _, hostname: _, exists: _, generation: _, outdated_on: _, hold: _, stack: _ } = &self;
         self
     }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{find, names, new_claim, places};
+use super::{find, mounts, names, new_claim, places};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{NodeState, Task, TaskState};
 use crate::base::types::workload::volumes::{self, Claim};
@@ -45,13 +45,14 @@ impl Controller for Keeper {
             let is_loose = |name: &String| !is_pinned && task.is_wanted() && find(state, name).is_none();
             for name in places::own_names(task).into_iter().filter(is_loose).filter(|name| written.insert(name.clone()))
             {
-                places::note(state, &mut writer, &name, node, true).into_iter().for_each(|it| batch.push(it));
+                places::note(state, &mut writer, &name, node, Some(task)).into_iter().for_each(|it| batch.push(it));
             }
             for name in names(task) {
                 let claim = find(state, &name)
                     .or_else(|| (is_pinned && volumes::is_name(&name)).then(|| new_claim(state, &name, node)));
                 if let Some(claim) = claim.filter(|claim| claim.node == node && !claim.exists && written.insert(name)) {
-                    let claim = Claim { exists: true, ..claim };
+                    let stack = claim.stack.clone().or_else(|| mounts::claimant(task, &claim.name));
+                    let claim = Claim { exists: true, stack, ..claim };
                     records::put_admitted(state, &claim).into_iter().for_each(|it| batch.push(it));
                 }
             }

@@ -198,8 +198,8 @@ fn live_tasks(state: &State, node: NodeId) -> impl Iterator<Item = &Task> {
 /// A claim for a volume that no task has used on this node yet, as far as the swarm knows.
 pub fn new_claim(state: &State, name: &str, node: NodeId) -> Claim {
     let hostname = state.node(node).map(|node| node.description.hostname.clone()).unwrap_or_default();
-    let Claim { generation, outdated_on, .. } = history(state, name).unwrap_or_default();
-    Claim { name: name.to_owned(), node, hostname, generation, outdated_on, ..Claim::default() }
+    let Claim { generation, outdated_on, stack, .. } = history(state, name).unwrap_or_default();
+    Claim { name: name.to_owned(), node, hostname, generation, outdated_on, stack, ..Claim::default() }
 }
 
 /// The first claims after the name `after`, in order of name.
@@ -233,7 +233,7 @@ fn has_sources(service: &Service) -> bool {
 }
 
 /// The volumes and paths of all slots that a service should have. Without replicas it still has those that name no slot.
-fn all_names(service: &Service) -> BTreeSet<String> {
+pub fn all_names(service: &Service) -> BTreeSet<String> {
     let of_slot = |slot| BTreeSet::from_iter(names(&sample(service, slot)));
     if !has_sources(service) {
         return BTreeSet::new();

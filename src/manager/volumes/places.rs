@@ -2,7 +2,7 @@
 //!
 //! A place is stored as a [`Claim`] under a name that no volume can have. It binds nothing.
 
-use super::{find, new_claim, volume_names};
+use super::{find, mounts, new_claim, volume_names};
 use crate::base::types::object::Task;
 use crate::base::types::workload::volumes::{self, Claim, PLACE_PREFIX};
 use crate::base::types::{NodeId, Operation};
@@ -35,17 +35,19 @@ pub(super) fn own_names(task: &Task) -> Vec<String> {
 }
 
 /// A place is only a preference, so one that cannot be stored, as below the feature level of claims, is left out.
+/// `user` is the task that runs with the volume, or `None` at a release.
 pub(super) fn note(
     state: &State,
     writer: &mut Writer<'_, Claim>,
     name: &str,
     node: NodeId,
-    exists: bool,
+    user: Option<&Task>,
 ) -> Vec<Operation> {
-    let new = Claim { name: format!("{PLACE_PREFIX}{name}"), exists, ..new_claim(state, name, node) };
+    let new = Claim { name: format!("{PLACE_PREFIX}{name}"), exists: user.is_some(), ..new_claim(state, name, node) };
     let has_history = new.generation > 0 || !new.outdated_on.is_empty();
     if !volumes::is_name(name) && !has_history || find(state, &new.name).as_ref() == Some(&new) {
         return Vec::new();
     }
-    writer.put(&new).unwrap_or_default()
+    let stack = new.stack.clone().or_else(|| mounts::claimant(user?, name));
+    writer.put(&Claim { stack, ..new }).unwrap_or_default()
 }

@@ -114,7 +114,7 @@ pub fn release(state: &State, name: &str, node: Option<NodeId>) -> Result<Vec<Op
     Ok(match node {
         Some(node) => records::put_admitted(state, &new_claim(state, name, node)),
         None => {
-            let place = places::note(state, &mut Writer::new(state), name, claim.node, false);
+            let place = places::note(state, &mut Writer::new(state), name, claim.node, None);
             place.into_iter().chain(records::remove::<Claim>(state, name)).collect()
         }
     })

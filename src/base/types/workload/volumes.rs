@@ -46,6 +46,10 @@ pub struct Claim {
     pub outdated_on: BTreeSet<NodeId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Hold>,
+    /// The stack whose own volume it was when a task first ran with it. Empty if that task's stack did not declare it as a
+    /// plain volume. It outlives the stack, so that no deployer of another stack takes the data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
 }
 
 /// One claim in a list.
@@ -72,6 +76,8 @@ struct ListedClaim {
     outdated_on: BTreeSet<NodeId>,
     #[serde(skip)]
     hold: Option<Hold>,
+    #[serde(skip)]
+    stack: Option<String>,
 }
 
 impl Claim {
