@@ -5,6 +5,7 @@
 //!
 //! Not here: certificates (`pki::user`), and the permissions of each role (`transport::access`).
 
+pub mod fields;
 pub mod keys;
 
 use crate::base::types::Status;

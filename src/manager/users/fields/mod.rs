@@ -1,0 +1,288 @@
+//! What a deployer may put into a spec.
+//!
+//! Each part of a service's spec is either free, or [`Given`]: only an admin writes it. A deployer's spec must have exactly the
+//! given parts of the spec that it replaces. It cannot drop one either. Many of them restrict (a constraint, the address of a
+//! port, a route with `auth=`, a read-only mount over a writable one), and a rollback would have to add the part again. So a
+//! deployer can undo each of its deploys, and a rollback never revives what an admin has taken away.
+//!
+//! Nodes expand templates, and yet only the leader checks. A free mount has no template but the slot and the service's name,
+//! and a given part whose template may read labels makes all labels given. A deployer therefore cannot influence what a
+//! restricted field expands to. A second check on the node would need the owner of each volume there, and would keep tasks
+//! from older nodes. The template of a secret or config reads only the task's own files and variables, and stays free.
+//!
+//! | file | decides |
+//! |---|---|
+//! | `given.rs` | each field of a spec; a new field does not compile without a decision |
+//! | `labels.rs` | labels; a new one under `skep.` is an admin's until it is listed as free |
+//! | `volumes.rs` | which volumes are a stack's own |
+//! | `images.rs` | images and logins, which a deployer may drop |
+//!
+//! Not here: whose object a request names (`scope`), and whether a spec is valid (`control`).
+
+mod given;
+mod images;
+mod labels;
+mod volumes;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use self::given::Given;
+use crate::base::types::object::{Annotations, Driver, NetworkSpec, Service, ServiceSpec};
+use crate::base::types::user::{User, UserRole};
+use crate::base::types::workload::defaults::ServiceDefaults;
+use crate::base::types::workload::network::MTU_OPTION;
+use crate::base::types::workload::tunnel;
+use crate::base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL};
+use crate::base::types::{Code, Kind, ObjectId, Status};
+use crate::consensus::store::State;
+use crate::manager::images::names;
+use crate::manager::records;
+
+pub type Labels = BTreeMap<String, String>;
+
+/// What the checks know of the swarm. A client knows less than the leader, and leaves the rest to it.
+pub trait Inventory {
+    fn all_services(&self) -> Vec<&Service> {
+        Vec::new()
+    }
+
+    /// The name and the labels of a secret, config or network. It is found by `name` if `id` is 0.
+    fn object(&self, _kind: Kind, _id: ObjectId, _name: &str) -> Option<(&str, &Labels)> {
+        None
+    }
+
+    fn is_pushed(&self, _image: &str) -> bool {
+        false
+    }
+
+    /// The [`Claim::stack`] of each claim for a volume that this source may stand for.
+    fn claimants(&self, _source: &str) -> BTreeSet<String> {
+        BTreeSet::new()
+    }
+
+    fn defaults(&self) -> ServiceDefaults {
+        ServiceDefaults::default()
+    }
+}
+
+/// Whether `user` may create the service `new`, or write it in place of `old`.
+pub fn check_service(
+    swarm: &dyn Inventory,
+    user: &User,
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+) -> Result<(), Status> {
+    let Some(deployer) = Deployer::of(swarm, user, Kind::Service, old.map(|it| &it.annotations), &new.annotations)?
+    else {
+        return Ok(());
+    };
+    let mut new = new.clone();
+    swarm.defaults().apply(old, &mut new);
+    let (before, after) = match old {
+        Some(old) => (given::of(swarm, old), given::of(swarm, &new)),
+        None => (Vec::new(), deployer.given_to_it_alone(&new)),
+    };
+    deployer.compare(&before, &after)?;
+    images::check(&deployer, &new)
+}
+
+/// Whether `user` may remove a service of its stack. It could neither create the service again, nor be made to keep its restrictions.
+pub fn check_removal(swarm: &dyn Inventory, user: &User, spec: &ServiceSpec) -> Result<(), Status> {
+    let Some(deployer) = Deployer::of(swarm, user, Kind::Service, Some(&spec.annotations), &spec.annotations)? else {
+        return Ok(());
+    };
+    deployer.given_to_it_alone(spec).first().map_or(Ok(()), |Given { key, what, .. }| {
+        let message = format!("{key}: the deployer {} may not remove {}, which has {what}", user.name, deployer.object);
+        Err(denied(message, "an admin has given it that, so an admin removes it; a deployer can stop it"))
+    })
+}
+
+/// Whether `user` may create a network.
+pub fn check_network(swarm: &dyn Inventory, user: &User, spec: &NetworkSpec) -> Result<(), Status> {
+    // Compose's networks are attachable, which opens only the stack's own network. `control` refuses the other drivers.
+    let NetworkSpec { annotations, driver, ipam, ingress, config_from, attachable: _, internal: _, ipv6: _ } = spec;
+    let Some(deployer) = Deployer::of(swarm, user, Kind::Network, None, annotations)? else { return Ok(()) };
+    let mut given = labels::of_object(&annotations.labels, deployer.stack);
+    let options = driver.iter().flat_map(|Driver { name: _, options }| options.keys());
+    let options = options.filter(|key| ![MTU_OPTION, tunnel::OPTION].contains(&key.as_str()));
+    given.extend(options.map(|key| Given::new("driver_opts", format!("the option {key:.80}"))));
+    let subnets = ipam.iter().flat_map(|ipam| &ipam.configs).filter(|it| !it.subnet.is_empty());
+    given.extend(subnets.map(|it| Given::new("ipam", format!("the subnet {:.80}", it.subnet))));
+    given.extend(ingress.then(|| Given::new("ingress", "the role of the ingress network".to_owned())));
+    given.extend((!config_from.is_empty()).then(|| Given::new("config-from", "a configuration network".to_owned())));
+    deployer.compare(&[], &given)
+}
+
+/// Whether `user` may create a secret or config with the name and labels `new`, or give them to one that has `old`.
+pub fn check_data(
+    swarm: &dyn Inventory,
+    user: &User,
+    kind: Kind,
+    old: Option<&Annotations>,
+    new: &Annotations,
+) -> Result<(), Status> {
+    let Some(deployer) = Deployer::of(swarm, user, kind, old, new)? else { return Ok(()) };
+    let given = |annotations: &Annotations| {
+        let mut given = labels::of_object(&annotations.labels, deployer.stack);
+        // Whoever uses the original may follow its newest version.
+        let is_foreign = |original: &&String| match swarm.object(kind, ObjectId(0), original) {
+            Some((_, labels)) => stack_of(labels) != Some(deployer.stack),
+            None => check_name(swarm, deployer.stack, original).is_err(),
+        };
+        let original = annotations.labels.get(labels::VERSION_OF).filter(is_foreign);
+        given.extend(original.map(|it| Given::new("labels", format!("the label {}={it:.80}", labels::VERSION_OF))));
+        given
+    };
+    deployer.compare(&old.map(given).unwrap_or_default(), &given(new))
+}
+
+/// Whether the volume with this name is one of the user's stacks.
+pub fn owns_volume(swarm: &dyn Inventory, user: &User, name: &str) -> bool {
+    user.stacks.iter().any(|stack| volumes::is_own(swarm, stack, name))
+}
+
+/// The parts of a spec through which its tasks reach their node, such as `the bind mount /srv:/data`.
+pub fn reaches_node(spec: &ServiceSpec) -> Vec<String> {
+    struct Nothing;
+    impl Inventory for Nothing {}
+    given::of(&Nothing, spec).into_iter().filter(|it| it.reaches_node).map(|it| it.what).collect()
+}
+
+impl Inventory for State {
+    fn all_services(&self) -> Vec<&Service> {
+        self.services().collect()
+    }
+
+    fn object(&self, kind: Kind, id: ObjectId, name: &str) -> Option<(&str, &Labels)> {
+        let stored = if id == ObjectId(0) { self.by_name(kind, name) } else { self.get(kind, id) }?;
+        Some((stored.object.name()?, stored.object.labels()))
+    }
+
+    fn is_pushed(&self, image: &str) -> bool {
+        names::find(self, image).is_some()
+    }
+
+    fn claimants(&self, source: &str) -> BTreeSet<String> {
+        if !source.contains("{{") {
+            return crate::manager::volumes::history(self, source).and_then(|claim| claim.stack).into_iter().collect();
+        }
+        let claims = records::list::<Claim>(self)
+            .filter(|claim| volumes::may_equal(source, claim.name.trim_start_matches(PLACE_PREFIX)));
+        claims.filter_map(|claim| claim.stack).collect()
+    }
+
+    fn defaults(&self) -> ServiceDefaults {
+        records::get(self, ServiceDefaults::KEY).unwrap_or_default()
+    }
+}
+
+/// A deployer that writes one object of one of its stacks.
+struct Deployer<'a> {
+    swarm: &'a dyn Inventory,
+    name: &'a str,
+    stack: &'a str,
+    /// Such as `service shop_web`.
+    object: String,
+}
+
+impl<'a> Deployer<'a> {
+    /// Checks the stack and the name of an object. `None` for an admin.
+    fn of(
+        swarm: &'a dyn Inventory,
+        user: &'a User,
+        kind: Kind,
+        old: Option<&Annotations>,
+        new: &'a Annotations,
+    ) -> Result<Option<Self>, Status> {
+        let (name, object) = (&user.name, format!("{kind} {:.80}", new.name));
+        match user.role {
+            UserRole::Admin => return Ok(None),
+            UserRole::Deployer => {}
+            UserRole::Viewer => {
+                return Err(denied(format!("the viewer {name} may not write {object}"), "ask an admin"));
+            }
+        }
+        let stack = stack_of(&new.labels).filter(|stack| user.stacks.contains(*stack));
+        let Some(stack) = stack.filter(|stack| old.is_none_or(|old| stack_of(&old.labels) == Some(*stack))) else {
+            let stacks = Vec::from_iter(user.stacks.iter().map(String::as_str)).join(", ");
+            return Err(denied(
+                format!("labels: the deployer {name} may write {object} only as a part of its stacks ({stacks})"),
+                &format!("a new object needs the label {STACK_LABEL}=STACK, and an object keeps that label"),
+            ));
+        };
+        if old.is_none() {
+            check_name(swarm, stack, &new.name).map_err(|why| {
+                denied(
+                    format!("name: the deployer {name} may not create {object}: {why}"),
+                    &format!("rename it, or {ONCE}"),
+                )
+            })?;
+        }
+        Ok(Some(Self { swarm, name, stack, object }))
+    }
+
+    fn services(&self) -> impl Iterator<Item = &'a Service> + use<'a> {
+        let stack = self.stack;
+        self.swarm.all_services().into_iter().filter(move |it| stack_of(&it.spec.annotations.labels) == Some(stack))
+    }
+
+    /// For a service that is created or removed. It may copy what [`Given::is_of_stack`] from the other services.
+    fn given_to_it_alone(&self, spec: &ServiceSpec) -> Vec<Given> {
+        let mut given = given::of(self.swarm, spec);
+        for other in self.services().filter(|it| it.spec.annotations.name != spec.annotations.name) {
+            if given.iter().any(|it| it.is_of_stack) {
+                let of_other = given::of(self.swarm, &other.spec);
+                given.retain(|it| !(it.is_of_stack && of_other.contains(it)));
+            }
+        }
+        given
+    }
+
+    fn compare(&self, before: &[Given], after: &[Given]) -> Result<(), Status> {
+        let (had, has) = (BTreeSet::from_iter(before), BTreeSet::from_iter(after));
+        let added = after.iter().find(|it| !had.contains(it));
+        let dropped = Vec::from_iter(before.iter().filter(|it| !has.contains(it)));
+        let (given, verb, word) = match (added, dropped.first()) {
+            (None, None) => return Ok(()),
+            (Some(added), _) if dropped.iter().any(|it| it.what == added.what) => (added, "change", "of"),
+            (Some(added), _) => (added, "add", "to"),
+            (None, Some(dropped)) => (*dropped, "remove", "from"),
+        };
+        Err(self.refusal(given, verb, word))
+    }
+
+    fn refusal(&self, Given { key, what, why, .. }: &Given, verb: &str, word: &str) -> Status {
+        let why = if why.is_empty() { String::new() } else { format!(": {why}") };
+        denied(format!("{key}: the deployer {} may not {verb} {what} {word} {}{why}", self.name, self.object), ONCE)
+    }
+}
+
+/// A name does not prove who owns an object. This rule only keeps a stack from taking a name that another will refer to.
+fn check_name(swarm: &dyn Inventory, stack: &str, name: &str) -> Result<(), String> {
+    // The secret of a mounted file has only the start of a long stack's name.
+    if !name.starts_with(&format!("{stack}_")) && !name.starts_with(&format!("{stack:.24}_")) {
+        return Err(format!("the names of the stack begin with {stack}_"));
+    }
+    let services = swarm.all_services();
+    let mut longer =
+        services.iter().filter_map(|it| stack_of(&it.spec.annotations.labels)).filter(|it| it.len() > stack.len());
+    match longer.find(|other| name.to_lowercase().starts_with(&format!("{}_", other.to_lowercase()))) {
+        Some(_) => Err("the names of another stack begin like that".to_owned()),
+        None => Ok(()),
+    }
+}
+
+fn stack_of(labels: &Labels) -> Option<&str> {
+    labels.get(STACK_LABEL).map(String::as_str)
+}
+
+/// The current spec, and the one that a rollback would bring back.
+fn specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
+    std::iter::once(&service.spec).chain(service.previous_spec.as_deref())
+}
+
+fn denied(message: String, hint: &str) -> Status {
+    Status::new(Code::PermissionDenied, message).with_hint(hint)
+}
+
+const ONCE: &str = "let an admin deploy this once; a deployer then keeps it as it is";
