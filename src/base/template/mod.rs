@@ -71,7 +71,7 @@ impl Context {
         let map = |fields: Vec<(&str, Value)>| Value::Map(fields.into_iter().map(|(k, v)| (k.to_owned(), v)).collect());
         let service = &task.service_annotations;
         let labels = service.labels.iter().map(|(key, value)| (key.as_str(), text(value))).collect();
-        let service_id = task.service_id.map(|id| id.to_string()).unwrap_or_default();
+        let service_id = task.owner_id().map(|id| id.to_string()).unwrap_or_default();
         let platform = map(vec![("Architecture", text(&node.architecture)), ("OS", text(&node.os))]);
         Self(map(vec![
             ("Service", map(vec![("ID", text(&service_id)), ("Name", text(&service.name)), ("Labels", map(labels))])),

@@ -57,6 +57,7 @@ fn unused_flags(command: &Command, matches: &ArgMatches, path: &[&str]) -> Vec<S
             path,
             ["run" | "shim" | "recover" | "wal" | "snapshot" | "leave" | "unlock", ..]
                 | ["install" | "uninstall" | "shutdown"]
+                | ["service", "run"]
                 | ["node", "add"]
                 | ["stack", "deploy" | "config" | "rm"]
                 | ["raft", "transfer" | "snapshot" | "rotate-key"]
@@ -80,7 +81,9 @@ fn of_values(arg: &Arg, values: &[&str], path: &[&str]) -> Vec<String> {
     let (flag, is_list) = (format!("--{long}"), matches!(arg.get_action(), ArgAction::Append));
     let mut warnings = Vec::new();
     // In an update, an empty value clears a setting.
-    if values.contains(&"") && (is_list || path != ["service", "update"]) {
+    if values.contains(&"")
+        && (is_list || path != ["service", "update"] && (path, long) != (&["service", "run"][..], "entrypoint"))
+    {
         warnings.push(format!("{flag} is empty; was a variable not set?"));
     }
     if !is_list && values.windows(2).any(|pair| pair[0] != pair[1]) {

@@ -239,7 +239,7 @@ impl Ledger {
 
 /// Ends the attachment of a standalone container when its network is removed, and deletes one that has ended.
 fn tidy_attachment(clock: &Clock, state: &State, task: &Task, batch: &mut Batch) -> Option<u64> {
-    if task.service_id.is_some() || !task.is_wanted() {
+    if task.owner_id().is_some() || !task.is_wanted() {
         return None;
     }
     let delete_at_ms = task.status.state.is_terminal().then(|| clock.updated_ms(task) + ENDED_ATTACHMENT_MS);

@@ -16,13 +16,14 @@
 //! | `unplaced` | which tasks without a node an update does not wait for |
 //! | `schedule` | when a scheduled job runs next |
 //! | `stopped` | what happens to the tasks of a stopped service |
+//! | `one_off` | what the task of `skep service run` is, and when it is removed |
 //! | `enforcer` | what happens to tasks whose node has shrunk or is gone for good |
 //! | `reaper` | which ended tasks are deleted |
 //! | `progress` | how far a service is, for readers |
 //! | `events` | what the leader logs |
 //!
 //! Invariants: a slot has one wanted task, or two during start-first; a task is told to start only when every unwanted task of
-//! its slot has ended or is on a lost node; only the orchestrator and the enforcer set desired states, and no controller
+//! its slot has ended or is on a lost node; only the orchestrator and the enforcer set the desired states in a slot, and no controller
 //! reports a task as ended while its node may still be heard from.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +46,7 @@ mod events;
 mod global;
 mod index;
 mod jobs;
+pub mod one_off;
 mod plan;
 pub mod progress;
 mod pull;
@@ -73,6 +75,7 @@ pub fn controllers(surveys: volumes::Surveys) -> Vec<Box<dyn Controller>> {
         Box::new(Allocator::default()),
         Box::new(enforcer::Enforcer::default()),
         Box::new(reaper::Reaper::default()),
+        Box::new(one_off::Leases::default()),
         Box::new(volumes::Keeper::default()),
         Box::new(volumes::holds::Leases::default()),
         Box::new(crate::manager::https::reports::ReportReaper::default()),

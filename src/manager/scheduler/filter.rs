@@ -12,6 +12,7 @@ use crate::base::types::object::{
 use crate::base::types::workload::devices::Device;
 use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::https::{self, route};
+use crate::base::types::workload::one_off;
 use crate::base::types::workload::stream;
 use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::volumes::{self as volume_types, Claim};
@@ -322,7 +323,8 @@ fn levels(state: &State, task: &Task) -> Vec<(u32, &'static str)> {
         && encryption::settings(state).encryption == Encryption::On
         && !route::ports(labels).is_empty();
     let inlet = needs_inlet.then_some((https::LEVEL, "routes with encrypted traffic"));
-    image.into_iter().chain(labels::node_levels(labels)).chain(volume).chain(inlet).collect()
+    let run = task.is_one_off().then_some((one_off::LEVEL, "one-off tasks"));
+    image.into_iter().chain(labels::node_levels(labels)).chain(volume).chain(inlet).chain(run).collect()
 }
 
 const MIB: i64 = 1 << 20;

@@ -206,14 +206,14 @@ pub fn may_be_needless(state: &State, task: &Task) -> bool {
         && slot_tasks(state, task).any(|other| other.completes(task.job_iteration) || is_awaited(other))
 }
 
-/// All tasks of the slot that `task` is in.
+/// All tasks of the slot that `task` is in. A one-off task is in none.
 pub fn slot_tasks<'a>(state: &'a State, task: &Task) -> impl Iterator<Item = &'a Task> + use<'a> {
-    let (service, is_global) = (task.service_id, task.is_global());
+    let (service, is_global, has_slot) = (task.service_id, task.is_global(), !task.is_one_off());
     let selector = match task.node_id {
         Some(node) if is_global => Selector::Node(node.into()),
         _ => Selector::Slot(service.unwrap_or_default(), task.slot),
     };
-    state.tasks(selector).filter(move |other| other.service_id == service)
+    state.tasks(selector).filter(move |other| has_slot && other.service_id == service && !other.is_one_off())
 }
 
 fn has_local_volume(service: &Service) -> bool {
@@ -255,7 +255,9 @@ impl<'a> Round<'a, '_> {
             // The names of volumes may differ from slot to slot.
             let has_volume = task.spec.container().is_some_and(ContainerSpec::has_local_volume)
                 || !volumes::claims(self.state, task).is_empty();
-            if task.node_id.is_some() || outgoing.is_some() || preferred_node(task).is_some() || has_volume {
+            // The one-off tasks of all services are one group.
+            let is_special = has_volume || task.is_one_off();
+            if task.node_id.is_some() || outgoing.is_some() || preferred_node(task).is_some() || is_special {
                 self.schedule_alone(task, outgoing, batch);
                 (shared, error) = (None, None);
                 continue;

@@ -39,10 +39,13 @@ impl Controller for Keeper {
         self.tasks.drain(clock.now_ms(), batch, |id, batch| {
             let task = state.task(id)?;
             let node = state.node(task.node_id?).filter(|node| node.status.state != NodeState::Down)?.id;
-            let service = task.service_id.and_then(|id| state.service(id));
+            let service = task.owner_id().and_then(|id| state.service(id));
             let is_pinned =
                 task.is_wanted() && service.is_some_and(|it| volumes::is_pinned(&it.spec.annotations.labels));
-            let is_loose = |name: &String| !is_pinned && task.is_wanted() && find(state, name).is_none();
+            // A one-off task on another node must not lead the service away from its data.
+            let is_visit = |name: &String| task.is_one_off() && places::place(state, name).is_some_and(|it| it.exists);
+            let is_loose =
+                |name: &String| !is_pinned && task.is_wanted() && find(state, name).is_none() && !is_visit(name);
             for name in places::own_names(task).into_iter().filter(is_loose).filter(|name| written.insert(name.clone()))
             {
                 places::note(state, &mut writer, &name, node, Some(task)).into_iter().for_each(|it| batch.push(it));

@@ -150,9 +150,9 @@ impl<'a> Ties<'a> {
         if !state.services().any(is_pinned) {
             return self.unclaimed.clear();
         }
-        let others = state.services().filter(|it| Some(it.id) != task.service_id && has_volumes(it));
+        let others = state.services().filter(|it| Some(it.id) != task.owner_id() && has_volumes(it));
         let mut rest = Vec::from_iter(others.map(|it| (it, names(&sample(it, task.slot)))));
-        if !task.service_id.and_then(|id| state.service(id)).is_some_and(is_pinned) {
+        if !task.owner_id().and_then(|id| state.service(id)).is_some_and(is_pinned) {
             self.unclaimed.retain(|name| rest.iter().any(|(other, names)| is_pinned(other) && names.contains(name)));
         }
         let mut reached = BTreeSet::from_iter(self.unclaimed.iter().cloned());
@@ -172,11 +172,14 @@ impl<'a> Ties<'a> {
 
 /// An earlier task that may still write to the data of one of these claims: of the same slot, or of a service that was
 /// removed or no longer mounts it. A renamed database is such a service.
+///
+/// A one-off task runs beside its service, as in Compose. A forgotten shell must not keep a service from starting.
 pub fn other_writer<'a>(state: &'a State, task: &Task, claims: &[Claim]) -> Option<(&'a Task, String)> {
     claims.iter().filter(|claim| writes_to(task, &claim.name)).find_map(|claim| {
         let is_earlier = |other: &&Task| {
             let is_of_slot = other.slot == task.slot && other.service_annotations.name == task.service_annotations.name;
-            let service = other.service_id.and_then(|id| state.service(id));
+            let is_of_slot = is_of_slot && !task.is_one_off() && !other.is_one_off();
+            let service = other.owner_id().and_then(|id| state.service(id));
             let has_left =
                 || service.is_none_or(|it| !other.is_wanted() && !writes_to(&sample(it, other.slot), &claim.name));
             other.id != task.id && writes_to(other, &claim.name) && (is_of_slot || has_left())

@@ -34,6 +34,7 @@ pub fn assigned(state: &State, task: &Task, nodes: &[SimNode]) {
         );
         let slot = |task: &Task| (task.service_annotations.name.clone(), task.slot);
         let others = nodes.iter().filter(|node| node.id == claim.node).flat_map(SimNode::live).map(|it| &it.task);
+        let others = others.filter(|other| !other.is_one_off());
         let mut writers = others.filter(|other| slot(other) == slot(task) && names(other).contains(&claim.name));
         assert!(writers.next().is_none(), "promise 15: {} is a second writer of {}", task.full_name(), claim.name);
     }

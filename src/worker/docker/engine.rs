@@ -153,9 +153,9 @@ impl Engine {
     }
 
     /// Makes a request after whose head the connection carries raw bytes both ways, for any time.
-    pub fn hijack(&self, target: &str, body: &Value) -> Result<BufReader<UnixStream>, EngineError> {
+    pub fn hijack(&self, target: &str, body: Option<&Value>) -> Result<BufReader<UnixStream>, EngineError> {
         let request = Request::new("POST", target).with("Upgrade", "tcp");
-        let (stream, socket) = self.open(request, Some(body), CALL_TIMEOUT)?;
+        let (stream, socket) = self.open(request, body, CALL_TIMEOUT)?;
         socket.set_read_timeout(None).and_then(|()| socket.set_write_timeout(None))?;
         Ok(stream.into_inner())
     }

@@ -42,6 +42,9 @@ pub struct Record {
     /// The names of its overlays. The container of a task that has ended still shows them.
     pub network_names: BTreeMap<ObjectId, String>,
     pub has_tty: bool,
+    /// The container is a one-off task's, and is started only when its client is attached.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_client: bool,
     /// `None` in a record of 0.3.0 or earlier, which has only the next two fields.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notes: Option<Notes>,
@@ -206,8 +209,19 @@ impl Records {
         let _ = fs::remove_file(self.seccomp_file(id));
     }
 
+    /// Notes that the client of a one-off task is attached. Fails for a second one.
+    pub fn note_client(&self, id: ObjectId) -> io::Result<()> {
+        File::create_new(self.client_file(id)).map(drop)
+    }
+
+    pub fn has_client(&self, id: ObjectId) -> bool {
+        self.client_file(id).exists()
+    }
+
     pub fn delete(&self, id: ObjectId) {
         self.delete_seccomp(id);
+        // Most tasks have none.
+        let _ = fs::remove_file(self.client_file(id));
         match fs::remove_file(self.dir.join(id.to_string())) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => warn!("cannot delete task {id}: {error}"),
             _ => {}
@@ -222,6 +236,10 @@ impl Records {
 
     fn seccomp_file(&self, id: ObjectId) -> PathBuf {
         self.dir.join(format!("{id}.json"))
+    }
+
+    fn client_file(&self, id: ObjectId) -> PathBuf {
+        self.dir.join(format!("{id}.client"))
     }
 
     fn ids(&self) -> Vec<ObjectId> {

@@ -48,6 +48,7 @@ pub fn body(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> Val
         init,
         tty,
         open_stdin,
+        awaits_client,
         read_only,
         stop_signal,
         stop_grace_ms,
@@ -114,6 +115,7 @@ pub fn body(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> Val
         "User": user,
         "Tty": tty,
         "OpenStdin": open_stdin,
+        "StdinOnce": awaits_client.then_some(true),
         "StopSignal": stop_signal,
         // For a stop by the engine itself, as when it shuts down. Podman's default may be 0.
         "StopTimeout": stop_grace_ms.div_ceil(1000).min(i32::MAX as u64),

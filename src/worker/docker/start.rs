@@ -133,7 +133,7 @@ impl Task {
         self.record.health_check =
             spec::health_check(spec, &image_config(&step.engine, image)?).map_err(Obstacle::Reject)?;
         self.record.stop_grace_ms = spec.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS);
-        self.record.has_tty = spec.tty;
+        (self.record.has_tty, self.record.awaits_client) = (spec.tty, launch.task.is_one_off());
         if self.record.container.is_empty() {
             let name = launch.task.full_name();
             self.record.container.clone_from(&name);

@@ -34,7 +34,7 @@ pub struct Task {
     pub refusal: String,
     /// The daemon or the engine was away since the container was last seen alive.
     was_unobserved: bool,
-    /// This step has not started the container, because the managers have not confirmed the task.
+    /// This step has not started the container, because the managers have not confirmed the task, or it has no client yet.
     lacks_permit: bool,
     /// Until the container is created.
     pub(super) launch: Option<Arc<Launch>>,
@@ -254,7 +254,8 @@ impl Task {
                 self.end(step, TaskState::Shutdown, "");
                 return Ok(());
             }
-            self.lacks_permit = !step.shared.reporter.await_permit(self.id);
+            let lacks_client = self.record.awaits_client && !step.shared.records.has_client(self.id);
+            self.lacks_permit = lacks_client || !step.shared.reporter.await_permit(self.id);
             if self.lacks_permit {
                 return Ok(());
             }

@@ -37,6 +37,9 @@ pub struct Description {
     pub init: Option<bool>,
     pub tty: bool,
     pub open_stdin: bool,
+    /// It is a one-off task's, and starts only with the streams of its client.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_client: bool,
     pub read_only: bool,
     pub stop_signal: String,
     pub stop_grace_ms: u64,
@@ -75,6 +78,7 @@ impl Description {
             init: own.init,
             tty: own.tty,
             open_stdin: own.open_stdin,
+            awaits_client: task.is_one_off(),
             read_only: own.read_only,
             stop_signal: own.stop_signal,
             stop_grace_ms: own.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS),

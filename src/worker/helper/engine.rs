@@ -24,27 +24,22 @@ use crate::worker::target::{Target, member_of};
 /// Returns the last message of the stream.
 pub fn exec(socket: &Path, target: &Target, spec: &ExecSpec, stream: &Stream) -> Result<Message, String> {
     let (exec, mut output) = Exec::start(socket, &target.cgroup_name, spec).map_err(|error| error.to_string())?;
-    let (exec, is_terminal) = (Arc::new(exec), spec.terminal.is_some());
-    // If nobody listens any more, the watcher kills the program.
-    let _ = stream.send(&Message::Started { pid: 0 });
-    let (watched, mut control) = (exec.clone(), exec.clone());
-    spec.terminal.into_iter().for_each(|size| control.resize(size));
-    attend(stream, control, is_terminal, None, move || watched.kill()).inspect_err(|_| exec.kill())?;
-    let first = read(&mut output, is_terminal);
+    let exec = Arc::new(exec);
+    exec.begin(exec.clone(), spec.terminal, stream)?;
+    let first = read(&mut output, spec.terminal.is_some());
     if let Ok(Some(Message::Data(bytes))) = &first
         && exec.has_failed_to_start(bytes)
     {
         return Ok(Message::NotStarted(String::from_utf8_lossy(bytes).trim().to_owned()));
     }
-    let messages = std::iter::once(first).chain(std::iter::repeat_with(|| read(&mut output, is_terminal)));
-    let copied = exec.copy(messages.map_while(Result::transpose), stream);
-    let code = copied.and_then(|()| exec.exit_code());
-    code.map(|code| Message::Exited { code }).inspect_err(|_| exec.kill())
+    exec.finish(first, output, spec.terminal.is_some(), stream).map(|code| Message::Exited { code })
 }
 
-struct Exec {
+/// An exec, or the first process of a container.
+pub struct Exec {
     engine: Engine,
-    id: String,
+    /// `/exec/ID` or `/containers/ID`.
+    path: String,
     container: String,
     connection: UnixStream,
     has_exited: AtomicBool,
@@ -69,14 +64,73 @@ impl Exec {
             "AttachStderr": true,
         });
         let created = engine.call("POST", &format!("/containers/{container}/exec"), Some(&config))?;
-        let id = created["Id"].as_str().unwrap_or_default().to_owned();
-        let output = engine.hijack(&format!("/exec/{id}/start"), &json!({ "Tty": is_terminal }))?;
+        let path = format!("/exec/{}", created["Id"].as_str().unwrap_or_default());
+        let output = engine.hijack(&format!("{path}/start"), Some(&json!({ "Tty": is_terminal })))?;
         let (container, connection) = (container.to_owned(), output.get_ref().try_clone()?);
-        Ok((Self { engine, id, container, connection, has_exited: AtomicBool::new(false) }, output))
+        Ok((Self { engine, path, container, connection, has_exited: AtomicBool::new(false) }, output))
+    }
+
+    /// Connects to a container that has not started.
+    pub fn attach(
+        socket: &Path,
+        container: &str,
+        is_terminal: bool,
+    ) -> Result<(Arc<Self>, BufReader<UnixStream>), String> {
+        let (engine, path) = (Engine::unversioned(socket), format!("/containers/{container}"));
+        // An empty value turns the keys off in Podman. Docker has them only for a terminal, and cannot do without.
+        let keys = if is_terminal { "ctrl-%5E,ctrl-%5D,ctrl-%5E,ctrl-%5D,ctrl-%5E" } else { "" };
+        let target = format!("{path}/attach?stream=1&stdin=1&stdout=1&stderr=1&detachKeys={keys}");
+        let output = engine.hijack(&target, None).map_err(|error| error.to_string())?;
+        let connection = output.get_ref().try_clone().map_err(|error| error.to_string())?;
+        let (container, has_exited) = (container.to_owned(), AtomicBool::new(false));
+        Ok((Arc::new(Self { engine, path, container, connection, has_exited }), output))
+    }
+
+    /// Of a container.
+    pub fn has_started(&self) -> bool {
+        self.state().is_ok_and(|it| it["Running"] == true || it["Status"] == "exited" && it["Error"] == "")
+    }
+
+    /// Joins the running program and the stream, and returns the exit code.
+    pub fn serve(
+        self: &Arc<Self>,
+        control: impl Control,
+        mut output: BufReader<UnixStream>,
+        terminal: Option<WindowSize>,
+        stream: &Stream,
+    ) -> Result<i32, String> {
+        self.begin(control, terminal, stream)?;
+        self.finish(read(&mut output, terminal.is_some()), output, terminal.is_some(), stream)
+    }
+
+    fn begin(
+        self: &Arc<Self>,
+        mut control: impl Control,
+        terminal: Option<WindowSize>,
+        stream: &Stream,
+    ) -> Result<(), String> {
+        // If nobody listens any more, the watcher kills the program.
+        let _ = stream.send(&Message::Started { pid: 0 });
+        terminal.into_iter().for_each(|size| control.resize(size));
+        let watched = self.clone();
+        attend(stream, control, terminal.is_some(), None, move || watched.kill()).inspect_err(|_| self.kill())
+    }
+
+    fn finish(
+        &self,
+        first: io::Result<Option<Message>>,
+        mut output: BufReader<UnixStream>,
+        is_terminal: bool,
+        stream: &Stream,
+    ) -> Result<i32, String> {
+        let messages = std::iter::once(first).chain(std::iter::repeat_with(|| read(&mut output, is_terminal)));
+        let copied = self.copy(messages.map_while(Result::transpose), stream);
+        copied.and_then(|()| self.exit_code()).inspect_err(|_| self.kill())
     }
 
     fn state(&self) -> Result<Value, String> {
-        self.engine.call("GET", &format!("/exec/{}/json", self.id), None).map_err(|error| error.to_string())
+        let found = self.engine.call("GET", &format!("{}/json", self.path), None).map_err(|error| error.to_string())?;
+        Ok(found.get("State").cloned().unwrap_or(found))
     }
 
     /// Docker writes why a program did not start to its output.
@@ -131,7 +185,7 @@ impl Exec {
     }
 
     /// Waits for a start that is under way. `None` once the program has ended.
-    fn pid(&self) -> Option<i32> {
+    pub fn pid(&self) -> Option<i32> {
         let deadline = monotonic() + START_TIMEOUT;
         while !self.has_exited.load(SeqCst) && monotonic() < deadline {
             let state = self.state().ok().filter(|state| state["Running"] == true || state["ExitCode"].is_null())?;
@@ -158,7 +212,7 @@ impl Control for Arc<Exec> {
     }
 
     fn resize(&mut self, WindowSize { rows, columns }: WindowSize) {
-        let _ = self.engine.call("POST", &format!("/exec/{}/resize?h={rows}&w={columns}", self.id), None);
+        let _ = self.engine.call("POST", &format!("{}/resize?h={rows}&w={columns}", self.path), None);
     }
 
     fn signal(&mut self, signal: i32) {

@@ -76,11 +76,15 @@ pub fn attend(
     thread::spawn("input", move || feed(&input, control, is_terminal)).map_err(cannot("start a thread"))?;
     // A thread of its own, because the other one blocks while the program reads no input.
     let watch = move || {
-        let is_open = || !matches!(poll(&mut [PollFd::new(&watched, PollFlags::RDHUP)], Some(&POLL)), Ok(1..));
-        while is_open() && task.is_none_or(ProcessId::is_alive) {}
+        while stays_open(&watched, &POLL) && task.is_none_or(ProcessId::is_alive) {}
         kill();
     };
     thread::spawn("watcher", watch).map(drop).map_err(cannot("start a thread"))
+}
+
+/// Waits for so long, unless the client leaves.
+pub fn stays_open(stream: &Stream, time: &Timespec) -> bool {
+    !matches!(poll(&mut [PollFd::new(stream, PollFlags::RDHUP)], Some(time)), Ok(1..))
 }
 
 /// Kills a program with its descendants, and with the jobs that it has left in its session.
@@ -143,9 +147,9 @@ fn feed(stream: &Stream, mut control: impl Control, is_terminal: bool) {
     std::mem::forget(control);
 }
 
-struct Pipe {
-    input: Option<File>,
-    leader: i32,
+pub struct Pipe {
+    pub input: Option<File>,
+    pub leader: i32,
 }
 
 impl Control for Pipe {
@@ -168,7 +172,7 @@ impl Control for Pipe {
 }
 
 /// Descendants may keep the pipe open and write on, so after the exit only what a pipe can hold is copied.
-fn copy_output(mut output: File, wrap: fn(Vec<u8>) -> Message, stream: &Stream, has_exited: &AtomicBool) {
+pub fn copy_output(mut output: File, wrap: fn(Vec<u8>) -> Message, stream: &Stream, has_exited: &AtomicBool) {
     // A larger pipe saves wake-ups. A terminal has no such size.
     let _ = rustix::pipe::fcntl_setpipe_size(&output, 2 * CHUNK_BYTES);
     let (mut buffer, mut left_bytes) = (vec![0; CHUNK_BYTES], LARGEST_PIPE_BYTES);

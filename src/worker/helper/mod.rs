@@ -14,7 +14,9 @@
 //! | `exec` | runs a program whose input and output are a stream |
 //! | `process` | starts that program beside a process task |
 //! | `engine` | has an engine run it |
+//! | `attach` | gives the container of a one-off task its input and output |
 
+mod attach;
 mod connect;
 mod engine;
 mod exec;
@@ -55,6 +57,10 @@ pub fn main(arguments: &[OsString]) -> ExitCode {
             let code = oci::exec::probe().inspect_err(|error| eprintln!("{error}"));
             return code.ok().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from);
         }
+        // The process of a one-off task, whose command runs beside it as an exec.
+        [role] if role == "idle" => loop {
+            std::thread::park();
+        },
         [role] if role == "relay" => terminal::relay(),
         [role, until_ms] if role == "thaw" => {
             until_ms.to_string_lossy().parse().map(backup::guard_pause).map_err(io::Error::other)
@@ -89,11 +95,11 @@ fn answer() -> io::Result<()> {
         Job::Processes(task) => send(&connection, &Target::find(task).map(|target| target.process_table())),
         Job::Connect(task, port) => connect::answer(&connection, task, port),
         Job::Exec(task, spec) => {
-            let stream = Stream::new(connection, None, early);
-            let last = execute(task, &spec, &stream)
-                .unwrap_or_else(|why| Message::Failed(Status::new(Code::FailedPrecondition, why)));
-            // A client that is gone needs no exit code.
-            let _ = stream.send(&last);
+            converse(connection, early, |stream| execute(task, &spec, stream));
+            Ok(())
+        }
+        Job::Attach(task, terminal) => {
+            converse(connection, early, |stream| attach::serve(task, terminal, stream));
             Ok(())
         }
         Job::Devices(paths) => {
@@ -121,6 +127,14 @@ fn answer() -> io::Result<()> {
         }
         Job::DeleteDiscardedVolumes => send(&connection, &Volumes::of(Path::new("..")).delete_discarded()),
     }
+}
+
+/// Goes on as a stream, whose last message `serve` returns.
+fn converse(connection: UnixStream, early: Vec<u8>, serve: impl FnOnce(&Stream) -> Result<Message, String>) {
+    let stream = Stream::new(connection, None, early);
+    let last = serve(&stream).unwrap_or_else(|why| Message::Failed(Status::new(Code::FailedPrecondition, why)));
+    // A client that is gone needs no exit code.
+    let _ = stream.send(&last);
 }
 
 /// Returns the last message of the stream.

@@ -8,6 +8,7 @@
 //! volumes/N                anonymous volumes; deleted with the task
 //! rootfs, mounts/N         mount points, empty on the host
 //! pid, relay               the first process, and the one that reads its terminal
+//! attach.sock              where the client of a one-off task offers its streams
 //! waiting                  what the launcher waits for
 //! runtime.log, error       why the runtime or the launcher has failed
 //! ```

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::types::ObjectId;
 use crate::base::types::workload::backup::order::Order;
-use crate::base::types::workload::stream::ExecSpec;
+use crate::base::types::workload::stream::{ExecSpec, WindowSize};
 use crate::base::types::workload::survey::{Adoption, Query};
 use crate::base::types::workload::volumes::transfer::Action;
 use crate::worker::executor::stores::StoreSetup;
@@ -37,6 +37,8 @@ pub enum Job {
     Connect(ObjectId, u16),
     /// Not answered in JSON: the connection goes on as a stream.
     Exec(ObjectId, ExecSpec),
+    /// As [`Self::Exec`], for the first process of a one-off task's container.
+    Attach(ObjectId, Option<WindowSize>),
     DeleteDiscardedVolumes,
     /// Answered with whether each path is a device, or a directory of them.
     Devices(BTreeSet<String>),

@@ -16,7 +16,7 @@ use super::bundle::{Bundle, CONFIG, PID, PROBE, Plan, ROOTFS, RUNTIME_LOG, RUNTI
 use super::config::{self, Capabilities, Config, Linux, Mount, Process, Rlimit, Root, User};
 use super::paths::{cannot, read_below};
 use super::seccomp::Profile;
-use super::{apparmor, capabilities, devices, mounts, runtime, targets, terminal};
+use super::{apparmor, attach, capabilities, devices, mounts, runtime, targets, terminal};
 use crate::base::types::object::{Apparmor, Privileges, Seccomp, Ulimit};
 use crate::base::types::workload::devices::HostAccess;
 use crate::worker::executor::container::Description;
@@ -26,7 +26,12 @@ use crate::worker::linux::user::Accounts;
 pub fn run(cgroup: &Path) -> Result<Infallible, String> {
     let plan = Bundle(Path::new(".")).plan().map_err(cannot("read its plan"))?;
     let mut command = command(&plan).map_err(cannot("prepare its input and output"))?;
-    let config = configure(&plan, cgroup)?;
+    let mut config = configure(&plan, cgroup)?;
+    if plan.description.awaits_client {
+        let user = config.process.user.clone();
+        let taken = attach::take(&mut command, &mut config.process, |pipe| give_stream(pipe, &user));
+        taken.map_err(cannot("take the streams of its client"))?;
+    }
     [io::stdout().as_fd(), io::stderr().as_fd()].iter().for_each(|stream| give_stream(stream, &config.process.user));
     let write = || {
         if let Some(check) = &plan.health_check {
@@ -43,7 +48,9 @@ fn command(plan: &Plan) -> io::Result<Command> {
     let mut command = Command::new(&plan.runtime);
     command.arg("--root").arg(absolute(RUNTIME_STATE)?).arg("--log").arg(absolute(RUNTIME_LOG)?);
     command.args(["--log-format", "json", "run", "--detach", "--pid-file"]).arg(absolute(PID)?);
-    if plan.description.tty {
+    if plan.description.awaits_client {
+        command.args(plan.description.tty.then_some(["--console-socket", terminal::SOCKET]).into_iter().flatten());
+    } else if plan.description.tty {
         command.args(["--console-socket", terminal::start_relay()?]);
     } else if plan.description.open_stdin {
         // The container holds both ends, so its input never ends.
@@ -86,6 +93,7 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
         limits: _,
         log_driver: _,
         open_stdin: _,
+        awaits_client: _,
     } = plan.description.clone();
     let available = rustix::thread::capabilities(None).map_err(cannot("read the shim's capabilities"))?.permitted;
     let capabilities = match is_privileged {

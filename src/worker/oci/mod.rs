@@ -28,11 +28,13 @@
 //! | `fstab` | waits for a disk that is not mounted yet |
 //! | `mounts` | the root file system, and what is mounted into it |
 //! | `terminal` | the terminal of a container |
+//! | `attach` | gives the container of a one-off task the streams of its client |
 //! | `launch` | **starts a container** |
 //! | `exec` | starts a further program in a container |
 //! | `job` | the jobs that the daemon gives those children |
 
 pub mod apparmor;
+pub mod attach;
 pub mod bundle;
 pub mod capabilities;
 mod config;

@@ -19,11 +19,9 @@ use crate::worker::linux::{cgroup, procfs};
 
 /// Starts the relay from a launcher, and returns the path of its socket. The shim reaps it.
 pub fn start_relay() -> io::Result<&'static str> {
-    // The bundle's own path may be too long for a socket.
-    let socket = "/proc/self/cwd/console.sock";
-    let listener = OwnedFd::from(UnixListener::bind(socket)?);
+    let listener = OwnedFd::from(UnixListener::bind(SOCKET)?);
     let relay = Command::new(OWN_BINARY).args([HELPER_ARGUMENT, "relay"]).stdin(listener).spawn()?;
-    fs::write(RELAY, relay.id().to_string()).map(|()| socket)
+    fs::write(RELAY, relay.id().to_string()).map(|()| SOCKET)
 }
 
 /// The relay. Its standard input is the listener.
@@ -61,4 +59,6 @@ pub fn receive_master(listener: &UnixListener) -> io::Result<File> {
     master.map(File::from).ok_or_else(|| io::Error::other("the runtime has sent no terminal"))
 }
 
+/// In the bundle, whose own path may be too long for a socket.
+pub const SOCKET: &str = "/proc/self/cwd/console.sock";
 const REOPEN_POLL: Duration = Duration::from_millis(50);

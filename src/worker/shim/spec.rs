@@ -16,7 +16,7 @@ use crate::worker::executor::stop::DEFAULT_STOP_GRACE_MS;
 use crate::worker::executor::stores::{check_other_store, docker_roots, podman_root};
 use crate::worker::executor::{Launch, NodeInfo, TaskFile};
 use crate::worker::linux::procfs::TASK_ID_VARIABLE;
-use crate::worker::oci::bundle::Plan;
+use crate::worker::oci::bundle::{Plan, helper_command};
 use crate::worker::oci::volumes::Volumes;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -82,7 +82,10 @@ impl ProcessSpec {
     pub fn new(launch: &Launch, node: &NodeInfo) -> Result<Self, String> {
         let task = &launch.task;
         let container = task.spec.container().ok_or("the task is not a process")?;
-        let argv: Vec<String> = container.command.iter().chain(&container.args).cloned().collect();
+        let argv: Vec<String> = match task.is_one_off() {
+            true => helper_command(&["idle"]),
+            false => container.command.iter().chain(&container.args).cloned().collect(),
+        };
         if argv.is_empty() {
             return Err("the task has no command, and the image `host` has no default command".to_owned());
         }
@@ -109,7 +112,7 @@ impl ProcessSpec {
             oom_score_adj: container.oom_score_adj,
             no_new_privileges: container.privileges.as_ref().is_some_and(|privileges| privileges.no_new_privileges),
             limits: Limits::new(task.spec.resources.as_ref(), container.pids_limit),
-            stop_signal: signal_number(&container.stop_signal)?,
+            stop_signal: if task.is_one_off() { libc::SIGKILL } else { signal_number(&container.stop_signal)? },
             stop_grace_ms: container.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS),
             drain_limit_ms: DRAIN.of(&task.service_annotations.labels),
             rotation: Rotation::of(task.log_driver.as_ref().or(task.spec.log_driver.as_ref()))?,

@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::base::sys::error::describe;
 use crate::base::types::ObjectId;
 use crate::base::types::workload::backup::order::Order;
-use crate::base::types::workload::stream::{ExecSpec, Usage};
+use crate::base::types::workload::stream::{ExecSpec, Usage, WindowSize};
 use crate::base::types::workload::survey::{Adoption, Query, Survey};
 use crate::base::types::workload::volumes::transfer::Action;
 use crate::transport::stream::Stream;
@@ -26,6 +26,11 @@ use crate::worker::restic;
 /// The stream goes on as [`TaskAction::Exec`](crate::base::types::workload::stream::TaskAction::Exec) says.
 pub fn exec(helpers: &Helpers, task: ObjectId, spec: ExecSpec) -> Result<Stream, String> {
     Ok(Stream::new(open(helpers, &Job::Exec(task, spec), None)?, None, Vec::new()))
+}
+
+/// The stream goes on as that of an exec.
+pub fn attach(helpers: &Helpers, task: ObjectId, terminal: Option<WindowSize>) -> Result<Stream, String> {
+    Ok(Stream::new(open(helpers, &Job::Attach(task, terminal), None)?, None, Vec::new()))
 }
 
 /// Leaves out the tasks that do not run.

@@ -172,12 +172,17 @@ fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, da
         _ => return Err(unexpected()),
     };
     let json = match action {
-        TaskAction::Exec(_) if options.refuses_exec => {
+        TaskAction::Exec(_) | TaskAction::Attach(_) if options.refuses_exec => {
             return Err(Status::new(Code::PermissionDenied, "the task's node runs with --no-exec"));
         }
         TaskAction::Exec(spec) => {
             info!("exec of {} in task {task} for {who}", quoted(spec.argv.first().map_or("", String::as_str)));
             relay(stream, &reach::exec(helpers, task, spec).map_err(refused)?, "the node's shim");
+            return Ok(());
+        }
+        TaskAction::Attach(terminal) => {
+            info!("start of the one-off task {task} for {who}");
+            relay(stream, &reach::attach(helpers, task, terminal).map_err(refused)?, "the node's shim");
             return Ok(());
         }
         TaskAction::Connect(port) => {

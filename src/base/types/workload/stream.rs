@@ -170,6 +170,9 @@ pub enum TaskAction {
     Processes,
     /// Answered with the `Json` of a [`Usage`].
     Usage,
+    /// Starts the container of a one-off task, with a terminal of this size. Answered as [`Self::Exec`] is. Sent only at feature
+    /// level 5.
+    Attach(Option<WindowSize>),
 }
 
 /// An empty `user` or `dir` means the task's own.

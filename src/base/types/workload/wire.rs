@@ -123,6 +123,11 @@ pub(crate) enum WorkloadWrite {
         hold: u64,
         step: Step,
     },
+    /// A step of `skep service run`. Needs feature level 5.
+    OneOff {
+        service: String,
+        step: super::one_off::Step,
+    },
 }
 
 /// What is `None` stays as it is.

@@ -14,6 +14,7 @@ pub(crate) mod leave;
 pub(crate) mod login;
 mod lost;
 mod networks;
+mod one_off;
 mod overview;
 mod read;
 pub(crate) mod reported;

@@ -92,7 +92,7 @@ pub(super) fn remove(state: &State, reference: &str) -> Result<Vec<Operation>, R
 
 /// Whether a task connects a standalone container, or is about to.
 pub(super) fn is_attachment(task: &Task) -> bool {
-    task.service_id.is_none() && task.is_wanted() && !task.status.state.is_terminal()
+    task.owner_id().is_none() && task.is_wanted() && !task.status.state.is_terminal()
 }
 
 /// Finds a network by id, name or unique id prefix.

@@ -86,6 +86,7 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
     use WorkloadWrite::*;
     match &request.write {
         CreateService(_) => object_id(request.change, Kind::Service),
+        OneOff { .. } => object_id(request.change, Kind::Task),
         CreateSecret(_) => object_id(request.change, Kind::Secret),
         CreateConfig(_) => object_id(request.change, Kind::Config),
         UpdateCluster { .. } | SetAddressPool { .. } | ChangeEncryption { .. } => cluster_id(state).unwrap_or_default(),
@@ -139,6 +140,10 @@ fn operations(
         }
         WorkloadWrite::RebalanceService { service, tasks } => {
             Ok(mark_to_move(state, find(state, service, None)?, tasks))
+        }
+        WorkloadWrite::OneOff { service, step } => {
+            let id = object_id(request.change, Kind::Task);
+            super::one_off::write(state, find(state, service, None)?, step, id, now_ms)
         }
         WorkloadWrite::RemoveService { service, if_version } => {
             let id = find(state, service, *if_version)?.id;

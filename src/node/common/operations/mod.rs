@@ -22,6 +22,7 @@ use crate::base::types::workload::backup::order::{self, Job};
 use crate::base::types::workload::backup::{BackupRequest, BackupSettings, Standby};
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{Certificate, Order};
+use crate::base::types::workload::one_off;
 use crate::base::types::workload::stream::{EntryAction, Request, TaskAction, VolumeAction};
 use crate::base::types::workload::survey::Adoption;
 use crate::base::types::workload::volumes::transfer::{self, Step};
@@ -207,6 +208,11 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::RemoveImages { images } => named(Deploy, "removes", "images", images.join(" ")),
         WorkloadWrite::ClaimVolume { name, .. } => named(Deploy, "claims", "volume", name),
         WorkloadWrite::ReleaseVolume { name, .. } => object("releases", Kind::Volume, name),
+        WorkloadWrite::OneOff { service, step: one_off::Step::Create(overrides) } => {
+            let action = Action::exec(&overrides.with_entrypoint(&[]));
+            (Exec, Some(action.with(format_args!("a new task of service {}", quoted(&service)))))
+        }
+        WorkloadWrite::OneOff { step: one_off::Step::Renew(_) | one_off::Step::Remove(_), .. } => (Exec, None),
         WorkloadWrite::Transfer { step, .. } => transfer_step(step),
         WorkloadWrite::Record(RecordWrite { kind, edit, .. }) if kind == HttpsSettings::KIND => match edit {
             Edit::Put(_) => does(write_permission(&kind), "enables", "HTTPS"),
@@ -310,6 +316,7 @@ fn node_call(call: &NodeCall) -> Rule {
 fn task_action(action: &TaskAction) -> Rule {
     match action {
         TaskAction::Exec(spec) => (Exec, Some(Action::exec(spec))),
+        TaskAction::Attach(_) => does(Exec, "starts", "the one-off"),
         TaskAction::Connect(port) => (Exec, Some(Action::new("connects to", "port").with(format_args!("{port} of")))),
         TaskAction::Inspect | TaskAction::Processes | TaskAction::Usage => (Read, None),
     }

@@ -35,6 +35,16 @@ pub const FAILED: u8 = 125;
 
 #[derive(Clone, Debug, Args)]
 pub struct ExecArgs {
+    #[command(flatten)]
+    session: SessionArgs,
+    /// SERVICE, SERVICE.SLOT or a task's id; then the command with its arguments
+    #[arg(value_names = ["TARGET", "COMMAND"], required = true, num_args = 2.., trailing_var_arg = true)]
+    words: Vec<String>,
+}
+
+// The flags that `skep service run` has too. A doc comment would replace the help of the commands.
+#[derive(Clone, Debug, Args)]
+pub struct SessionArgs {
     /// Pass standard input on [default without -i and -t: yes, unless it is a terminal and the output is not]
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean(), hide_possible_values = true)]
     interactive: Option<bool>,
@@ -50,9 +60,26 @@ pub struct ExecArgs {
     /// Set a variable; a name alone takes its value from here; may be repeated
     #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = variable)]
     env: Vec<String>,
-    /// SERVICE, SERVICE.SLOT or a task's id; then the command with its arguments
-    #[arg(value_names = ["TARGET", "COMMAND"], required = true, num_args = 2.., trailing_var_arg = true)]
-    words: Vec<String>,
+}
+
+impl SessionArgs {
+    /// Also returns whether the command gets standard input.
+    pub(super) fn spec(&self, argv: Vec<String>, refuses_terminal: bool) -> (ExecSpec, bool) {
+        let (has_input, has_terminal) =
+            guess(self, terminal::is_interactive() && stderr().is_terminal(), stdin().is_terminal());
+        let inherited = |entry: &String| match entry.contains('=') {
+            true => Some(entry.clone()),
+            false => Some(format!("{entry}={}", String::from_utf8_lossy(std::env::var_os(entry)?.as_bytes()))),
+        };
+        let spec = ExecSpec {
+            argv,
+            env: self.env.iter().filter_map(inherited).collect(),
+            user: self.user.clone().unwrap_or_default(),
+            dir: self.workdir.clone().unwrap_or_default(),
+            terminal: (has_terminal && !refuses_terminal).then(terminal::size),
+        };
+        (spec, has_input)
+    }
 }
 
 /// Returns the command's exit code, or an error with the code for it.
@@ -65,26 +92,22 @@ pub fn run(common: &Common, args: &ExecArgs, out: Output) -> Result<u8, (Failure
             Failure::usage("there is no command").with_hint("flags of `skep exec` stand before the target"),
         ));
     }
-    let (has_input, has_terminal) =
-        guess(args, terminal::is_interactive() && stderr().is_terminal(), stdin().is_terminal());
+    let (spec, has_input) = args.session.spec(argv, false);
     let mut context = CommandContext::open(common, out).map_err(failed)?;
     let target = Target::find(&mut context, word).map_err(failed)?;
-    let inherited = |entry: &String| match entry.contains('=') {
-        true => Some(entry.clone()),
-        false => Some(format!("{entry}={}", String::from_utf8_lossy(std::env::var_os(entry)?.as_bytes()))),
-    };
-    let spec = ExecSpec {
-        argv,
-        env: args.env.iter().filter_map(inherited).collect(),
-        user: args.user.clone().unwrap_or_default(),
-        dir: args.workdir.clone().unwrap_or_default(),
-        terminal: has_terminal.then(terminal::size),
-    };
-    let (dialer, timeout) = (context.client.dialer(), context.timeout);
+    let (timeout, dialer) = (context.timeout, context.client.dialer());
     drop(context);
     let request = |task: &Task| dialer.reach(task, TaskAction::Exec(spec.clone()), timeout);
     let (stream, first) = start(target, request, common.json).map_err(failed)?;
-    match attach(&stream, first, has_input, has_terminal).map_err(failed)? {
+    exit_code(attach(&stream, first, has_input, spec.terminal.is_some()), failed)
+}
+
+/// From the result of [`attach`].
+pub(super) fn exit_code(
+    ended: Result<Result<u8, String>, Failure>,
+    failed: impl Fn(Failure) -> (Failure, u8),
+) -> Result<u8, (Failure, u8)> {
+    match ended.map_err(&failed)? {
         Ok(code) => Ok(code),
         Err(why) => Err((failed(Failure::refused(Code::FailedPrecondition, &why)).0, exit_code_of_failed_start(&why))),
     }
@@ -112,7 +135,7 @@ fn start(
 
 /// Whether the command gets standard input, and a terminal. A flag that is given as true turns the guessing off, as Docker's
 /// users expect of `-t` alone.
-fn guess(args: &ExecArgs, is_interactive: bool, input_is_terminal: bool) -> (bool, bool) {
+fn guess(args: &SessionArgs, is_interactive: bool, input_is_terminal: bool) -> (bool, bool) {
     if args.interactive == Some(true) || args.tty == Some(true) {
         return (args.interactive == Some(true), args.tty == Some(true));
     }
@@ -122,7 +145,7 @@ fn guess(args: &ExecArgs, is_interactive: bool, input_is_terminal: bool) -> (boo
 }
 
 /// The inner error says why the program did not start.
-fn attach(
+pub(super) fn attach(
     stream: &Stream,
     mut message: Message,
     has_input: bool,
@@ -268,7 +291,8 @@ mod tests {
             let line = Line::parse_from(format!("exec {flags} web sh -i -t --help").split_whitespace());
             assert_eq!(line.args.words, ["web", "sh", "-i", "-t", "--help"]);
             let letters = |(input, tty)| [(input, "i"), (tty, "t")].map(|(is, it)| if is { it } else { "" }).concat();
-            let found = [(true, true), (false, true), (false, false)].map(|(a, b)| letters(guess(&line.args, a, b)));
+            let found =
+                [(true, true), (false, true), (false, false)].map(|(a, b)| letters(guess(&line.args.session, a, b)));
             assert_eq!(found, expected, "{flags}");
         };
         check("", ["it", "", "i"]);

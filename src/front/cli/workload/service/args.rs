@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 
 use super::spec::{CreateFlags, UpdateFlags};
 use crate::base::types::object::TaskState;
+use crate::front::cli::workload::reach::run::OneOffArgs;
 use crate::front::command::args::{LsArgs, VersionArg, WriteArgs};
 use crate::front::command::exit::Failure;
 use crate::front::command::format::FormatArg;
@@ -69,6 +70,8 @@ pub enum ServiceCommand {
         #[command(flatten)]
         write: WriteArgs,
     },
+    /// Run a command in a new task of a service, and remove that task
+    Run(Box<OneOffArgs>),
     /// Print the output of a service's tasks, in time order
     Logs {
         #[command(flatten)]

@@ -61,6 +61,7 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
         ServiceCommand::Inspect { services } => {
             return Ok(crate::front::command::several::show(&mut open()?, services, read::service_document)?);
         }
+        ServiceCommand::Run(_) => unreachable!("it has exit codes of its own, so `main` runs it"),
         ServiceCommand::Why(arg) => why::service(&mut open()?, &arg.service)?,
         ServiceCommand::Logs { service, options } => {
             logs::print(&mut open()?, TaskFilter::of_service(&service.service), options)

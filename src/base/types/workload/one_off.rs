@@ -1,0 +1,64 @@
+//! One-off tasks, which `skep service run` makes from a service for one command.
+//!
+//! Such a task has no `service_id`, so the service's slots, routes, names, lists and waits do not see it. A label names the
+//! service instead. The command starts only when a client is attached, and the task lasts while that client renews its lease.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::stream::ExecSpec;
+use crate::base::types::ObjectId;
+use crate::base::types::object::Task;
+
+/// The feature level from which a node runs them.
+pub const LEVEL: u32 = 5;
+/// The task label with the id of the service.
+pub const LABEL: &str = "skep.one-off";
+/// The leader removes a task whose lease was not renewed for so long.
+pub const LEASE_MS: u64 = 30_000;
+
+/// Variants are append-only: the encoding stores their position.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Step {
+    /// Answered with the id of the task.
+    Create(Box<Overrides>),
+    Renew(ObjectId),
+    Remove(ObjectId),
+}
+
+/// All that a client can change of the service's task.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Overrides {
+    pub command: ExecSpec,
+    /// Replaces that of the service and the image. It may be empty.
+    pub entrypoint: Option<Vec<String>>,
+    /// A name, an id or a prefix of an id. The node must still suit the service.
+    pub node: Option<String>,
+}
+
+impl Overrides {
+    /// The command after its entrypoint, which is `default` unless it is replaced.
+    pub fn with_entrypoint(&self, default: &[String]) -> ExecSpec {
+        let argv = [self.entrypoint.as_deref().unwrap_or(default), &self.command.argv].concat();
+        ExecSpec { argv, ..self.command.clone() }
+    }
+}
+
+/// Arguments and variables may hold passwords.
+impl fmt::Debug for Overrides {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Overrides").finish_non_exhaustive()
+    }
+}
+
+impl Task {
+    pub(crate) fn is_one_off(&self) -> bool {
+        self.service_id.is_none() && self.annotations.labels.contains_key(LABEL)
+    }
+
+    /// Its service, or for a one-off task the service that it was made from.
+    pub(crate) fn owner_id(&self) -> Option<ObjectId> {
+        self.service_id.or_else(|| self.annotations.labels.get(LABEL)?.parse().ok())
+    }
+}

@@ -1,0 +1,166 @@
+//! `skep service run`. The leader makes the task. This command keeps its lease, and attaches to it as `exec` does.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use super::exec::{self, FAILED, SessionArgs};
+use crate::base::sys::error::describe;
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::queue::{Received, bounded};
+use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::object::{ContainerSpec, Task, TaskState};
+use crate::base::types::workload::TaskSummary;
+use crate::base::types::workload::one_off::{LEASE_MS, Overrides, Step};
+use crate::base::types::workload::stream::TaskAction;
+use crate::base::types::{Code, ObjectId};
+use crate::front::cli::workload::service::cannot;
+use crate::front::cli::workload::service::progress::Progress;
+use crate::front::command::args::Common;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::Output;
+use crate::front::syntax::values::{Words, words};
+use crate::transport::client::{Client, of_manager};
+
+#[derive(Clone, Debug, Args)]
+pub struct OneOffArgs {
+    #[command(flatten)]
+    session: SessionArgs,
+    /// Give the command no terminal
+    #[arg(short = 'T', long, conflicts_with = "tty")]
+    no_tty: bool,
+    /// Replace the entrypoint of the service and its image; an empty one removes it
+    #[arg(long, value_name = "COMMAND", value_parser = words)]
+    entrypoint: Option<Words>,
+    /// Run on this node [default: that of the service's volumes, or of its first task]
+    #[arg(long)]
+    node: Option<String>,
+    /// Accepted for users of Compose: the task is always removed
+    #[arg(long = "rm", hide = true)]
+    _rm: bool,
+    /// The service; then the command with its arguments
+    #[arg(value_names = ["SERVICE", "COMMAND"], required = true, num_args = 1.., trailing_var_arg = true)]
+    words: Vec<String>,
+}
+
+/// Returns the command's exit code, or an error with the code for it.
+pub fn run(common: &Common, args: &OneOffArgs, out: Output) -> Result<u8, (Failure, u8)> {
+    let (service, command) = args.words.split_first().expect("clap demands one");
+    let argv = command.strip_prefix(&["--".to_owned()]).unwrap_or(command).to_vec();
+    let failed = |failure: Failure| (cannot("run a command of service", service)(failure), FAILED);
+    let entrypoint = args.entrypoint.clone().map(|words| words.0);
+    if argv.is_empty() && entrypoint.is_none() {
+        return Err(failed(Failure::usage("there is no command").with_hint("name it after the service")));
+    }
+    let (command, has_input) = args.session.spec(argv, args.no_tty);
+    let overrides = Overrides { command, entrypoint, node: args.node.clone() };
+    let CommandContext { client, timeout, .. } = CommandContext::open(common, out).map_err(failed)?;
+    let mut lease = Lease::take(client, service, &overrides, timeout).map_err(failed)?;
+    let task = lease.await_start(common.json).map_err(failed)?;
+    let action = match task.spec.container().filter(|container| container.is_host()) {
+        Some(process) => TaskAction::Exec(overrides.with_entrypoint(&process.command)),
+        None => TaskAction::Attach(overrides.command.terminal),
+    };
+    let (dialer, has_terminal) = (lease.client.dialer(), overrides.command.terminal.is_some());
+    let session = || -> Result<_, Failure> {
+        let stream = dialer.reach(&task, action, timeout)?;
+        exec::attach(&stream, stream.receive().map_err(of_manager)?, has_input, has_terminal)
+    };
+    exec::exit_code(lease.keep_during(session), failed)
+}
+
+/// Dropping it removes the task. If this process is killed, the leader does.
+struct Lease {
+    client: Client,
+    service: String,
+    task: ObjectId,
+    timeout: Duration,
+    renew_at: Instant,
+}
+
+impl Lease {
+    fn take(mut client: Client, service: &str, overrides: &Overrides, timeout: Duration) -> Result<Self, Failure> {
+        let task = client.write_one_off(service, Step::Create(overrides.clone().into()), timeout)?;
+        Ok(Self { client, service: service.to_owned(), task, timeout, renew_at: monotonic() + RENEWAL })
+    }
+
+    /// Returns the task once it waits for its client.
+    fn await_start(&mut self, is_quiet: bool) -> Result<Task, Failure> {
+        let (mut progress, began, mut unblocked_at) = (Progress::new(is_quiet), monotonic(), monotonic());
+        let ended = loop {
+            self.renew_if_due();
+            let TaskSummary { task, node_name, .. } =
+                match self.client.task(&self.task.to_string(), false, self.timeout) {
+                    Err(error) if error.status().code == Code::NotFound => break Err(refused(WITHDRAWN)),
+                    Err(error) => break Err(error.into()),
+                    Ok(summary) => summary,
+                };
+            let (status, is_process) = (&task.status, task.spec.container().is_some_and(ContainerSpec::is_host));
+            let place = if node_name.is_empty() { String::new() } else { format!("node {node_name}: ") };
+            let text =
+                clean(&format!("{place}{}", if status.error.is_empty() { &status.message } else { &status.error }));
+            if status.error.is_empty() || status.state > TaskState::Assigned {
+                unblocked_at = monotonic();
+            }
+            if !task.is_wanted() {
+                break Err(refused(WITHDRAWN));
+            } else if status.state.is_terminal() || monotonic().since(unblocked_at) > PLACEMENT_PATIENCE {
+                break Err(refused(&text));
+            } else if status.state >= if is_process { TaskState::Running } else { TaskState::Starting } {
+                break Ok(task);
+            } else if monotonic().since(began) > QUIET_START {
+                progress.show(&format!("skep: {text}"), Vec::new);
+            }
+            std::thread::sleep((monotonic().since(began) / 10).clamp(SHORTEST_POLL, LONGEST_POLL));
+        };
+        progress.clear();
+        ended
+    }
+
+    fn keep_during<T>(mut self, body: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+        let (running, ended) = bounded::<()>(1, Gauge::default());
+        let renew = move || {
+            while matches!(ended.recv_until(self.renew_at), Received::TimedOut) {
+                self.renew_if_due();
+            }
+        };
+        let thread = thread::spawn("lease", renew)
+            .map_err(|error| Failure::internal(format!("cannot start a thread: {}", describe(&error))))?;
+        let result = body();
+        drop(running);
+        // Without a leader, the exit code does not wait for the removal.
+        let _ = thread.join(REMOVAL_PATIENCE);
+        result
+    }
+
+    fn renew_if_due(&mut self) {
+        if monotonic() >= self.renew_at {
+            let renewed = self.client.write_one_off(&self.service, Step::Renew(self.task), RENEWAL);
+            self.renew_at = monotonic() + if renewed.is_ok() { RENEWAL } else { RETRY_PAUSE };
+        }
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        // If this fails, the lease ends.
+        let _ = self.client.write_one_off(&self.service, Step::Remove(self.task), REMOVAL_PATIENCE);
+    }
+}
+
+fn refused(why: &str) -> Failure {
+    Failure::refused(Code::FailedPrecondition, why)
+}
+
+const WITHDRAWN: &str = "its task was removed before it started: the service is gone, or the node is down";
+const RENEWAL: Duration = Duration::from_millis(LEASE_MS / 4);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const REMOVAL_PATIENCE: Duration = Duration::from_secs(2);
+/// A new leader finds no suitable node until the nodes have come back to it.
+const PLACEMENT_PATIENCE: Duration = Duration::from_secs(3);
+const QUIET_START: Duration = Duration::from_secs(2);
+const SHORTEST_POLL: Duration = Duration::from_millis(20);
+const LONGEST_POLL: Duration = Duration::from_millis(250);

@@ -1,0 +1,57 @@
+//! The writes of `skep service run`.
+
+use super::super::refusal;
+use super::super::write::{Reject, resolve};
+use crate::base::codec::envelope;
+use crate::base::types::object::{Service, Task, TaskState};
+use crate::base::types::workload::one_off::{Overrides, Step};
+use crate::base::types::{Code, Kind, NodeId, ObjectId, Operation, Status, record};
+use crate::consensus::store::State;
+use crate::manager::backup::standby;
+use crate::manager::orchestrator::one_off;
+
+/// `new_id` is for a task that the step creates.
+pub(super) fn write(
+    state: &State,
+    service: &Service,
+    step: &Step,
+    new_id: ObjectId,
+    now_ms: u64,
+) -> Result<Vec<Operation>, Reject> {
+    record::check_protocol(state.feature_level()).map_err(Reject::Precondition)?;
+    let own = |id: &ObjectId| {
+        let is_own = |task: &&Task| task.is_one_off() && task.owner_id() == Some(service.id);
+        let task = state.task(*id).filter(is_own).filter(|task| task.desired_state < TaskState::Remove);
+        task.ok_or_else(|| Reject::Precondition(refusal::not_found(Kind::Task, &id.to_string())))
+    };
+    Ok(vec![match step {
+        Step::Create(overrides) => Operation::Create(create(state, service, overrides, new_id, now_ms)?.into()),
+        Step::Renew(id) => one_off::renew(own(id)?),
+        Step::Remove(id) => match own(id)? {
+            // No node would report its end.
+            task if task.status.state < TaskState::Assigned => {
+                Operation::Remove { kind: Kind::Task, id: task.id, version: Some(task.meta.version) }
+            }
+            task => Operation::Update(Task { desired_state: TaskState::Remove, ..task.clone() }.into()),
+        },
+    }])
+}
+
+fn create(state: &State, service: &Service, overrides: &Overrides, id: ObjectId, now_ms: u64) -> Result<Task, Reject> {
+    let invalid = |why: String, hint| Err(Reject::Invalid(Status::new(Code::InvalidArgument, why).with_hint(hint)));
+    if overrides.with_entrypoint(&[]).argv.first().is_none_or(String::is_empty) {
+        return invalid("there is no command".to_owned(), "name it after the service");
+    }
+    if envelope::encoded_len(overrides) > MAX_COMMAND_KIB << 10 {
+        let why = format!("the command and its variables exceed {MAX_COMMAND_KIB} KiB");
+        return invalid(why, "pass large data on standard input");
+    }
+    if standby::get(state).is_some_and(|standby| !standby.admits(None)) {
+        return Err(Reject::Precondition(Status::new(Code::FailedPrecondition, standby::NOTICE)));
+    }
+    let node = overrides.node.as_deref().map(|node| resolve(state, Kind::Node, node)).transpose()?;
+    let node = node.map(|node| NodeId::from(node.object.id()));
+    one_off::create(state, id, service, overrides, node, now_ms).map_err(Reject::Precondition)
+}
+
+const MAX_COMMAND_KIB: usize = 64;

@@ -1,0 +1,177 @@
+//! Makes the task of `skep service run` from its service, and removes it when its client or its service is gone.
+//!
+//! The task counts as a job's that is not restarted. So its node never starts it twice, and no move or backup stops it
+//! halfway. Nothing replaces it. The lease is on the leader's steady clock, and begins anew under a new leader.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::record::Record;
+use crate::base::types::object::{
+    Annotations, ContainerSpec, Driver, HealthConfig, NetworkAttachment, NodeState, RestartCondition, RestartPolicy,
+    Runtime, Service, Task, TaskSpec, TaskState, TaskStatus,
+};
+use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::workload::https::route;
+use crate::base::types::workload::one_off::{LABEL, LEASE_MS, Overrides};
+use crate::base::types::workload::volumes::STACK_LABEL;
+use crate::base::types::{Code, NodeId, ObjectId, Operation, Selector, Status, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::manager::volumes;
+
+/// The task stands in the service's first slot, whose volumes it mounts. `node` is the one that the client has asked for.
+pub fn create(
+    state: &State,
+    id: ObjectId,
+    service: &Service,
+    overrides: &Overrides,
+    node: Option<NodeId>,
+    now_ms: u64,
+) -> Result<Task, Status> {
+    let first = volumes::sample(service, *volumes::slots(service).start());
+    let is_global_job = service.spec.mode.is_global();
+    let mut labels = Record { is_global_job, preferred_node: last_node(state, &first), ..Record::default() }.labels();
+    labels.insert(LABEL.to_owned(), service.id.to_string());
+    let mut service_annotations = Annotations { indices: BTreeMap::new(), ..service.spec.annotations.clone() };
+    service_annotations.labels.retain(|key, _| route::name_in(key).is_none());
+    let (spec, timestamp) = (spec(&service.spec.task, overrides)?, Timestamp(now_ms));
+    let attachment = |network_id| NetworkAttachment { network_id, ..NetworkAttachment::default() };
+    let mut task = Task {
+        id,
+        networks: spec.networks.iter().map(|config| attachment(config.target)).collect(),
+        log_driver: spec.log_driver.clone(),
+        spec,
+        slot: first.slot,
+        annotations: Annotations { labels, ..Annotations::default() },
+        service_annotations,
+        status: TaskStatus {
+            timestamp,
+            state: TaskState::Pending,
+            message: "waiting to be scheduled".to_owned(),
+            applied_at: Some(timestamp),
+            ..TaskStatus::default()
+        },
+        desired_state: TaskState::Running,
+        job_iteration: Some(0),
+        ..Task::default()
+    };
+    // On another node the command would find an empty volume.
+    let place = volumes::place_for(state, &task).filter(|it| it.exists && volumes::claims(state, &task).is_empty());
+    task.node_id = node.or(place.map(|place| place.node));
+    Ok(task)
+}
+
+pub fn renew(task: &Task) -> Operation {
+    let mut renewed = task.clone();
+    renewed.annotations.labels.insert(RENEWALS.to_owned(), (renewals(task) + 1).to_string());
+    Operation::Update(renewed.into())
+}
+
+/// The controller.
+#[derive(Debug, Default)]
+pub(super) struct Leases {
+    /// By task: how often its lease had been renewed at the last look, and when it ends.
+    seen: BTreeMap<ObjectId, (u64, u64)>,
+    dirty: Dirty<ObjectId>,
+}
+
+impl Controller for Leases {
+    fn rebuild(&mut self, state: &State) {
+        *self = Self::default();
+        self.dirty.extend(state.all_tasks().filter(|task| task.is_one_off()).map(|task| task.id));
+    }
+
+    fn changed(&mut self, _: &State, change: Changed<'_>) {
+        match change {
+            Changed::Task { old, new } => self.dirty.extend(new.or(old).filter(|it| it.is_one_off()).map(|it| it.id)),
+            Changed::Service { new: None, .. } | Changed::Node { .. } => self.dirty.extend(self.seen.keys().copied()),
+            _ => {}
+        }
+    }
+
+    fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
+        let now_ms = clock.now_ms();
+        self.dirty.drain(now_ms, batch, |id, batch| {
+            let seen = self.seen.remove(&id);
+            let task = state.task(id).filter(|task| task.desired_state < TaskState::Remove)?;
+            let ends_ms =
+                seen.filter(|(seen, _)| *seen == renewals(task)).map_or(now_ms + LEASE_MS, |(_, at_ms)| at_ms);
+            self.seen.insert(id, (renewals(task), ends_ms));
+            let has_service = task.owner_id().is_some_and(|id| state.service(id).is_some());
+            let is_down = |id| state.node(id).is_none_or(|node| node.status.state == NodeState::Down);
+            let is_lost = task.status.state >= TaskState::Assigned && task.node_id.is_some_and(is_down);
+            if now_ms < ends_ms && has_service && !is_lost {
+                return Some(ends_ms);
+            }
+            batch.edit(task, TaskEdit::SetDesiredState(TaskState::Remove));
+            None
+        });
+    }
+
+    fn retry(&mut self) {
+        self.dirty.retry();
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.dirty.next_deadline()
+    }
+}
+
+fn spec(own: &TaskSpec, overrides: &Overrides) -> Result<TaskSpec, Status> {
+    let mut spec = own.clone();
+    let Runtime::Container(container) = &mut spec.runtime else {
+        return Err(Status::new(Code::FailedPrecondition, "its tasks are neither containers nor processes"));
+    };
+    container.healthcheck = Some(HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() });
+    // Proxies such as Traefik choose their backends by the labels of containers.
+    container.labels.retain(|key, _| key == STACK_LABEL);
+    // A process only keeps the task's environment ready, and the client runs the command beside it as `skep exec` does.
+    if !container.is_host() {
+        set_command(container, overrides);
+    }
+    spec.restart =
+        Some(RestartPolicy { condition: RestartCondition::None, delay_ms: 0, max_attempts: 0, window_ms: 0 });
+    // The output is the client's alone. It may be a whole database.
+    spec.log_driver = Some(Driver { name: "none".to_owned(), options: BTreeMap::new() });
+    spec.networks.iter_mut().for_each(|network| network.aliases.clear());
+    spec.placement.iter_mut().for_each(|placement| placement.max_replicas = 0);
+    // It must fit beside the service on a full node, and must not take the room of an update.
+    if let Some(reserved) = spec.resources.as_mut().and_then(|resources| resources.reservations.as_mut()) {
+        (reserved.nano_cpus, reserved.memory_bytes) = (0, 0);
+    }
+    Ok(spec)
+}
+
+fn set_command(container: &mut ContainerSpec, Overrides { command, entrypoint, node: _ }: &Overrides) {
+    // The node expands templates in these fields, and does not for an exec.
+    let literal = |text: &str| text.replace("{{", r#"{{"{{"}}"#);
+    if let Some(words) = entrypoint {
+        // No words would mean the image's entrypoint.
+        container.command = if words.is_empty() { vec![String::new()] } else { words.clone() };
+    }
+    container.args.clone_from(&command.argv);
+    for (name, value) in command.env.iter().filter_map(|entry| entry.split_once('=')) {
+        container.env.retain(|entry| entry.split('=').next() != Some(name));
+        container.env.push(format!("{name}={}", literal(value)));
+    }
+    if !command.user.is_empty() {
+        container.user = literal(&command.user);
+    }
+    if !command.dir.is_empty() {
+        container.dir = literal(&Path::new("/").join(&command.dir).to_string_lossy());
+    }
+    (container.tty, container.open_stdin) = (command.terminal.is_some(), true);
+}
+
+/// Where the slot of this sample runs or has last run. That node has the image, and the paths that the service mounts.
+fn last_node(state: &State, sample: &Task) -> Option<NodeId> {
+    let tasks = state.tasks(Selector::Slot(sample.service_id?, sample.slot)).filter(|task| task.was_assigned());
+    tasks.max_by_key(|task| (task.is_wanted() && task.is_serving(), task.meta.version))?.node_id
+}
+
+fn renewals(task: &Task) -> u64 {
+    task.annotations.labels.get(RENEWALS).and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
+const RENEWALS: &str = "skep.renewals";
