@@ -20,6 +20,7 @@ mod jobs;
 mod moves;
 mod networks;
 mod nodes;
+mod one_off;
 mod overview;
 mod placement;
 mod port_labels;

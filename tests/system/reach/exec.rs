@@ -67,34 +67,38 @@ fn ctrl_c_cancels_a_query_of_psql(client: &Host, home: &Host) {
     terminal.enter("select 6 * 7;", " 42");
 }
 
-/// `skep exec` in a window of tmux, which ends with its host.
-struct Terminal<'a> {
+/// A command of skep in a window of tmux, which ends with its host.
+pub struct Terminal<'a> {
     host: &'a Host,
-    task: &'a str,
+    name: &'a str,
 }
 
 impl<'a> Terminal<'a> {
     fn open(host: &'a Host, task: &'a str, command: &str) -> Self {
-        let terminal = Self { host, task };
-        terminal.tmux(&format!("new-session -d -x 100 -y 30 'skep exec {task} {command}; echo ended $?; sleep 1000'"));
+        Self::of(host, task, &format!("exec {task} {command}"))
+    }
+
+    pub fn of(host: &'a Host, name: &'a str, line: &str) -> Self {
+        let terminal = Self { host, name };
+        terminal.tmux(&format!("new-session -d -x 100 -y 30 'skep {line}; echo ended $?; sleep 1000'"));
         terminal
     }
 
     /// Types a line, and waits until a line of the screen ends with `answer`.
     #[track_caller]
-    fn enter(&self, text: &str, answer: &str) {
+    pub fn enter(&self, text: &str, answer: &str) {
         // tmux takes a final semicolon for the end of its command.
         self.tmux(&format!("send-keys {} Enter", quote(&format!("{text} "))));
         self.until_shows(|line| line.ends_with(answer));
     }
 
     #[track_caller]
-    fn until_shows(&self, wanted: impl Fn(&str) -> bool) {
+    pub fn until_shows(&self, wanted: impl Fn(&str) -> bool) {
         self.host.until_eq(None, || Some(self.tmux("capture-pane -p")).filter(|screen| !screen.lines().any(&wanted)));
     }
 
     #[track_caller]
-    fn tmux(&self, line: &str) -> String {
-        self.host.sh(&format!("tmux -S {}.tmux {line}", self.task)).ok()
+    pub fn tmux(&self, line: &str) -> String {
+        self.host.sh(&format!("tmux -S {}.tmux {line}", self.name)).ok()
     }
 }

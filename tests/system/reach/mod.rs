@@ -3,6 +3,7 @@
 mod clients;
 mod exec;
 mod outage;
+mod run;
 mod speed;
 
 use crate::frame::{Containers, Host, Image, Runtime, Swarm};
