@@ -2,6 +2,7 @@
 
 use super::record::{Cause, Record, Restarts};
 use super::view::{Entry, View};
+use crate::base::types::labels::UP;
 use crate::base::types::object::{RestartCondition, ServiceMode, TaskState};
 use crate::manager::settings;
 
@@ -25,7 +26,10 @@ pub(super) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exh
         {
             true
         }
-        RestartCondition::None => false,
+        RestartCondition::None => {
+            let spec = &view.service.spec;
+            !ended_by_itself(last) && !spec.mode.is_job() && UP.of(&spec.annotations.labels)
+        }
         RestartCondition::OnFailure => state != TaskState::Complete,
         RestartCondition::Any => true,
     };

@@ -41,6 +41,18 @@ fn without_restarts_only_a_global_service_runs_again_after_a_reboot() {
 }
 
 #[test]
+fn under_up_a_task_is_replaced_if_it_is_lost_and_not_if_it_ends() {
+    let spec = Spec::replicated("a", 1).restart(RestartCondition::None, 0, 0).label("skep.up", "true");
+    let mut world = settled(1, &spec);
+    world.reboot(1);
+    world.settle();
+    assert_eq!(world.serving("a").len(), 1);
+    let mut world = settled(1, &spec.runs(Program::Exit { after_ms: 5000, code: 1 }));
+    world.run(60_000);
+    assert_eq!((world.serving("a").len(), world.tasks("a").len()), (0, 1));
+}
+
+#[test]
 fn a_reboot_fails_no_update_and_its_deadline_begins_again() {
     for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
         // The new task is starting, or is in its monitor period.

@@ -473,6 +473,20 @@ table! {
         page: Some("stacks.md#stopping-and-starting"),
     };
 
+    UP: bool = Label {
+        key: "skep.up",
+        reader: Reader::new(boolean, || false),
+        level: 5,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "true|false",
+        example: "true",
+        default: "false",
+        help: "The service has the defaults of `skep up`. A task that is lost with its node is replaced under any restart condition.",
+        set_by: Some("`skep up`"),
+        page: Some("deploying.md#defaults"),
+    };
+
     COMPOSE_NAME: bool = Label {
         key: "skep.compose-name",
         reader: Reader::new(boolean, || false),
