@@ -79,7 +79,7 @@ pub use layout::layer_dir;
 pub use pack::pack_volume;
 pub use platform::Platform;
 pub use pushed::{Export, Pushed};
-pub use saved::{Saved, SavedImage};
+pub use saved::{Built, KnownLayers, Saved, SavedImage};
 pub use settings::SettingsDirs;
 pub use source::{resolve, resolve_digest};
 pub use store::{Image, Lease, Store};

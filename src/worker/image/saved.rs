@@ -3,6 +3,8 @@
 //! An archive may name its layers only at its end, so one that cannot be read twice is copied to a temporary file. Nothing
 //! is unpacked: a path in the archive is only a key.
 
+mod built;
+
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -14,6 +16,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+pub use self::built::{Built, KnownLayers};
 use super::archive::{Archive, Kind};
 use super::config::nullable;
 use super::error::printable;
@@ -47,8 +50,16 @@ pub struct SavedImage {
 
 #[derive(Clone)]
 enum Content {
-    Part { file: Arc<File>, offset: u64, size: u64 },
+    Part {
+        file: Arc<File>,
+        offset: u64,
+        size: u64,
+    },
     Made(Vec<u8>),
+    /// The swarm is thought to have it.
+    Skipped {
+        size: u64,
+    },
 }
 
 impl Saved {
@@ -109,7 +120,8 @@ impl Saved {
 
     /// The content of a blob that one of [`Self::images`] names.
     pub fn open(&self, digest: &str) -> Option<impl Read + '_> {
-        Some(Reader { content: self.blobs.get(&Digest::parse(digest).ok()?)?, position: 0 })
+        let content = self.blobs.get(&Digest::parse(digest).ok()?)?;
+        (!matches!(content, Content::Skipped { .. })).then_some(Reader { content, position: 0 })
     }
 
     fn of_index(&mut self, index: &Value) -> Result<Vec<SavedImage>, String> {
@@ -175,8 +187,13 @@ impl Saved {
             return results.next().unwrap_or(Err("an index is empty".to_owned()));
         }
         self.warnings.extend(partial.iter().map(|why| format!("a platform is left out: {why}")));
+        Ok(self.join(whole))
+    }
+
+    /// One image from those of one platform each.
+    pub fn join(&mut self, mut whole: Vec<Version>) -> Version {
         if whole.len() == 1 {
-            return Ok(whole.remove(0));
+            return whole.remove(0);
         }
         let entry = |it: &Version| {
             let platform = Platform::parse(&it.platforms[0]);
@@ -186,7 +203,7 @@ impl Saved {
             &json!({ "schemaVersion": 2, "mediaType": INDEX, "manifests": Value::from_iter(whole.iter().map(entry)) }),
         );
         let platforms = whole.iter().flat_map(|it| it.platforms.clone()).collect();
-        Ok(version(index, INDEX, platforms, whole.into_iter().flat_map(|it| it.blobs)))
+        version(index, INDEX, platforms, whole.into_iter().flat_map(|it| it.blobs))
     }
 
     fn of_docker_manifests(&mut self, manifests: Value) -> Result<Vec<SavedImage>, String> {
@@ -223,8 +240,9 @@ impl Saved {
         // In Docker's older format nothing else names the digest of a layer.
         for (layer, diff_id) in layers.iter().zip(diff_ids).filter(|(layer, id)| layer.digest != id.to_string()) {
             let mut magic = [0; 2];
-            let is_read = self.open(&layer.digest).is_some_and(|mut content| content.read_exact(&mut magic).is_ok());
-            if !is_read
+            // A skipped layer has passed this check before.
+            let Some(mut content) = self.open(&layer.digest) else { continue };
+            if content.read_exact(&mut magic).is_err()
                 || !matches!(magic, [0x1f, 0x8b] | [0x28, 0xb5] | [0x50..=0x5f, 0x2a] | [0xfd, b'7'] | [b'B', b'Z'])
             {
                 return Err(format!("its layer {diff_id} is damaged, or compressed in an unknown format"));
@@ -275,7 +293,7 @@ impl Saved {
 
     fn insert(&mut self, digest: Digest, content: Content) -> Blob {
         let size = match &content {
-            Content::Part { size, .. } => *size,
+            Content::Part { size, .. } | Content::Skipped { size } => *size,
             Content::Made(bytes) => bytes.len() as u64,
         };
         self.blobs.insert(digest.clone(), content);
@@ -377,6 +395,7 @@ impl Read for Reader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = match self.content {
             Content::Made(bytes) => (&bytes[self.position as usize..]).read(buffer)?,
+            Content::Skipped { .. } => return Err(io::ErrorKind::NotFound.into()),
             Content::Part { file, offset, size } => {
                 let wanted = (size - self.position).min(buffer.len() as u64) as usize;
                 file.read_exact_at(&mut buffer[..wanted], offset + self.position).map(|()| wanted)?

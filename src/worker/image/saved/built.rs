@@ -1,0 +1,200 @@
+//! Reads an image that was just built, for `skep up`: passes over the layers that the swarm has, and finds a fingerprint.
+//!
+//! The fingerprint covers the platform, the configuration, and all that each layer holds except its times. Two builds of one
+//! source differ in their times, so their digests do too.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read as _, Seek as _, Write as _};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{BUFFER_BYTES, Content, Counted, Saved, cannot_spool, resolve, spool};
+use crate::base::image::digest::{Digest, Hasher};
+use crate::base::sys::error::describe;
+use crate::base::types::workload::pushed::{Blob, Version};
+use crate::worker::image::archive::{Archive, Kind};
+use crate::worker::image::job::decompressed;
+use crate::worker::image::manifest::Manifest;
+
+/// The image of one platform.
+pub struct Built {
+    pub version: Version,
+    pub fingerprint: String,
+    pub layers: KnownLayers,
+}
+
+/// By their paths in an archive. Docker and Podman derive such a path from the layer's content.
+pub type KnownLayers = BTreeMap<String, KnownLayer>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownLayer {
+    pub blob: Blob,
+    fingerprint: String,
+}
+
+impl Saved {
+    /// Adds the one image in the output of `docker save`. The `skipped` layers are neither hashed nor kept.
+    pub fn add_built(&mut self, input: impl io::Read, skipped: &KnownLayers) -> Result<Built, String> {
+        self.read_files(input, skipped)?;
+        let version = self.images()?.swap_remove(0).version;
+        let Manifest::Image { config, layers } =
+            Manifest::parse(&self.read(&version.blobs[0])?).map_err(|error| error.to_string())?
+        else {
+            return Err("it has several platforms".to_owned());
+        };
+        let (files, mut known, mut parts) = (std::mem::take(&mut self.files), KnownLayers::new(), Vec::new());
+        self.links.clear();
+        for layer in layers {
+            let Some((path, (_, content))) = files.iter().find(|(_, (digest, _))| *digest == layer.digest) else {
+                return Err(format!("it lacks the layer {}", layer.digest));
+            };
+            let blob = Blob { digest: layer.digest.to_string(), size: layer.size };
+            // The digest is the stricter fingerprint, so it can stand in.
+            let fingerprint = (skipped.get(path).map(|it| it.fingerprint.clone()))
+                .or_else(|| of_layer(content).ok())
+                .unwrap_or_else(|| blob.digest.clone());
+            parts.push(fingerprint.clone());
+            if path.split(['/', '.']).any(|part| Digest::from_hex(part).is_some()) {
+                known.insert(path.clone(), KnownLayer { blob, fingerprint });
+            }
+        }
+        let config = self.read(&Blob { digest: config.digest.to_string(), size: config.size })?;
+        let whole = json!([version.platforms, settings(&config), parts]);
+        Ok(Built { version, fingerprint: Digest::of(whole.to_string().as_bytes()).to_string(), layers: known })
+    }
+
+    /// Adds a blob that no manifest names.
+    pub fn add_note(&mut self, note: &Value) -> Blob {
+        self.add(note)
+    }
+
+    fn read_files(&mut self, input: impl io::Read, skipped: &KnownLayers) -> Result<(), String> {
+        let (position, unreadable) = (Cell::new(0), |error: io::Error| describe(&error));
+        let mut archive =
+            Archive::new(Counted { reader: BufReader::with_capacity(BUFFER_BYTES, input), position: &position });
+        while let Some(entry) = archive.next_entry().map_err(unreadable)? {
+            let (path, offset) = (resolve("", &entry.path), position.get());
+            match (entry.kind, skipped.get(&path)) {
+                (Kind::File, Some(KnownLayer { blob, .. })) => {
+                    self.files.insert(path, (Digest::parse(&blob.digest)?, Content::Skipped { size: blob.size }));
+                }
+                (Kind::File, None) => {
+                    let (mut file, mut hasher) = (spool()?, Hasher::default());
+                    let keep = |piece: &[u8]| {
+                        hasher.update(piece);
+                        file.write_all(piece).map_err(|error| cannot_spool(&error))
+                    };
+                    archive.content(keep).map_err(unreadable)?;
+                    let content = Content::Part { file: file.into(), offset: 0, size: position.get() - offset };
+                    self.files.insert(path, (hasher.finish(), content));
+                }
+                (Kind::Symlink(to), _) => drop(self.links.insert(path.clone(), resolve(&format!("{path}/.."), &to))),
+                (Kind::HardLink(to), _) => drop(self.links.insert(path, resolve("", &to))),
+                _ => {}
+            }
+        }
+        // The writer of a pipe must not find it closed.
+        let _ = io::copy(&mut archive.into_inner().take(1 << 20), &mut io::sink());
+        Ok(())
+    }
+}
+
+/// What a container takes from an image's configuration. Builders put the ids of their own containers into the rest.
+fn settings(config: &[u8]) -> Value {
+    let mut parsed: Value = serde_json::from_slice(config).unwrap_or_default();
+    let Some(Value::Object(mut settings)) = parsed.get_mut("config").map(Value::take) else {
+        return Digest::of(config).to_string().into();
+    };
+    settings.retain(|key, _| !["Image", "Hostname"].contains(&key.as_str()));
+    settings.into()
+}
+
+fn of_layer(content: &Content) -> io::Result<String> {
+    let Content::Part { file, .. } = content else { return Err(io::ErrorKind::NotFound.into()) };
+    let mut file = File::try_clone(file)?;
+    file.rewind()?;
+    let tar = decompressed(BufReader::with_capacity(BUFFER_BYTES, file))?;
+    of_tar(BufReader::with_capacity(BUFFER_BYTES, tar))
+}
+
+/// XXH3, because whoever could forge a collision writes the source anyway.
+fn of_tar(tar: impl BufRead) -> io::Result<String> {
+    let (mut archive, mut all) = (Archive::new(tar), Xxh3::new());
+    while let Some(mut entry) = archive.next_entry()? {
+        let mut content = Xxh3::new();
+        archive.content(|piece| {
+            content.update(piece);
+            Ok(())
+        })?;
+        entry.modified = (0, 0);
+        all.update(format!("{entry:?} {}\n", content.digest128()).as_bytes());
+    }
+    Ok(format!("{:032x}", all.digest128()))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn tar(files: &[(&str, &[u8])], mode: u32, time: u64) -> Vec<u8> {
+        let mut builder = tar::Builder::new(Vec::new());
+        for (path, content) in files {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(content.len() as u64);
+            header.set_mode(mode);
+            header.set_mtime(time);
+            builder.append_data(&mut header, path, *content).unwrap();
+        }
+        builder.into_inner().unwrap()
+    }
+
+    /// As Podman saves an image of one layer.
+    fn read(layer: &[u8], command: &str, created: &str, skipped: &KnownLayers) -> (Saved, Built) {
+        let digest = Digest::of(layer);
+        let config = json!({
+            "architecture": "amd64", "os": "linux", "created": created,
+            "config": { "Cmd": [command], "Image": created },
+            "rootfs": { "type": "layers", "diff_ids": [digest.to_string()] },
+        });
+        let (path, config) = (format!("{}.tar", digest.hex()), config.to_string());
+        let manifest = json!([{ "Config": "c.json", "Layers": [path] }]).to_string();
+        let files = [(path.as_str(), layer), ("c.json", config.as_bytes()), ("manifest.json", manifest.as_bytes())];
+        let mut saved = Saved::default();
+        let built = saved.add_built(&tar(&files, 0o644, 0)[..], skipped).unwrap();
+        (saved, built)
+    }
+
+    #[test]
+    fn only_times_leave_the_fingerprint_unchanged() {
+        let build = |path, content: &str, mode, command, time: u64| {
+            read(&tar(&[(path, content.as_bytes())], mode, time), command, &time.to_string(), &KnownLayers::new()).1
+        };
+        let (first, later) = (build("a", "x", 0o644, "run", 1), build("a", "x", 0o644, "run", 2));
+        assert_ne!(first.version.digest, later.version.digest);
+        assert_eq!(first.fingerprint, later.fingerprint);
+        for (path, content, mode, command) in
+            [("b", "x", 0o644, "run"), ("a", "y", 0o644, "run"), ("a", "x", 0o755, "run"), ("a", "x", 0o644, "walk")]
+        {
+            assert_ne!(
+                build(path, content, mode, command, 1).fingerprint,
+                first.fingerprint,
+                "{path} {content} {mode}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_skipped_layer_gives_the_same_image_without_its_content() {
+        let layer = tar(&[("a", &b"x"[..])], 0o644, 1);
+        let (whole, first) = read(&layer, "run", "1", &KnownLayers::new());
+        let (partial, second) = read(&layer, "run", "1", &first.layers);
+        assert_eq!((&first.version, &first.fingerprint), (&second.version, &second.fingerprint));
+        let digest = Digest::of(&layer).to_string();
+        assert!(whole.open(&digest).is_some() && partial.open(&digest).is_none());
+    }
+}
