@@ -7,7 +7,7 @@ use super::existing::{self, Surroundings};
 use super::node::Warnings;
 use super::plan::{DeployPlan, Existing, Operation, Step, StoredData};
 use super::storage::{self, Facts, NewClaim, StoragePlan};
-use super::{DataSpec, NAMESPACE_LABEL, Stack, travel};
+use super::{DataSpec, NAMESPACE_LABEL, Stack, travel, up};
 use crate::base::types::api::{Filter, Write};
 use crate::base::types::object::{ConfigSpec, SecretSpec, Service};
 use crate::base::types::workload::https::HttpsSettings;
@@ -42,11 +42,14 @@ impl Swarm<'_> {
     ) -> Result<DeployPlan, ClientError> {
         let all = Filter::default();
         let services = self.client.services(&all, false, self.timeout)?;
-        let failed = services.iter().filter(|it| existing::runs_again(it)).map(|summary| summary.service.id).collect();
+        let ended = services.iter().filter(|it| existing::runs_again(it));
+        let (completed, failed): (Vec<_>, Vec<_>) = ended.partition(|it| stack.is_up && up::is_completed_job(it));
+        let [completed, failed] =
+            [completed, failed].map(|all| BTreeSet::from_iter(all.iter().map(|it| it.service.id)));
         let services = Vec::from_iter(services.into_iter().map(|summary| summary.service));
         let surroundings = Surroundings::read(self.client, self.timeout)?;
         travel::pack(stack, &services, surroundings.has_older_node, warnings);
-        let existing = Existing {
+        let mut existing = Existing {
             failed,
             services,
             networks: self.client.networks(&all, false, self.timeout)?,
@@ -60,6 +63,10 @@ impl Swarm<'_> {
         facts.ask(self.client, stack, &existing.services, self.timeout);
         let storage = StoragePlan::new(stack, &existing.services, &facts, options.skips_silent_nodes, warnings);
         let mut plan = DeployPlan::new(stack, &existing, options.prunes, warnings).map_err(ClientError::Refused)?;
+        if let due @ [_, ..] = &Vec::from_iter(&completed & &up::next_to_changes(stack, &plan))[..] {
+            existing.failed.extend(due);
+            plan = DeployPlan::new(stack, &existing, options.prunes, warnings).map_err(ClientError::Refused)?;
+        }
         travel::remove_unused(stack, &existing, &mut plan);
         Ok(DeployPlan { storage: StoragePlan { has_unknown_image, ..storage }, ..plan })
     }

@@ -11,7 +11,7 @@ use ipnet::Ipv4Net;
 
 use super::convert::{Conduct, FixedAddress};
 use super::node::Warnings;
-use super::{Condition, NetworkDefinition, ServiceDefinition, Stack};
+use super::{Condition, NetworkDefinition, ServiceDefinition, Stack, up};
 use crate::base::types::api::Filter;
 use crate::base::types::labels::{DEPENDS_ON, DNS_SELF, KEEPS_UNHEALTHY, PROXY_PROTOCOL, SCHEDULE, VIRTUAL_IPS};
 use crate::base::types::object::{
@@ -69,15 +69,16 @@ pub(super) fn adapt(
         let old = services.iter().map(|it| &it.spec).find(|it| it.annotations.name == name);
         swarm.defaults.apply(old, &mut service.spec);
         let Some(conduct) = service.conduct.take() else { continue };
-        if !(is_as_compose(&service.spec) || old.map_or(!swarm.has_older_node, is_as_compose)) {
+        if is_as_compose(&service.spec) || old.map_or(!swarm.has_older_node, is_as_compose) {
+            add_labels(service);
+            addresses.assign(&mut service.spec, &conduct.addresses, warnings)?;
+            if publish_on_host(service, old, &conduct, &shared_ports) && old.is_none() {
+                on_one_node.push(name);
+            }
+        } else {
             warn_of_former_behaviour(old.is_none(), &conduct, warnings);
-            continue;
         }
-        add_labels(service);
-        addresses.assign(&mut service.spec, &conduct.addresses, warnings)?;
-        if publish_on_host(service, old, &conduct, &shared_ports) && old.is_none() {
-            on_one_node.push(name);
-        }
+        up::add_defaults(service, old, &conduct, stack.is_up && !swarm.has_older_node);
     }
     if swarm.node_count > 1 && !on_one_node.is_empty() {
         warnings.push(format!(

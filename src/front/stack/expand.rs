@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use serde_json::json;
 
 use super::budget::Budget;
+use super::build::is_url;
 use super::environment::EnvFiles;
 use super::merge::text;
 use super::node::{Map, Node, Value, Warnings};
@@ -111,6 +112,11 @@ impl Expander<'_, '_> {
             self.budget.spend_on_tree(&dependency.location, dependency)?;
         }
         rewrite(service, &["tmpfs"], |node| Ok(as_list(node)))?;
+        // Only `skep up` reads it, and refuses what is left in another form.
+        if let Some(build) = child(service, "build").filter(|build| build.list().is_err()) {
+            *build = as_map(build, "context");
+            let _ = self.build(build);
+        }
         rewrite(service, &["extends"], |node| Ok(as_map(node, "service")))?;
         rewrite(service, &["extends", "file"], |node| self.path(node))?;
         let option = |item: &Node| match item.text()?.split_once([':', '=']) {
@@ -120,6 +126,25 @@ impl Expander<'_, '_> {
             _ => Ok(item.clone()),
         };
         rewrite(service, &["security_opt"], |node| each(node, self.budget, option))
+    }
+
+    fn build(&mut self, build: &mut Node) -> Result<(), Status> {
+        for key in ["args", "labels", "additional_contexts", "ssh"] {
+            rewrite(build, &[key], |node| self.pairs(&if node.map().is_ok() { node.clone() } else { as_list(node) }))?;
+        }
+        let place = |node: &Node| match node.text()? {
+            "" => self.path(&node.with_text(".")),
+            text if is_url(text) || text.starts_with("service:") => Ok(node.clone()),
+            _ => self.path(node),
+        };
+        rewrite(build, &["context"], place)?;
+        for key in ["additional_contexts", "ssh"] {
+            for entry in entries(build, key).filter(|entry| entry.text().is_ok_and(|text| !text.is_empty())) {
+                *entry = place(entry)?;
+            }
+        }
+        rewrite(build, &["extra_hosts"], |node| self.hosts(node))?;
+        rewrite(build, &["secrets"], |node| each(node, self.budget, |item| Ok(as_map(item, "source"))))
     }
 
     fn include(&self, item: &Node) -> Result<Node, Status> {
@@ -292,6 +317,16 @@ impl Size {
                 self.bytes += map.keys().map(String::len).sum::<usize>();
                 map.values().for_each(|value| self.add(value));
             }
+        }
+    }
+}
+
+/// Call it after the merge: a later file that names no context keeps that of an earlier one.
+pub fn default_contexts(root: &mut Node, directory: &Path) {
+    for build in entries(root, "services").filter_map(|service| child(service, "build")) {
+        let context = build.get("context").is_none().then(|| build.with_text(directory.display().to_string()));
+        if let Value::Map(keys) = &mut build.value {
+            keys.extend(context.map(|context| ("context".to_owned(), context)));
         }
     }
 }

@@ -61,6 +61,7 @@ impl<'a> Loader<'a> {
         }
         if let (Some(root), Dialect::Compose) = (&mut merged, self.dialect) {
             self.expander(directory, variables).bound_devices(root)?;
+            expand::default_contexts(root, directory);
         }
         Ok(merged)
     }

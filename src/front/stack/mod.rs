@@ -20,6 +20,7 @@
 //! Not here: decoding files, printing, and waiting for tasks (`cli`).
 
 mod budget;
+mod build;
 mod convert;
 mod deploy;
 mod environment;
@@ -38,6 +39,7 @@ mod sources;
 mod storage;
 mod tags;
 mod travel;
+mod up;
 mod variables;
 mod yaml;
 
@@ -45,6 +47,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 pub use budget::Budget;
+pub use build::{Build, BuildOption, BuildSecret, BuiltImage, Dockerfile};
 pub use deploy::{DeployOptions, Swarm, stack_labels};
 use node::Location;
 pub use node::Warnings;
@@ -52,6 +55,7 @@ pub use plan::{Action, DeployPlan, Step, keep_digest};
 pub use project::Project;
 use project::check_service_count;
 pub use storage::{MountRow, StoragePlan};
+pub use up::is_of_compose;
 pub use variables::read_credentials;
 
 use crate::base::types::object::{Annotations, Driver, Mount, NetworkSpec, Sensitive, ServiceSpec};
@@ -133,6 +137,10 @@ pub struct Stack {
     written_sources: Vec<PathBuf>,
     /// The `VOLUME` paths of the images that a registry has told of.
     pub image_volumes: BTreeMap<String, Vec<String>>,
+    /// In Compose's dialect, in the order of `depends_on`.
+    pub images: Vec<BuiltImage>,
+    /// See [`Project::is_up`].
+    is_up: bool,
 }
 
 struct NetworkDefinition {

@@ -24,6 +24,8 @@ pub struct Project {
     pub(super) written_sources: Vec<PathBuf>,
     /// In Compose's dialect, the name that it has unless the command gives one.
     own_name: Option<String>,
+    /// Set by `skep up`, which builds the images and has defaults of its own.
+    pub is_up: bool,
 }
 
 /// The rules by which a project gets its name and its `.env` files.
@@ -73,8 +75,9 @@ impl Project {
         let profiles = active_profiles(&input, &root, &variables, loader.warnings);
         let written_sources = travel::written_sources(&root);
         let inactive = remove_inactive(&mut root, &profiles)?;
+        let directory = input.directory;
         let mut project =
-            Self { root, variables, inactive, dialect, directory: input.directory, written_sources, own_name };
+            Self { root, variables, inactive, dialect, directory, written_sources, own_name, is_up: false };
         if is_compose && naming == Naming::Former {
             let written = project.root.get("name").map(Node::text).transpose()?;
             project.own_name = written.map(str::to_owned).or(project.own_name.take());

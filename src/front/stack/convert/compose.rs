@@ -23,7 +23,14 @@ impl Converter<'_> {
     /// Call it after the spec has its container and its ports.
     pub(super) fn compose(&mut self, key: &str, fields: &mut Fields, spec: &mut ServiceSpec) -> Result<(), Status> {
         fields.refuse(REFUSED_KEYS)?;
-        fields.ignore_because(IGNORED_KEYS, "has no effect in skep", self.warnings);
+        // It chooses the platform of a build.
+        let is_built = self.project.is_up && fields.get("build").is_some();
+        for key in IGNORED_KEYS {
+            match (is_built, *key) {
+                (true, "platform") => _ = fields.get("platform"),
+                _ => fields.ignore_because(&[*key], "has no effect in skep", self.warnings),
+            }
+        }
         // `order` reads the first, `networks` the next three, and the last has no effect in Compose either.
         ["depends_on", "container_name", "network_mode", "links", "expose"]
             .into_iter()
@@ -45,10 +52,8 @@ impl Converter<'_> {
         for option in fields.list("security_opt", Ok)? {
             self.security_option(option, container.privileges.get_or_insert_default())?;
         }
-        if let Some(build) = fields.get("build") {
-            let image = container.image.strip_suffix(":latest").unwrap_or(&container.image);
-            let how = format!("`docker compose -p {} build {key} && skep image push {image}`", self.stack);
-            self.warnings.add(&build.location, format!("skep builds nothing; before a deploy, run {how}"));
+        if let Some(build) = fields.get("build").filter(|_| !self.project.is_up) {
+            self.warnings.add(&build.location, "only `skep up` builds images");
         }
         if spec.mode.name() == "replicated" {
             container.mounts.iter_mut().for_each(|mount| name_volume(mount, &spec.annotations.name));

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use super::Converter;
 use crate::base::types::Status;
+use crate::base::types::labels::DISCONNECT_WAIT;
 use crate::base::types::object::{PortConfig, ServiceSpec};
 use crate::front::stack::node::{Location, Node};
 use crate::front::syntax::ports;
@@ -15,6 +16,9 @@ pub struct Conduct {
     /// The ports of the spec for which the file names no mode.
     pub ports_without_mode: BTreeSet<PortConfig>,
     pub addresses: Vec<FixedAddress>,
+    /// The file sets these, so no default of `skep up` replaces them.
+    pub has_update_order: bool,
+    pub has_disconnect_wait: bool,
 }
 
 /// An `ipv4_address`.
@@ -48,7 +52,10 @@ impl Converter<'_> {
             let address = node.parse(|text| text.parse().map_err(|_| "expected an IPv4 address".to_owned()))?;
             addresses.push(FixedAddress { location: node.location.clone(), network: network.name.clone(), address });
         }
-        Ok(Some(Conduct { ports_without_mode, addresses }))
+        let has = |section, key| service.get("deploy").and_then(|deploy| deploy.get(section)?.get(key)).is_some();
+        let (has_update_order, has_disconnect_wait) =
+            (has("update_config", "order"), has("labels", DISCONNECT_WAIT.key));
+        Ok(Some(Conduct { ports_without_mode, addresses, has_update_order, has_disconnect_wait }))
     }
 
     /// Compose has no limit on names. One that exceeds the swarm's `limit` keeps its beginning, and ends in a hash of the whole.

@@ -19,6 +19,7 @@ use super::node::{Location, Node, Warnings};
 use super::storage::DeclaredVolume;
 use super::{
     Condition, DataDefinition, Dialect, Files, NAMESPACE_LABEL, NetworkDefinition, Project, ServiceDefinition, Stack,
+    build,
 };
 use crate::base::types::object::VolumeOptions;
 use crate::base::types::{Code, Kind, Status};
@@ -59,7 +60,9 @@ pub fn stack(
     order::check_awaited_jobs(&services)?;
     order::join_placements(&mut services);
     converter.warn_of_unused_declarations();
-    converter.finish(services)
+    let specs = Vec::from_iter(services.iter().filter(|it| it.is_compose).map(|it| (it.key.as_str(), &it.spec)));
+    let images = build::images(project, name, &specs, converter.warnings)?;
+    Ok(Stack { images, ..converter.finish(services)? })
 }
 
 struct Converter<'a> {
@@ -108,6 +111,9 @@ impl<'a> Converter<'a> {
         }
         for (kind, section) in [(Kind::Secret, "secrets"), (Kind::Config, "configs")] {
             for (key, node) in fields.named(section)? {
+                if kind == Kind::Secret && self.project.is_up && build::is_only_for_builds(self.project, key) {
+                    continue;
+                }
                 let definition = self.secret_or_config(kind, key, node)?;
                 self.data.insert((kind, key.clone()), definition);
             }
@@ -164,6 +170,8 @@ impl<'a> Converter<'a> {
             directory,
             written_sources,
             image_volumes,
+            images: Vec::new(),
+            is_up: self.project.is_up,
         })
     }
 

@@ -56,9 +56,8 @@ impl Converter<'_> {
         let image = match (node.get("image"), node.get("build")) {
             (None, Some(_)) if self.is_compose => &built,
             (None, Some(build)) => {
-                let hint =
-                    "name its image, build it, and run `skep image push IMAGE`; --compose takes Compose's name for it";
-                return Err(build.error("skep builds nothing, and image is missing").with_hint(hint));
+                let hint = "run `skep up`; or name the image, build it, and run `skep image push IMAGE`";
+                return Err(build.error("this command builds nothing, and image is missing").with_hint(hint));
             }
             _ => fields.require("image")?.text()?,
         };

@@ -207,7 +207,7 @@ fn the_printed_file_means_the_same() {
     let specs =
         |text: &str| Vec::from_iter(load(&[text]).unwrap().0.services.into_iter().map(|it| (it.spec, it.after)));
     assert_eq!(specs(&printed), specs(file));
-    assert!(load(&[file]).unwrap().1.concat().contains("`docker compose -p s build a && skep image push s-a`"));
+    assert!(load(&[file]).unwrap().1.concat().contains("only `skep up` builds images"));
 }
 
 #[test]

@@ -194,7 +194,7 @@ fn an_error_names_its_line_and_key() {
         ("- a", "1, line 1: expected a mapping, found a list"),
         ("version: '3'", "1, line 1: the file has no services"),
         ("service: {a: {image: b}}", "1, line 1: service: unknown key (did you mean services?)"),
-        ("services:\n  a:\n    build: .", "1, line 3: build: skep builds nothing, and image is missing"),
+        ("services:\n  a:\n    build: .", "1, line 3: build: this command builds nothing, and image is missing"),
         ("services:\n  a: {image: b}\n  A: {image: b}", "1, line 2: a: the service on line 3 has the name s_a too"),
         ("secrets:\n  a:", "1, line 2: a: a secret needs exactly one of"),
         ("services: {a: {image: b}}\nnetworks:\n  default: {driver: bridge}", "1, line 3: default: driver"),

@@ -4,6 +4,7 @@ mod compose;
 mod existing;
 mod files;
 mod plans;
+mod up;
 
 use super::*;
 use crate::base::types::Code;

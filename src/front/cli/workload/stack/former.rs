@@ -18,6 +18,7 @@ use crate::base::types::workload::volumes;
 use crate::base::types::{Kind, Object};
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::Failure;
+use crate::front::command::output::warn;
 use crate::front::stack::{Project, Stack, Warnings};
 
 /// A project, and the name of its stack.
@@ -70,12 +71,17 @@ impl<'a> Reading<'a> {
         Ok(self.keep_sources(&former, context, warnings)? || is_renamed)
     }
 
-    /// Gives [`COMPOSE_NAME`] to the new services, and leaves it on those that have it.
+    /// Gives [`COMPOSE_NAME`] to the new services, and leaves it on those that have it. Images that `skep up` has built stay.
     pub fn mark(&self, stack: &mut Stack, context: &mut CommandContext) -> Result<(), Failure> {
         if !self.project.is_compose() || !knows_label(context)? {
             return Ok(());
         }
         let deployed = specs(context, &self.name)?;
+        let kept = if self.project.is_up { Vec::new() } else { stack.keep_built_images(&deployed) };
+        if !kept.is_empty() {
+            let what = format!("the images that `skep up` has built stay for {}", kept.join(", "));
+            warn(context.out.json, &format!("{what}; only a service without `build` gets the file's `image`"));
+        }
         let deployed = BTreeMap::from_iter(deployed.iter().map(|spec| (&spec.annotations.name, is_marked(spec))));
         for spec in
             stack.specs_mut().filter(|spec| *deployed.get(&spec.annotations.name).unwrap_or(&self.is_compose_name))

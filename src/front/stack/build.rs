@@ -1,0 +1,250 @@
+//! A service's `build`, as `skep up` needs it.
+
+use std::collections::BTreeMap;
+
+use super::fields::{self, Fields};
+use super::node::{Node, Warnings};
+use super::{IMAGE_LABEL, Project, Stack};
+use crate::base::types::Status;
+use crate::base::types::object::{Runtime, Sensitive, ServiceSpec};
+use crate::base::types::workload::{image, pushed};
+
+/// An image that the project builds.
+#[derive(Clone, Debug)]
+pub struct BuiltImage {
+    /// Of the service that has the `build`.
+    pub key: String,
+    /// `skep.alt/STACK/KEY:latest`.
+    pub name: String,
+    /// The name that Compose gives it on this machine.
+    pub local_name: String,
+    /// Whether `local_name` is the service's `image`.
+    pub is_named: bool,
+    /// The names of the services that run it, beginning with its own.
+    pub services: Vec<String>,
+    /// Read only for `skep up`.
+    pub build: Build,
+}
+
+/// Equal values give the same image. Paths are absolute.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Build {
+    /// A directory or a URL.
+    pub context: String,
+    pub dockerfile: Dockerfile,
+    /// Empty for those of the nodes.
+    pub platforms: Vec<String>,
+    pub options: Vec<BuildOption>,
+    /// By their ids.
+    pub secrets: BTreeMap<String, BuildSecret>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Dockerfile {
+    #[default]
+    Default,
+    /// A relative one begins at the context.
+    Path(String),
+    Inline(String),
+}
+
+/// One flag of `docker build`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BuildOption {
+    /// In the file.
+    pub key: &'static str,
+    pub flag: &'static str,
+    pub value: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BuildSecret {
+    File(String),
+    /// A variable that is not set is an error only if the image is built.
+    Variable {
+        name: String,
+        value: Option<Sensitive>,
+    },
+}
+
+impl Stack {
+    /// Gives the services of a built image its pushed name, with `digest` if there is one.
+    pub fn use_image(&mut self, built: &BuiltImage, digest: Option<&str>) -> String {
+        let reference = digest.map_or_else(|| built.name.clone(), |digest| image::pinned(&built.name, digest));
+        for spec in self.specs_mut().filter(|spec| built.services.contains(&spec.annotations.name)) {
+            spec.annotations.labels.insert(IMAGE_LABEL.to_owned(), built.name.clone());
+            if let Runtime::Container(container) = &mut spec.task.runtime {
+                (container.image, container.registry_auth) = (reference.clone(), Sensitive::default());
+            }
+        }
+        reference
+    }
+
+    /// For `stack deploy`: an image that `skep up` has built exists under no other name. Returns the keys of these images.
+    pub fn keep_built_images(&mut self, deployed: &[ServiceSpec]) -> Vec<String> {
+        let is_deployed =
+            |name: &String| deployed.iter().any(|it| it.annotations.labels.get(IMAGE_LABEL) == Some(name));
+        let kept = Vec::from_iter(self.images.iter().filter(|built| is_deployed(&built.name)).cloned());
+        for built in &kept {
+            let containers = deployed.iter().filter_map(|spec| spec.task.container());
+            let digest = containers.filter_map(|it| image::added_digest(&built.name, &it.image)).next();
+            self.use_image(built, digest);
+        }
+        kept.into_iter().map(|built| built.key).collect()
+    }
+}
+
+/// The images of the services that have a `build`, in the order of `services`: their keys and specs.
+pub(super) fn images(
+    project: &Project,
+    stack: &str,
+    services: &[(&str, &ServiceSpec)],
+    warnings: &mut Warnings,
+) -> Result<Vec<BuiltImage>, Status> {
+    let node = |key: &str| project.root.get("services").and_then(|all| all.get(key));
+    let image_of = |spec: &ServiceSpec| spec.task.container().map(|it| it.image.clone()).unwrap_or_default();
+    let (mut images, mut others) = (Vec::new(), Vec::new());
+    for (key, spec) in services {
+        let Some((service, build)) = node(key).and_then(|service| Some((service, service.get("build")?))) else {
+            others.push(*spec);
+            continue;
+        };
+        let build = match project.is_up {
+            true => fields::read(build, |fields| read(project, service, fields, warnings))?,
+            false => Build::default(),
+        };
+        images.push(BuiltImage {
+            key: (*key).to_owned(),
+            name: format!("{}:latest", pushed::of_stack(stack, key)),
+            local_name: image_of(spec),
+            is_named: service.get("image").is_some(),
+            services: vec![spec.annotations.name.clone()],
+            build,
+        });
+    }
+    for spec in others {
+        if let Some(built) = images.iter_mut().find(|built| built.local_name == image_of(spec)) {
+            built.services.push(spec.annotations.name.clone());
+        }
+    }
+    Ok(images)
+}
+
+/// Whether builds use the top-level secret `key`, and no container does. The swarm then has no need for it.
+pub(super) fn is_only_for_builds(project: &Project, key: &str) -> bool {
+    let names_it = |owner: &Node| {
+        let mut items = owner.get("secrets").into_iter().flat_map(Node::children);
+        items.any(|item| item.get("source").is_some_and(|source| source.text().ok() == Some(key)))
+    };
+    let services = || project.root.get("services").into_iter().flat_map(Node::children);
+    services().filter_map(|service| service.get("build")).any(names_it) && !services().any(names_it)
+}
+
+pub(super) fn is_url(context: &str) -> bool {
+    context.contains("://") || ["git@", "github.com/"].iter().any(|prefix| context.starts_with(prefix))
+}
+
+impl Build {
+    /// `None` for a URL.
+    pub fn directory(&self) -> Option<&std::path::Path> {
+        (!is_url(&self.context)).then(|| self.context.as_ref())
+    }
+}
+
+fn read(project: &Project, service: &Node, fields: &mut Fields, warnings: &mut Warnings) -> Result<Build, Status> {
+    fields.ignore_because(IGNORED_KEYS, "has no effect on a build", warnings);
+    let (path, inline) = (fields.parse("dockerfile", |text| Ok(text.to_owned()))?, fields.get("dockerfile_inline"));
+    let dockerfile = match (path, inline) {
+        (Some(_), Some(inline)) => return Err(inline.error("dockerfile and dockerfile_inline are both given")),
+        (Some(path), None) => Dockerfile::Path(path),
+        (None, Some(inline)) => Dockerfile::Inline(inline.text()?.to_owned()),
+        (None, None) => Dockerfile::Default,
+    };
+    let mut platforms = fields.list("platforms", |item| item.parse(platform))?;
+    if let Some(node) = service.get("platform").filter(|node| platforms.is_empty() && node.text().ok() != Some("")) {
+        platforms.push(node.parse(platform)?);
+    }
+    platforms.sort();
+    platforms.dedup();
+    let secrets = fields.list("secrets", |item| fields::read(item, |fields| secret(project, fields)))?;
+    let (options, secrets) = (options(project, fields)?, secrets.into_iter().collect());
+    // Last, because a mistake in another key leaves it relative.
+    let context = fields.require("context")?.parse(|text| match text.starts_with('/') || is_url(text) {
+        true if !text.starts_with('-') => Ok(text.to_owned()),
+        _ => Err("expected a directory or a URL".to_owned()),
+    })?;
+    Ok(Build { context, dockerfile, platforms, options, secrets })
+}
+
+fn options(project: &Project, fields: &mut Fields) -> Result<Vec<BuildOption>, Status> {
+    let mut options = Vec::new();
+    let mut add = |key, flag, value| options.push(BuildOption { key, flag, value });
+    for (name, node) in fields.named("args")? {
+        // As in Compose, a name alone takes the project's variable, and without one the Dockerfile's default applies.
+        let value = if node.is_null() { project.variables.at(node).get(name) } else { Some(node.text()?) };
+        value.into_iter().for_each(|value| add("args", "--build-arg", Some(format!("{name}={value}"))));
+    }
+    for (name, value) in fields.pairs("labels")? {
+        add("labels", "--label", Some(format!("{name}={value}")));
+    }
+    for (name, node) in fields.named("additional_contexts")? {
+        if node.text()?.starts_with("service:") {
+            let hint = "make it a stage of this Dockerfile, and choose each service's stage with target";
+            return Err(node.error("another service's image cannot be a context").with_hint(hint));
+        }
+        add("additional_contexts", "--build-context", Some(format!("{name}={}", node.text()?)));
+    }
+    for (id, path) in fields.pairs("ssh")? {
+        add("ssh", "--ssh", Some(if path.is_empty() { id } else { format!("{id}={path}") }));
+    }
+    for (key, flag) in [("cache_from", "--cache-from"), ("cache_to", "--cache-to")] {
+        fields.texts(key)?.into_iter().for_each(|text| add(key, flag, Some(text)));
+    }
+    // Older builders know only the colon.
+    for host in fields.texts("extra_hosts")? {
+        add("extra_hosts", "--add-host", Some(host.replacen('=', ":", 1)));
+    }
+    for (key, flag) in [("target", "--target"), ("network", "--network"), ("shm_size", "--shm-size")] {
+        fields.parse(key, |text| Ok(text.to_owned()))?.into_iter().for_each(|text| add(key, flag, Some(text)));
+    }
+    for (key, flag) in [("no_cache", "--no-cache"), ("pull", "--pull")] {
+        if fields.flag(key)? {
+            add(key, flag, None);
+        }
+    }
+    Ok(options)
+}
+
+fn secret(project: &Project, fields: &mut Fields) -> Result<(String, BuildSecret), Status> {
+    // The Dockerfile's mount decides these.
+    ["uid", "gid", "mode"].into_iter().for_each(|key| _ = fields.get(key));
+    let source = fields.require("source")?;
+    let key = source.text()?;
+    let id = fields.parse("target", |text| Ok(text.to_owned()))?.unwrap_or_else(|| key.to_owned());
+    let declared = project.root.get("secrets").and_then(|all| all.get(key)).ok_or_else(|| {
+        source.error(format!("the secret {key:.80} is not declared")).with_hint("add it to the top-level secrets")
+    })?;
+    match (declared.get("file"), declared.get("environment")) {
+        (Some(file), None) => Ok((id, BuildSecret::File(file.text()?.to_owned()))),
+        (None, Some(variable)) => {
+            let name = variable.text()?.to_owned();
+            let value = project.variables.at(variable).get(&name).map(|value| Sensitive(value.into()));
+            Ok((id, BuildSecret::Variable { name, value }))
+        }
+        _ => Err(declared
+            .error("a secret of a build needs either file or environment")
+            .with_hint("the build runs on this machine, which cannot read the swarm's secrets")),
+    }
+}
+
+fn platform(text: &str) -> Result<String, String> {
+    let is_word =
+        |part: &str| !part.is_empty() && part.chars().all(|it| it.is_ascii_alphanumeric() || "_.".contains(it));
+    match text.strip_prefix("linux/").filter(|rest| rest.splitn(2, '/').all(is_word)) {
+        Some(_) => Ok(text.to_owned()),
+        None => Err("expected a platform such as linux/amd64 or linux/arm/v7".to_owned()),
+    }
+}
+
+const IGNORED_KEYS: &[&str] =
+    &["entitlements", "isolation", "no_cache_filter", "privileged", "provenance", "sbom", "tags", "ulimits"];

@@ -1,0 +1,67 @@
+//! The defaults of `skep up`. The label `skep.up` marks the services that have them, so `stack deploy --compose` keeps them.
+
+use std::collections::BTreeSet;
+
+use super::convert::Conduct;
+use super::plan::{Action, DeployPlan};
+use super::{ServiceDefinition, Stack};
+use crate::base::types::labels::{DISCONNECT_WAIT, KEEPS_UNHEALTHY, UP};
+use crate::base::types::object::{PublishMode, ServiceSpec, UpdateConfig, UpdateOrder};
+use crate::base::types::workload::https::route;
+use crate::base::types::workload::{Convergence, ServiceSummary, volumes};
+use crate::base::types::{Kind, ObjectId};
+use crate::manager::settings;
+
+/// Whether a deploy in Compose's dialect has written this spec. Version 0.3.0 has left no sign of that.
+pub fn is_of_compose(spec: &ServiceSpec) -> bool {
+    [UP.key, KEEPS_UNHEALTHY.key, volumes::DIRECTORY_LABEL].iter().any(|key| spec.annotations.labels.contains_key(*key))
+}
+
+/// `is_up` is false for another command, and for a swarm that does not know the label. A label of the file comes first.
+pub(super) fn add_defaults(service: &mut ServiceDefinition, old: Option<&ServiceSpec>, conduct: &Conduct, is_up: bool) {
+    let (needs_one_machine, spec) = (service.needs_one_machine(), &mut service.spec);
+    if is_up || old.is_some_and(|old| UP.of(&old.annotations.labels)) {
+        spec.annotations.labels.entry(UP.key.to_owned()).or_insert_with(|| true.to_string());
+    }
+    if !UP.of(&spec.annotations.labels) {
+        return;
+    }
+    if !conduct.has_disconnect_wait {
+        spec.annotations.labels.remove(DISCONNECT_WAIT.key);
+    }
+    let labels = &spec.annotations.labels;
+    let is_pinned = volumes::is_pinned(labels) && spec.task.container().is_some_and(|it| it.has_local_volume());
+    let has_host_port = settings::ports(spec).iter().any(|port| port.publish_mode == PublishMode::Host);
+    if route::ports(labels).is_empty() || is_pinned || needs_one_machine || has_host_port || conduct.has_update_order {
+        return;
+    }
+    let first = |config: Option<UpdateConfig>| {
+        let config = config.unwrap_or(UpdateConfig { parallelism: 1, ..UpdateConfig::default() });
+        Some(UpdateConfig { order: UpdateOrder::StartFirst, ..config })
+    };
+    (spec.update, spec.rollback) = (first(spec.update), spec.rollback.or(first(None)));
+}
+
+/// Whether `skep up` runs this service again only together with another one.
+pub(super) fn is_completed_job(summary: &ServiceSummary) -> bool {
+    summary.service.spec.mode.is_job() && summary.tasks == Convergence::Converged
+}
+
+/// The services that wait for one that gets new tasks, or that such a one waits for. A migration may be due then: the
+/// database may be new, or the migration may read files that its spec does not show.
+pub(super) fn next_to_changes(stack: &Stack, plan: &DeployPlan) -> BTreeSet<ObjectId> {
+    let steps = || plan.steps.iter().filter(|step| step.kind == Kind::Service);
+    let changed = steps().filter(|step| step.replaces_tasks || step.action() == Action::Create);
+    let changed = BTreeSet::from_iter(changed.map(|step| &step.name));
+    let mut names = BTreeSet::new();
+    for service in &stack.services {
+        let name = &service.spec.annotations.name;
+        if changed.contains(name) {
+            names.extend(service.after.keys());
+        }
+        if service.after.keys().any(|other| changed.contains(other)) {
+            names.insert(name);
+        }
+    }
+    steps().filter(|step| names.contains(&step.name) && !changed.contains(&step.name)).filter_map(|it| it.id).collect()
+}
