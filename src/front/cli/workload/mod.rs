@@ -6,8 +6,8 @@
 //! |---|---|
 //! | `service` | `skep service` and `skep task` |
 //! | `network` | `skep network` |
-//! | `stack` | `skep stack` |
 //! | `image` | `skep image` |
+//! | `stack` | `skep stack` and `skep up` |
 //! | `volume` | `skep volume` |
 //! | `backup` | `skep backup enable`, `disable`, `now`, `ls` and `check` |
 //! | `https` | `skep https` and `skep route` |

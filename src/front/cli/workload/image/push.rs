@@ -69,8 +69,9 @@ fn push(
     version: &Version,
     progress: &mut Progress,
 ) -> Result<u64, Failure> {
-    let stream = context.client.dialer().request(Request::Push { blobs: version.blobs.clone() }, context.timeout)?;
-    let sent_bytes = send(&stream, saved, version, |text| progress.show(&format!("{}: {text}", names[0]), Vec::new))?;
+    let (stream, missing) = offer(context, version)?;
+    let show = |text| progress.show(&format!("{}: {text}", names[0]), Vec::new);
+    let sent_bytes = send(&stream, saved, version, &missing, show)?;
     progress.clear();
     let known = context.client.find_images(names.to_vec(), context.timeout)?;
     for (name, known) in names.iter().zip(known) {
@@ -85,11 +86,24 @@ fn push(
     Ok(sent_bytes)
 }
 
-fn send(stream: &Stream, saved: &Saved, version: &Version, mut show: impl FnMut(String)) -> Result<u64, Failure> {
+/// Also returns the digests of the blobs that the manager lacks. The managers keep the others while the stream is open.
+pub fn offer(context: &mut CommandContext, version: &Version) -> Result<(Stream, Vec<String>), Failure> {
+    let stream = context.client.dialer().request(Request::Push { blobs: version.blobs.clone() }, context.timeout)?;
     let Message::Missing(missing) = stream.receive().map_err(of_manager)? else { return Err(unexpected().into()) };
+    Ok((stream, missing))
+}
+
+/// Returns how many bytes were sent, once a majority of the managers has all blobs.
+pub fn send(
+    stream: &Stream,
+    saved: &Saved,
+    version: &Version,
+    missing: &[String],
+    mut show: impl FnMut(String),
+) -> Result<u64, Failure> {
     let all_bytes: u64 = version.blobs.iter().filter(|it| missing.contains(&it.digest)).map(|it| it.size).sum();
     let mut sent_bytes = 0;
-    for digest in &missing {
+    for digest in missing {
         let count = |bytes: usize| {
             sent_bytes += bytes as u64;
             show(format!("sending {} of {}", binary_size(sent_bytes), binary_size(all_bytes)));

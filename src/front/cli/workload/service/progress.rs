@@ -16,7 +16,7 @@ pub struct Progress {
 enum Style {
     Quiet,
     Plain { last: String },
-    Terminal { drawn_rows: usize },
+    Terminal { drawn_rows: usize, drawn_columns: usize },
 }
 
 impl Progress {
@@ -24,11 +24,16 @@ impl Progress {
         let style = if quiet {
             Style::Quiet
         } else if stderr().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb") {
-            Style::Terminal { drawn_rows: 0 }
+            Style::Terminal { drawn_rows: 0, drawn_columns: 0 }
         } else {
             Style::Plain { last: String::new() }
         };
         Self { style, next_at: monotonic() + PERIOD }
+    }
+
+    /// Whether each state replaces the one before it.
+    pub const fn is_live(&self) -> bool {
+        matches!(self.style, Style::Terminal { .. })
     }
 
     /// Shows the state, unless one was shown a moment ago. `details` is called only for a terminal.
@@ -41,9 +46,21 @@ impl Progress {
 
     /// Makes way for a message. The next state is drawn below it.
     pub fn clear(&mut self) {
-        if let Style::Terminal { drawn_rows: rows @ 1.. } = &mut self.style {
+        if let Style::Terminal { drawn_rows: rows @ 1.., .. } = &mut self.style {
             let _ = write!(stderr(), "\x1b[{}A\r\x1b[J", std::mem::take(rows));
         }
+    }
+
+    /// Lets the last frame stay. The next one is drawn below it.
+    pub const fn leave(&mut self) {
+        if let Style::Terminal { drawn_rows, .. } = &mut self.style {
+            *drawn_rows = 0;
+        }
+    }
+
+    /// How many details fit below a headline of one row.
+    pub fn detail_rows() -> usize {
+        MAX_ROWS.min(size().1 - 1) - 1
     }
 
     /// Prints a line that stays, after [`Self::clear`].
@@ -61,11 +78,13 @@ impl Progress {
                 headline.clone_into(last);
             }
             Style::Quiet | Style::Plain { .. } => {}
-            Style::Terminal { drawn_rows } => {
-                let size =
-                    rustix::termios::tcgetwinsize(stderr()).ok().filter(|size| size.ws_col > 1 && size.ws_row > 1);
-                let (columns, height) = size.map_or((80, 24), |size| (size.ws_col.into(), size.ws_row.into()));
+            Style::Terminal { drawn_rows, drawn_columns } => {
+                let (columns, height) = size();
                 let rows = layout(headline, &details(), columns, height);
+                // Some terminals wrap the old rows when they get narrower and others cut them, so their count is not known.
+                if std::mem::replace(drawn_columns, columns) > columns {
+                    *drawn_rows = 0;
+                }
                 let up = if *drawn_rows == 0 { String::new() } else { format!("\x1b[{drawn_rows}A") };
                 // Wrapping is off meanwhile: wide characters could make a row longer than it was counted.
                 let frame = format!("{up}\r\x1b[?7l{}\x1b[K\n\x1b[J\x1b[?7h", rows.join("\x1b[K\n"));
@@ -75,6 +94,12 @@ impl Progress {
             }
         }
     }
+}
+
+/// The terminal's columns and rows, each at least 2.
+fn size() -> (usize, usize) {
+    let size = rustix::termios::tcgetwinsize(stderr()).ok().filter(|size| size.ws_col > 1 && size.ws_row > 1);
+    size.map_or((80, 24), |size| (size.ws_col.into(), size.ws_row.into()))
 }
 
 /// The rows of a frame. They must fit the terminal, or the cursor could not return to the first one.

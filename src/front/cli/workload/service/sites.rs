@@ -13,11 +13,11 @@ use crate::front::command::escape::clean;
 use crate::front::command::output::{tell, tell_json, warn};
 
 /// Of the services that match. If the command `has_waited` for their tasks, this waits a little for their certificates. It never
-/// fails, because the deploy has succeeded.
-pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool, is_quiet: bool) {
+/// fails, because the deploy has succeeded. Returns the routes.
+pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool, is_quiet: bool) -> Vec<RouteStatus> {
     let (is_json, began) = (context.out.json, monotonic());
     let mut routes = loop {
-        let Ok(routes) = context.client.http_routes(filter, false, READ_TIMEOUT) else { return };
+        let Ok(routes) = context.client.http_routes(filter, false, READ_TIMEOUT) else { return Vec::new() };
         let is_pending =
             |route: &RouteStatus| route.problems.first().is_some_and(|it| it.severity == Severity::Pending);
         let patience = match routes.iter().any(is_pending) {
@@ -44,6 +44,7 @@ pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool,
     let mut told = BTreeSet::new();
     let lasting = routes.iter().flat_map(|route| &route.problems).filter(|it| it.severity != Severity::Pending);
     lasting.filter(|it| told.insert(it.text.clone())).for_each(|problem| warn(is_json, &problem.sentence()));
+    routes
 }
 
 fn outlook(route: &RouteStatus) -> String {

@@ -13,7 +13,7 @@ use crate::front::command::exit::Failure;
 use crate::worker::image::resolve_digest;
 
 /// Whether `SKEP_RESOLVE_IMAGE=never` turns the look-ups in registries off, as on a machine that reaches no registry.
-pub(super) fn is_off() -> bool {
+pub fn is_off() -> bool {
     std::env::var_os("SKEP_RESOLVE_IMAGE").is_some_and(|when| when == "never")
 }
 
