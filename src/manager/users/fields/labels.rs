@@ -74,6 +74,7 @@ const FREE: &[&Label] = &[
     &SECRET_ARCHIVES,
     &SHM_SIZE,
     &STOPPED,
+    &UP,
     &TIME_ZONE,
     &UPDATE_DEADLINE,
     &VOLUMES,
