@@ -66,7 +66,7 @@ mod workload;
 use grammar::{Cli, Command};
 use recovery::args::DebugCommand;
 use workload::reach::exec;
-use workload::service::CommandError;
+use workload::service::{CommandError, ServiceCommand};
 
 /// The binary: reads the process's arguments, does what they say, and gives the exit code.
 pub fn main() -> ExitCode {
@@ -93,8 +93,13 @@ pub fn main() -> ExitCode {
         return Exit::Usage.into();
     }
     review::warnings(&arguments).iter().for_each(|warning| output::warn(json, warning));
-    if let Command::Exec(args) = &cli.command {
-        let ended = exec::run(&cli.common, args, Output::new(Box::new(std::io::stdout()), json));
+    let output = || Output::new(Box::new(std::io::stdout()), json);
+    let session = match &cli.command {
+        Command::Exec(args) => Some(exec::run(&cli.common, args, output())),
+        Command::Service(ServiceCommand::Run(args)) => Some(workload::reach::run::run(&cli.common, args, output())),
+        _ => None,
+    };
+    if let Some(ended) = session {
         return ExitCode::from(ended.unwrap_or_else(|(failure, code)| {
             complain(&failure.into(), json);
             code
@@ -188,10 +193,13 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
     Ok(ended?)
 }
 
-/// Whether a command line that cannot be parsed is one of `skep exec`.
+/// Whether a command line that cannot be parsed is one of `skep exec` or `skep service run`.
 fn is_exec(arguments: &[OsString]) -> bool {
     let matches = Cli::command().ignore_errors(true).try_get_matches_from(arguments);
-    matches.is_ok_and(|matches| matches.subcommand_name() == Some("exec"))
+    matches.is_ok_and(|matches| match matches.subcommand() {
+        Some(("service", inner)) => inner.subcommand_name() == Some("run"),
+        _ => matches.subcommand_name() == Some("exec"),
+    })
 }
 
 fn completions(shell: clap_complete::Shell, out: &mut Output) -> Ended {
