@@ -139,7 +139,7 @@ impl<'a> Pass<'a> {
         let Some(commands) = &plan.dump else { return Ok(None) };
         let is_fit = |task: &&Task| {
             let runs = task.is_wanted() && task.status.state == TaskState::Running;
-            runs && task.service_annotations.name == commands.service
+            runs && task.service_annotations.name == commands.service && !task.is_one_off()
         };
         let task =
             writers::of(self.state, node, std::slice::from_ref(&covered.name)).find(is_fit).ok_or_else(|| {

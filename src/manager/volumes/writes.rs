@@ -141,7 +141,8 @@ fn check_names(service: &Service) -> Result<(), Status> {
 /// Of each slot with local volumes, the tasks that are meant to run, or else the last one.
 fn newest_tasks(state: &State) -> impl Iterator<Item = &Task> {
     let mut slots = BTreeMap::<_, Vec<&Task>>::new();
-    let has_volumes = |task: &&Task| task.spec.container().is_some_and(|it| it.has_local_volume());
+    let has_volumes =
+        |task: &&Task| !task.is_one_off() && task.spec.container().is_some_and(|it| it.has_local_volume());
     for task in state.all_tasks().filter(|task| task.desired_state != TaskState::Remove).filter(has_volumes) {
         slots.entry((task.service_id, task.slot)).or_default().push(task);
     }

@@ -179,7 +179,9 @@ fn of_task(container: &str, labels: &BTreeMap<String, String>) -> Option<(String
     // `SERVICE.SLOT.ID`, where a global service has the node's id for a slot.
     let slot = labels.get("com.docker.swarm.task.name")?.rsplit('.').nth(1)?;
     let slot = if labels.get(NODE_ID_LABEL).is_some_and(|node| node == slot) { 0 } else { slot.parse().unwrap_or(0) };
-    let service = labels.get("com.docker.swarm.service.name")?.clone();
+    // A one-off task has no service id, and its anonymous volumes are not the service's data.
+    let is_one_off = labels.get("com.docker.swarm.service.id").is_some_and(String::is_empty);
+    let service = labels.get("com.docker.swarm.service.name").filter(|_| !is_one_off)?.clone();
     let volume =
         AnonymousVolume { container: container.to_owned(), is_task: true, service, slot, target: String::new() };
     Some((labels.get(STACK_LABEL)?.clone(), volume))

@@ -95,7 +95,7 @@ fn attach(
         let message = format!("container {container:.12} is already attached to network {}", network.name());
         return refuse(Code::AlreadyExists, message, "it has the network from its service");
     }
-    let own: Vec<&Task> = state.tasks(Selector::Node(node.into())).filter(|task| task.service_id.is_none()).collect();
+    let own: Vec<&Task> = state.tasks(Selector::Node(node.into())).filter(|task| task.owner_id().is_none()).collect();
     if own.iter().any(|task| connects(task, network.id, container) && !task.status.state.is_terminal()) {
         let message = format!("container {container:.12} is already attached to network {}", network.name());
         return refuse(Code::AlreadyExists, message, "disconnect it first");
@@ -167,7 +167,7 @@ fn detach(state: &State, node: NodeId, request: &AttachmentRequest, is_repeated:
 
 /// Whether the container belongs to a service's task that has the network.
 fn is_task_on(state: &State, node: NodeId, network: ObjectId, container: &str) -> bool {
-    state.tasks(Selector::Node(node.into())).filter(|task| task.service_id.is_some()).any(|task| {
+    state.tasks(Selector::Node(node.into())).filter(|task| task.owner_id().is_some()).any(|task| {
         task.status.container.as_ref().is_some_and(|own| own.container_id == container)
             && task.networks.iter().any(|attachment| attachment.network_id == network)
     })
