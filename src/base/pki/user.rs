@@ -199,3 +199,7 @@ impl ServerCertVerifier for ManagerVerifier {
 
     signatures_by_provider!();
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -140,3 +140,11 @@ pub fn is_name(name: &str) -> bool {
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "._@-".contains(c))
 }
+
+/// What [`is_stack`] accepts, for messages.
+pub const STACK_RULE: &str = "a stack's name has letters, digits, - and _, and begins with a letter or a digit";
+
+pub fn is_stack(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+}

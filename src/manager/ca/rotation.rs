@@ -22,6 +22,7 @@ use crate::base::types::object::{Cluster, IssuanceState, Node, RootRotation, Rot
 use crate::base::types::{Change, ChangeId, Kind, MemberRole, NodeId, Object, Operation, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::term::{Effect, Event, LeaderLoop};
+use crate::manager::users::roots;
 
 /// The leader's loop that drives a root rotation. It keeps only timers and proposals; all progress is in the store.
 #[derive(Debug, Default)]
@@ -137,7 +138,8 @@ impl Rotation {
             let version = node.meta.version;
             node.certificate.state = IssuanceState::Rotate;
             let change_id = change_id(state, &[b"node", &id.0.to_le_bytes(), &version.0.to_le_bytes()]);
-            effects.push(self.propose(now_ms, state, change_id, Object::Node(Box::new(node)), Some(*id)));
+            let operations = vec![Operation::Update(Object::Node(Box::new(node)))];
+            effects.push(self.propose(now_ms, state, change_id, operations, Some(*id)));
         }
         if asked > 0 {
             self.next_batch_ms = now_ms.saturating_add(BATCH_PAUSE_MS);
@@ -159,14 +161,22 @@ impl Rotation {
         root_ca.rotation = None;
         let version = cluster.meta.version;
         let change_id = change_id(state, &[b"end", &version.0.to_le_bytes()]);
-        vec![self.propose(now_ms, state, change_id, Object::Cluster(Box::new(ended)), None)]
+        let mut operations = vec![Operation::Update(Object::Cluster(Box::new(ended)))];
+        operations.extend(roots::record_succession(state, rotation));
+        vec![self.propose(now_ms, state, change_id, operations, None)]
     }
 
-    fn propose(&mut self, now_ms: u64, state: &State, id: ChangeId, object: Object, node: Option<NodeId>) -> Effect {
+    fn propose(
+        &mut self,
+        now_ms: u64,
+        state: &State,
+        id: ChangeId,
+        operations: Vec<Operation>,
+        node: Option<NodeId>,
+    ) -> Effect {
         let token = self.next_token;
         self.next_token += 1;
         self.under_way.insert(token, node);
-        let operations = vec![Operation::Update(object)];
         let change = Change { id, after: state.revision(), time: Timestamp(now_ms), term: None, operations };
         Effect::Propose { token, change }
     }

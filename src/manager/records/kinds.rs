@@ -13,6 +13,7 @@ use crate::base::types::workload::pushed::PushedImage;
 use crate::base::types::workload::stream;
 use crate::base::types::workload::volumes::{self, Claim};
 use crate::consensus::store::State;
+use crate::manager::users::roots::Successions;
 
 pub(super) static KINDS: &[Entry] = &[
     Entry::of::<AcmeAccount>(),
@@ -24,6 +25,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<Order>(),
     Entry::of::<PrivateRoot>(),
     Entry::of::<User>(),
+    Entry::of::<Successions>(),
     Entry::of::<Claim>(),
     Entry::of::<EntryReport>(),
     Entry::of::<PushedImage>(),

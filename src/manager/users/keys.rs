@@ -34,6 +34,9 @@ impl Rules for User {
         if (new.role == UserRole::Deployer) == new.stacks.is_empty() {
             return invalid("a deployer needs at least one stack, and the other roles have none");
         }
+        if !new.stacks.iter().all(|stack| user::is_stack(stack)) {
+            return invalid(user::STACK_RULE);
+        }
         // What is open was admitted with the old role and stacks, and ends only with its key.
         let is_renewal = |old: &Self| {
             (old.id, old.role, &old.stacks) == (new.id, new.role, &new.stacks)

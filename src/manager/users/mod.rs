@@ -5,8 +5,10 @@
 //!
 //! Not here: certificates (`pki::user`), and the permissions of each role (`transport::access`).
 
+pub mod entrance;
 pub mod fields;
 pub mod keys;
+pub mod roots;
 
 use crate::base::types::Status;
 use crate::base::types::user::{User, UserRef};

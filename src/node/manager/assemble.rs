@@ -270,6 +270,7 @@ impl<'a> Starter<'a> {
             store: store.clone(),
             net: self.net.clone(),
             own: self.context.own.clone(),
+            users: super::users::Users { store: store.clone(), attendance: attendance.clone() },
             rendezvous: workloads.rendezvous.clone(),
             surveys,
             backups,

@@ -17,9 +17,11 @@ use super::queries;
 use super::router::Router;
 use super::snapshots::{Job, Transfer};
 use super::stale_lineage::{Reaction, StaleLineage};
+use super::users::Users;
 use super::workloads::Workloads;
 use crate::base::codec::raft_message;
 use crate::base::codec::request::Ping;
+use crate::base::pki;
 use crate::base::sys::metrics::{Histogram, Metrics};
 use crate::base::sys::queue::Sender;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
@@ -28,6 +30,7 @@ use crate::base::types::api::{
     Admin, Answer, Call, DiskLevel, FEATURE_LEVEL, Hello, LinkReport, PROTOCOL, Query, ResolveAddress,
     SetAddressRequest, SnapshotRequest,
 };
+use crate::base::types::user::UserRef;
 use crate::base::types::{
     Caller, ClusterId, Code, Index, Lineage, Member, NodeId, Position, RaftId, Revision, Role, Standing, Status,
 };
@@ -42,7 +45,7 @@ use crate::manager::logbroker::LogBroker;
 use crate::node::common::startup_server::{Joiner, Progress, StartupHandler as _};
 use crate::node::common::stop::{StopCell, Stopped};
 use crate::transport::net::handler::{
-    Command, ConnectionId, Demotion, Handler, Incoming, ManagerClaim, Outbox, Reply, StreamId, Target,
+    Command, ConnectionId, Demotion, Handler, Incoming, ManagerClaim, Outbox, Reply, StreamId, Target, serves_no_user,
 };
 use crate::transport::net::requests::{Effect, Event, Leadership, Limits, NotProposed, ProposalResult, Requests};
 use crate::worker::agent::SharedIdentity;
@@ -131,6 +134,7 @@ struct Membership {
     key_manager: Sender<key_manager::Order>,
     queries: Sender<queries::Query>,
     requests: Requests<Router>,
+    users: Users,
 }
 
 pub struct NodeHandler {
@@ -300,6 +304,7 @@ impl NodeHandler {
         self.identity.advertise = advertise;
         attendance.led(monotonic(), self.leadership.leader.is_some());
         let control = Control::new(store.clone(), self.context());
+        let users = Users { store: store.clone(), attendance: attendance.clone() };
         let services = Router::new(control, attendance).with_workloads(workloads);
         let requests = Requests::new(self.identity.node_id, services, Limits::default());
         self.member = Some(Box::new(Membership {
@@ -313,6 +318,7 @@ impl NodeHandler {
             key_manager,
             queries,
             requests,
+            users,
         }));
         self.connect_grace_until = Some(monotonic() + CONNECT_GRACE);
     }
@@ -416,6 +422,21 @@ impl Handler for NodeHandler {
 
     fn dialled_by(&mut self, node: NodeId) -> Result<(), Status> {
         self.check_standby(node)
+    }
+
+    fn identify_user(&self, claim: &pki::user::Claim) -> Result<UserRef, Status> {
+        let users = &self.member.as_ref().ok_or_else(serves_no_user)?.users;
+        // Without a leader the store may lack a user who was added lately.
+        let is_doubtful = |status: &Status| status.code == Code::Unauthenticated && self.leadership.leader.is_none();
+        users.identify(claim).map_err(|status| if is_doubtful(&status) { serves_no_user() } else { status })
+    }
+
+    fn check_user(&self, user: &UserRef) -> Result<(), Status> {
+        self.member.as_ref().ok_or_else(serves_no_user)?.users.check(user)
+    }
+
+    fn successions(&self) -> Option<pki::user::Successions> {
+        Some(self.member.as_ref()?.users.successions())
     }
 
     fn worker_connected(&mut self, worker: NodeId) {

@@ -6,6 +6,7 @@
 //! | `handler` | handles what arrives on the `net` thread |
 //! | `greeting` | checks a peer's hello |
 //! | `router`, `workloads` | route requests to `control`, `ca` and `dispatcher` |
+//! | `users` | says whether a user's key works here |
 //! | `queries` | answers reads of services and tasks, off the `net` thread |
 //! | `monitor` | computes the metrics of services and tasks, off the `net` thread |
 //! | `streams` | exec, forwarded ports, usage and blobs, on threads of their own |
@@ -36,6 +37,7 @@ mod snapshots;
 mod space;
 mod stale_lineage;
 mod streams;
+mod users;
 mod workloads;
 
 use std::net::SocketAddr;

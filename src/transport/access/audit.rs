@@ -88,7 +88,8 @@ pub struct Entry {
 impl Entry {
     /// `module` is the caller's `module_path!()`, which gives the line its target. Without an action nothing is logged.
     pub fn begin(module: &'static str, principal: Principal, action: Option<Action>) -> Self {
-        let is_account = matches!(principal, Principal::Local { caller: LocalCaller::Account { .. }, .. });
+        let is_account =
+            matches!(principal, Principal::Local { caller: LocalCaller::Account { .. }, .. } | Principal::User(_));
         Self { module, principal, action: action.filter(|it| is_account || it.logged != Logged::ForAccounts) }
     }
 
@@ -211,6 +212,9 @@ impl Window {
 
 /// A uid has a name only on its own node. No name service is asked, because one may block.
 fn who(principal: Principal) -> String {
+    if let Principal::User(user) = principal {
+        return format!("{principal} ({})", user.role);
+    }
     let Principal::Local { node: None, caller: LocalCaller::Account { uid: Some(uid) } } = principal else {
         return principal.to_string();
     };

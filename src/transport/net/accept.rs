@@ -16,6 +16,7 @@ use super::link::{Link, Socket};
 use super::meters::{Class, Malformed};
 use super::run::{HTTP, LISTEN, Net, Timer, UNIX};
 use super::site::UNKNOWN_HOST;
+use crate::base::pki::user::with_successions;
 use crate::base::sys::limits::{allow_open_files, is_kept_back};
 use crate::base::sys::time::Instant;
 use crate::base::types::access::Principal;
@@ -179,7 +180,12 @@ impl<H: Handler> Net<H> {
         tune(&socket);
         let Some(credentials) = &self.settings.credentials else { return };
         let began_at = credentials.changes();
-        let tls = match ServerConnection::new(credentials.settings().server) {
+        let server = credentials.settings().server;
+        let server = match self.handler.successions() {
+            Some(successions) => with_successions(&server, successions),
+            None => server,
+        };
+        let tls = match ServerConnection::new(server) {
             Ok(tls) => tls,
             Err(error) => {
                 error!("cannot accept a connection from {addr}: {error}");
@@ -234,7 +240,7 @@ impl<H: Handler> Net<H> {
         self.close(id);
     }
 
-    /// Closes a worker's connection if it uses one of the last file descriptors, which are reserved, and returns
+    /// Closes the connection of a worker or a user if it uses one of the last file descriptors, which are reserved, and returns
     /// whether it did. A worker can try another manager, whereas a manager that cannot connect may cost the quorum.
     pub(super) fn shed_worker(&mut self, id: ConnectionId) -> bool {
         let socket = self.connections.get(id).map(|connection| connection.link.socket());
@@ -243,7 +249,7 @@ impl<H: Handler> Net<H> {
         }
         if self.listeners.error_logged_at.is_none_or(|at| self.now.since(at) >= ACCEPT_LOG_INTERVAL) {
             self.listeners.error_logged_at = Some(self.now);
-            error!("cannot accept more workers for now (raise the limit of open files)");
+            error!("cannot accept more workers or users for now (raise the limit of open files)");
         }
         self.meters.evicted.add(1);
         self.close(id);
@@ -259,7 +265,7 @@ impl<H: Handler> Net<H> {
         let link = Link::new(Socket::Unix(socket), None);
         let mut connection = Connection::new(link, Stage::Open, Class::Local, None);
         connection.caller = Some(Caller::Local);
-        connection.local_principal = Some(principal);
+        connection.principal = Some(principal);
         connection.authenticated = true;
         let Some(id) = self.admit(connection) else { return };
         match refusal {

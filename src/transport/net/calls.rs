@@ -104,7 +104,8 @@ impl<H: Handler> Net<H> {
         self.connections.get(self.peers.best(*node)?).filter(|link| link.feature_level >= PRINCIPAL_LEVEL)?;
         let origin = self.handler.origin(token)?;
         let open = self.connections.get(origin.connection)?.incoming.get(&origin.stream)?;
-        Some(open.entry.as_ref()?.principal()).filter(|principal| matches!(principal, Principal::Local { .. }))
+        Some(open.entry.as_ref()?.principal())
+            .filter(|principal| matches!(principal, Principal::Local { .. } | Principal::User(_)))
     }
 
     fn place_call(&mut self, id: ConnectionId, token: u64, request: Bytes) -> Option<(ConnectionId, u32, Serial)> {
@@ -268,6 +269,7 @@ impl<H: Handler> Net<H> {
         let (bulk, urgent) = match connection.class {
             _ if !connection.authenticated => (UNAUTHENTICATED_QUEUE_BYTES, UNAUTHENTICATED_URGENT_BYTES),
             Class::Worker => (limits.queue_bytes.min(WORKERS_QUEUE_BYTES), limits.urgent_queue_bytes),
+            Class::User => (limits.queue_bytes.min(2 * MAX_FRAME_BYTES), UNAUTHENTICATED_URGENT_BYTES),
             _ => (limits.queue_bytes, limits.urgent_queue_bytes),
         };
         let is_over = |connection: &Connection| {

@@ -71,8 +71,9 @@ pub(super) struct Connection {
     pub class: Class,
     /// Who is at the other end; known once TLS is set up.
     pub caller: Option<Caller>,
-    /// On the local socket: the process at the other end, or the principal for which the daemon has connected.
-    pub local_principal: Option<Principal>,
+    /// On the local socket: the process at the other end, or the principal for which the daemon has connected. On TLS:
+    /// a user.
+    pub principal: Option<Principal>,
     /// From the hello of a manager at the other end; otherwise zero.
     pub feature_level: u32,
     /// The other end's `host:port`; empty on the local socket.
@@ -129,7 +130,7 @@ impl Connection {
             stage,
             class,
             caller: None,
-            local_principal: None,
+            principal: None,
             feature_level: 0,
             addr: String::new(),
             source: None,
@@ -163,7 +164,7 @@ impl Connection {
 
     /// The principal at the other end. `caller` is that end in the role that the store allows it.
     pub(super) fn principal(&self, caller: &Caller) -> Principal {
-        self.local_principal.unwrap_or_else(|| caller.into())
+        self.principal.unwrap_or_else(|| caller.into())
     }
 
     /// Whether the other side is a worker with an open answer stream. Such a worker pings, so silence means it is gone.

@@ -5,10 +5,12 @@
 
 use bytes::Bytes;
 
+use crate::base::pki::user::{Claim, Successions};
 use crate::base::sys::time::Instant;
 use crate::base::types::access::Principal;
 use crate::base::types::api::{Call, Forwarded, Hello};
-use crate::base::types::{Caller, NodeId, RaftId, Standing, Status};
+use crate::base::types::user::UserRef;
+use crate::base::types::{Caller, Code, NodeId, RaftId, Standing, Status};
 
 /// The evidence with which a node claims to be a manager.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -137,6 +139,23 @@ pub trait Handler: Send {
     fn dialled_by(&mut self, _node: NodeId) -> Result<(), Status> {
         Ok(())
     }
+    /// Finds the user whose key a client has proved to hold, if the key works.
+    #[doc(hidden)]
+    #[allow(private_interfaces, reason = "only this crate calls or overrides it")]
+    fn identify_user(&self, _claim: &Claim) -> Result<UserRef, Status> {
+        Err(serves_no_user())
+    }
+    /// Whether a user's key still works. Called for every request, and twice a second for every connection.
+    #[doc(hidden)]
+    #[allow(private_interfaces, reason = "only this crate calls or overrides it")]
+    fn check_user(&self, _user: &UserRef) -> Result<(), Status> {
+        Err(serves_no_user())
+    }
+    /// The certificates with which a user's client follows the rotations of the root.
+    #[doc(hidden)]
+    fn successions(&self) -> Option<Successions> {
+        None
+    }
     /// A worker has completed its handshake.
     fn worker_connected(&mut self, _worker: NodeId) {}
     /// A peer refused this node's hello, or ended the connection with a reason.
@@ -205,6 +224,11 @@ pub trait Handler: Send {
     /// Only a leader renews certificates. Managers that were all off until their certificates expired must therefore
     /// accept each other to elect one. Such a peer may request nothing but a certificate.
     fn admits_expired(&self, node: NodeId) -> bool;
+}
+
+/// The refusal of a node that cannot tell who a user is.
+pub(crate) fn serves_no_user() -> Status {
+    Status::new(Code::Unavailable, "this manager does not know the swarm's users yet").with_hint("ask another manager")
 }
 
 /// An action that the handler asks of the loop. Its `Debug` form shows only the lengths of bodies.

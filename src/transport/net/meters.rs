@@ -14,6 +14,7 @@ pub(super) enum Class {
     Worker,
     Manager,
     Http,
+    User,
 }
 
 /// Why input was rejected as malformed.
@@ -34,7 +35,7 @@ pub(super) enum Malformed {
 /// Every counter of the loop, looked up once.
 #[derive(Debug)]
 pub(super) struct Meters {
-    connections: [Gauge; 6],
+    connections: [Gauge; 7],
     malformed: [Counter; 5],
     pub received_bytes: Counter,
     pub sent_bytes: Counter,
@@ -64,7 +65,7 @@ impl Meters {
         let class = |name| metrics.gauge(&format!("skep_net_connections{{class=\"{name}\"}}"));
         let malformed = |cause| metrics.counter(&format!("skep_net_malformed_total{{cause=\"{cause}\"}}"));
         Self {
-            connections: ["handshaking", "local", "anonymous", "worker", "manager", "http"].map(class),
+            connections: ["handshaking", "local", "anonymous", "worker", "manager", "http", "user"].map(class),
             malformed: ["header", "length", "body", "order", "http"].map(malformed),
             received_bytes: metrics.counter("skep_net_received_bytes_total"),
             sent_bytes: metrics.counter("skep_net_sent_bytes_total"),

@@ -28,6 +28,7 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::api::Call;
 use crate::base::types::error::Status;
 use crate::base::types::limits::MAX_FRAME_BYTES;
+use crate::base::types::user::UserRef;
 use crate::base::types::{ClusterId, NodeId};
 use crate::transport::access::{Operation, audit};
 
@@ -338,6 +339,8 @@ pub(super) enum Timer {
     Ping,
     /// Resume accepting connections.
     Accept,
+    /// Check the keys of connected users.
+    Users,
 }
 
 /// The node's identity and limits, which do not change while the loop runs.
@@ -395,6 +398,9 @@ pub(super) struct Net<H: Handler> {
     pub trusted: Option<LinkSettings>,
     /// Connections whose certificates must be verified again.
     pub unchecked: VecDeque<ConnectionId>,
+    /// The connections of users. Those that have closed stay until the next check.
+    pub users: BTreeMap<ConnectionId, UserRef>,
+    pub is_user_check_due: bool,
     /// The deadline for the shutdown, once it has begun.
     pub stopping: Option<Instant>,
 }
@@ -432,6 +438,8 @@ impl<H: Handler> Net<H> {
             credentials_seen: config.credentials.as_ref().map_or(0, Credentials::changes),
             trusted: config.credentials.as_ref().map(Credentials::settings),
             unchecked: VecDeque::new(),
+            users: BTreeMap::new(),
+            is_user_check_due: false,
             stopping: None,
             settings: Settings {
                 node_id: config.node_id,
@@ -656,6 +664,7 @@ impl<H: Handler> Net<H> {
                 Timer::Connection(id) => self.connection_expired(id),
                 Timer::Call(token) => self.call_expired(token),
                 Timer::Ping => self.ping_all(),
+                Timer::Users => self.check_users(),
                 Timer::Accept => self.listeners.resume(),
             }
             self.settle();

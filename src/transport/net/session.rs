@@ -32,6 +32,7 @@ mod handshake;
 mod pings;
 mod streams;
 mod trust;
+mod users;
 
 pub(crate) use handover::{Handover, Handovers};
 use handshake::{demoted, removed, unknown};
@@ -120,7 +121,7 @@ impl<H: Handler> Net<H> {
                 Ok(Some((header, body))) => {
                     self.meters.received_frames.add(1);
                     if self.asks_for_stream(id, header, &body) {
-                        return self.hand_over_stream(id, Caller::Local, input);
+                        return self.hand_over_stream(id, (&Caller::Local).into(), input);
                     }
                     self.frame(id, header, body);
                     self.settle();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::{KEEP_ALIVE, LOST, Shared, Stream, lock};
+use super::{KEEP_ALIVE, LOST, Message, Shared, Status, Stream, frame, lock};
 use crate::base::pki;
 use crate::base::sys::thread;
 use crate::base::sys::time::wall_ms;
@@ -16,6 +16,8 @@ pub enum Role {
     Requester,
     Server,
     Guard(Box<dyn FnMut() -> Result<(), String> + Send>),
+    /// As `Guard`, and the other end is told why.
+    Permit(Box<dyn FnMut() -> Result<(), Status> + Send>),
 }
 
 struct Watch {
@@ -29,7 +31,8 @@ struct Watch {
 static NEW: Mutex<Option<Vec<Watch>>> = Mutex::new(None);
 
 pub fn watch(stream: &Stream, role: Role) {
-    let certificates = if matches!(role, Role::Guard(_)) { Vec::new() } else { stream.peer_certificates() };
+    let certificates =
+        if matches!(role, Role::Guard(_) | Role::Permit(_)) { Vec::new() } else { stream.peer_certificates() };
     let expires_ms = match pki::classify(Some(&certificates), 0) {
         pki::Class::Valid(identity) | pki::Class::Expired(identity) => identity.not_after_ms,
         pki::Class::None => u64::MAX,
@@ -63,21 +66,34 @@ impl Watch {
         let Some(stream) = self.stream.upgrade().map(Stream).filter(|stream| !stream.is_closed()) else { return false };
         let verdict = match &mut self.role {
             Role::Guard(check) => check(),
+            Role::Permit(check) => check().map_err(|status| {
+                let why = status.message.clone();
+                if let Ok(frame) = frame(&Message::Failed(status)) {
+                    send_if_room(&stream, &frame);
+                }
+                why
+            }),
             _ if wall_ms() > self.expires_ms => Err("its certificate has expired".to_owned()),
             Role::Server if is_ready(&stream, PollFlags::RDHUP) => Err("it has closed the connection".to_owned()),
             Role::Server | Role::Requester => {
-                // A send that is under way is sign of life enough, and a full socket would block this thread.
-                if sends_keep_alive
-                    && let Ok(mut records) = stream.0.output.try_lock()
-                    && is_ready(&stream, PollFlags::OUT)
-                {
-                    // The stream's own threads notice a failure.
-                    let _ = stream.write(&mut records, &KEEP_ALIVE);
+                // A send that is under way is sign of life enough.
+                if sends_keep_alive {
+                    send_if_room(&stream, &KEEP_ALIVE);
                 }
                 Ok(())
             }
         };
         verdict.map_err(|why| end(&stream, why)).is_ok()
+    }
+}
+
+/// Sends a short frame, unless that would block this thread.
+fn send_if_room(stream: &Stream, frame: &[u8]) {
+    if let Ok(mut records) = stream.0.output.try_lock()
+        && is_ready(stream, PollFlags::OUT)
+    {
+        // The stream's own threads notice a failure.
+        let _ = stream.write(&mut records, frame);
     }
 }
 

@@ -96,6 +96,11 @@ impl Stream {
         keeper::watch(self, keeper::Role::Guard(Box::new(check)));
     }
 
+    /// As [`Self::guard`], and sends the error to the other end if that does not block.
+    pub fn permit_while(&self, check: impl FnMut() -> Result<(), Status> + Send + 'static) {
+        keeper::watch(self, keeper::Role::Permit(Box::new(check)));
+    }
+
     /// Sets how long a receive waits for the next byte.
     pub fn set_silence(&self, limit: Option<Duration>) {
         // It fails only for a descriptor that is no socket.
@@ -103,16 +108,7 @@ impl Stream {
     }
 
     pub fn send(&self, message: &Message) -> Result<(), Status> {
-        let mut frame = vec![0; LENGTH_BYTES];
-        frame.reserve(bincode::serialized_size(message).unwrap_or(0) as usize);
-        bincode::serialize_into(&mut frame, message).expect("a vector takes every write");
-        let length = frame.len() - LENGTH_BYTES;
-        if length > MAX_MESSAGE_BYTES {
-            let why = format!("a message has {length} bytes, and the limit is {MAX_MESSAGE_BYTES}");
-            return Err(Status::new(Code::InvalidArgument, why));
-        }
-        frame[..LENGTH_BYTES].copy_from_slice(&(length as u32).to_le_bytes());
-        self.send_frame(&frame)
+        self.send_frame(&frame(message)?)
     }
 
     /// Sends what `source` yields as [`Message::Data`], and tells `sent` each amount. The inner error is the source's.
@@ -275,6 +271,19 @@ impl std::fmt::Debug for Stream {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Stream").finish_non_exhaustive()
     }
+}
+
+fn frame(message: &Message) -> Result<Vec<u8>, Status> {
+    let mut frame = vec![0; LENGTH_BYTES];
+    frame.reserve(bincode::serialized_size(message).unwrap_or(0) as usize);
+    bincode::serialize_into(&mut frame, message).expect("a vector takes every write");
+    let length = frame.len() - LENGTH_BYTES;
+    if length > MAX_MESSAGE_BYTES {
+        let why = format!("a message has {length} bytes, and the limit is {MAX_MESSAGE_BYTES}");
+        return Err(Status::new(Code::InvalidArgument, why));
+    }
+    frame[..LENGTH_BYTES].copy_from_slice(&(length as u32).to_le_bytes());
+    Ok(frame)
 }
 
 /// Names the other end in the error of a stream that broke. Any other status stays as it is.

@@ -18,6 +18,7 @@ use crate::base::types::access::Permission::{
 use crate::base::types::api::{Admin, Call, LeaveRequest, Query, QueryKind, WatchRequest, Write, WriteRequest};
 use crate::base::types::object::Sensitive;
 use crate::base::types::record::{Edit, Record as _, RecordRead, RecordWrite};
+use crate::base::types::user::User;
 use crate::base::types::workload::backup::order::{self, Job};
 use crate::base::types::workload::backup::{BackupRequest, BackupSettings, Standby};
 use crate::base::types::workload::https::HttpsSettings;
@@ -237,6 +238,9 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::Record(RecordWrite { kind, key, edit: Edit::Update { .. }, .. }) if kind == Order::KIND => {
             named(write_permission(&kind), "retries", "the order for", key)
         }
+        WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == User::KIND => {
+            (write_permission(&kind), Some(user_action(key, &edit)))
+        }
         WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) => {
             let verb = match edit {
                 Edit::Put(_) => "stores",
@@ -248,6 +252,17 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::UpdateCluster { .. } => does(Administer, "updates", "the swarm's settings"),
         WorkloadWrite::SetAddressPool { .. } => does(Administer, "updates", "the address pool"),
         WorkloadWrite::ChangeEncryption { .. } => does(Administer, "updates", "the encryption of traffic"),
+    }
+}
+
+fn user_action(name: String, edit: &Edit) -> Action {
+    let user = if let Edit::Put(json) = edit { User::from_json(&json.0) } else { None };
+    match (user, edit) {
+        (Some(user), _) if user.generation == 0 => {
+            Action::new("adds", "user").named(name).with(format_args!("as {}", user.role))
+        }
+        (_, Edit::Remove) => Action::new("removes", "user").named(name),
+        _ => Action::new("renews", "the key of user").named(name),
     }
 }
 

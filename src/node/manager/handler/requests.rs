@@ -53,6 +53,11 @@ impl NodeHandler {
             }
             Call::Admin => {
                 let admin: Result<Admin, _> = crate::base::codec::envelope::decode(&request.body, request.body.len());
+                if matches!((&admin, by), (Ok(Admin::Leave { .. }), Principal::User(_))) {
+                    // A context names several managers, and any of them may be the one that answers.
+                    let status = Status::new(Code::PermissionDenied, "a manager leaves only by its own socket");
+                    return out.refuse(request.stream, status.with_hint("demote it with `skep node demote NODE`"));
+                }
                 if matches!(admin, Ok(Admin::Leave { .. })) && request.caller == Caller::Local {
                     self.stop.ask_to_leave(true);
                     self.leaving.insert(request.stream);

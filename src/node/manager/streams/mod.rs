@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `rendezvous` | the threads that wait for a node's answer |
 //! | `tasks` | finds the way to a node, and gathers usage |
+//! | `users` | limits the streams of users, and ends them with their keys |
 //! | `surveys` | asks nodes for the scheduler which volumes they have |
 //! | `backups` | carries the leader's jobs on backups to the nodes |
 //! | `images` | receives, replicates and serves blobs |
@@ -24,6 +25,7 @@ mod scrapes;
 mod surveys;
 mod tasks;
 mod upkeep;
+mod users;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,8 +35,10 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 pub use self::rendezvous::{Ask, Asked, Rendezvous};
+use self::users::UserThreads;
 use super::event_sink::Completion;
 use super::leader::LeaderHandle;
+use super::users::Users;
 use crate::base::sys::limits::{allow_open_files, is_kept_back};
 use crate::base::sys::metrics::{Gauge, Metrics};
 use crate::base::sys::mutex::lock;
@@ -44,7 +48,7 @@ use crate::base::sys::time::{monotonic, wall_ms};
 use crate::base::types::access::{LocalCaller, PRINCIPAL_LEVEL, Principal};
 use crate::base::types::workload::stream::{Message, Request};
 use crate::base::types::workload::wire::Assignment;
-use crate::base::types::{Code, NodeId, Role, Standing, Status};
+use crate::base::types::{Code, NodeId, ObjectId, Role, Standing, Status};
 use crate::consensus::store::Store;
 use crate::manager::backup;
 use crate::manager::images::blobs::Blobs;
@@ -75,6 +79,8 @@ struct Server {
     upkeep: Sender<bool>,
     /// The threads of streams that each node has opened; those of the control socket under this node.
     threads: Mutex<BTreeMap<NodeId, usize>>,
+    users: Users,
+    user_threads: Mutex<UserThreads>,
     sessions: Pool,
     transfers: Pool,
     open: Gauge,
@@ -85,6 +91,7 @@ pub struct Parts {
     pub store: Arc<Store>,
     pub net: NetHandle<Completion>,
     pub own: SharedIdentity,
+    pub users: Users,
     pub rendezvous: Rendezvous,
     pub surveys: Surveys,
     pub backups: backup::Link,
@@ -121,7 +128,7 @@ const DAEMON: Principal = Principal::local(LocalCaller::Daemon);
 
 /// The threads end after `net` has.
 pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()> {
-    let Parts { store, net, own, rendezvous, surveys, backups, controllers, runs_tasks, inputs } = parts;
+    let Parts { store, net, own, users, rendezvous, surveys, backups, controllers, runs_tasks, inputs } = parts;
     let Inputs { credentials, handovers, scrapes } = inputs;
     let (upkeep, orders) = bounded(4, Gauge::default());
     let server = Arc::new_cyclic(|this| Server {
@@ -136,6 +143,8 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         own_jobs_dir: (!runs_tasks).then(|| data_dir.to_owned()),
         upkeep,
         threads: Mutex::default(),
+        users,
+        user_threads: Mutex::default(),
         // A session has two descriptors, so all of them take at most a quarter of the limit.
         sessions: Pool::new(MAX_SESSIONS.min(allow_open_files(0) as usize / 8)),
         transfers: Pool::new(MAX_TRANSFERS),
@@ -169,8 +178,12 @@ impl Server {
             Principal::User(_) => (Requester::User, self.here),
             Principal::Anonymous => return Err(io::Error::other("it has no certificate")),
         };
-        let counted = Counted::new(self.clone(), node, requester).filter(|_| !is_kept_back(&socket));
-        let counted = counted.ok_or_else(|| io::Error::other(format!("node {node} has too many")))?;
+        let counted = match principal {
+            Principal::User(user) => Counted::of_user(self.clone(), user.id),
+            _ => Counted::new(self.clone(), node, requester),
+        };
+        let counted = counted.filter(|_| !is_kept_back(&socket));
+        let counted = counted.ok_or_else(|| io::Error::other(format!("{principal} has too many")))?;
         socket.set_nonblocking(false)?;
         let stream = Stream::new(socket, tls, early);
         thread::spawn("stream", move || counted.serve(&stream, requester, principal)).map(drop)
@@ -185,7 +198,10 @@ impl Server {
             Requester::Worker(node) => (node, Some(Standing::Worker)),
         };
         self.guard(stream, node, standing);
-        let admitted = admit(&request, requester, sender, stated);
+        let admitted =
+            self.check_user(stream, sender).and_then(|()| admit(&request, requester, sender, stated)).and_then(|by| {
+                if by.principal == sender { Ok(by) } else { self.check_user(stream, by.principal).map(|()| by) }
+            });
         if let (Request::DialBack { ticket }, Ok(_)) = (&request, &admitted)
             && self.rendezvous.deliver(*ticket, node, stream)
         {
@@ -317,10 +333,24 @@ fn admit(
 /// A thread's place in the limits.
 struct Counted {
     server: Arc<Server>,
-    node: NodeId,
+    opener: Opener,
+}
+
+#[derive(Clone, Copy)]
+enum Opener {
+    Node(NodeId),
+    User(ObjectId),
 }
 
 impl Counted {
+    fn of_user(server: Arc<Server>, user: ObjectId) -> Option<Self> {
+        if !lock(&server.user_threads).add(user) {
+            return None;
+        }
+        server.open.add(1);
+        Some(Self { server, opener: Opener::User(user) })
+    }
+
     /// The workers together cannot take the places of operators and managers.
     fn new(server: Arc<Server>, node: NodeId, requester: Requester) -> Option<Self> {
         let mut threads = lock(&server.threads);
@@ -333,7 +363,7 @@ impl Counted {
         threads.insert(node, own + 1);
         server.open.add(1);
         drop(threads);
-        Some(Self { server, node })
+        Some(Self { server, opener: Opener::Node(node) })
     }
 
     fn serve(self, stream: &Stream, requester: Requester, sender: Principal) {
@@ -343,12 +373,16 @@ impl Counted {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        let mut threads = lock(&self.server.threads);
-        match threads.get_mut(&self.node) {
-            Some(count @ 2..) => *count -= 1,
-            _ => drop(threads.remove(&self.node)),
-        }
         self.server.open.sub(1);
+        let node = match self.opener {
+            Opener::Node(node) => node,
+            Opener::User(user) => return lock(&self.server.user_threads).remove(user),
+        };
+        let mut threads = lock(&self.server.threads);
+        match threads.get_mut(&node) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(threads.remove(&node)),
+        }
     }
 }
 

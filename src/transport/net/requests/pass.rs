@@ -21,7 +21,10 @@ impl<S: Responder> Requests<S> {
             return;
         }
         let of_stranger = usize::from(by.is_stranger());
-        if self.requests.len() >= self.limits.requests || self.strangers + of_stranger > self.limits.strangers {
+        if self.requests.len() >= self.limits.requests
+            || self.strangers + of_stranger > self.limits.strangers
+            || matches!(by, Principal::User(_)) && self.is_half_full()
+        {
             effects.push(Effect::Refuse { stream, status: overloaded("requests are under way") });
             return;
         }
@@ -36,6 +39,13 @@ impl<S: Responder> Requests<S> {
         let pending = Pending { incoming, by, phase: Phase::Deciding, attempt: 0, confirmed: false, in_doubt: false };
         self.requests.insert(key, pending);
         self.place(now, key, effects);
+    }
+
+    /// Users leave the other half to the nodes and the local socket.
+    fn is_half_full(&self) -> bool {
+        self.requests.len() >= self.limits.requests / 2
+            || self.held.len() >= self.limits.held / 2
+            || self.held_bytes >= self.limits.held_bytes / 2
     }
 
     /// Begins an attempt: serves the request locally or forwards it to the leader.
@@ -116,6 +126,7 @@ impl<S: Responder> Requests<S> {
                 let is_session = pending.incoming.call == Call::Session;
                 let session_of = pending.incoming.caller.node_id().filter(|_| is_session);
                 let sessions = self.streams.sessions();
+                let most = self.limits.streams / if matches!(pending.by, Principal::User(_)) { 2 } else { 1 };
                 let refusal = match session_of {
                     Some(node) if self.streams.sessions_of(node) >= SESSIONS_PER_NODE => {
                         Some(overloaded("sessions of this node are open"))
@@ -124,9 +135,7 @@ impl<S: Responder> Requests<S> {
                         let status = overloaded("nodes have their session here");
                         Some(status.with_hint("another manager may have room, see `skep members`"))
                     }
-                    None if self.streams.len() - sessions >= self.limits.streams => {
-                        Some(overloaded("streams are open"))
-                    }
+                    None if self.streams.len() - sessions >= most => Some(overloaded("streams are open")),
                     _ => None,
                 };
                 if let Some(status) = refusal {

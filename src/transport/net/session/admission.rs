@@ -28,6 +28,9 @@ impl<H: Handler> Net<H> {
         let (stated, body) = envelope::split_principal(request.body)
             .map_err(|error| Status::new(Code::InvalidArgument, format!("the request cannot be read: {error}")))?;
         let principal = stated.map_or(Ok(caller), |it| delegate(sender, it)).inspect_err(|it| deny(sender, it))?;
+        if let Principal::User(user) = &principal {
+            self.handler.check_user(user).inspect_err(|status| deny(principal, status))?;
+        }
         let limit = routes::route(request.call).body_limit;
         if body.len() > limit {
             let message = format!("the request has {} bytes, and at most {limit} are allowed", body.len());
@@ -56,6 +59,14 @@ impl<H: Handler> Net<H> {
         let Some(forwarded) = &request.forwarded else {
             return authorize(sender, &routes::operation(request.call)).map(|()| sender);
         };
+        // `Forwarded` cannot name a user, so the manager that forwards the call names one before its body.
+        if forwarded.caller == Caller::Anonymous
+            && by.is_manager()
+            && routes::route(request.call).forwardable
+            && let Ok((Some(user @ Principal::User(_)), _)) = envelope::split_principal(request.body)
+        {
+            return authorize(user, &routes::operation(request.call)).map(|()| user);
+        }
         // Recheck the original caller, because the forwarding manager's store may lag.
         if let Some(node) = forwarded.caller.node_id().filter(|it| self.handler.standing(*it) == Standing::Removed) {
             return Err(removed(node));
@@ -70,7 +81,7 @@ impl<H: Handler> Net<H> {
         let Some(connection) = self.connections.get_mut(id) else { return };
         let sender = connection.principal(&Caller::Local);
         match delegate(sender, stated) {
-            Ok(principal) => connection.local_principal = Some(principal),
+            Ok(principal) => connection.principal = Some(principal),
             Err(status) => {
                 audit::denied(sender, "", &status);
                 self.fail(id, &status);

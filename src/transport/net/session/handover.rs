@@ -8,7 +8,7 @@ use crate::transport::net::link::Socket;
 /// The queue of the thread that serves streams.
 pub(crate) type Handovers = Sender<Handover>;
 
-/// A connection whose caller is local, or a node of this swarm with a valid certificate.
+/// A connection whose caller is local, a user, or a node of this swarm with a valid certificate.
 #[derive(Debug)]
 pub(crate) struct Handover {
     /// In non-blocking mode.
@@ -28,6 +28,10 @@ impl<H: Handler> Net<H> {
     /// Hands over a connection that has completed its handshake, or closes it.
     pub(super) fn hand_over_tls(&mut self, id: ConnectionId, early: &[u8]) {
         let Some(connection) = self.connections.get(id) else { return };
+        if let Some(Ok(user)) = self.user_of(connection) {
+            self.meters.handshakes.add(1);
+            return self.hand_over_stream(id, Principal::User(user), early);
+        }
         let certificates = connection.link.tls().and_then(|tls| tls.peer_certificates());
         match pki::classify(certificates, wall_ms()) {
             pki::Class::Valid(Identity { node_id, role, cluster_id, .. })
@@ -37,7 +41,7 @@ impl<H: Handler> Net<H> {
             {
                 self.meters.handshakes.add(1);
                 let caller = Caller::Node { node_id, role, cluster_id, expired: false };
-                self.hand_over_stream(id, caller.acting(self.handler.standing(node_id)), early);
+                self.hand_over_stream(id, Principal::from(&caller.acting(self.handler.standing(node_id))), early);
             }
             _ => {
                 self.meters.failed_handshakes.add(1);
@@ -55,13 +59,13 @@ impl<H: Handler> Net<H> {
     }
 
     /// Without a thread for streams, or with its queue full, the connection is closed.
-    pub(super) fn hand_over_stream(&mut self, id: ConnectionId, caller: Caller, early: &[u8]) {
+    pub(super) fn hand_over_stream(&mut self, id: ConnectionId, caller: Principal, early: &[u8]) {
         self.set_deadline(id, None);
         self.unauthenticated.remove(&id);
         let Some(Entry::Frames(mut connection)) = self.connections.remove(id) else { return };
         connection.link.deregister(self.inbox.poll.registry());
         self.meters.open(connection.class).sub(1);
-        let principal = connection.principal(&caller);
+        let principal = connection.principal.unwrap_or(caller);
         let (socket, tls) = connection.link.into_parts();
         let socket = match socket {
             Socket::Tcp(socket) => std::net::TcpStream::from(socket).into(),

@@ -42,6 +42,11 @@ impl<H: Handler> Net<H> {
         }
         let class = pki::classify(tls.peer_certificates(), wall_ms());
         self.meters.handshakes.add(1);
+        match self.user_of(connection) {
+            Some(Ok(user)) => return self.admit_user(id, user),
+            Some(Err(status)) => return self.refuse(id, &status),
+            None => {}
+        }
         let dialled = connection.dial.as_ref().map(|dial| dial.peer);
         if let (pki::Class::Valid(identity) | pki::Class::Expired(identity), None) = (&class, dialled)
             && identity.cluster_id == self.settings.cluster_id

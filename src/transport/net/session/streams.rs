@@ -8,6 +8,8 @@ use crate::transport::access::audit;
 
 /// The most open requests on an unauthenticated connection.
 const UNAUTHENTICATED_STREAMS: usize = 16;
+/// The most open requests on a user's connection. A client reads the logs of 32 nodes at once.
+const USER_STREAMS: usize = 128;
 
 impl<H: Handler> Net<H> {
     pub(super) fn request(&mut self, id: ConnectionId, header: Header, mut body: Bytes) {
@@ -25,6 +27,7 @@ impl<H: Handler> Net<H> {
             _ if !authenticated => limits.streams.min(UNAUTHENTICATED_STREAMS),
             // A manager may forward the requests of a thousand clients.
             Class::Manager => limits.passed_on,
+            Class::User => limits.streams.min(USER_STREAMS),
             _ => limits.streams,
         };
         let is_full = connection.incoming.len() >= streams;
@@ -59,7 +62,8 @@ impl<H: Handler> Net<H> {
             Some(forwarded) => (self.acting(forwarded.caller), forwarded.addr, true),
             None => (by, connection.addr.clone(), false),
         };
-        let deadline = self.now + routes::deadline(request.call, &caller, request.deadline_ms);
+        let patience = if principal.is_stranger() { &caller } else { &Caller::Local };
+        let deadline = self.now + routes::deadline(request.call, patience, request.deadline_ms);
         let (call, prefix) = (request.call, body.len() - inner.len());
         // Advance in place: slicing a `Bytes` would allocate a reference count.
         body.advance(prefix);

@@ -1,0 +1,140 @@
+//! What a manager asks the store when a user connects, and for as long as anything of the user is open.
+
+use super::keys::unknown;
+use crate::base::pki::user::Claim;
+use crate::base::types::user::{User, UserRef};
+use crate::base::types::{Code, Status, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::backup::standby;
+use crate::manager::records;
+
+/// Finds the user whose key a client has proved to hold. [`check`] says whether the key still works.
+pub fn identify(state: &State, claim: &Claim) -> Result<UserRef, Status> {
+    check_standby(state)?;
+    let is_ours = state.cluster().is_some_and(|cluster| cluster.id == claim.cluster_id);
+    let user = records::get::<User>(state, &claim.name).filter(|_| is_ours).ok_or_else(|| unknown(&claim.name))?;
+    let mut reference = user.reference();
+    if claim.key != user.key {
+        let former = user.generation.checked_sub(1).filter(|_| user.former.is_some_and(|it| it.key == claim.key));
+        reference.generation = former.ok_or_else(|| unknown(&claim.name))?;
+    }
+    Ok(reference)
+}
+
+/// Whether the key works at `now_ms`.
+pub fn check(state: &State, user: &UserRef, now_ms: u64) -> Result<(), Status> {
+    check_standby(state)?;
+    let (record, name) = (super::get(state, user)?, user.name());
+    let end = record.end_of(user.generation).filter(|_| record.role == user.role).ok_or_else(|| unknown(name))?;
+    let (message, hint) = match end {
+        end if Timestamp(now_ms) < end => return Ok(()),
+        end if user.generation == record.generation => (
+            format!("the key of user {name} expired at {end}"),
+            format!("an admin makes a new one with `skep user renew {name}`"),
+        ),
+        end => (
+            format!("this key of user {name} was replaced, and worked until {end}"),
+            "use the context that `skep user renew` printed".to_owned(),
+        ),
+    };
+    Err(Status::new(Code::Unauthenticated, message).with_hint(hint))
+}
+
+/// A restored swarm may be a drill beside the real one, where a CI job must not deploy. The error is that of an outage, so
+/// that a client goes on to its next manager.
+fn check_standby(state: &State) -> Result<(), Status> {
+    if standby::get(state).is_none() {
+        return Ok(());
+    }
+    Err(Status::new(Code::Unavailable, "this manager was restored from a backup, and serves no user yet")
+        .with_hint("`skep backup resume` on the manager ends that, unless it is a drill"))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::base::types::object::{Cluster, Profile, RootCa};
+    use crate::base::types::record::Record as _;
+    use crate::base::types::user::{FormerKey, UserRole};
+    use crate::base::types::workload::backup::Standby;
+    use crate::base::types::{ClusterId, Lineage, NodeId, ObjectId, Operation};
+    use crate::consensus::store::tests::swarm::Swarm;
+    use crate::manager::records::Rules;
+
+    fn ci() -> User {
+        User { key: "a".to_owned(), expires: Timestamp(100), ..User::for_test("ci", UserRole::Deployer, &["shop"]) }
+    }
+
+    fn swarm() -> Swarm {
+        let mut swarm = Swarm::with(State::bootstrap(Lineage(7), NodeId(1), "10.0.0.1:4242"), 0);
+        let mut cluster = Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan);
+        cluster.spec.annotations.name = "default".to_owned();
+        swarm.write(vec![Operation::Create(cluster.into())]);
+        put(&mut swarm, &ci());
+        swarm
+    }
+
+    fn put(swarm: &mut Swarm, record: &impl Rules) {
+        swarm.write(records::put_admitted(&swarm.state, record));
+    }
+
+    fn claim(key: &str) -> Claim {
+        let (made, expires) = (Timestamp(0), Timestamp(u64::MAX));
+        Claim { name: "ci".to_owned(), cluster_id: ClusterId(1), key: key.to_owned(), made, expires }
+    }
+
+    fn enter(swarm: &Swarm, key: &str, now_ms: u64) -> Result<UserRef, Status> {
+        identify(&swarm.state, &claim(key)).and_then(|user| check(&swarm.state, &user, now_ms).map(|()| user))
+    }
+
+    #[track_caller]
+    fn refused<T: std::fmt::Debug>(result: Result<T, Status>, code: Code, words: &str) {
+        let status = result.unwrap_err();
+        assert!(status.code == code && status.message.contains(words) && !status.hint.is_empty(), "{status:?}");
+    }
+
+    #[test]
+    fn the_record_decides_and_not_the_certificate() {
+        let swarm = swarm();
+        assert_eq!(enter(&swarm, "a", 99), Ok(ci().reference()));
+        refused(enter(&swarm, "a", 100), Code::Unauthenticated, "expired");
+        refused(enter(&swarm, "b", 0), Code::Unauthenticated, "does not know");
+        let foreign = Claim { cluster_id: ClusterId(2), ..claim("a") };
+        refused(identify(&swarm.state, &foreign), Code::Unauthenticated, "does not know");
+    }
+
+    #[test]
+    fn a_name_that_is_added_again_revives_no_session() {
+        let mut swarm = swarm();
+        let open = enter(&swarm, "a", 0).unwrap();
+        swarm.write(Vec::from_iter(records::remove::<User>(&swarm.state, &ci().key())));
+        refused(check(&swarm.state, &open, 0), Code::Unauthenticated, "does not know");
+        put(&mut swarm, &User { id: ObjectId(5), key: "b".to_owned(), ..ci() });
+        refused(check(&swarm.state, &open, 0), Code::Unauthenticated, "does not know");
+    }
+
+    #[test]
+    fn a_replaced_key_and_its_sessions_work_until_the_overlap_ends() {
+        let mut swarm = swarm();
+        let open = enter(&swarm, "a", 0).unwrap();
+        let former = Some(FormerKey { key: "a".to_owned(), expires: Timestamp(50) });
+        let renewed = User { key: "b".to_owned(), expires: Timestamp(200), generation: 1, former, ..ci() };
+        User::check_write(&swarm.state, Some(&ci()), Some(&renewed)).unwrap();
+        let promoted = User { role: UserRole::Admin, stacks: [].into(), ..renewed.clone() };
+        assert!(User::check_write(&swarm.state, Some(&ci()), Some(&promoted)).is_err());
+        put(&mut swarm, &renewed);
+        assert_eq!(enter(&swarm, "a", 49), Ok(open));
+        refused(check(&swarm.state, &open, 50), Code::Unauthenticated, "was replaced");
+        assert_eq!(enter(&swarm, "b", 150), Ok(renewed.reference()));
+    }
+
+    #[test]
+    fn a_restored_swarm_serves_no_user_until_it_is_resumed() {
+        let mut swarm = swarm();
+        put(&mut swarm, &Standby::default());
+        refused(enter(&swarm, "a", 0), Code::Unavailable, "restored");
+        swarm.write(Vec::from_iter(records::remove::<Standby>(&swarm.state, Standby::KEY)));
+        enter(&swarm, "a", 0).unwrap();
+    }
+}

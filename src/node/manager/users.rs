@@ -1,0 +1,35 @@
+//! Whether this manager serves a user now.
+
+use std::sync::Arc;
+
+use crate::base::pki::user::{Claim, Successions};
+use crate::base::sys::time::{monotonic, wall_ms};
+use crate::base::types::Status;
+use crate::base::types::user::UserRef;
+use crate::consensus::store::Store;
+use crate::manager::dispatcher::presence::SessionTable;
+use crate::manager::users::{entrance, roots};
+
+/// A manager that has long been without a leader serves no user, because it would not learn of a removal.
+#[derive(Clone, Debug)]
+pub struct Users {
+    pub store: Arc<Store>,
+    pub attendance: SessionTable,
+}
+
+impl Users {
+    pub fn identify(&self, claim: &Claim) -> Result<UserRef, Status> {
+        let user = self.store.view(|state| entrance::identify(state, claim))?;
+        self.check(&user).map(|()| user)
+    }
+
+    pub fn check(&self, user: &UserRef) -> Result<(), Status> {
+        self.store.view(|state| entrance::check(state, user, wall_ms()))?;
+        self.attendance.refusal(monotonic()).map_or(Ok(()), Err)
+    }
+
+    pub fn successions(&self) -> Successions {
+        let store = self.store.clone();
+        Arc::new(move || store.view(roots::successions))
+    }
+}

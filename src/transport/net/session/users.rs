@@ -1,0 +1,62 @@
+//! Admits users, and closes their connections when their keys stop working.
+
+use super::*;
+use crate::base::pki::user::Claim;
+use crate::base::types::access::Principal;
+use crate::base::types::user::UserRef;
+use crate::transport::access::audit;
+
+/// The oldest connection of a user is closed when more come.
+const CONNECTIONS_PER_USER: usize = 64;
+const CONNECTIONS: usize = 512;
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+impl<H: Handler> Net<H> {
+    /// The user who has completed the handshake of this connection. `None` if it has no user's certificate.
+    pub(super) fn user_of(&self, connection: &Connection) -> Option<Result<UserRef, Status>> {
+        let certificate = connection.link.tls()?.peer_certificates()?.first().filter(|_| connection.dial.is_none())?;
+        let user = self.handler.identify_user(&Claim::of(certificate)?);
+        Some(user.inspect_err(|status| audit::denied(Principal::Anonymous, &connection.addr, status)))
+    }
+
+    /// The connection's [`Caller`] stays anonymous, so code that asks only for that grants a user nothing.
+    pub(super) fn admit_user(&mut self, id: ConnectionId, user: UserRef) {
+        if self.shed_worker(id) {
+            return;
+        }
+        self.users.retain(|id, _| self.connections.get(*id).is_some_and(|it| it.stage == Stage::Open));
+        let own = Vec::from_iter(self.users.iter().filter(|(_, it)| it.id == user.id).map(|(id, _)| *id));
+        if own.len() >= CONNECTIONS_PER_USER {
+            self.meters.evicted.add(1);
+            self.close(own[0]);
+        } else if self.users.len() >= CONNECTIONS {
+            let status = Status::new(Code::Unavailable, "this manager has its limit of connections from users");
+            return self.refuse(id, &status.with_hint("ask another manager"));
+        }
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        connection.caller = Some(Caller::Anonymous);
+        connection.principal = Some(Principal::User(user));
+        connection.stage = Stage::Open;
+        self.authenticated(id, Class::User);
+        self.send_hello(id);
+        self.users.insert(id, user);
+        self.schedule_user_check();
+    }
+
+    /// Ends the connections, and so the watches, of keys that were removed or have expired.
+    pub(in crate::transport::net) fn check_users(&mut self) {
+        self.is_user_check_due = false;
+        self.users.retain(|id, _| self.connections.get(*id).is_some_and(|it| it.stage == Stage::Open));
+        let verdict = |(id, user): (&ConnectionId, &UserRef)| Some((*id, self.handler.check_user(user).err()?));
+        for (id, status) in Vec::from_iter(self.users.iter().filter_map(verdict)) {
+            self.refuse(id, &status);
+        }
+        self.schedule_user_check();
+    }
+
+    fn schedule_user_check(&mut self) {
+        if !self.users.is_empty() && !std::mem::replace(&mut self.is_user_check_due, true) {
+            self.timers.insert((self.now + CHECK_INTERVAL, Timer::Users));
+        }
+    }
+}
