@@ -20,6 +20,7 @@ use super::swarm::raft::{LeaveArgs, RaftCommand};
 use super::swarm::resources::{DataCommand, ExtensionCommand, ResourceCommand};
 use super::swarm::tokens::TokenCommand;
 use super::swarm::unlock::UnlockKeyCommand;
+use super::swarm::users::UserCommand;
 use super::swarm::watch::WatchArgs;
 use super::workload::cert::CertCommand;
 use super::workload::https::{HttpsCommand, RouteCommand};
@@ -149,6 +150,9 @@ pub enum Command {
     /// Show or change the swarm's settings
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Manage the users who reach the swarm over the network, and their keys
+    #[command(subcommand)]
+    User(UserCommand),
     /// Manage join tokens
     #[command(subcommand)]
     Token(TokenCommand),

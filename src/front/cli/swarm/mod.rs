@@ -7,6 +7,7 @@
 //! | `status` | `skep status` |
 //! | `watch` | `skep watch` |
 //! | `tokens` | `skep token` |
+//! | `users` | `skep user` |
 //! | `add` | `skep node add` |
 //! | `nodes` | `skep node` and `skep members` |
 //! | `unlock` | `skep unlock` and `skep unlock-key` |
@@ -28,4 +29,5 @@ pub mod resources;
 pub mod status;
 pub mod tokens;
 pub mod unlock;
+pub mod users;
 pub mod watch;

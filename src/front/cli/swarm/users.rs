@@ -1,0 +1,305 @@
+//! `skep user`: the people and CI jobs that reach the managers over the network.
+//!
+//! The key and its certificate are made here. The swarm gets only a digest of the public key.
+
+use std::time::Duration;
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use crate::base::pki::user::{Claim, certify};
+use crate::base::pki::{self, PrivateKey};
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::api::{Answer, Filter, QueryKind};
+use crate::base::types::duration::short_duration;
+use crate::base::types::record::Versioned;
+use crate::base::types::user::{self, FormerKey, User, UserRole};
+use crate::base::types::{Code, Expect, Kind, Object, ObjectId, Timestamp};
+use crate::front::command::args::WriteArgs;
+use crate::front::command::context::{CommandContext, unexpected};
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::{tell, warn};
+use crate::front::command::remote::{Context, MAX_MANAGERS, UserKey};
+use crate::front::command::steps::milliseconds;
+use crate::front::command::{address, parse, several};
+use crate::front::stack::stack_labels;
+use crate::manager::users::fields::reaches_node;
+use crate::transport::client::ClientError;
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum UserCommand {
+    /// Add a user and print its context, which holds the key and cannot be shown again
+    Add {
+        #[command(flatten)]
+        key: KeyArgs,
+        /// What the user may do
+        #[arg(long, value_name = "ROLE", ignore_case = true, value_parser = role())]
+        role: UserRole,
+        /// A stack that a deployer may change; may be repeated
+        #[arg(long, value_name = "STACK", value_parser = stack)]
+        stack: Vec<String>,
+    },
+    /// Give a user a new key and print its context; the old key works for a while
+    Renew {
+        #[command(flatten)]
+        key: KeyArgs,
+        /// How long the old key still works; 0s ends it now [default: 7d]
+        #[arg(long, value_name = "D", value_parser = parse::duration)]
+        overlap: Option<Duration>,
+    },
+    /// List the users, and when their keys expire
+    #[command(alias = "list")]
+    Ls {
+        /// Print only the names
+        #[arg(short, long)]
+        quiet: bool,
+    },
+    /// Remove users, and end their sessions
+    #[command(alias = "remove")]
+    Rm {
+        /// The users' names
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+    },
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct KeyArgs {
+    /// The user's name
+    #[arg(value_name = "NAME", value_parser = name)]
+    name: String,
+    /// The key expires after this time
+    #[arg(long, value_name = "D", default_value = "365d", value_parser = ttl)]
+    ttl: Duration,
+    /// Where the user reaches a manager; may be repeated [default: the addresses that the managers advertise]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    manager: Vec<String>,
+}
+
+pub fn user(context: &mut CommandContext, command: &UserCommand) -> Ended {
+    match command {
+        UserCommand::Add { key, role, stack } => add(context, key, *role, stack)
+            .map_err(|failure| failure.while_attempting(|| format!("cannot add user {}", key.name))),
+        UserCommand::Renew { key, overlap } => renew(context, key, *overlap)
+            .map_err(|failure| failure.while_attempting(|| format!("cannot renew the key of user {}", key.name))),
+        UserCommand::Ls { quiet } => list(context, *quiet),
+        UserCommand::Rm { names } => {
+            several::write_each(context, names, &WriteArgs { change_id: None }, "remove user", |context, name| {
+                let removed = context.client.remove_record::<User>(name, None, context.timeout);
+                removed.map(Some).map_err(|error| failed(error, "`skep user ls` lists the users"))
+            })
+        }
+    }
+}
+
+fn add(context: &mut CommandContext, args: &KeyArgs, role: UserRole, stacks: &[String]) -> Ended {
+    match (role, stacks) {
+        (UserRole::Deployer, []) => {
+            return Err(
+                Failure::usage("a deployer needs a stack").with_hint("add --stack STACK; it need not exist yet")
+            );
+        }
+        (UserRole::Viewer | UserRole::Admin, [_, ..]) => {
+            return Err(Failure::usage(format!("--stack is for deployers; the role {role} covers all stacks")));
+        }
+        _ => {}
+    }
+    let key = NewKey::make(context, args)?;
+    let user = User {
+        name: args.name.clone(),
+        id: ObjectId(OsEntropy.next_u128()),
+        role,
+        stacks: stacks.iter().cloned().collect(),
+        key: key.claim.key.clone(),
+        expires: key.claim.expires,
+        generation: 0,
+        former: None,
+    };
+    warn_of_access_to_nodes(context, &user)?;
+    key.store_and_print(context, &user, Expect::Absent)
+}
+
+fn renew(context: &mut CommandContext, args: &KeyArgs, overlap: Option<Duration>) -> Ended {
+    let Some(Versioned { value: old, version }) = context.client.record::<User>(&args.name, false, context.timeout)?
+    else {
+        return Err(Failure::refused(Code::NotFound, "there is no such user").with_hint("`skep user ls` lists them"));
+    };
+    let now = Timestamp(wall_ms());
+    if let Some(former) = old.former.as_ref().filter(|former| former.expires > now && overlap.is_none()) {
+        let why = format!("the key before the last renewal works until {}, and this would end it now", former.expires);
+        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint("to go on, add --overlap 7d"));
+    }
+    let key = NewKey::make(context, args)?;
+    let until = old.expires.min(Timestamp(now.0.saturating_add(milliseconds(overlap.unwrap_or(OVERLAP)))));
+    let user = User {
+        former: (until > now).then(|| FormerKey { key: old.key.clone(), expires: until }),
+        key: key.claim.key.clone(),
+        expires: key.claim.expires,
+        generation: old.generation.saturating_add(1),
+        ..old
+    };
+    key.store_and_print(context, &user, Expect::Version(version))
+}
+
+fn list(context: &mut CommandContext, is_quiet: bool) -> Ended {
+    let users = context.client.records::<User>("", context.stale, context.timeout)?;
+    let (users, now) = (users.iter().map(|user| &user.value), Timestamp(wall_ms()));
+    if context.out.json {
+        context.out.document(&users.map(|user| document(user, now)).collect())?;
+    } else if is_quiet {
+        context.out.text(&users.map(|user| clean(&user.name) + "\n").collect::<String>())?;
+    } else {
+        let columns = [("NAME", "name"), ("ROLE", "role"), ("STACKS", "stacks"), ("EXPIRES", "expires")];
+        context.out.rows(&columns, &Vec::from_iter(users.map(|user| row(user, now))))?;
+    }
+    DONE
+}
+
+fn document(user: &User, now: Timestamp) -> Value {
+    let User { name, id, role, stacks, expires, .. } = user;
+    json!({
+        "name": name, "id": id, "role": role, "stacks": stacks, "expires": expires, "expired": *expires <= now,
+        "former_key_expires": former_end(user, now),
+    })
+}
+
+fn row(user: &User, now: Timestamp) -> Value {
+    let when = |end: Timestamp| match end.0.checked_sub(now.0) {
+        Some(left_ms @ 1..) => format!("in {}", short_duration(left_ms)),
+        _ => format!("expired {} ago", short_duration(now.0 - end.0)),
+    };
+    let former = former_end(user, now).map(|end| format!(" (the old key {})", when(end))).unwrap_or_default();
+    let stacks = Vec::from_iter(user.stacks.iter().map(String::as_str)).join(",");
+    json!({ "name": user.name, "role": user.role, "stacks": stacks, "expires": when(user.expires) + &former })
+}
+
+fn former_end(user: &User, now: Timestamp) -> Option<Timestamp> {
+    user.former.as_ref().map(|former| former.expires).filter(|end| *end > now)
+}
+
+/// A deployer chooses the image of its services, and so has whatever an admin has given them.
+fn warn_of_access_to_nodes(context: &mut CommandContext, user: &User) -> Result<(), Failure> {
+    for stack in &user.stacks {
+        let filter = Filter { labels: stack_labels(Some(stack)), ..Filter::default() };
+        for summary in context.client.services(&filter, false, context.timeout)? {
+            let (spec, name) = (&summary.service.spec, &user.name);
+            let fields = reaches_node(spec).join(", ");
+            if !fields.is_empty() {
+                let service = &spec.annotations.name;
+                let warning =
+                    format!("service {service} reaches its node through {fields}, and {name} may deploy {stack}");
+                warn(context.out.json, &warning);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A key that the swarm does not know yet.
+struct NewKey {
+    key: PrivateKey,
+    certificate_pem: String,
+    claim: Claim,
+    managers: Vec<String>,
+}
+
+impl NewKey {
+    fn make(context: &mut CommandContext, args: &KeyArgs) -> Result<Self, Failure> {
+        let managers = managers(context, &args.manager)?;
+        let (key, swarm) = (pki::generate_key(&mut OsEntropy), context.client.hello().cluster_id);
+        let internal = |error: pki::PkiError| Failure::internal(error.to_string());
+        let certificate_pem =
+            certify(&key, &args.name, swarm, wall_ms(), args.ttl, &mut OsEntropy).map_err(internal)?;
+        let claim = Claim::of_pem(&certificate_pem).map_err(internal)?;
+        Ok(Self { key, certificate_pem, claim, managers })
+    }
+
+    fn store_and_print(self, context: &mut CommandContext, user: &User, expect: Expect) -> Ended {
+        let Self { key, certificate_pem, claim, managers } = self;
+        let name = &user.name;
+        let again = format!("`skep user ls` lists the users, and `skep user renew {name}` makes a new key");
+        context.client.put_record(user, Some(expect), context.timeout).map_err(|error| failed(error, &again))?;
+        // After the write: from then on the swarm records its rotations. The read also tells every manager that the write
+        // is committed, so that each knows the key when this command ends.
+        let roots_pem = roots(context).map_err(|failure| failure.with_hint(again))?;
+        let user_key = UserKey { name: name.clone(), certificate_pem, key_pem: key.to_pem(), roots_pem };
+        let line = Context { swarm: claim.cluster_id, managers, user: Some(user_key) }.to_line();
+        let now = Timestamp(wall_ms());
+        if context.out.json {
+            let mut document = document(user, now);
+            document["context"] = line.as_str().into();
+            context.out.document(&document)?;
+            return DONE;
+        }
+        context.out.line(&line)?;
+        context.out.flush()?;
+        let former = former_end(user, now).map(|end| format!("; the old key works until {end}")).unwrap_or_default();
+        tell(&format!(
+            "the key of {} {name} expires at {}{former}\nhint: the line holds the key, and cannot be shown again; put it \
+             into SKEP_CONTEXT, or save it with `skep context add`",
+            user.role, user.expires
+        ));
+        DONE
+    }
+}
+
+fn managers(context: &mut CommandContext, given: &[String]) -> Result<Vec<String>, Failure> {
+    if given.len() > MAX_MANAGERS {
+        return Err(Failure::usage(format!("a context has at most {MAX_MANAGERS} managers")));
+    }
+    if !given.is_empty() {
+        let complete = |it: &String| address::complete("--manager", it, Some(address::DEFAULT_PORT), context.out.json);
+        return given.iter().map(complete).collect();
+    }
+    let Answer::Members(members) = context.query(QueryKind::Members)? else { return Err(unexpected()) };
+    Ok(members.into_iter().map(|member| member.addr).take(MAX_MANAGERS).collect())
+}
+
+/// The present root, and the next one during a rotation.
+fn roots(context: &mut CommandContext) -> Result<String, Failure> {
+    let id = context.client.hello().cluster_id.to_string();
+    let answer = context.client.query(QueryKind::Inspect(Kind::Cluster, id), false, context.timeout)?;
+    let Answer::Object(object) = answer else { return Err(unexpected()) };
+    let Object::Cluster(cluster) = *object else { return Err(unexpected()) };
+    let next = cluster.root_ca.rotation.as_ref().map_or("", |rotation| rotation.certificate.as_str());
+    let roots = pki::root_facts(&format!("{}\n{next}", cluster.root_ca.certificate)).map_err(|_| unexpected())?;
+    Ok(roots.into_iter().map(|root| root.pem).collect())
+}
+
+/// These commands take no `--change-id`, because a repetition would make another key.
+fn failed(error: ClientError, hint: &str) -> Failure {
+    match error {
+        ClientError::OutcomeUnknown { status, .. } => {
+            let why = format!("the change may or may not have been applied: {}", status.message);
+            Failure::refused(Code::Unknown, why).with_hint(hint)
+        }
+        error if matches!(error.status().code, Code::AlreadyExists | Code::NotFound) => {
+            Failure::from(error).with_hint(hint)
+        }
+        error => error.into(),
+    }
+}
+
+fn role() -> impl TypedValueParser<Value = UserRole> {
+    PossibleValuesParser::new(UserRole::ALL.map(UserRole::name))
+        .try_map(|text| UserRole::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(&text)).ok_or("no role"))
+}
+
+fn name(text: &str) -> Result<String, &'static str> {
+    user::is_name(text).then(|| text.to_owned()).ok_or(user::NAME_RULE)
+}
+
+fn stack(text: &str) -> Result<String, &'static str> {
+    user::is_stack(text).then(|| text.to_owned()).ok_or(user::STACK_RULE)
+}
+
+fn ttl(text: &str) -> Result<Duration, String> {
+    let ttl = parse::duration(text)?;
+    (Duration::from_secs(1)..=MAX_TTL).contains(&ttl).then_some(ttl).ok_or_else(|| "it must be 1s to 3650d".to_owned())
+}
+
+const MAX_TTL: Duration = Duration::from_secs(3650 * 86_400);
+const OVERLAP: Duration = Duration::from_secs(7 * 86_400);
