@@ -45,4 +45,5 @@ mod stores;
 mod traffic_keys;
 mod tutorial;
 mod upgrade;
+mod users;
 mod versions;

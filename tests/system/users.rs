@@ -1,0 +1,100 @@
+//! Users' keys, from a host that runs no node.
+
+use std::path::PathBuf;
+
+use crate::command::Ended;
+use crate::frame::{Host, Lan, binary};
+
+const FLAGS: &str = "--containers none";
+
+fn run(client: &Host, context: &str, line: &str) -> Ended {
+    client.sh(&format!("SKEP_CONTEXT={context} skep {line}"))
+}
+
+/// Starts a command that logs its exit code when it ends.
+fn begin(client: &Host, name: &str, context: &str, line: &str) {
+    client.spawn(name, &format!("sh -c 'SKEP_CONTEXT={context} skep {line}; echo exit $?'"));
+}
+
+#[test]
+fn a_key_works_through_a_follower_until_its_user_is_removed() {
+    let Some(lan) = Lan::start() else { return };
+    let ([leader, follower], client) = (["m1", "m2"].map(|name| lan.host(name)), &lan.outside);
+    leader.start_node(FLAGS);
+    follower.join(&leader, "manager", "--executor none");
+    let ann = leader.skep(&format!("user add ann --role admin --manager {}", follower.address)).ok();
+    assert_eq!(ann.lines().count(), 1);
+    run(client, &ann, "service create -q --name idle host sh -c 'echo begun; exec sleep 1000'").ok();
+    for manager in [&leader, &follower] {
+        manager.until(r#"grep -F 'audit: user ann (admin) creates service "idle": ok' node.log"#);
+    }
+
+    begin(client, "exec", &ann, r#"exec idle sh -c "echo begun; exec sleep 999""#);
+    begin(client, "logs", &ann, "service logs -f idle");
+    begin(client, "watch", &ann, "watch");
+    client.until("grep begun exec.log && grep begun logs.log");
+    leader.skep("user rm ann").ok();
+    for name in ["exec", "logs", "watch"] {
+        client.until(&format!("grep '^exit [1-9]' {name}.log"));
+        assert!(client.log(name).contains("does not know this key of user ann"), "{}", client.log(name));
+    }
+    leader.until_eq(0, || leader.processes("sleep 999"));
+    leader.skep("user add ann --role admin").ok();
+    run(client, &ann, "service ls").refused_with_hint(3, &["does not know this key"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_key_outlives_rotations_and_ends_when_it_expires_or_is_replaced() {
+    let Some(lan) = Lan::start() else { return };
+    let ([manager, other], client) = (["m", "other"].map(|name| lan.host(name)), &lan.outside);
+    [&manager, &other].iter().for_each(|host| host.start_node(FLAGS));
+    let first = manager.skep("user add ci --role admin").ok();
+    manager.skep("user add ci --role viewer").refused_with_hint(3, &["already exists"]);
+    for _ in 0..5 {
+        manager.skep("ca rotate --wait").ok();
+        run(client, &first, "node ls").ok();
+    }
+
+    let second = run(client, &first, "user renew ci").ok();
+    assert_eq!(run(client, &first, "user ls -q").ok(), run(client, &second, "user ls -q").ok());
+    manager.skep("user renew ci").refused_with_hint(3, &["would end it now"]);
+    let third = manager.skep("user renew ci --overlap 0s").ok();
+    for replaced in [&first, &second] {
+        run(client, replaced, "node ls").refused_with_hint(3, &["does not know this key"]);
+    }
+    run(client, &third, "node ls").ok();
+
+    let brief = manager.skep("user add brief --role admin --ttl 4s").ok();
+    run(client, &brief, "watch").refused_with_hint(3, &["the key of user brief expired"]);
+    run(client, &brief, "node ls").refused_with_hint(3, &["the key of user brief expired"]);
+    assert_eq!(manager.rows("user ls")[0]["expired"], true);
+
+    let foreign = other.skep(&format!("user add ci --role admin --manager {}", manager.address)).ok();
+    run(client, &foreign, "node ls").refused_with_hint(3, &["not of the swarm"]);
+}
+
+#[test]
+#[ignore = "needs the binary of a release: run scripts/compat"]
+fn a_manager_before_an_upgrade_takes_no_user_for_a_node() {
+    let lan = Lan::start().expect("the machine can run system tests");
+    let old: PathBuf = std::env::var_os("SKEP_OLD_BIN").expect("SKEP_OLD_BIN names the release's binary").into();
+    let (manager, client) = (lan.host("m"), &lan.outside);
+    manager.install(&old);
+    manager.start_node(FLAGS);
+    manager.install(&binary());
+    manager.skep("user add ci --role admin").refused(3, &["newer version"]);
+    manager.kill("node", "TERM");
+
+    // The old version cannot open an upgraded store, so it gets a copy with the same swarm and root.
+    manager.sh("cp -a data before").ok();
+    manager.start_node(FLAGS);
+    let id = manager.rows("node ls")[0]["id"].as_str().unwrap().to_owned();
+    let context = manager.until(&format!("skep user add {id} --role admin")).trim().to_owned();
+    run(client, &context, "node ls").ok();
+    manager.kill("node", "TERM");
+    manager.sh("mv data after; mv before data").ok();
+    manager.install(&old);
+    manager.start_node(FLAGS);
+    run(client, &context, "node ls").refused(3, &["certificate"]);
+}
