@@ -177,8 +177,7 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         }
         Command::Config(data) | Command::Secret(data) => {
             let kind = if matches!(command, Command::Secret(_)) { Kind::Secret } else { Kind::Config };
-            let input = data.input(kind)?;
-            connected(&|context| swarm::resources::data(context, kind, data, input.clone()))
+            return swarm::resources::data(common, kind, data, output());
         }
         Command::Resource(command) => {
             let input = command.input()?;

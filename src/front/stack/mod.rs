@@ -41,6 +41,7 @@ mod tags;
 mod travel;
 mod up;
 mod variables;
+pub mod versions;
 mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,6 @@
 //! Compares a stack with the swarm, and returns the steps from one to the other. No I/O.
 //!
-//! The data of a secret or config cannot change. Changed data becomes a new version, `NAME.v2`, whose label
-//! [`VERSION_OF_LABEL`] names the original. Services then refer to that version, so their tasks are replaced. An old version
-//! stays while a service or its previous spec refers to it, which keeps a rollback possible. The original always
-//! stays: someone else may have created it, and other stacks may name it.
+//! Changed data of a secret or config becomes a new version ([`versions`]).
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,13 +11,14 @@ use serde_json::{Value, json};
 
 use super::node::Warnings;
 use super::storage::{DIRECTORY_LABEL, StoragePlan};
+pub(super) use super::versions::StoredData;
+use super::versions::{self, FOLLOWED_LABEL, VERSION_OF_LABEL, original};
 use super::{
     Condition, DataDefinition, DataSpec, IMAGE_LABEL, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack,
     ports,
 };
 use crate::base::types::labels::STOPPED;
 use crate::base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec, UpdateState};
-use crate::base::types::workload::https::route;
 use crate::base::types::workload::image;
 use crate::base::types::{Code, Kind, ObjectId, Status};
 use crate::manager::allocator::networks::check_isolation;
@@ -35,15 +33,6 @@ pub(super) struct Existing {
     pub data: Vec<StoredData>,
     /// The services whose tasks have failed, and are not restarted.
     pub failed: BTreeSet<ObjectId>,
-}
-
-/// A secret or config.
-pub(super) struct StoredData {
-    pub kind: Kind,
-    pub id: ObjectId,
-    pub annotations: Annotations,
-    /// Whether the stack declares it, or an original of it, with the same data and template driver.
-    pub is_current: bool,
 }
 
 /// Steps in the order in which they must be taken.
@@ -250,6 +239,11 @@ impl<'a> Planner<'a> {
                     let what = format!("the {kind} {} exists and becomes part of this stack", current.annotations.name);
                     warnings.add(location, format!("{what}, so `skep stack rm` removes it"));
                 }
+                if self.newest(*kind, name).is_some_and(|it| it.is_followed() && it.id != current.id) {
+                    let what =
+                        format!("the {kind} {name} was updated by hand, and this stack returns to the file's data");
+                    warnings.add(location, format!("{what}; `external: true` follows the updates"));
+                }
                 relabel(current, &spec.annotations.labels)
             }
             None => {
@@ -261,9 +255,12 @@ impl<'a> Planner<'a> {
                         return Err(Status { code: Code::AlreadyExists, ..error }
                             .with_hint("declare it with `external: true`, or give it another name"));
                     }
-                    let mut names = (u64::from(last.version()) + 1..).map(|version| version_name(name, version));
+                    let mut names = versions::next_names(name, last);
                     spec.annotations.name = names.find(|name| self.is_free(*kind, name)).unwrap_or_default();
                     spec.annotations.labels.insert(VERSION_OF_LABEL.to_owned(), name.clone());
+                    if last.is_followed() {
+                        spec.annotations.labels.insert(FOLLOWED_LABEL.to_owned(), "true".to_owned());
+                    }
                 } else if self.stored(*kind, name).is_some() {
                     return Err(location.error(format!("{name} is the name of a version of another {kind}")));
                 }
@@ -282,6 +279,7 @@ impl<'a> Planner<'a> {
             Status { code: Code::NotFound, ..error }
                 .with_hint(format!("create it with `skep {kind} create {name} FILE`"))
         })?;
+        let found = found.followed(&self.existing.data);
         let newest = self.newest(*kind, original(&found.annotations));
         if let Some(newer) = newest.filter(|it| it.version() > found.version() && !self.is_own(&it.annotations)) {
             let newer = &newer.annotations.name;
@@ -296,7 +294,7 @@ impl<'a> Planner<'a> {
     }
 
     fn stored(&self, kind: Kind, name: &str) -> Option<&'a StoredData> {
-        self.existing.data.iter().find(|it| it.kind == kind && it.annotations.name.eq_ignore_ascii_case(name))
+        versions::find(&self.existing.data, kind, name)
     }
 
     fn is_free(&self, kind: Kind, name: &str) -> bool {
@@ -343,7 +341,7 @@ impl<'a> Planner<'a> {
     fn service(&self, definition: &ServiceDefinition, warnings: &mut Warnings) -> Result<Step, Status> {
         let mut new = definition.clone();
         new.resolve_networks(&self.plan.networks);
-        self.resolve_data(&mut new.spec);
+        versions::replace(&mut new.spec, |kind, name| self.versions.get(&(kind, name.to_owned())).cloned());
         let (name, location) = (&definition.spec.annotations.name, &definition.location);
         let networks: Vec<_> = definition.networks.iter().filter_map(|name| self.network_spec(name)).collect();
         check_isolation(&new.spec.task, &networks).map_err(|it| location.error(it.message).with_hint(it.hint))?;
@@ -396,33 +394,16 @@ impl<'a> Planner<'a> {
         Ok(Step { changes, replaces_tasks, ..Step::new(Kind::Service, name, Some(old.id), operation) })
     }
 
-    fn resolve_data(&self, spec: &mut ServiceSpec) {
-        for (_, text) in spec.annotations.labels.iter_mut().filter(|(key, _)| route::name_in(key).is_some()) {
-            if let Some((name, _)) =
-                route::syntax::auth_secret(text).and_then(|it| self.versions.get(&(Kind::Secret, it)))
-            {
-                *text = route::syntax::with_auth_secret(text, name);
-            }
-        }
-        let Runtime::Container(container) = &mut spec.task.runtime else { return };
-        let secrets = container.secrets.iter_mut().map(|it| (Kind::Secret, &mut it.secret_name, &mut it.secret_id));
-        let configs = container.configs.iter_mut().map(|it| (Kind::Config, &mut it.config_name, &mut it.config_id));
-        for (kind, name, id) in secrets.chain(configs) {
-            if let Some(version) = self.versions.get(&(kind, name.clone())) {
-                (*name, *id) = version.clone();
-            }
-        }
-    }
-
     fn old_versions(&mut self) {
-        let specs = self.existing.services.iter().flat_map(|it| [Some(&it.spec), it.previous_spec.as_deref()]);
-        let mut needed: BTreeSet<ObjectId> = self.versions.values().map(|(_, id)| *id).collect();
-        let routes = specs.clone().flatten().flat_map(|spec| route::of(&spec.annotations.labels));
-        needed.extend(routes.filter_map(|it| self.stored(Kind::Secret, &it.auth_secret?)).map(|stored| stored.id));
-        for container in specs.flatten().filter_map(|spec| spec.task.container()) {
-            needed.extend(container.secrets.iter().map(|reference| reference.secret_id));
-            needed.extend(container.configs.iter().map(|reference| reference.config_id));
-        }
+        let mut needed = versions::needed(&self.existing.data, &self.existing.services);
+        needed.extend(self.versions.values().map(|(_, id)| *id));
+        // Other stacks may deploy it later.
+        needed.extend(
+            self.stack
+                .data
+                .iter()
+                .filter_map(|it| Some(self.stored(it.kind, &it.name)?.followed(&self.existing.data).id)),
+        );
         for stored in self.existing.data.iter().filter(|stored| stored.version() > 1 && !needed.contains(&stored.id)) {
             if self.is_own(&stored.annotations) && self.stack.spec_of(stored.kind, &stored.annotations).is_some() {
                 let name = &stored.annotations.name;
@@ -449,31 +430,12 @@ impl ServiceDefinition {
     }
 }
 
-impl StoredData {
-    fn is_version_of(&self, kind: Kind, name: &str) -> bool {
-        self.kind == kind && original(&self.annotations).eq_ignore_ascii_case(name)
-    }
-
-    /// The original is version 1.
-    fn version(&self) -> u32 {
-        let suffix = self.annotations.name.rsplit_once(".v");
-        let suffix = suffix.filter(|_| self.annotations.labels.contains_key(VERSION_OF_LABEL));
-        suffix.and_then(|(_, version)| version.parse().ok()).unwrap_or(1)
-    }
-}
-
-fn original(annotations: &Annotations) -> &str {
-    annotations.labels.get(VERSION_OF_LABEL).unwrap_or(&annotations.name)
-}
-
-fn version_name(original: &str, version: u64) -> String {
-    let suffix = format!(".v{version}");
-    format!("{original:.length$}{suffix}", length = MAX_DATA_NAME_LENGTH - suffix.len())
-}
-
 fn relabel(stored: &StoredData, labels: &BTreeMap<String, String>) -> Step {
     let Annotations { name, labels: old, .. } = &stored.annotations;
-    let remove: Vec<_> = old.keys().filter(|key| *key != VERSION_OF_LABEL && !labels.contains_key(*key)).collect();
+    let remove: Vec<_> = old
+        .keys()
+        .filter(|key| ![VERSION_OF_LABEL, FOLLOWED_LABEL].contains(&key.as_str()) && !labels.contains_key(*key))
+        .collect();
     if remove.is_empty() && labels.iter().all(|(key, value)| old.get(key) == Some(value)) {
         return Step::new(stored.kind, name, Some(stored.id), Operation::Keep);
     }
@@ -534,6 +496,3 @@ fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Change> {
 /// The objects in a spec whose fields are compared one by one, each with the prefix of its field names.
 const CHANGE_GROUPS: [(&str, &str); 4] =
     [("", ""), ("/annotations", "service_"), ("/task", ""), ("/task/runtime/container", "")];
-
-const VERSION_OF_LABEL: &str = "skep.stack.version-of";
-const MAX_DATA_NAME_LENGTH: usize = 64;

@@ -9,13 +9,16 @@ use crate::base::types::api::Write;
 use crate::base::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
 use crate::base::types::object::{Annotations, ConfigSpec, Driver, Kind, SecretSpec, Sensitive};
 use crate::base::types::workload::wire::WorkloadWrite;
-use crate::front::command::args::{LsArgs, ObjectArg, ObjectsArg, RmArgs, VersionArg, WriteArgs, keyword};
+use crate::front::cli::workload::service::{self, CommandError, WaitArgs};
+use crate::front::command::args::{Common, LsArgs, ObjectArg, ObjectsArg, RmArgs, VersionArg, WriteArgs, keyword};
 use crate::front::command::context::{CommandContext, read_data};
 use crate::front::command::escape::clean;
-use crate::front::command::exit::{Ended, Failure};
-use crate::front::command::output::warn;
+use crate::front::command::exit::{Ended, Exit, Failure};
+use crate::front::command::output::{Output, warn};
 use crate::front::command::steps::{inspect, ls, pairs, rm, show_written, write_and_show};
-use crate::front::command::{labels, parse};
+use crate::front::command::{labels, parse, several};
+use crate::front::stack::NAMESPACE_LABEL;
+use crate::front::stack::versions::FOLLOWED_LABEL;
 use crate::front::syntax::values;
 
 #[derive(Clone, Debug, Subcommand)]
@@ -33,14 +36,25 @@ pub enum DataCommand {
         /// Expand the data as a Go template for each task
         #[arg(long, value_name = "DRIVER", value_parser = keyword(["golang"]), ignore_case = true)]
         template_driver: Option<String>,
+        /// Make it this stack's, as a deployer must; its name begins with STACK_, and `stack rm` removes it
+        #[arg(long, value_name = "STACK")]
+        stack: Option<String>,
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Change the labels; the data cannot be changed
+    /// Store new data as a new version and update the services that use it; or change the labels
     #[command(group = clap::ArgGroup::new("labels").required(true).multiple(true))]
     Update {
         #[command(flatten)]
         object: ObjectArg,
+        /// The new data, or `-` for standard input
+        #[arg(value_name = "FILE|-", group = "labels", conflicts_with_all = ["label", "label_rm", "if_version", "change_id"])]
+        file: Option<PathBuf>,
+        /// Return at once; else the command waits for the services, for 15m unless --timeout is given
+        #[arg(short, long, conflicts_with_all = ["label", "label_rm"])]
+        detach: bool,
+        #[command(flatten)]
+        wait: WaitArgs,
         /// Set a label; may be repeated
         #[arg(short, long, visible_alias = "label-add", value_name = "K[=V]", value_parser = values::label, group = "labels")]
         label: Vec<(String, String)>,
@@ -129,10 +143,16 @@ pub enum ResourceCommand {
 
 impl DataCommand {
     /// The contents of the file that the command sends, if it sends one.
-    pub fn input(&self, kind: Kind) -> Result<Vec<u8>, Failure> {
-        let Self::Create { name, file, .. } = self else { return Ok(Vec::new()) };
+    fn input(&self, kind: Kind) -> Result<Vec<u8>, Failure> {
+        let (file, attempted) = match self {
+            Self::Create { name, file, .. } => (file, cannot_create(kind.name(), name)),
+            Self::Update { object, file: Some(file), .. } => {
+                (file, format!("cannot update {kind} {}", clean(&object.object)))
+            }
+            _ => return Ok(Vec::new()),
+        };
         let limit = if kind == Kind::Secret { MAX_SECRET_BYTES } else { MAX_CONFIG_BYTES };
-        read_data(file, limit).map_err(|failure| failure.while_attempting(|| cannot_create(kind.name(), name)))
+        read_data(file, limit).map_err(|failure| failure.while_attempting(|| attempted))
     }
 }
 
@@ -156,29 +176,51 @@ fn cannot_update_resource(object: &str) -> String {
     format!("cannot update resource {}", clean(object))
 }
 
-/// `skep config` and `skep secret`. `data` is what a new one holds.
-pub fn data(context: &mut CommandContext, kind: Kind, command: &DataCommand, data: Vec<u8>) -> Ended {
+/// `skep config` and `skep secret`.
+pub fn data(common: &Common, kind: Kind, command: &DataCommand, out: Output) -> Result<Exit, CommandError> {
+    // The input comes first, so that a person who types keeps no connection waiting.
+    let data = command.input(kind)?;
+    let context = &mut CommandContext::open(common, out)?;
     if kind == Kind::Secret && !data.is_empty() && data.trim_ascii().is_empty() {
         warn(context.out.json, "the secret's data is only white space; was a variable not set?");
     }
+    if let DataCommand::Update { object, file: Some(_), detach, wait, .. } = command {
+        wait.check(Some(*detach))?;
+        service::data::update(context, kind, &object.object, &data, (!detach).then_some(*wait))?;
+        return Ok(Exit::Done);
+    }
+    let exit = one_object(context, kind, command, data)?;
+    context.out.flush()?;
+    Ok(exit)
+}
+
+/// The commands that change no service. `data` is what a new object holds.
+fn one_object(context: &mut CommandContext, kind: Kind, command: &DataCommand, data: Vec<u8>) -> Ended {
+    let labels_of = |given: &[(String, String)], stack: &Option<String>| {
+        let of_stack = stack.iter().flat_map(|it| [(NAMESPACE_LABEL, it.as_str()), (FOLLOWED_LABEL, "true")]);
+        let mut labels = pairs(given);
+        labels.extend(of_stack.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        labels
+    };
     match command {
-        DataCommand::Create { name, label, template_driver: Some(driver), write, .. } => {
-            let annotations = Annotations { name: name.clone(), labels: pairs(label), ..Annotations::default() };
+        DataCommand::Create { name, label, stack, template_driver: Some(driver), write, .. } => {
+            let annotations =
+                Annotations { name: name.clone(), labels: labels_of(label, stack), ..Annotations::default() };
             let written = context
                 .write_workload(write, create_template(kind, annotations, driver, data))
                 .map_err(|failure| failure.while_attempting(|| cannot_create(kind.name(), name)))?;
             show_written(context, written)
         }
-        DataCommand::Create { name, label, write, .. } => {
+        DataCommand::Create { name, label, stack, write, .. } => {
             let attempted = || cannot_create(kind.name(), name);
-            let (name, labels) = (name.clone(), pairs(label));
+            let (name, labels) = (name.clone(), labels_of(label, stack));
             let request = match kind {
                 Kind::Secret => Write::CreateSecret { name, labels, data: Sensitive(data) },
                 _ => Write::CreateConfig { name, labels, data },
             };
             write_and_show(context, write, request, attempted)
         }
-        DataCommand::Update { object, label, label_rm, version, write } => {
+        DataCommand::Update { object, label, label_rm, version, write, .. } => {
             let request = Write::UpdateLabels {
                 kind,
                 object: object.object.clone(),
@@ -190,7 +232,16 @@ pub fn data(context: &mut CommandContext, kind: Kind, command: &DataCommand, dat
         }
         DataCommand::Ls(args) => ls(context, kind, args),
         DataCommand::Inspect(names) => inspect(context, kind, &names.objects),
-        DataCommand::Rm(args) => rm(context, kind, args),
+        // These flags are about one write.
+        DataCommand::Rm(args) if args.version.if_version.is_some() || args.write.change_id.is_some() => {
+            rm(context, kind, args)
+        }
+        DataCommand::Rm(RmArgs { objects, write, .. }) => {
+            several::write_each(context, &objects.objects, write, &format!("remove {kind}"), |context, name| {
+                service::data::remove_versions(context, kind, name)?;
+                context.write(write, Write::Remove { kind, object: name.to_owned(), if_version: None }).map(Some)
+            })
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use super::*;
 use crate::base::types::ObjectId;
 use crate::base::types::object::{Endpoint, Network, PortConfig, Runtime, Service, UpdateState, UpdateStatus};
 use crate::front::stack::plan::{Existing, Operation, StoredData};
+use crate::front::stack::versions::{FOLLOWED_LABEL, VERSION_OF_LABEL};
 use crate::manager::allocator::{choose_ports, rival_modes};
 
 #[derive(Default)]
@@ -198,6 +199,32 @@ fn a_stack_is_told_of_a_newer_version_of_its_external_data() {
     assert!(swarm.warnings.messages()[0].ends_with("tls has a newer version; `name: tls.v2` uses it"));
     assert_eq!(swarm.deploy(&using_tls("external: true").replace("tls", "tls.v2")).unwrap(), ["update s_a configs"]);
     assert_eq!(swarm.warnings.messages(), [""; 0]);
+}
+
+#[test]
+fn external_data_follows_a_version_that_its_owner_has_made_by_hand() {
+    let mut swarm = FakeSwarm::default();
+    swarm.deploy_as("m", &using_tls("content: one")).unwrap();
+    swarm.deploy(&using_tls("external: true")).unwrap();
+    let update = |swarm: &mut FakeSwarm, number: u128, stack: &str| {
+        let labels =
+            [(VERSION_OF_LABEL, "tls"), (FOLLOWED_LABEL, "true"), (crate::front::stack::NAMESPACE_LABEL, stack)];
+        let mut annotations = swarm.existing.data[0].annotations.clone();
+        annotations.name = format!("tls.v{number}");
+        annotations.labels.extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let (kind, id) = (swarm.existing.data[0].kind, ObjectId(100 + number));
+        swarm.data.insert(id, b"by hand".to_vec());
+        swarm.existing.data.push(StoredData { kind, id, annotations, is_current: false });
+        swarm.deploy(&using_tls("external: true")).unwrap()
+    };
+    assert_eq!(update(&mut swarm, 2, "m"), ["update s_a configs"]);
+    assert_eq!(swarm.warnings.messages(), [""; 0]);
+    assert_eq!(swarm.deploy_as("m", &using_tls("content: one")).unwrap(), [""; 0]);
+    assert!(swarm.warnings.messages()[0].contains("was updated by hand"));
+    swarm.deploy_as("m", &using_tls("content: three")).unwrap();
+    assert_eq!(swarm.deploy(&using_tls("external: true")).unwrap(), ["update s_a configs"]);
+    assert_eq!(swarm.deploy_as("m", &using_tls("content: three")).unwrap(), [""; 0]);
+    assert_eq!(update(&mut swarm, 9, "stranger"), [""; 0]);
 }
 
 /// A file whose services `a`, `b` and so on have these ports.

@@ -5,13 +5,13 @@ use serde_json::{Value, json};
 use super::args::{ChangeArgs, CreateArgs, UpdateArgs};
 use super::spec::{Edit, networks, pin};
 use super::wait::{Goal, Target, Waiter};
-use super::{CommandError, cannot, pinned, sites};
+use super::{CommandError, cannot, data, pinned, sites};
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::Filter;
 use crate::base::types::object::ServiceSpec;
 use crate::base::types::workload::https::route;
 use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, ObjectId, Revision};
+use crate::base::types::{Code, Kind, ObjectId, Revision};
 use crate::front::command::args::WriteArgs;
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
@@ -34,6 +34,7 @@ pub fn create(
     warnings.iter().chain(&unresolved).for_each(|warning| warn(context.out.json, warning));
     let applied = networks::apply(&mut spec, &[], &args.flags.additions.network, |name| network_id(context, name));
     applied.map_err(cannot("create service", &name))?.iter().for_each(|warning| warn(context.out.json, warning));
+    data::follow(context, None, &mut spec).map_err(cannot("create service", &name))?;
     if pinned::is_loose(&spec) && !pinned::is_pinned_by_swarm(context, &spec) {
         warn(context.out.json, &pinned::advice(&[&name], "add `--label skep.volumes=pin`"));
     }
@@ -77,7 +78,11 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         let mut service = context.client.service(&args.service.service, false, context.timeout)?.service;
         let stored_image = service.spec.task.container().map(|container| container.image.clone()).unwrap_or_default();
         let read = service.spec.clone();
+        let removed = [(Kind::Secret, &args.flags.removals.secret_rm), (Kind::Config, &args.flags.removals.config_rm)];
+        let removed = removed.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.clone())));
+        data::unfollow(context, &Vec::from_iter(removed), &mut service.spec)?;
         let mut warnings = edit.apply(&mut service.spec)?;
+        data::follow(context, Some(&read), &mut service.spec)?;
         warnings.extend(login::warning(&read, &service.spec));
         if args.flags.image.is_some() && !args.flags.settings.container.no_resolve_image {
             warnings.extend(pin::pin_or_keep(context, &mut service.spec, stored_image)?);

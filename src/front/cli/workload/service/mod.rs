@@ -5,6 +5,7 @@
 
 mod args;
 mod change;
+pub mod data;
 pub mod drain;
 mod error;
 mod failures;

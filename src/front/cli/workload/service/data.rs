@@ -1,0 +1,305 @@
+//! New data for a secret or config, and the services that follow it. [`versions`] has the rules.
+//!
+//! An update is several writes: the version, then each service, then the removal of old versions. Each is decided from
+//! what is stored, so the same command finishes a run that was cut off.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+
+use super::wait::{Goal, Target, Waiter};
+use super::{CommandError, WaitArgs, cannot};
+use crate::base::sys::time::monotonic;
+use crate::base::types::api::{Answer, Filter, QueryKind, Write};
+use crate::base::types::labels::SCHEDULE;
+use crate::base::types::object::{Annotations, ConfigSpec, SecretSpec, Sensitive, Service, ServiceSpec, UpdateState};
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::base::types::{Code, Kind, Object};
+use crate::front::command::context::{CommandContext, unexpected};
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::{tell, warn};
+use crate::front::stack::versions::{self, FOLLOWED_LABEL, StoredData, VERSION_OF_LABEL};
+use crate::transport::client::ClientError;
+
+/// `skep secret update NAME FILE` and the same for a config. Without `wait` it returns after the writes.
+pub fn update(
+    context: &mut CommandContext,
+    kind: Kind,
+    name: &str,
+    data: &[u8],
+    wait: Option<WaitArgs>,
+) -> Result<(), CommandError> {
+    let action = format!("update {kind}");
+    let waiter = wait.map(|args| Waiter::new(context, args));
+    let (all, is_new) = store(context, kind, name, data).map_err(cannot(&action, name))?;
+    let family = family(&all, kind, name).map_err(cannot(&action, name))?;
+    let (original, newest) = (family[0], family[family.len() - 1]);
+    if let Some(stack) = original.stack().filter(|_| !original.is_followed()) {
+        let advice = "change the data there too, or the next deploy brings the file's data back";
+        warn(context.out.json, &format!("the file of stack {stack} may define {}: {advice}", original.name()));
+    }
+    let (targets, updated) = roll(context, &family).map_err(|failure| {
+        let hint = format!("{} is stored; the same command updates the remaining services", newest.name());
+        let failure = cannot(&action, name)(failure);
+        if failure.hint.is_empty() || failure.change.is_some() { failure.with_hint(hint) } else { failure }
+    })?;
+    if context.out.json {
+        let document = json!({ "id": newest.id, "name": newest.name(), "created": is_new, "services": updated });
+        context.out.document(&document)?;
+    } else {
+        context.out.line(&newest.id.to_string())?;
+        if !wait.is_some_and(|args| args.quiet) {
+            let state = if is_new { "is the new version" } else { "has this data already" };
+            let services = if updated.is_empty() { "no service".to_owned() } else { updated.join(", ") };
+            tell(&clean(&format!("{} {state}; updating {services}", newest.name())));
+        }
+    }
+    context.out.flush()?;
+    if let Some(waiter) = waiter {
+        waiter.wait(context, &targets)?;
+        if let Err(error) = remove_old(context, &all, &family) {
+            warn(context.out.json, &format!("old versions stay until the next update: {}", error.status().message));
+        }
+    }
+    Ok(())
+}
+
+/// Makes the newest version hold `data`. Returns what is stored then, and whether that took a new version.
+fn store(
+    context: &mut CommandContext,
+    kind: Kind,
+    name: &str,
+    data: &[u8],
+) -> Result<(Vec<StoredData>, bool), Failure> {
+    let (deadline, mut taken) = (monotonic() + context.timeout, BTreeSet::new());
+    loop {
+        let mut all = read(context, kind, vec![name.to_owned()])?;
+        let family = family(&all, kind, name)?;
+        let (original, newest) = (family[0], family[family.len() - 1]);
+        let mut labels = newest.annotations.labels.clone();
+        labels.insert(FOLLOWED_LABEL.to_owned(), "true".to_owned());
+        labels.insert(VERSION_OF_LABEL.to_owned(), original.name().to_owned());
+        let name = versions::next_names(original.name(), newest).find(|it| !taken.contains(it)).unwrap_or_default();
+        let annotations = Annotations { name, labels, ..Annotations::default() };
+        let Some(write) = creation(context, newest, annotations.clone(), data)? else {
+            // A stack has made this version. The services that get it now must keep it at their next deploy.
+            if family.len() > 1 && !newest.is_followed() {
+                let (object, set) = (newest.id.to_string(), annotations.labels);
+                let write = Write::UpdateLabels { kind, object, set, remove: Vec::new(), if_version: None };
+                context.client.write(write, context.timeout)?;
+            }
+            return Ok((all, false));
+        };
+        match context.client.write_workload(write, None, context.timeout) {
+            // Another update was faster, or an unrelated object has the name.
+            Err(ClientError::Refused(status)) if status.code == Code::AlreadyExists && monotonic() < deadline => {
+                taken.insert(annotations.name);
+            }
+            Err(error @ ClientError::OutcomeUnknown { .. }) => {
+                return Err(Failure::from(error).with_hint("run the same command again; it repeats nothing"));
+            }
+            // Its id is 0 if the answer to a retry no longer knows it. The leader then finds it by name.
+            written => {
+                all.push(StoredData { kind, id: written?.id, annotations, is_current: true });
+                return Ok((all, true));
+            }
+        }
+    }
+}
+
+/// The write for a version like `last` with `data`, or `None` if `last` has that data.
+fn creation(
+    context: &mut CommandContext,
+    last: &StoredData,
+    annotations: Annotations,
+    data: &[u8],
+) -> Result<Option<WorkloadWrite>, Failure> {
+    let answer = context.client.query(QueryKind::Inspect(last.kind, last.id.to_string()), false, context.timeout)?;
+    let Answer::Object(object) = answer else { return Err(unexpected()) };
+    match *object {
+        Object::Secret(secret) => {
+            let data = Sensitive(data.to_vec());
+            let is_same = context.client.secret_equals(last.id, data.clone(), context.timeout)?;
+            let spec = SecretSpec { annotations, data, ..secret.spec };
+            Ok((!is_same).then(|| WorkloadWrite::CreateSecret(spec.into())))
+        }
+        Object::Config(config) => {
+            let spec = ConfigSpec { annotations, data: data.to_vec(), templating: config.spec.templating.clone() };
+            Ok((config.spec.data != data).then(|| WorkloadWrite::CreateConfig(spec.into())))
+        }
+        _ => Err(unexpected()),
+    }
+}
+
+/// Gives the newest version to each service that has another. Returns what to wait for, and the names of the services
+/// that it has written.
+fn roll(context: &mut CommandContext, family: &[&StoredData]) -> Result<(Vec<Target>, Vec<String>), Failure> {
+    let (mut targets, mut updated) = (Vec::new(), Vec::new());
+    let newest = family[family.len() - 1];
+    for mut service in users(context, family)? {
+        let (name, id) = (service.spec.annotations.name.clone(), service.id.to_string());
+        let deadline = monotonic() + context.timeout;
+        loop {
+            let mut spec = service.spec.clone();
+            versions::replace(&mut spec, |kind, name| {
+                let is_older = family[..family.len() - 1].iter().any(|it| is_named(it, kind, name));
+                is_older.then(|| (newest.name().to_owned(), newest.id))
+            });
+            if spec == service.spec {
+                // An earlier run may have begun the update.
+                let state = service.update_status.as_ref().map(|status| status.state);
+                if matches!(state, Some(UpdateState::Updating | UpdateState::Paused)) {
+                    targets.push(Target { service: id, goal: Goal::Update, written: None });
+                }
+                break;
+            }
+            if spec.mode.is_job() && SCHEDULE.of(&spec.annotations.labels).is_none() {
+                let why = "an update would run it again; its next deploy gives it the new version";
+                warn(context.out.json, &format!("the job {name} keeps its version, because {why}"));
+                break;
+            }
+            match context.client.update_service(&id, spec, Some(service.meta.version), context.timeout) {
+                Err(ClientError::Refused(status)) if status.code == Code::NotFound && !exists(context, &id) => break,
+                Err(ClientError::Refused(status)) if status.code == Code::Aborted && monotonic() < deadline => {
+                    service = context.client.service(&id, false, context.timeout)?.service;
+                }
+                written => {
+                    let revision = written.map_err(cannot("update service", &name))?.revision;
+                    targets.push(Target { service: id, goal: Goal::OwnUpdate(revision), written: Some(revision) });
+                    updated.push(name);
+                    break;
+                }
+            }
+        }
+    }
+    context.stale = false;
+    Ok((targets, updated))
+}
+
+fn exists(context: &mut CommandContext, service: &str) -> bool {
+    let read = context.client.service(service, false, context.timeout);
+    !read.is_err_and(|error| error.status().code == Code::NotFound)
+}
+
+/// Removes the versions between the original and the newest that no rollback can need.
+fn remove_old(context: &mut CommandContext, all: &[StoredData], family: &[&StoredData]) -> Result<(), ClientError> {
+    let [_, old @ .., _] = family else { return Ok(()) };
+    let needed = versions::needed(all, &services(context)?);
+    // One that a stack has made may be what its file holds, and is left to that stack's deploys.
+    for version in old.iter().filter(|it| it.is_followed() && !needed.contains(&it.id)) {
+        remove(context, version)?;
+    }
+    Ok(())
+}
+
+/// Before `secret rm NAME`: removes the versions that the name stands for, unless a service uses one of them.
+pub fn remove_versions(context: &mut CommandContext, kind: Kind, name: &str) -> Result<(), Failure> {
+    let all = read(context, kind, vec![name.to_owned()])?;
+    let Some(original) = versions::find(&all, kind, name).filter(|it| it.followed(&all).id != it.id) else {
+        return Ok(());
+    };
+    let family = original.with_versions(&all);
+    let names = Vec::from_iter(users(context, &family)?.into_iter().map(|it| it.spec.annotations.name));
+    if !names.is_empty() {
+        let message = format!("{kind} '{name}' is in use by the following service(s): {}", names.join(", "));
+        return Err(Failure::refused(Code::InvalidArgument, message).with_hint("change or remove the service first"));
+    }
+    Ok(family[1..].iter().try_for_each(|version| remove(context, version))?)
+}
+
+fn remove(context: &mut CommandContext, version: &StoredData) -> Result<(), ClientError> {
+    let write = Write::Remove { kind: version.kind, object: version.id.to_string(), if_version: None };
+    match context.client.write(write, context.timeout) {
+        Err(ClientError::Refused(status)) if status.code == Code::NotFound => Ok(()),
+        result => result.map(drop),
+    }
+}
+
+/// Gives the followed version to each secret and config that `spec` names and `old` does not.
+pub fn follow(context: &mut CommandContext, old: Option<&ServiceSpec>, spec: &mut ServiceSpec) -> Result<(), Failure> {
+    let (kept, mut added) = (old.map(versions::named).unwrap_or_default(), versions::named(spec));
+    added.retain(|it| !kept.contains(it));
+    let all = read_named(context, &added)?;
+    versions::replace(spec, |kind, name| {
+        let named = versions::find(&all, kind, name).filter(|_| added.iter().any(|it| it.0 == kind && it.1 == name))?;
+        Some(named.followed(&all)).filter(|it| it.id != named.id).map(|it| (it.name().to_owned(), it.id))
+    });
+    Ok(())
+}
+
+/// For `--secret-rm NAME`: gives the followed versions of these originals the original's name, so that the flag matches.
+pub fn unfollow(
+    context: &mut CommandContext,
+    originals: &[(Kind, String)],
+    spec: &mut ServiceSpec,
+) -> Result<(), Failure> {
+    let (all, labels) = (read_named(context, originals)?, spec.annotations.labels.clone());
+    versions::replace(spec, |kind, name| {
+        let version = versions::find(&all, kind, name).filter(|it| it.is_followed())?;
+        originals
+            .iter()
+            .find(|it| it.0 == kind && it.1 == versions::original(&version.annotations))
+            .map(|it| (it.1.clone(), version.id))
+    });
+    // The flag is not about routes.
+    spec.annotations.labels = labels;
+    Ok(())
+}
+
+fn read_named(context: &mut CommandContext, named: &[(Kind, String)]) -> Result<Vec<StoredData>, ClientError> {
+    let mut all = Vec::new();
+    for kind in [Kind::Secret, Kind::Config] {
+        let names = Vec::from_iter(named.iter().filter(|it| it.0 == kind).map(|it| it.1.clone()));
+        if !names.is_empty() {
+            all.extend(read(context, kind, names)?);
+        }
+    }
+    Ok(all)
+}
+
+/// The objects with these names, and all versions of anything.
+fn read(context: &mut CommandContext, kind: Kind, names: Vec<String>) -> Result<Vec<StoredData>, ClientError> {
+    let stored = |object: Object| {
+        let (name, labels) = (object.name().unwrap_or_default().to_owned(), object.labels().clone());
+        let annotations = Annotations { name, labels, ..Annotations::default() };
+        StoredData { kind, id: object.id(), annotations, is_current: false }
+    };
+    let versions = Filter { labels: [(VERSION_OF_LABEL.to_owned(), None)].into(), ..Filter::default() };
+    let mut all = context.client.list_as(kind, &versions, false, context.timeout, stored)?;
+    let named = context.client.list_as(kind, &Filter { names, ..Filter::default() }, false, context.timeout, stored)?;
+    all.extend(named.into_iter().filter(|it| !it.annotations.labels.contains_key(VERSION_OF_LABEL)));
+    Ok(all)
+}
+
+/// The original with this name, and then its versions.
+fn family<'a>(all: &'a [StoredData], kind: Kind, name: &str) -> Result<Vec<&'a StoredData>, Failure> {
+    let Some(found) = versions::find(all, kind, name) else {
+        return Err(Failure::refused(Code::NotFound, format!("no {kind} has this name"))
+            .with_hint(format!("`skep {kind} ls` lists the names, and `skep {kind} create` makes the first version")));
+    };
+    if found.version() > 1 {
+        let original = versions::original(&found.annotations);
+        return Err(Failure::refused(Code::InvalidArgument, format!("it is a version of {original}"))
+            .with_hint(format!("update {original} instead")));
+    }
+    Ok(found.with_versions(all))
+}
+
+/// The services that have one of these, in the order of their names.
+fn users(context: &mut CommandContext, family: &[&StoredData]) -> Result<Vec<Service>, ClientError> {
+    let is_member = |(kind, name): &(Kind, String)| family.iter().any(|it| is_named(it, *kind, name));
+    let mut services = services(context)?;
+    services.retain(|service| versions::named(&service.spec).iter().any(is_member));
+    services.sort_by(|a, b| a.spec.annotations.name.cmp(&b.spec.annotations.name));
+    Ok(services)
+}
+
+fn services(context: &mut CommandContext) -> Result<Vec<Service>, ClientError> {
+    let summaries = context.client.services(&Filter::default(), false, context.timeout)?;
+    Ok(summaries.into_iter().map(|summary| summary.service).collect())
+}
+
+fn is_named(stored: &StoredData, kind: Kind, name: &str) -> bool {
+    stored.kind == kind && stored.name().eq_ignore_ascii_case(name)
+}

@@ -1,0 +1,125 @@
+//! Versions of secrets and configs. No I/O.
+//!
+//! The data of a secret or config cannot change. Changed data becomes a new version, `NAME.v2`, whose label
+//! [`VERSION_OF_LABEL`] names the original. Services then refer to that version, so their tasks are replaced. An old version
+//! stays while a service or its previous spec refers to it, which keeps a rollback possible. The original always
+//! stays: someone else may have created it, and other stacks may name it.
+//!
+//! Whoever names the original gets the newest version only if that has [`FOLLOWED_LABEL`], which `secret update` sets and
+//! later versions inherit. Versions that stacks alone have made are not followed, so that an upgrade replaces no task.
+
+use std::collections::BTreeSet;
+
+use super::NAMESPACE_LABEL;
+use crate::base::types::object::{Annotations, Runtime, Service, ServiceSpec};
+use crate::base::types::workload::https::route;
+use crate::base::types::{Kind, ObjectId};
+
+/// A secret or config.
+pub struct StoredData {
+    pub kind: Kind,
+    pub id: ObjectId,
+    pub annotations: Annotations,
+    /// Whether the stack declares it, or an original of it, with the same data and template driver.
+    pub is_current: bool,
+}
+
+impl StoredData {
+    pub fn name(&self) -> &str {
+        &self.annotations.name
+    }
+
+    pub fn stack(&self) -> Option<&String> {
+        self.annotations.labels.get(NAMESPACE_LABEL)
+    }
+
+    pub fn is_followed(&self) -> bool {
+        self.annotations.labels.contains_key(FOLLOWED_LABEL)
+    }
+
+    pub(super) fn is_version_of(&self, kind: Kind, name: &str) -> bool {
+        self.kind == kind && original(&self.annotations).eq_ignore_ascii_case(name)
+    }
+
+    /// The original is version 1.
+    pub fn version(&self) -> u32 {
+        let suffix = self.annotations.name.rsplit_once(".v");
+        let suffix = suffix.filter(|_| self.annotations.labels.contains_key(VERSION_OF_LABEL));
+        suffix.and_then(|(_, version)| version.parse().ok()).unwrap_or(1)
+    }
+
+    /// This one and then its later versions in `all`, in order. An object of another owner is none, whatever its labels
+    /// claim, or one stack could plant data for another.
+    pub fn with_versions<'a>(&'a self, all: &'a [Self]) -> Vec<&'a Self> {
+        let is_later = |it: &&Self| it.is_version_of(self.kind, self.name()) && it.version() > 1;
+        let mut versions = Vec::from_iter(all.iter().filter(is_later).filter(|it| it.stack() == self.stack()));
+        versions.sort_by_key(|it| it.version());
+        versions.insert(0, self);
+        versions
+    }
+
+    /// What a service gets that names this one. The name of a version means that version.
+    pub fn followed<'a>(&'a self, all: &'a [Self]) -> &'a Self {
+        self.with_versions(all).pop().filter(|newest| newest.is_followed()).unwrap_or(self)
+    }
+}
+
+pub fn find<'a>(all: &'a [StoredData], kind: Kind, name: &str) -> Option<&'a StoredData> {
+    all.iter().find(|it| it.kind == kind && it.name().eq_ignore_ascii_case(name))
+}
+
+pub fn original(annotations: &Annotations) -> &str {
+    annotations.labels.get(VERSION_OF_LABEL).unwrap_or(&annotations.name)
+}
+
+/// The names that the version after `last` may have, the best first.
+pub fn next_names<'a>(original: &'a str, last: &StoredData) -> impl Iterator<Item = String> + use<'a> {
+    (u64::from(last.version()) + 1..).map(move |version| {
+        let suffix = format!(".v{version}");
+        format!("{original:.length$}{suffix}", length = MAX_DATA_NAME_LENGTH - suffix.len())
+    })
+}
+
+/// Replaces each secret and config of a spec for whose name `version` has a name and an id. Tasks find it at the same path.
+pub fn replace(spec: &mut ServiceSpec, mut version: impl FnMut(Kind, &str) -> Option<(String, ObjectId)>) {
+    for (_, text) in spec.annotations.labels.iter_mut().filter(|(key, _)| route::name_in(key).is_some()) {
+        if let Some((name, _)) = route::syntax::auth_secret(text).and_then(|it| version(Kind::Secret, &it)) {
+            *text = route::syntax::with_auth_secret(text, &name);
+        }
+    }
+    let Runtime::Container(container) = &mut spec.task.runtime else { return };
+    let secrets = container.secrets.iter_mut().map(|it| (Kind::Secret, &mut it.secret_name, &mut it.secret_id));
+    let configs = container.configs.iter_mut().map(|it| (Kind::Config, &mut it.config_name, &mut it.config_id));
+    for (kind, name, id) in secrets.chain(configs) {
+        if let Some(version) = version(kind, name) {
+            (*name, *id) = version;
+        }
+    }
+}
+
+/// The secrets and configs that a spec names, also in its routes.
+pub fn named(spec: &ServiceSpec) -> Vec<(Kind, String)> {
+    let mut named = Vec::new();
+    replace(&mut spec.clone(), |kind, name| {
+        named.push((kind, name.to_owned()));
+        None
+    });
+    named
+}
+
+/// What these services or their previous specs refer to.
+pub fn needed(all: &[StoredData], services: &[Service]) -> BTreeSet<ObjectId> {
+    let specs = services.iter().flat_map(|it| [Some(&it.spec), it.previous_spec.as_deref()]).flatten();
+    let routes = specs.clone().flat_map(|spec| route::of(&spec.annotations.labels));
+    let of_routes = routes.filter_map(|it| find(all, Kind::Secret, &it.auth_secret?));
+    let mut needed = BTreeSet::from_iter(of_routes.map(|stored| stored.id));
+    for container in specs.filter_map(|spec| spec.task.container()) {
+        needed.extend(container.secrets.iter().map(|reference| reference.secret_id));
+        needed.extend(container.configs.iter().map(|reference| reference.config_id));
+    }
+    needed
+}
+
+pub const VERSION_OF_LABEL: &str = "skep.stack.version-of";
+pub const FOLLOWED_LABEL: &str = "skep.stack.followed";
+const MAX_DATA_NAME_LENGTH: usize = 64;
