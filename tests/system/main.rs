@@ -16,6 +16,7 @@ mod audit;
 mod backups;
 mod certificates;
 mod conduct;
+mod contexts;
 mod databases;
 mod disclosure;
 mod draining;

@@ -1,0 +1,132 @@
+//! Commands from a machine that runs no node, and new versions of secrets.
+
+use std::time::{Duration, Instant};
+
+use crate::frame::{Host, Lan};
+use crate::install::serve_ssh;
+use crate::needs;
+
+#[test]
+fn a_secret_update_rolls_its_services_once_and_later_ones_follow_it() {
+    let Some(lan) = Lan::start() else { return };
+    let m = lan.host("m");
+    m.start_node("--containers none");
+    let update = |data: &str| m.sh(&format!("printf {data} | skep --json secret update db -")).json();
+    let names = || m.skep("secret ls --format '{{.Name}}'").ok().split_whitespace().collect::<Vec<_>>().join(" ");
+    let data_in = |service: &str| m.skep(&format!("exec {service} sh -c 'cat $SKEP_SECRETS_DIR/db'")).ok();
+    let create = "service create -q --update-monitor 1ms --secret db --name";
+    m.sh("printf one | skep secret create db -").ok();
+    m.skep(&format!("{create} a host sleep 1000")).ok();
+    assert_eq!(update("one")["created"], false);
+
+    assert_eq!(update("two")["services"][0], "a");
+    assert_eq!(data_in("a"), "two");
+    let again = update("two");
+    assert!(again["created"] == false && again["services"][0].is_null(), "{again}");
+    m.skep(&format!("{create} b host sleep 1000")).ok();
+    assert_eq!(data_in("b"), "two");
+
+    update("three");
+    update("four");
+    assert_eq!(names(), "db db.v3 db.v4");
+    m.skep("service rm a").ok();
+    m.skep("secret rm db").refused(3, &["in use", ": b"]);
+    m.skep("service update -d --secret-rm db b").ok();
+    m.skep("secret rm db").ok();
+    assert_eq!(names(), "");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_context_by_ssh_goes_on_to_the_next_manager() {
+    let Some(lan) = Lan::start().filter(|_| needs::tool("sshd")) else { return };
+    let (managers, laptop) = (three_managers(&lan), lan.host("laptop"));
+    laptop.sh("ssh-keygen -q -t ed25519 -N '' -f /run/key; install -D -m 600 /run/key /run/root/.ssh/id_ed25519").ok();
+    let mut urls = String::new();
+    for manager in &managers {
+        let (path, socket) = (manager.path().display(), manager.sh("echo $SKEP_DATA_DIR/skep.sock").ok());
+        manager.sh(&format!("mount -t tmpfs none /usr/local/bin; ln -s {path}/bin/skep /usr/local/bin/skep")).ok();
+        serve_ssh(manager, &laptop);
+        laptop.sh("cat /etc/ssh/ssh_known_hosts >>/run/root/.ssh/known_hosts").ok();
+        urls += &format!(" ssh://root@{}{}", manager.address, socket.trim());
+    }
+    laptop.sh(&format!("{AWAY} skep context add prod {urls} && skep context use prod")).ok();
+    outlives_each_manager(&lan, &managers, &laptop);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_context_with_a_key_goes_on_to_the_next_manager() {
+    let Some(lan) = Lan::start() else { return };
+    let (managers, laptop) = (three_managers(&lan), lan.host("laptop"));
+    let line = managers[0].skep("user add alice --role admin").ok();
+    laptop.write("line", &line);
+    let cut = laptop.sh(&format!("{AWAY} SKEP_CONTEXT=$(head -c 300 line) skep node ls"));
+    assert!(cut.code == Some(2) && cut.stderr.contains("cut off") && !cut.stderr.contains(&line[20..40]));
+    laptop.sh(&format!("{AWAY} SKEP_CONTEXT=$(cat line) skep node ls")).ok();
+    let addresses = managers.each_ref().map(|manager| manager.address.to_string()).join(" ");
+    laptop.sh(&format!("{AWAY} skep context add prod {addresses} <line && skep context use prod")).ok();
+    outlives_each_manager(&lan, &managers, &laptop);
+
+    managers[0].until("skep user rm alice");
+    laptop.until(&format!("{AWAY} skep node ls; [ $? = 3 ]"));
+}
+
+fn three_managers(lan: &Lan) -> [Host; 3] {
+    let managers = ["m1", "m2", "m3"].map(|name| lan.host(name));
+    managers[0].start_node("--containers none");
+    managers[1..].iter().for_each(|host| host.join(&managers[0], "manager", "--containers none"));
+    managers
+}
+
+fn outlives_each_manager(lan: &Lan, managers: &[Host; 3], laptop: &Host) {
+    let sh = |script: &str| laptop.sh(&format!("{AWAY} {script}"));
+    let create = |name: &str| {
+        let began = Instant::now();
+        let created = sh(&format!("echo data | skep config create {name} -"));
+        assert_eq!(created.stderr.matches("skep: changing swarm").count(), 1, "{}", created.stderr);
+        created.ok();
+        println!("{name} took {:?}", began.elapsed());
+        laptop.until(&format!("grep {name} watch.log"));
+        let tick = laptop.log("logs").lines().count();
+        laptop.until(&format!("[ $(wc -l <logs.log) -gt {} ]", tick + 10));
+        began.elapsed()
+    };
+    assert_eq!(sh("skep node ls").stderr, "");
+    sh("skep leave --force").refused(4, &["no node answers"]);
+    sh("skep --context prod leave").refused(2, &["about this machine"]);
+    sh("skep node rm self").refused(2, &["no node is `self`"]);
+    let script = "sh -c 'n=0; while sleep 0.05; do echo tick $((n += 1)); done'";
+    sh(&format!("skep service create -q --name clock --constraint node.hostname==m3 host {script}")).ok();
+    laptop.spawn("watch", &format!("sh -c '{AWAY} exec skep watch --kind config'"));
+    laptop.spawn("logs", &format!("sh -c '{AWAY} exec skep service logs -f clock'"));
+    laptop.until("grep tick logs.log");
+    create("while-all-run");
+
+    // The first machine is off.
+    lan.set_link(&managers[0], "down");
+    managers[1].until("skep config ls");
+    assert!(create("while-one-is-off") < Duration::from_secs(8));
+    sh("skep exec clock true").ok();
+    lan.set_link(&managers[0], "up");
+    managers[0].until("skep config ls");
+
+    // The laptop reaches them all, and one is cut off from the other two.
+    for (cut_off, others) in [(0, [1, 2]), (1, [0, 2])] {
+        let routes = |verb: &str| {
+            let route = |other: usize| format!("ip route {verb} blackhole {}", managers[other].address);
+            managers[cut_off].sh(&others.map(route).join("; ")).ok();
+        };
+        routes("add");
+        managers[2].until("skep config ls");
+        create(&format!("while-{cut_off}-is-cut-off"));
+        routes("del");
+        managers[cut_off].until("skep config ls");
+    }
+    let log = laptop.log("logs");
+    let ticks = log.lines().filter_map(|line| line.split_once("tick ")?.1.parse::<usize>().ok());
+    assert!(ticks.enumerate().all(|(place, tick)| tick == place + 1), "{log}");
+}
+
+/// Every host of the frame names a data directory, which would come before a context.
+const AWAY: &str = "unset SKEP_DATA_DIR SKEP_SOCKET;";
