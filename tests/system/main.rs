@@ -18,6 +18,7 @@ mod certificates;
 mod conduct;
 mod contexts;
 mod databases;
+mod deploys;
 mod disclosure;
 mod draining;
 mod engines;

@@ -9,10 +9,15 @@ impl Host {
     /// Starts dockerd on `/run/docker.sock`, as the program `engine`. The host needs runc.
     #[track_caller]
     pub fn start_engine(&self) {
+        self.start_engine_with("");
+    }
+
+    #[track_caller]
+    pub fn start_engine_with(&self, flags: &str) {
         // With forwarding off, dockerd enables it and sets the FORWARD policy to DROP, as on a real host.
         self.sh("echo 0 >/proc/sys/net/ipv4/ip_forward").ok();
         let cgroups = format!("--exec-opt native.cgroupdriver=cgroupfs --cgroup-parent /{}", self.engine_cgroup());
-        self.spawn("engine", &format!("dockerd --data-root $PWD/engine {cgroups}"));
+        self.spawn("engine", &format!("dockerd --data-root $PWD/engine {cgroups} {flags}"));
         self.until("docker version");
     }
 
