@@ -11,6 +11,7 @@ mod addresses;
 mod clocks;
 mod compose;
 mod control;
+mod deployers;
 mod docker_socket;
 mod encryption;
 mod events;
