@@ -7,7 +7,7 @@ use super::existing::{self, Surroundings};
 use super::node::Warnings;
 use super::plan::{DeployPlan, Existing, Operation, Step, StoredData};
 use super::storage::{self, Facts, NewClaim, StoragePlan};
-use super::{DataSpec, NAMESPACE_LABEL, Stack, travel, up};
+use super::{DataSpec, NAMESPACE_LABEL, Stack, role, travel, up};
 use crate::base::types::api::{Filter, Write};
 use crate::base::types::object::{ConfigSpec, SecretSpec, Service};
 use crate::base::types::workload::https::HttpsSettings;
@@ -40,6 +40,8 @@ impl Swarm<'_> {
         options: DeployOptions,
         warnings: &mut Warnings,
     ) -> Result<DeployPlan, ClientError> {
+        let user = self.client.restricted_user(self.timeout)?;
+        user.iter().for_each(|user| role::drop_logins(user, stack, warnings));
         let all = Filter::default();
         let services = self.client.services(&all, false, self.timeout)?;
         let ended = services.iter().filter(|it| existing::runs_again(it));
@@ -62,12 +64,16 @@ impl Swarm<'_> {
         // Those two steps may have added volumes and pins.
         facts.ask(self.client, stack, &existing.services, self.timeout);
         let storage = StoragePlan::new(stack, &existing.services, &facts, options.skips_silent_nodes, warnings);
-        let mut plan = DeployPlan::new(stack, &existing, options.prunes, warnings).map_err(ClientError::Refused)?;
+        let mut plan = DeployPlan::new(stack, &existing, options.prunes, warnings)
+            .map_err(|status| ClientError::Refused(role::explain_missing(user.as_ref(), status)))?;
         if let due @ [_, ..] = &Vec::from_iter(&completed & &up::next_to_changes(stack, &plan))[..] {
             existing.failed.extend(due);
             plan = DeployPlan::new(stack, &existing, options.prunes, warnings).map_err(ClientError::Refused)?;
         }
         travel::remove_unused(stack, &existing, &mut plan);
+        if let Some(user) = &user {
+            role::check(user, stack, &existing, &mut plan).map_err(ClientError::Refused)?;
+        }
         Ok(DeployPlan { storage: StoragePlan { has_unknown_image, ..storage }, ..plan })
     }
 

@@ -35,6 +35,7 @@ mod plan;
 mod ports;
 mod project;
 mod ranges;
+mod role;
 mod sources;
 mod storage;
 mod tags;

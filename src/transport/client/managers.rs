@@ -18,6 +18,7 @@ use crate::base::sys::queue::{Received, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::api::{FORGOTTEN, Hello, QueryKind};
+use crate::base::types::user::{User, UserRole};
 use crate::base::types::{ClusterId, Code, Kind, Lineage, Status};
 use crate::transport::stream::Stream;
 
@@ -74,6 +75,16 @@ impl Client {
     /// Whether the manager that answers is one of several, and so says nothing about where the caller is.
     pub(crate) fn has_several_managers(&self) -> bool {
         self.target.several().is_some()
+    }
+
+    /// The record of the viewer or deployer with whose key the client connects. Such a user is shown no other record, and an
+    /// admin is also shown its own.
+    pub(crate) fn restricted_user(&mut self, timeout: Duration) -> Result<Option<User>, ClientError> {
+        if !matches!(&self.target, Target::Any(managers) if matches!(managers.targets.first(), Some(Target::Tls(_)))) {
+            return Ok(None);
+        }
+        let mut users = self.records::<User>("", false, timeout)?;
+        Ok(users.pop().map(|it| it.value).filter(|user| users.is_empty() && user.role != UserRole::Admin))
     }
 
     /// Prepares the next attempt after a request has failed. If another manager may do better, it drops the

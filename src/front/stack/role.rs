@@ -1,0 +1,158 @@
+//! Refuses a deployer's plan before its first write, with the leader's own checks.
+//!
+//! A deployer does not see the whole swarm. What it cannot see counts as the stack's own here, and the leader decides.
+
+use std::collections::BTreeSet;
+
+use super::node::{Location, Warnings};
+use super::plan::{DeployPlan, Existing, Operation, Step};
+use super::storage::DIRECTORY_LABEL;
+use super::{NAMESPACE_LABEL, Stack};
+use crate::base::types::object::{MountKind, Runtime, Service, ServiceSpec};
+use crate::base::types::user::User;
+use crate::base::types::{Code, Kind, ObjectId, Status};
+use crate::manager::users::fields::{self, Inventory, Labels};
+
+/// A CI job passes `--with-registry-auth` out of habit, and a service keeps its login without it.
+pub(super) fn drop_logins(user: &User, stack: &mut Stack, warnings: &mut Warnings) {
+    for spec in stack.specs_mut() {
+        if let Runtime::Container(container) = &mut spec.task.runtime
+            && !std::mem::take(&mut container.registry_auth).0.is_empty()
+        {
+            warnings.push(format!(
+                "--with-registry-auth has no effect for the deployer {}: a service keeps the login that an admin has given it",
+                user.name
+            ));
+        }
+    }
+}
+
+/// For an external object that a plan has not found.
+pub(super) fn explain_missing(user: Option<&User>, status: Status) -> Status {
+    let Some(user) = user.filter(|_| status.code == Code::NotFound) else { return status };
+    status.with_hint(format!(
+        "the deployer {} sees only what its stacks have; to use another's, let an admin deploy this once",
+        user.name
+    ))
+}
+
+pub(super) fn check(user: &User, stack: &Stack, existing: &Existing, plan: &mut DeployPlan) -> Result<(), Status> {
+    let old = |step: &Step| existing.services.iter().find(|it| Some(it.id) == step.id).map(|it| &it.spec);
+    for step in &mut plan.steps {
+        if let (Some(old), Operation::UpdateService(new)) = (old(step), &mut step.operation) {
+            keep_directory(old, &mut new.spec);
+        }
+    }
+    let own = [(NAMESPACE_LABEL.to_owned(), stack.name.clone())].into();
+    let seen = Seen { stack: &stack.name, existing, steps: &plan.steps, own };
+    plan.steps.iter().try_for_each(|step| match &step.operation {
+        Operation::CreateService(new) | Operation::UpdateService(new) => {
+            fields::check_service(&seen, user, old(step), &new.spec).map_err(at(Some(&new.location)))
+        }
+        Operation::CreateNetwork(spec) => {
+            let declared = stack.networks.iter().find(|it| it.name == step.name);
+            fields::check_network(&seen, user, spec).map_err(at(declared.map(|it| &it.location)))
+        }
+        Operation::CreateData(spec) => {
+            let declared = stack.data.iter().find(|it| it.kind == step.kind && it.name == step.name);
+            fields::check_data(&seen, user, step.kind, None, &spec.annotations)
+                .map_err(at(declared.map(|it| &it.location)))
+        }
+        Operation::Remove => old(step).map_or(Ok(()), |spec| fields::check_removal(&seen, user, spec)),
+        Operation::Keep | Operation::Relabel { .. } => Ok(()),
+    })
+}
+
+/// Each CI run has another directory, and backups save the bind mounts below the stored one.
+fn keep_directory(old: &ServiceSpec, new: &mut ServiceSpec) {
+    if old.task.container().is_some_and(|it| it.mounts.iter().any(|mount| matches!(mount.kind, MountKind::Bind(_)))) {
+        let (labels, stored) = (&mut new.annotations.labels, old.annotations.labels.get(DIRECTORY_LABEL));
+        labels.remove(DIRECTORY_LABEL);
+        labels.extend(stored.map(|it| (DIRECTORY_LABEL.to_owned(), it.clone())));
+    }
+}
+
+fn at(location: Option<&Location>) -> impl FnOnce(Status) -> Status {
+    move |status| match location {
+        Some(location) => Status { message: format!("{location}: {}", status.message), ..status },
+        None => status,
+    }
+}
+
+/// The swarm as the client sees it, with the secrets and configs that the plan creates.
+struct Seen<'a> {
+    stack: &'a str,
+    existing: &'a Existing,
+    steps: &'a [Step],
+    own: Labels,
+}
+
+impl Inventory for Seen<'_> {
+    fn all_services(&self) -> Vec<&Service> {
+        self.existing.services.iter().collect()
+    }
+
+    fn object(&self, kind: Kind, id: ObjectId, name: &str) -> Option<(&str, &Labels)> {
+        let networks = self.existing.networks.iter().map(|it| (Kind::Network, it.id, &it.spec.annotations));
+        let stored = self.existing.data.iter().map(|it| (it.kind, it.id, &it.annotations));
+        let planned = self.steps.iter().filter_map(|step| match &step.operation {
+            Operation::CreateData(spec) => Some((step.kind, ObjectId(0), &spec.annotations)),
+            _ => None,
+        });
+        let mut all = networks.chain(stored).chain(planned).filter(|it| it.0 == kind);
+        let found = all.find(|it| if id == ObjectId(0) { it.2.name.eq_ignore_ascii_case(name) } else { it.1 == id });
+        Some(found.map_or(("", &self.own), |(_, _, it)| (it.name.as_str(), &it.labels)))
+    }
+
+    fn claimants(&self, _: &str) -> BTreeSet<String> {
+        [self.stack.to_owned()].into()
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::base::types::user::UserRole;
+    use crate::front::stack::tests::load;
+
+    /// Plans `after` as a deployer, from another directory than that in which an admin has deployed `before`.
+    fn plan(before: &str, after: &str) -> Result<DeployPlan, Status> {
+        let planned = |text: &str, directory: &str, existing: &Existing| {
+            let stack = Stack { directory: Some(directory.to_owned()), ..load(&[text]).unwrap().0 };
+            (DeployPlan::new(&stack, existing, true, &mut Warnings::default()).unwrap(), stack)
+        };
+        let (first, _) = planned(before, "/srv/app", &Existing::default());
+        let specs = first.steps.iter().filter_map(Step::created).cloned();
+        let services =
+            specs.zip(1..).map(|(spec, id)| Service { id: ObjectId(id), spec, ..Service::default() }).collect();
+        let existing = Existing { services, ..Existing::default() };
+        let (mut plan, stack) = planned(after, "/builds/7", &existing);
+        check(&User::for_test("ci", UserRole::Deployer, &["s"]), &stack, &existing, &mut plan).map(|()| plan)
+    }
+
+    #[test]
+    fn a_refusal_names_the_line_and_what_the_plan_creates_is_the_stacks_own() {
+        let before = "services:\n  a: {image: nginx, ports: ['80:80']}\n";
+        let refusal = |after: &str| plan(before, after).err().map(|status| (status.code, status.message));
+        let denied = |message: &str| Some((Code::PermissionDenied, message.to_owned()));
+        let more = "  b: {image: redis, secrets: [k], volumes: ['d:/d']}\nsecrets: {k: {file: key}}\nvolumes: {d: }";
+        assert_eq!(refusal(&format!("{before}{more}")), None);
+        assert_eq!(
+            refusal(&format!("{before}  b: {{image: redis, cap_add: [NET_ADMIN]}}")),
+            denied("1, line 3: b: cap_add: the deployer ci may not add the capability CAP_NET_ADMIN to service s_b")
+        );
+        assert_eq!(
+            refusal("services: {b: {image: redis}}"),
+            denied("ports: the deployer ci may not remove service s_a, which has the port 80:80/tcp")
+        );
+    }
+
+    #[test]
+    fn a_service_with_a_bind_mount_keeps_the_directory_of_the_admins_deploy() {
+        let file = |tag: u8| format!("services: {{a: {{image: 'nginx:{tag}', volumes: ['/srv/app/data:/d']}}}}");
+        let plan = plan(&file(1), &file(2)).unwrap();
+        let Operation::UpdateService(new) = &plan.steps.last().unwrap().operation else { panic!("it is an update") };
+        assert_eq!(new.spec.annotations.labels[DIRECTORY_LABEL], "/srv/app");
+    }
+}
