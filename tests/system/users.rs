@@ -59,7 +59,7 @@ fn a_key_outlives_rotations_and_ends_when_it_expires_or_is_replaced() {
     let second = run(client, &first, "user renew ci").ok();
     assert_eq!(run(client, &first, "user ls -q").ok(), run(client, &second, "user ls -q").ok());
     manager.skep("user renew ci").refused_with_hint(3, &["would end it now"]);
-    let third = manager.skep("user renew ci --overlap 0s").ok();
+    let third = run(client, &second, "user renew ci --overlap 0s").ok();
     for replaced in [&first, &second] {
         run(client, replaced, "node ls").refused_with_hint(3, &["does not know this key"]);
     }

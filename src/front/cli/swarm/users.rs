@@ -221,10 +221,11 @@ impl NewKey {
         let Self { key, certificate_pem, claim, managers } = self;
         let name = &user.name;
         let again = format!("`skep user ls` lists the users, and `skep user renew {name}` makes a new key");
+        let roots_before = roots(context)?;
         context.client.put_record(user, Some(expect), context.timeout).map_err(|error| failed(error, &again))?;
-        // After the write: from then on the swarm records its rotations. The read also tells every manager that the write
-        // is committed, so that each knows the key when this command ends.
-        let roots_pem = roots(context).map_err(|failure| failure.with_hint(again))?;
+        // The swarm records its rotations only from now on. This read also tells the followers that the write is committed.
+        // It fails for an admin who has just ended the key in use, and must get the new one.
+        let roots_pem = roots(context).unwrap_or(roots_before);
         let user_key = UserKey { name: name.clone(), certificate_pem, key_pem: key.to_pem(), roots_pem };
         let line = Context { swarm: claim.cluster_id, managers, user: Some(user_key) }.to_line();
         let now = Timestamp(wall_ms());
