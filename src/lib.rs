@@ -110,6 +110,7 @@
 //! | `manager/records` | typed state in hidden resources: the registry of kinds, and their reads, writes and delivery |
 //! | `manager/users` | users: whether a key works, and what each role may do with an object |
 //! | `manager/images` | the images that were pushed: their names in the store, and their blobs on disk |
+//! | `manager/revisions` | the lease and the revisions of each stack |
 //! | `manager/volumes` | the claims that keep tasks with their named volumes |
 //! | `manager/allocator` | gives out published ports, subnets and addresses |
 //! | `manager/encryption` | which tasks need a tunnel, and which nodes can have one |

@@ -13,6 +13,7 @@ pub(crate) mod images;
 pub(crate) mod logbroker;
 pub(crate) mod orchestrator;
 pub(crate) mod records;
+pub(crate) mod revisions;
 pub mod roles;
 pub(crate) mod scheduler;
 pub(crate) mod settings;

@@ -40,6 +40,7 @@ mod orchestration;
 mod page;
 mod reach;
 mod registries;
+mod revisions;
 mod routed_tasks;
 mod runtimes;
 mod shop;

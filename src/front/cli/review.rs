@@ -59,7 +59,7 @@ fn unused_flags(command: &Command, matches: &ArgMatches, path: &[&str]) -> Vec<S
                 | ["install" | "uninstall" | "shutdown"]
                 | ["service", "run"]
                 | ["node", "add"]
-                | ["stack", "deploy" | "config" | "rm"]
+                | ["stack", "deploy" | "config" | "rollback" | "rm"]
                 | ["raft", "transfer" | "snapshot" | "rotate-key"]
                 | ["backup", "inspect" | "restore" | "enable" | "disable" | "now" | "check"]
         );

@@ -38,7 +38,7 @@ pub type Map = BTreeMap<String, Node>;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Location {
     pub file: Rc<str>,
-    /// From 1.
+    /// From 1, or 0 if the source is no text.
     pub line: usize,
     /// The nearest key above the value; empty at the top.
     pub key: Rc<str>,
@@ -223,7 +223,7 @@ impl Location {
 
 impl Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, line {}", self.file, self.line)?;
+        if self.line == 0 { write!(f, "{}", self.file) } else { write!(f, "{}, line {}", self.file, self.line) }?;
         if self.key.is_empty() { Ok(()) } else { write!(f, ": {:.80}", self.key) }
     }
 }

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::{Serialize, Serializer};
-use serde_json::{Value, json};
 
 use super::node::Warnings;
 use super::storage::{DIRECTORY_LABEL, StoragePlan};
@@ -23,6 +22,7 @@ use crate::base::types::workload::image;
 use crate::base::types::{Code, Kind, ObjectId, Status};
 use crate::manager::allocator::networks::check_isolation;
 use crate::manager::control::workload::login;
+use crate::manager::revisions::changed_fields;
 use crate::manager::settings::{TaskTemplate, routes};
 
 /// What the swarm has, of all stacks and none.
@@ -368,7 +368,7 @@ impl<'a> Planner<'a> {
         }
         // As with `docker compose up`. What depends on it would never be deployed otherwise.
         new.spec.task.force_update += u64::from(definition.is_compose && self.existing.failed.contains(&old.id));
-        let mut changes = changed_fields(&old.spec, &new.spec);
+        let mut changes = Vec::from_iter(changed_fields(&old.spec, &new.spec).into_iter().map(Change::Field));
         if STOPPED.of(&old.spec.annotations.labels) && !STOPPED.of(&new.spec.annotations.labels) {
             changes.insert(0, Change::Start);
         }
@@ -476,23 +476,3 @@ pub fn keep_digest(old: &ServiceSpec, new: &mut ServiceSpec) {
         }
     }
 }
-
-/// By the names that `skep service inspect` shows.
-fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Change> {
-    let (old, new) = (json!(old), json!(new));
-    let mut changed = Vec::new();
-    for (pointer, prefix) in CHANGE_GROUPS {
-        let Some(Value::Object(fields)) = new.pointer(pointer) else { continue };
-        for (key, value) in fields {
-            let path = format!("{pointer}/{key}");
-            if !CHANGE_GROUPS.iter().any(|(group, _)| group.starts_with(&path)) && old.pointer(&path) != Some(value) {
-                changed.push(Change::Field(format!("{prefix}{key}")));
-            }
-        }
-    }
-    changed
-}
-
-/// The objects in a spec whose fields are compared one by one, each with the prefix of its field names.
-const CHANGE_GROUPS: [(&str, &str); 4] =
-    [("", ""), ("/annotations", "service_"), ("/task", ""), ("/task/runtime/container", "")];

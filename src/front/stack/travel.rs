@@ -292,7 +292,7 @@ fn secret_name(stack: &str, relative: &Path, part: usize) -> String {
 }
 
 /// Marks the secret of a mount. Its value is the path in the project.
-const SOURCE_LABEL: &str = "skep.stack.mounted-from";
+pub(super) const SOURCE_LABEL: &str = "skep.stack.mounted-from";
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

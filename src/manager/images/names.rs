@@ -8,6 +8,7 @@ use crate::base::types::object::{Task, TaskSpec};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::pull;
 use crate::base::types::workload::pushed::{self, Blob, ImageSummary, PushedImage, Version};
+use crate::base::types::workload::revision::StackHistory;
 use crate::base::types::{Code, NodeId, ObjectId, Operation, Revision, Selector, Status};
 use crate::consensus::store::State;
 use crate::manager::records::{self, Rules as _};
@@ -103,7 +104,8 @@ pub fn remove(state: &State, references: &[String]) -> Result<Vec<Operation>, St
         if !names.is_empty() {
             return Err(Status::new(Code::FailedPrecondition, format!("it is in use by {}", names.join(", ")))
                 .with_hint(
-                    "remove those services, or update them twice: a service also keeps the image of its rollback",
+                    "remove those services, or update them twice: a service also keeps the image of its rollback; a stack keeps \
+                     the images in `skep stack history` until `skep stack rm`",
                 ));
         }
         let left = changed.entry(image.name.clone()).or_insert_with(|| image.clone());
@@ -162,31 +164,38 @@ fn summary(image: &PushedImage, version: &Version) -> ImageSummary {
     }
 }
 
-/// The services that name each reference, in a spec or in a task that is meant to run.
-struct Users<'a>(BTreeMap<ObjectId, Vec<(&'a str, BTreeSet<&'a str>)>>);
+/// The services that name each reference, in a spec, in a revision of their stack, or in a task that is meant to run.
+struct Users(BTreeMap<ObjectId, Vec<(String, BTreeSet<String>)>>);
 
-impl<'a> Users<'a> {
-    fn of(state: &'a State) -> Self {
+impl Users {
+    fn of(state: &State) -> Self {
         let specs = state.services().flat_map(|service| {
             let specs = [Some(&service.spec), service.previous_spec.as_deref()].into_iter().flatten();
             specs.map(|spec| (&spec.task, &service.spec.annotations.name))
         });
         let tasks = state.all_tasks().filter(|task| task.is_wanted() && !task.status.state.is_terminal());
+        let kept = Vec::from_iter(records::list::<StackHistory>(state).flat_map(|history| history.specs));
         let mut services = BTreeMap::<&str, BTreeSet<&str>>::new();
         for (spec, service) in specs.chain(tasks.map(|task| (&task.spec, &task.service_annotations.name))) {
             if let Some(container) = spec.container() {
                 services.entry(&container.image).or_default().insert(service);
             }
         }
+        for spec in &kept {
+            services.entry(&spec.image).or_default().insert(&spec.service);
+        }
         let mut users = Self(BTreeMap::new());
-        services.into_iter().for_each(|entry| users.0.entry(pushed::id(entry.0)).or_default().push(entry));
+        for (reference, names) in services {
+            let names = names.into_iter().map(str::to_owned).collect();
+            users.0.entry(pushed::id(reference)).or_default().push((reference.to_owned(), names));
+        }
         users
     }
 
     fn of_version(&self, image: &PushedImage, version: &Version) -> BTreeSet<String> {
         let references = self.0.get(&pushed::id(&image.name)).into_iter().flatten();
         let users = references.filter(|(reference, _)| image.version(reference) == Some(version));
-        users.flat_map(|(_, services)| services).map(|name| (*name).to_owned()).collect()
+        users.flat_map(|(_, services)| services).cloned().collect()
     }
 }
 

@@ -10,6 +10,7 @@ use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot};
 use crate::base::types::workload::https::entry::EntryReport;
 use crate::base::types::workload::pushed::PushedImage;
+use crate::base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
 use crate::base::types::workload::stream;
 use crate::base::types::workload::volumes::{self, Claim};
 use crate::consensus::store::State;
@@ -29,6 +30,9 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<Claim>(),
     Entry::of::<EntryReport>(),
     Entry::of::<PushedImage>(),
+    Entry::of::<RevisionSpec>(),
+    Entry::of::<StackHistory>(),
+    Entry::of::<StackLease>(),
     Entry::of::<ServiceDefaults>(),
     Entry::of::<HttpsSettings>(),
     #[cfg(test)]

@@ -32,7 +32,8 @@ pub fn write_permission(kind: &str) -> Permission {
 pub fn check_forwardable(swarm_level: u32, call: Call, body: &[u8]) -> Result<(), Status> {
     let has_record = || match call {
         Call::Write => {
-            matches!(envelope::decode_v2(body), Ok(WorkloadWriteRequest { write: WorkloadWrite::Record(_), .. }))
+            let write = envelope::decode_v2::<WorkloadWriteRequest>(body).map(|request| request.write);
+            matches!(write, Ok(WorkloadWrite::Record(_) | WorkloadWrite::Deploy { .. }))
         }
         Call::Report => matches!(envelope::decode_v2(body), Ok(NodeReport::Record { .. })),
         _ => false,
@@ -166,6 +167,11 @@ mod tests {
         let record = ReportedRecord { kind, json: Sensitive::default() };
         for (call, body, at_level_4) in [
             (Call::Write, write(WorkloadWrite::Record(removal)), Err(Code::Unimplemented)),
+            (
+                Call::Write,
+                write(WorkloadWrite::Deploy { stack: String::new(), step: String::new() }),
+                Err(Code::Unimplemented),
+            ),
             (Call::Write, write(WorkloadWrite::RemoveImages { images: Vec::new() }), Ok(())),
             (Call::Report, envelope::encode_v2(&NodeReport::Record { change, record }), Err(Code::Unimplemented)),
             (Call::Report, envelope::encode_v2(&NodeReport::Leave { change }), Ok(())),

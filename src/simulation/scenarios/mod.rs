@@ -29,6 +29,7 @@ mod pulls;
 mod reboots;
 mod records;
 mod restarts;
+mod revisions;
 mod routes;
 mod scale;
 mod shutdowns;

@@ -12,6 +12,7 @@ use crate::base::types::api::Call;
 use crate::base::types::object::Sensitive;
 use crate::base::types::record::{self, Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, Versioned};
 use crate::base::types::workload::defaults::ServiceDefaults;
+use crate::base::types::workload::revision::DeployStep;
 use crate::base::types::workload::wire::{NodeReport, Page, WorkloadAnswer, WorkloadRead, WorkloadWrite};
 use crate::base::types::{ChangeId, Code, Expect, Revision};
 
@@ -86,6 +87,19 @@ impl Client {
             let body = envelope::encode_v2(&NodeReport::Record { change: ChangeId(OsEntropy.next_u128()), record });
             client.attempt_with(Call::Report, &body, deadline, envelope::decode_v2)
         })
+    }
+
+    /// Fails with `Unimplemented` unless all managers know revisions.
+    pub(crate) fn deploy_step(&mut self, stack: &str, step: DeployStep, timeout: Duration) -> Result<(), ClientError> {
+        self.check_knows_records()?;
+        let write = WorkloadWrite::Deploy { stack: stack.to_owned(), step: serde_json::json!(step).to_string() };
+        self.write_workload(write, None, timeout).map(drop)
+    }
+
+    /// Makes further clients of the same swarm, on any thread.
+    pub(crate) fn connector(&self) -> impl Fn(Duration) -> Result<Self, ClientError> + Send + use<> {
+        let target = self.target.clone();
+        move |timeout| Self::connect(target.clone(), timeout)
     }
 
     fn read_records<R: Record>(

@@ -445,6 +445,20 @@ table! {
         page: Some("compose.md#health"),
     };
 
+    ASKS_FOR_ROLLBACK: Option<bool> = Label {
+        key: "skep.rollback",
+        reader: Reader::new(asks_for_rollback, || None),
+        level: 5,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "ask|allow",
+        example: "ask",
+        default: "ask, unless `skep up` has built the image",
+        help: "Whether a stack's rollback asks before it puts an older image on the service's data.",
+        set_by: None,
+        page: Some("revisions.md#what-a-rollback-asks"),
+    };
+
     STOPPED: bool = Label {
         key: "skep.stopped",
         reader: Reader::new(boolean, || false),
@@ -532,6 +546,14 @@ fn keeps_unhealthy(text: &str) -> Result<bool, String> {
         "keep" => Ok(true),
         "replace" => Ok(false),
         _ => Err("it must be replace or keep".into()),
+    }
+}
+
+fn asks_for_rollback(text: &str) -> Result<Option<bool>, String> {
+    match text {
+        "ask" => Ok(Some(true)),
+        "allow" => Ok(Some(false)),
+        _ => Err("it must be ask or allow".into()),
     }
 }
 

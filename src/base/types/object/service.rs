@@ -150,9 +150,17 @@ pub enum UpdateState {
 }
 
 impl Service {
-    /// Whether it is a job that has no tasks until the first time of its schedule.
+    /// Whether it is a job that has no tasks until the first time of its schedule, or that a stack's rollback has written.
     pub(crate) fn awaits_first_run(&self) -> bool {
         self.job_status.is_some_and(|job| job.last_execution.is_none())
+    }
+
+    /// What a job does while it [awaits its first run](Self::awaits_first_run).
+    pub(crate) fn first_run_outlook(&self) -> &'static str {
+        match self.spec.annotations.labels.contains_key(crate::base::types::labels::SCHEDULE.key) {
+            true => "waits for the first time of its schedule",
+            false => "has not run since a rollback",
+        }
     }
 
     /// The time from which a job's schedule counts. Before the first run that is the last change, so that a corrected

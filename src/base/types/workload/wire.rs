@@ -128,6 +128,11 @@ pub(crate) enum WorkloadWrite {
         service: String,
         step: super::one_off::Step,
     },
+    /// A step of the lease under which a command changes a stack: a `DeployStep` in JSON. Needs feature level 5.
+    Deploy {
+        stack: String,
+        step: String,
+    },
 }
 
 /// What is `None` stays as it is.

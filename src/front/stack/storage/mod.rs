@@ -75,6 +75,10 @@ struct Situation<'a> {
 }
 
 impl StoragePlan {
+    pub fn has_writes(&self) -> bool {
+        !self.adoptions.is_empty() || !self.claims.is_empty()
+    }
+
     /// A service that no claim can tie gets a constraint.
     pub(super) fn new(
         stack: &mut Stack,

@@ -4,6 +4,7 @@ mod compose;
 mod existing;
 mod files;
 mod plans;
+mod rollbacks;
 mod up;
 
 use super::*;

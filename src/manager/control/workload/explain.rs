@@ -58,7 +58,7 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Findings
         return explainer.finish(format!("{name}: {} of {} tasks running", counts.running, counts.desired));
     }
     if service.awaits_first_run() {
-        return Explainer::new(state, now_ms).finish(format!("{name}: waits for the first time of its schedule"));
+        return Explainer::new(state, now_ms).finish(format!("{name}: {}", service.first_run_outlook()));
     }
     let mut summary = match service.spec.mode.is_job() {
         true => format!("{name}: {} of {} completed, {} running", counts.completed, counts.desired, counts.running),

@@ -25,7 +25,7 @@ use crate::manager::https::claims;
 use crate::manager::images::names;
 use crate::manager::orchestrator::record::Record;
 use crate::manager::orchestrator::update;
-use crate::manager::{records, settings, volumes};
+use crate::manager::{records, revisions, settings, volumes};
 use crate::transport::net::requests::Step;
 
 /// Decides one attempt of a write. `outdated` lists the managers that are not known to support [`WORKLOAD_LEVEL`].
@@ -93,7 +93,7 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
         CreateNetwork(_) => object_id(request.change, Kind::Network),
         WorkloadWrite::Record(write) => record::id(&write.kind, &write.key),
         ClaimVolume { name, .. } => record::id(Claim::KIND, name),
-        Transfer { .. } => ObjectId(0),
+        Transfer { .. } | Deploy { .. } => ObjectId(0),
         PutImage { name, .. } => pushed::id(name),
         RemoveService { .. } | RemoveNetwork { .. } | RemoveImages { .. } | ReleaseVolume { .. } => ObjectId(0),
         UpdateService { service, .. }
@@ -112,7 +112,7 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
 fn operations(
     state: &State,
     request: &WorkloadWriteRequest,
-    _by: Principal,
+    by: Principal,
     now_ms: u64,
 ) -> Result<Vec<Operation>, Reject> {
     match &request.write {
@@ -170,6 +170,9 @@ fn operations(
         WorkloadWrite::RemoveImages { images } => names::remove(state, images).map_err(Reject::Precondition),
         WorkloadWrite::Record(write) => records::requests::write(state, write).map_err(Reject::Precondition),
         WorkloadWrite::Transfer { hold, step } => transfers::write(state, *hold, step).map_err(Reject::Precondition),
+        WorkloadWrite::Deploy { stack, step } => {
+            revisions::write(state, stack, step, by, now_ms).map_err(Reject::Precondition)
+        }
         WorkloadWrite::ReleaseVolume { name, node } => {
             let node = node.as_deref().map(|node| resolve(state, Kind::Node, node)).transpose()?;
             volumes::writes::release(state, name, node.map(|node| node.object.id().into()))
@@ -219,6 +222,7 @@ fn create(state: &State, id: ObjectId, spec: &ServiceSpec, now_ms: u64) -> Resul
     let last_execution = (!settings::Settings::of(&spec).defers_first_run()).then_some(Timestamp(now_ms));
     let job_status = spec.mode.is_job().then_some(JobStatus { iteration: 0, last_execution });
     let mut service = Service { id, spec, spec_version: Some(Revision(0)), job_status, ..Service::default() };
+    revisions::hold_job(state, None, &mut service);
     check_name_is_free(state, Kind::Service, &service.spec.annotations.name)?;
     check_task_limit(state, None, &service)?;
     let mut operations = update::require_references(state, &service).map_err(Reject::Precondition)?;
@@ -235,7 +239,8 @@ fn rewrite(
     old: &Service,
     new: Result<(Service, Vec<Operation>), Status>,
 ) -> Result<Vec<Operation>, Reject> {
-    let (service, mut operations) = new.map_err(Reject::Precondition)?;
+    let (mut service, mut operations) = new.map_err(Reject::Precondition)?;
+    revisions::hold_job(state, Some(old), &mut service);
     check_task_limit(state, Some(old), &service)?;
     check_fixed_addresses(state, &service).map_err(Reject::Precondition)?;
     operations.push(Operation::Update(service.into()));

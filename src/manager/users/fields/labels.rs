@@ -60,6 +60,7 @@ const TRUSTED: [&str; 10] = [
 
 /// They act only on the service's own tasks.
 const FREE: &[&Label] = &[
+    &ASKS_FOR_ROLLBACK,
     &COMPOSE_NAME,
     &DEPENDS_ON,
     &DISCONNECT_WAIT,

@@ -24,6 +24,7 @@ use crate::base::types::workload::backup::{BackupRequest, BackupSettings, Standb
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{Certificate, Order};
 use crate::base::types::workload::one_off;
+use crate::base::types::workload::revision::{DeployStep, LeaseAction};
 use crate::base::types::workload::stream::{EntryAction, Request, TaskAction, VolumeAction};
 use crate::base::types::workload::survey::Adoption;
 use crate::base::types::workload::volumes::transfer::{self, Step};
@@ -215,6 +216,7 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         }
         WorkloadWrite::OneOff { step: one_off::Step::Renew(_) | one_off::Step::Remove(_), .. } => (Exec, None),
         WorkloadWrite::Transfer { step, .. } => transfer_step(step),
+        WorkloadWrite::Deploy { stack, step } => deploy_step(stack, &step),
         WorkloadWrite::Record(RecordWrite { kind, edit, .. }) if kind == HttpsSettings::KIND => match edit {
             Edit::Put(_) => does(write_permission(&kind), "enables", "HTTPS"),
             Edit::Update { .. } => does(write_permission(&kind), "updates", "the settings of HTTPS"),
@@ -276,6 +278,14 @@ fn transfer_action(action: &transfer::Action) -> Rule {
         DeleteReplaced { name } => ("deletes the replaced copies of", name),
     };
     named(Administer, verb, "the volume", name.clone())
+}
+
+/// The writes of a deploy have their own lines.
+fn deploy_step(stack: String, step: &str) -> Rule {
+    match serde_json::from_str::<DeployStep>(step).map(|step| step.action) {
+        Ok(LeaseAction::RollBack(_)) => named(Deploy, "rolls back", "stack", stack),
+        Ok(LeaseAction::Begin(_) | LeaseAction::Renew | LeaseAction::Finish(_)) | Err(_) => (Deploy, None),
+    }
 }
 
 fn transfer_step(step: Step) -> Rule {

@@ -45,6 +45,10 @@ pub enum StackCommand {
         #[command(flatten)]
         options: LogArgs,
     },
+    /// List the revisions of a stack: when, who, what changed, and the outcome
+    History(NameArg),
+    /// Return all services of a stack to an earlier revision; no job runs, and no data is restored
+    Rollback(RollbackArgs),
     /// Stop the tasks and schedules of a stack, and wait until the tasks have ended; the stack stays defined
     Stop(SwitchArgs),
     /// Start a stopped stack, and wait until its services have converged
@@ -78,6 +82,27 @@ pub struct SwitchArgs {
     pub detach: Option<bool>,
     #[command(flatten)]
     pub wait: WaitArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct RollbackArgs {
+    #[command(flatten)]
+    pub name: NameArg,
+    /// The revision, as `stack history` lists it [default: the last one before the present that has not failed]
+    #[arg(long, value_name = "N")]
+    pub to: Option<u64>,
+    /// Print what would change, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask before a replaced secret is used again, or an older image opens newer data
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Return at once; else the command waits, for 15m unless --timeout is given
+    #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub detach: Option<bool>,
+    /// Show no progress
+    #[arg(short, long)]
+    pub quiet: bool,
 }
 
 #[derive(Clone, Debug, Args)]

@@ -1,30 +1,38 @@
-//! `skep stack deploy` and `skep stack rm`. Standard output has a line for each object, or with `--json` an array of them.
+//! Deploys and removes stacks. Both happen under the stack's lease.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 use super::args::DeployArgs;
 use super::files::Disk;
 use super::former::Reading;
-use super::mounts;
-use super::{tasks_of, with_warnings};
+use super::lease::Lease;
+use super::observer::{Observer, Report};
+use super::steps::{self, Run, Stopped};
+use super::{history, mounts, rollback, tasks_of, with_warnings};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{Runtime, ServiceSpec};
-use crate::base::types::workload::https::route;
+use crate::base::types::workload::revision::{DeployOutcome, Purpose};
 use crate::base::types::{Code, Kind};
 use crate::front::cli::workload::service::spec::{image_volumes, pin, registry};
-use crate::front::cli::workload::service::wait::{Goal, Target, Waiter, is_transient};
-use crate::front::cli::workload::service::{CommandError, WaitArgs, pinned, sites};
+use crate::front::cli::workload::service::wait::{Waiter, is_transient};
+use crate::front::cli::workload::service::{CommandError, WaitArgs, pinned};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::output::warn;
 use crate::front::install::firewall::warn_of_closed_ports;
 use crate::front::stack::{
-    Action, Condition, DeployOptions, DeployPlan, IMAGE_LABEL, MountRow, Stack, Step, Swarm, Warnings, stack_labels,
+    Action, Condition, DeployOptions, DeployPlan, IMAGE_LABEL, Stack, Step, Swarm, Warnings, stack_labels,
 };
-use crate::transport::client::{ClientError, Written};
+use crate::transport::client::ClientError;
+
+#[derive(Clone, Copy, Default)]
+pub struct Options {
+    /// A deploy that fails returns the stack to its last good revision.
+    pub rolls_back: bool,
+    /// The first task that fails ends the deploy, and new tasks must last for their monitor period.
+    pub stays_up: bool,
+}
 
 /// Converts and checks everything that needs no manager.
 pub fn read(args: &DeployArgs, reading: &Reading, warnings: &mut Warnings) -> Result<Stack, Failure> {
@@ -42,85 +50,87 @@ pub fn read(args: &DeployArgs, reading: &Reading, warnings: &mut Warnings) -> Re
     Ok(stack)
 }
 
-pub fn deploy(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> Result<(), CommandError> {
+/// Returns the revision that runs. There is none after a dry run, or in a swarm that is too old for revisions.
+pub fn deploy(
+    context: &mut CommandContext,
+    stack: &mut Stack,
+    args: &DeployArgs,
+    options: Options,
+    observer: &mut dyn Observer,
+) -> Result<Option<u64>, CommandError> {
     pin_images(context, stack, args)?;
     look_up_image_volumes(context, stack, args)?;
+    let name = stack.name.clone();
+    let cannot = |failure: Failure| failure.while_attempting(|| format!("cannot deploy stack {name}"));
+    if args.dry_run {
+        let plan = plan(context, stack, args).map_err(|error| cannot(error.into()))?;
+        steps::show(context, &plan, observer)?;
+        return Ok(None);
+    }
     let waiter = Waiter::new(context, args.wait);
+    let lease = Lease::take(context, &name, Purpose::Deploy, &waiter).map_err(cannot)?;
+    // Only --timeout also counts the wait for the lease.
+    let waiter = if context.is_limited { waiter } else { Waiter::new(context, args.wait) };
+    let waiter = Some(waiter).filter(|_| args.detach != Some(true));
+    let mut run = Run { lease: &lease, observer: &mut *observer, waiter, stays_up: options.stays_up, settled: None };
+    let mut has_unknown_image = false;
+    let planned = plan(context, stack, args).and_then(|plan| settle_storage(context, &lease, plan));
+    let mut result = match planned {
+        Ok(mut plan) => {
+            has_unknown_image = plan.storage.has_unknown_image && run.waiter.is_some();
+            run.carry_out(context, &mut plan)
+        }
+        Err(error) => Err(cannot(steps::repeatable(error)).into()),
+    };
+    let mut outcome = run.outcome(&result);
+    if options.rolls_back
+        && let Err(Stopped { error, has_failed: true }) = &mut result
+    {
+        outcome = rollback::undo(context, &lease, &name, args.wait, observer, error);
+    }
+    let has_revisions = lease.is_held();
+    lease.finish(context, outcome);
+    result.map_err(|stopped| stopped.error)?;
+    if has_unknown_image {
+        // The deploy has succeeded, and the next one warns too.
+        let _ = with_warnings(context.out.json, |warnings| swarm(context).warn_of_image_volumes(stack, warnings));
+    }
+    let history = has_revisions.then(|| history::read(context, &name).ok()).flatten();
+    Ok(history.and_then(|history| history.revisions.last().map(|revision| revision.number)))
+}
+
+fn plan(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> Result<DeployPlan, ClientError> {
     let json = context.out.json;
-    let (name, options) =
-        (stack.name.clone(), DeployOptions { prunes: args.prune, skips_silent_nodes: args.skip_silent_nodes });
-    let cannot_deploy =
-        |error: ClientError| Failure::from(error).while_attempting(|| format!("cannot deploy stack {name}"));
-    let mut plan =
-        with_warnings(json, |warnings| swarm(context).plan_deploy(stack, options, warnings)).map_err(cannot_deploy)?;
-    mounts::review(json, &mut plan.storage, args.dry_run)
-        .map_err(|status| cannot_deploy(ClientError::Refused(status)))?;
+    let options = DeployOptions { prunes: args.prune, skips_silent_nodes: args.skip_silent_nodes };
+    let mut plan = with_warnings(json, |warnings| swarm(context).plan_deploy(stack, options, warnings))?;
+    let removes_data = |step: &Step| step.kind != Kind::Service && step.action() == Action::Remove;
+    if plan.steps.iter().any(removes_data) {
+        let kept = match history::read(context, &stack.name) {
+            Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => BTreeSet::new(),
+            read => read?.kept_data(),
+        };
+        plan.steps.retain(|step| !(removes_data(step) && step.id.is_some_and(|id| kept.contains(&id))));
+    }
+    mounts::review(json, &mut plan.storage, args.dry_run).map_err(ClientError::Refused)?;
     let loose = plan.steps.iter().filter(|step| step.created().is_some_and(pinned::is_loose));
     if let names @ [_, ..] = &Vec::from_iter(loose.map(|step| step.name.as_str()))[..] {
         warn(json, &pinned::advice(names, "add `skep.volumes: pin` to deploy.labels, or deploy with --compose"));
     }
     warn_of_closed_ports(context, plan.steps.iter().filter_map(|step| step.created()?.endpoint.as_ref()));
-    let mut report = Report { mounts: std::mem::take(&mut plan.storage.rows), ..Report::default() };
-    if args.dry_run {
-        plan.steps.iter().try_for_each(|step| report.add(context, step))?;
-        if !json && !report.mounts.is_empty() {
-            context.out.text(&format!("\n{}", mounts::table(&report.mounts)))?;
-        }
-        return Ok(report.finish(context)?);
-    }
-    swarm(context).settle_storage(&plan.storage).map_err(cannot_deploy)?;
-    let waits = args.detach != Some(true);
-    if !waits && plan.steps.iter().any(|step| step.after.values().any(|it| *it > Condition::Started)) {
+    let has_conditions = plan.steps.iter().any(|step| step.after.values().any(|it| *it > Condition::Started));
+    if has_conditions && args.detach == Some(true) && !args.dry_run {
         warn(json, "with --detach, depends_on only orders the writes, and a failed service stops nothing");
     }
-    let (mut targets, mut reached) = (Vec::<(String, Target)>::new(), BTreeMap::new());
-    let applied = (0..plan.steps.len()).try_for_each(|index| {
-        if waits {
-            await_dependencies(context, &waiter, &plan.steps[index], &targets, &mut reached)?;
-        }
-        let written = apply(context, &mut plan, index)?;
-        let step = &plan.steps[index];
-        targets.extend(target(step, written).map(|target| (step.name.clone(), target)));
-        Ok::<_, CommandError>(report.add(context, step)?)
-    });
-    report.finish(context)?;
-    applied?;
-    targets.retain(|(name, _)| reached.get(name).is_none_or(|condition| *condition == Condition::Started));
-    let mut targets = Vec::from_iter(targets.into_iter().map(|(_, target)| target));
-    // Updates first: they always end, and a new service may wait in vain for one that was rolled back.
-    targets.sort_by_key(|target| !matches!(target.goal, Goal::OwnUpdate(_)));
-    if waits {
-        waiter.wait(context, &targets)?;
-    }
-    if waits && plan.storage.has_unknown_image {
-        // The deploy has succeeded, and the next one warns too.
-        let _ = with_warnings(json, |warnings| swarm(context).warn_of_image_volumes(stack, warnings));
-    }
-    if stack.specs_mut().any(|spec| route::is_routed(&spec.annotations.labels)) {
-        let filter = Filter { labels: stack_labels(Some(&stack.name)), ..Filter::default() };
-        sites::announce(context, &filter, waits, args.wait.quiet);
-    }
-    Ok(())
+    Ok(plan)
 }
 
-/// `written` has the services of the earlier steps, and `reached` what was already waited for.
-fn await_dependencies(
-    context: &mut CommandContext,
-    waiter: &Waiter,
-    step: &Step,
-    written: &[(String, Target)],
-    reached: &mut BTreeMap<String, Condition>,
-) -> Result<(), CommandError> {
-    for (name, target) in written {
-        let Some(condition) = step.after.get(name).filter(|wanted| reached.get(name) < Some(*wanted)) else { continue };
-        let goal = if *condition == Condition::Started { Goal::Started } else { target.goal.clone() };
-        let target = Target { service: target.service.clone(), goal, written: target.written };
-        waiter.wait(context, &[target]).inspect_err(|_| {
-            warn(context.out.json, &format!("the deploy stops before {}, which depends on {name}", step.name));
-        })?;
-        reached.insert(name.clone(), *condition);
+fn settle_storage(context: &mut CommandContext, lease: &Lease, plan: DeployPlan) -> Result<DeployPlan, ClientError> {
+    // Copying the data of an anonymous volume may take longer than a write of the store.
+    let timeout = context.timeout;
+    if plan.storage.has_writes() {
+        lease.write(context, |client, _| Swarm { client, timeout }.settle_storage(&plan.storage))?;
     }
-    Ok(())
+    Ok(plan)
 }
 
 /// With `--resolve-image changed`, an image that the last deploy has named too keeps its digest.
@@ -155,20 +165,8 @@ fn look_up_image_volumes(context: &mut CommandContext, stack: &mut Stack, args: 
         .specs_mut()
         .filter(|spec| !deployed.iter().any(|it| it.service.spec.annotations.name == spec.annotations.name));
     let containers = Vec::from_iter(new.filter_map(|spec| spec.task.container().cloned()));
-    stack.image_volumes = image_volumes::image_volumes(context, &containers, args.resolve_image.as_deref())?;
+    stack.image_volumes.extend(image_volumes::image_volumes(context, &containers, args.resolve_image.as_deref())?);
     Ok(())
-}
-
-/// The service of a step, and what to wait for.
-fn target(step: &Step, written: Option<Written>) -> Option<Target> {
-    let goal = match (step.kind, step.action(), written) {
-        (Kind::Service, Action::Create, _) => Goal::Tasks,
-        (Kind::Service, Action::Update, Some(written)) => Goal::OwnUpdate(written.revision),
-        (Kind::Service, Action::Keep, _) => Goal::Update,
-        _ => return None,
-    };
-    let service = step.id.map_or_else(|| step.name.clone(), |id| id.to_string());
-    Some(Target { service, goal, written: written.map(|written| written.revision) })
 }
 
 /// Goes on after a refusal, such as of a network that another stack uses, and fails at the end.
@@ -176,22 +174,25 @@ pub fn remove(context: &mut CommandContext, stacks: &[String], waits: bool) -> R
     let waiter = Waiter::new(context, WaitArgs::default());
     let (mut report, mut refusals) = (Report::default(), Vec::new());
     let removed = stacks.iter().try_for_each(|name| {
-        let attempted = || format!("cannot remove stack {}", clean(name));
-        let plan = swarm(context).plan_removal(name);
-        let mut plan = plan.map_err(|error| Failure::from(error).while_attempting(attempted))?;
-        if plan.steps.is_empty() {
-            warn(context.out.json, &format!("nothing belongs to the stack {name}"));
-        }
-        (0..plan.steps.len()).try_for_each(|index| match apply(context, &mut plan, index) {
-            Ok(_) => report.add(context, &plan.steps[index]),
-            Err(failure) if failure.exit == Exit::Refused => {
-                refusals.push(failure);
-                Ok(())
+        let cannot = |failure: Failure| failure.while_attempting(|| format!("cannot remove stack {}", clean(name)));
+        let lease = Lease::take(context, name, Purpose::Remove, &waiter).map_err(cannot)?;
+        let removed = swarm(context).plan_removal(name).map_err(|error| cannot(error.into())).and_then(|mut plan| {
+            if plan.steps.is_empty() {
+                warn(context.out.json, &format!("nothing belongs to the stack {name}"));
             }
-            Err(failure) => Err(failure),
-        })
+            (0..plan.steps.len()).try_for_each(|index| match steps::apply(context, &lease, &mut plan, index) {
+                Ok(_) => report.step(context, &plan.steps[index]),
+                Err(failure) if failure.exit == Exit::Refused && failure.code != Code::Aborted.name() => {
+                    refusals.push(failure);
+                    Ok(())
+                }
+                Err(failure) => Err(failure),
+            })
+        });
+        lease.finish(context, if removed.is_ok() { DeployOutcome::Succeeded } else { DeployOutcome::Interrupted });
+        removed
     });
-    report.finish(context)?;
+    report.applied(context)?;
     refusals.extend(removed.err());
     if let Some(last) = refusals.pop() {
         refusals.iter().for_each(|it| warn(context.out.json, &format!("{}: {}", it.attempted, it.message)));
@@ -220,64 +221,6 @@ fn wait_for_tasks_to_end(context: &mut CommandContext, waiter: &Waiter, stack: &
     }
 }
 
-fn swarm(context: &mut CommandContext) -> Swarm<'_> {
+pub(super) fn swarm(context: &mut CommandContext) -> Swarm<'_> {
     Swarm { client: &mut context.client, timeout: context.timeout }
-}
-
-fn apply(context: &mut CommandContext, plan: &mut DeployPlan, index: usize) -> Result<Option<Written>, Failure> {
-    swarm(context).apply(plan, index).map_err(|error| {
-        let step = &plan.steps[index];
-        let failure = match error {
-            // There is no --change-id: the next run reads what was done.
-            ClientError::OutcomeUnknown { status, .. } => {
-                Failure::refused(Code::Unknown, format!("the outcome is not known: {}", status.message))
-                    .with_hint("run the command again; it does only what is left")
-            }
-            other => other.into(),
-        };
-        failure.while_attempting(|| format!("cannot {} {} {}", step.action().name(), step.kind, clean(&step.name)))
-    })
-}
-
-/// Prints the steps that were taken.
-#[derive(Default)]
-struct Report {
-    rows: Vec<Value>,
-    mounts: Vec<MountRow>,
-}
-
-impl Report {
-    fn add(&mut self, context: &mut CommandContext, step: &Step) -> Result<(), Failure> {
-        let Step { kind, name, id, changes, replaces_tasks, .. } = step;
-        let action = step.action().name();
-        if context.out.json {
-            let mut row = json!({
-                "action": action,
-                "kind": kind.name(),
-                "name": name,
-                "id": id,
-                "changes": changes,
-                "replaces_tasks": replaces_tasks,
-            });
-            let mounts = Vec::from_iter(self.mounts.iter().filter(|it| *kind == Kind::Service && it.service == *name));
-            if !mounts.is_empty() {
-                row["mounts"] = json!(mounts);
-            }
-            self.rows.push(row);
-            return Ok(());
-        }
-        let mut line = format!("{action:6} {:7} {name}", kind.name());
-        if !changes.is_empty() {
-            line += &format!(": {}{}", changes.join(", "), if *replaces_tasks { " (replaces tasks)" } else { "" });
-        }
-        context.out.line(&clean(&line))?;
-        context.out.flush().map(drop)
-    }
-
-    fn finish(self, context: &mut CommandContext) -> Result<(), Failure> {
-        if context.out.json {
-            context.out.document(&Value::Array(self.rows))?;
-        }
-        context.out.flush().map(drop)
-    }
 }

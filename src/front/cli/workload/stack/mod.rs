@@ -4,16 +4,22 @@ mod args;
 mod change;
 mod files;
 mod former;
+mod history;
+mod lease;
 mod mounts;
+mod observer;
+mod rollback;
+mod steps;
 mod switch;
 
 use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use super::service::{CommandError, cannot, logs, read};
+use super::service::{CommandError, cannot, logs, read, sites};
 use crate::base::types::Code;
 use crate::base::types::api::Filter;
+use crate::base::types::workload::https::route;
 use crate::base::types::workload::{ServiceSummary, TaskFilter};
 use crate::front::command::args::Common;
 use crate::front::command::context::CommandContext;
@@ -53,6 +59,14 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
             require(context, stack)?;
             logs::print(context, tasks_of(stack), options).map_err(cannot("read the logs of stack", stack))?;
         }
+        StackCommand::History(stack) => {
+            let (context, stack) = &mut open(common, out, stack)?;
+            history::list(context, stack)?;
+        }
+        StackCommand::Rollback(args) => {
+            let (context, stack) = &mut open(common, out, &args.name)?;
+            rollback::run(context, stack, args)?;
+        }
         StackCommand::Stop(args) => switch(common, out, Switch::Stop, args)?,
         StackCommand::Start(args) => switch(common, out, Switch::Start, args)?,
         StackCommand::Restart(args) => switch(common, out, Switch::Restart, args)?,
@@ -75,7 +89,12 @@ fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), C
         stack = change::read(args, &reading, &mut Warnings::default())?;
     }
     reading.mark(&mut stack, context)?;
-    change::deploy(context, &mut stack, args)
+    change::deploy(context, &mut stack, args, change::Options::default(), &mut observer::Report::new(args.dry_run))?;
+    if !args.dry_run && stack.specs_mut().any(|spec| route::is_routed(&spec.annotations.labels)) {
+        let filter = Filter { labels: stack_labels(Some(&stack.name)), ..Filter::default() };
+        sites::announce(context, &filter, args.detach != Some(true), args.wait.quiet);
+    }
+    Ok(())
 }
 
 fn switch(common: &Common, out: Output, switch: Switch, args: &args::SwitchArgs) -> Result<(), CommandError> {

@@ -1,13 +1,16 @@
 //! `skep stack stop`, `start` and `restart`. They set and remove the label `skep.stopped`, in the order of `skep.depends-on`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::args::SwitchArgs;
+use super::lease::Lease;
 use super::{require, tasks_of};
 use crate::base::types::labels::{DEPENDS_ON, SCHEDULE, STOPPED};
 use crate::base::types::object::{Service, UpdateState};
+use crate::base::types::workload::revision::{DeployOutcome, Purpose};
 use crate::base::types::{Code, Revision};
 use crate::front::cli::workload::service::wait::{Goal, Target, Waiter};
 use crate::front::cli::workload::service::{CommandError, cannot};
@@ -15,7 +18,7 @@ use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
 use crate::front::command::output::warn;
-use crate::transport::client::ClientError;
+use crate::transport::client::{Client, ClientError};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Switch {
@@ -26,12 +29,26 @@ pub enum Switch {
 
 pub fn run(context: &mut CommandContext, stack: &str, switch: Switch, args: &SwitchArgs) -> Result<(), CommandError> {
     args.wait.check(args.detach)?;
+    let waiter = Waiter::new(context, args.wait);
+    let lease = Lease::take(context, stack, Purpose::Switch, &waiter)?;
+    let result = run_under(context, &lease, waiter, stack, switch, args.detach != Some(true));
+    lease.finish(context, if result.is_ok() { DeployOutcome::Succeeded } else { DeployOutcome::Interrupted });
+    result
+}
+
+fn run_under(
+    context: &mut CommandContext,
+    lease: &Lease,
+    waiter: Waiter,
+    stack: &str,
+    switch: Switch,
+    waits: bool,
+) -> Result<(), CommandError> {
     let summaries = require(context, stack)?;
     let paused = summaries.iter().filter(|it| is_paused(&it.service));
     let paused = paused.map(|it| it.service.spec.annotations.name.clone()).collect();
     let groups = in_order(summaries.into_iter().map(|summary| summary.service).collect());
-    let mut run = Run { waiter: Waiter::new(context, args.wait), context, paused, rows: Vec::new() };
-    let waits = args.detach != Some(true);
+    let mut run = Run { context, lease, waiter, paused, rows: Vec::new() };
     let result = match switch {
         Switch::Stop => run.stop(stack, &groups, waits),
         Switch::Start => run.start(&groups, waits),
@@ -47,6 +64,7 @@ pub fn run(context: &mut CommandContext, stack: &str, switch: Switch, args: &Swi
 
 struct Run<'a> {
     context: &'a mut CommandContext,
+    lease: &'a Lease,
     waiter: Waiter,
     /// The services whose update is paused. A wait for their start alone would report that as a failure.
     paused: BTreeSet<String>,
@@ -102,7 +120,10 @@ impl Run<'_> {
     fn write(&mut self, service: &Service, is_stopped: bool) -> Result<Option<Revision>, Failure> {
         let (name, verb) = (&service.spec.annotations.name, if is_stopped { "stop" } else { "start" });
         let attempted = if is_stopped { "stop service" } else { "start service" };
-        let written = set_label(self.context, &service.id.to_string(), is_stopped).map_err(cannot(attempted, name))?;
+        let written = self
+            .lease
+            .write(self.context, |client, timeout| set_label(client, timeout, &service.id.to_string(), is_stopped));
+        let written = written.map_err(cannot(attempted, name))?;
         let action = if written.is_some() { verb } else { "keep" };
         if self.context.out.json {
             self.rows.push(json!({ "action": action, "kind": "service", "name": name, "id": service.id }));
@@ -115,17 +136,22 @@ impl Run<'_> {
 }
 
 /// Changes nothing else, also if somebody writes the service meanwhile.
-fn set_label(context: &mut CommandContext, id: &str, is_stopped: bool) -> Result<Option<Revision>, ClientError> {
+fn set_label(
+    client: &mut Client,
+    timeout: Duration,
+    id: &str,
+    is_stopped: bool,
+) -> Result<Option<Revision>, ClientError> {
     let mut attempts = 1..ATTEMPTS;
     loop {
-        let Service { mut spec, meta, .. } = context.client.service(id, false, context.timeout)?.service;
+        let Service { mut spec, meta, .. } = client.service(id, false, timeout)?.service;
         let labels = &mut spec.annotations.labels;
         if STOPPED.of(labels) == is_stopped {
             return Ok(None);
         }
         labels.remove(STOPPED.key);
         labels.extend(is_stopped.then(|| (STOPPED.key.to_owned(), true.to_string())));
-        match context.client.update_service(id, spec, Some(meta.version), context.timeout) {
+        match client.update_service(id, spec, Some(meta.version), timeout) {
             Err(error) if error.status().code == Code::Aborted && attempts.next().is_some() => {}
             result => return result.map(|written| Some(written.revision)),
         }

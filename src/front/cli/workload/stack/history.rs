@@ -1,0 +1,103 @@
+//! `skep stack history`.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::base::types::workload::revision::{
+    DeployOutcome, Purpose, ServiceAction, ServiceChange, StackHistory, StackLease, StackRevision,
+};
+use crate::base::types::{Code, Timestamp};
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
+use crate::transport::client::ClientError;
+
+pub fn list(context: &mut CommandContext, stack: &str) -> Result<(), Failure> {
+    let (client, stale, timeout) = (&mut context.client, context.stale, context.timeout);
+    let lease = client.record::<StackLease>(stack, stale, timeout)?.map(|stored| stored.value);
+    let history = client.record::<StackHistory>(stack, stale, timeout)?.map(|stored| stored.value).unwrap_or_default();
+    let json = context.out.json;
+    let mut rows =
+        Vec::from_iter(history.revisions.iter().map(|it| if json { document(&history, it) } else { row(it) }));
+    let running = lease.filter(|lease| matches!(lease.purpose, Purpose::Deploy | Purpose::Rollback(_)));
+    rows.extend(running.map(|StackLease { purpose, author, began, .. }| match json {
+        true => json!({
+            "revision": null,
+            "time": began,
+            "author": author,
+            "outcome": "running",
+            "recovered": false,
+            "rollback_to": purpose.restores(),
+            "changes": [],
+            "images": {},
+        }),
+        false => json!({ "time": in_seconds(began), "author": author, "outcome": purpose.activity() }),
+    }));
+    if rows.is_empty() {
+        return Err(none(stack));
+    }
+    let columns =
+        [("REVISION", "revision"), ("WHEN", "time"), ("WHO", "author"), ("OUTCOME", "outcome"), ("CHANGES", "changes")];
+    context.out.rows(&columns, &rows)?;
+    context.out.flush().map(drop)
+}
+
+/// It is empty if the stack has no revisions.
+pub fn read(context: &mut CommandContext, stack: &str) -> Result<StackHistory, ClientError> {
+    Ok(context.client.record::<StackHistory>(stack, false, context.timeout)?.map(|it| it.value).unwrap_or_default())
+}
+
+pub fn none(stack: &str) -> Failure {
+    Failure::refused(Code::NotFound, format!("no stack named {stack} has revisions"))
+        .with_hint("`skep stack ls` lists the stacks; a history begins with the next `skep stack deploy`")
+}
+
+fn document(history: &StackHistory, revision: &StackRevision) -> Value {
+    json!({
+        "revision": revision.number,
+        "time": revision.began,
+        "author": Some(&revision.author).filter(|author| !author.is_empty()),
+        "outcome": revision.outcome,
+        "recovered": revision.has_recovered,
+        "rollback_to": revision.restores,
+        "changes": revision.changes,
+        "images": BTreeMap::from_iter(history.specs_of(revision.number).map(|kept| (&kept.service, &kept.image))),
+    })
+}
+
+fn row(revision: &StackRevision) -> Value {
+    let outcome = match revision.outcome {
+        DeployOutcome::Succeeded => "succeeded",
+        DeployOutcome::Failed => "failed",
+        DeployOutcome::Interrupted => "interrupted",
+        DeployOutcome::Detached => "detached",
+        DeployOutcome::Found => "by other means",
+    };
+    let mut changes = Vec::from_iter(revision.restores.map(|to| format!("rollback to {to}")));
+    changes.extend(revision.changes.iter().take(MAX_NAMED_SERVICES).map(describe));
+    if revision.changes.len() > MAX_NAMED_SERVICES {
+        changes.push(format!("{} more", revision.changes.len() - MAX_NAMED_SERVICES));
+    }
+    json!({
+        "revision": revision.number,
+        "time": in_seconds(revision.began),
+        "author": revision.author,
+        "outcome": format!("{outcome}{}", if revision.has_recovered { ", then ran" } else { "" }),
+        "changes": changes.join("; "),
+    })
+}
+
+fn describe(ServiceChange { service, action, fields }: &ServiceChange) -> String {
+    match action {
+        ServiceAction::Create => format!("{service} created"),
+        ServiceAction::Remove => format!("{service} removed"),
+        ServiceAction::Update if fields.is_empty() => format!("{service} updated"),
+        ServiceAction::Update => format!("{service}: {}", fields.join(", ")),
+    }
+}
+
+const fn in_seconds(time: Timestamp) -> Timestamp {
+    Timestamp(time.0 / 1000 * 1000)
+}
+
+const MAX_NAMED_SERVICES: usize = 4;

@@ -1,0 +1,195 @@
+//! The client's side of a stack's lease. A thread renews it, and gives it back at SIGINT or SIGTERM.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag;
+
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::mutex::lock;
+use crate::base::sys::queue::{Received, Receiver, Sender, bounded};
+use crate::base::sys::thread;
+use crate::base::sys::time::{monotonic, wall_ms};
+use crate::base::types::Code;
+use crate::base::types::workload::revision::{DeployOutcome, DeployStep, LEASE_MS, LeaseAction, Purpose, StackLease};
+use crate::front::cli::workload::service::wait::{Waiter, is_transient};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::warn;
+use crate::transport::client::{Client, ClientError};
+
+/// Holds nothing in a swarm that is too old for leases. Every path must end in [`Self::finish`], or others wait for the expiry.
+#[derive(Default)]
+pub struct Lease(Option<(Arc<Held>, Sender<()>)>);
+
+struct Held {
+    stack: String,
+    id: u64,
+    /// Locked during a write, so that the revision of an interrupted command includes that write.
+    writing: Mutex<()>,
+}
+
+/// The handlers stay for the life of the process.
+#[derive(Default)]
+struct Signals {
+    caught: Arc<AtomicUsize>,
+    /// Set while no lease is held, and by the first signal.
+    is_fatal: Arc<AtomicBool>,
+}
+
+impl Lease {
+    /// Waits for the command that has it, within the time of `waiter`.
+    pub fn take(context: &mut CommandContext, stack: &str, purpose: Purpose, waiter: &Waiter) -> Result<Self, Failure> {
+        let held = Arc::new(Held { stack: stack.to_owned(), id: OsEntropy.next_u64(), writing: Mutex::new(()) });
+        let (mut poll, mut told) = (waiter.poll(), String::new());
+        loop {
+            let busy = match held.send(&mut context.client, LeaseAction::Begin(purpose), context.timeout) {
+                Ok(()) => break,
+                Err(ClientError::Refused(status)) if status.code == Code::Aborted => status,
+                Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => return Ok(Self(None)),
+                // A leader with a full disk still stops and removes services. Their writes report any other refusal.
+                Err(ClientError::Refused(status))
+                    if matches!(purpose, Purpose::Remove | Purpose::Switch) && status.code != Code::Unavailable =>
+                {
+                    return Ok(Self(None));
+                }
+                Err(ClientError::OutcomeUnknown { status, .. }) => {
+                    return Err(Failure::refused(Code::Unavailable, status.message).with_hint("run the command again"));
+                }
+                Err(error) => return Err(error.into()),
+            };
+            if told != busy.message {
+                warn(context.out.json, &clean(&format!("{}; waiting until that has ended", busy.message)));
+                told.clone_from(&busy.message);
+            }
+            loop {
+                if !poll.pause() {
+                    return Err(waiter.timed_out("the stack is still busy", &busy.message).with_hint(busy.hint));
+                }
+                match context.client.record::<StackLease>(stack, false, poll.read_timeout()) {
+                    Ok(Some(_)) => {}
+                    Err(error) if is_transient(&error) => {}
+                    Ok(None) | Err(_) => break,
+                }
+            }
+        }
+        let ((stop, stopped), shared, connect) =
+            (bounded(1, Gauge::default()), held.clone(), context.client.connector());
+        thread::spawn("lease", move || shared.keep(&stopped, connect))
+            .map_err(|error| Failure::internal(format!("cannot start a thread: {error}")))?;
+        Signals::get().is_fatal.store(false, SeqCst);
+        Ok(Self(Some((held, stop))))
+    }
+
+    pub const fn is_held(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Runs `write` if the leader has just renewed the lease. It gets a time limit that ends with the lease.
+    pub fn write<T>(
+        &self,
+        context: &mut CommandContext,
+        write: impl FnOnce(&mut Client, Duration) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let Some((held, _)) = &self.0 else { return write(&mut context.client, context.timeout) };
+        let _writing = lock(&held.writing);
+        loop {
+            held.end_if_signalled(|| Some(&mut context.client));
+            let (sent, sent_ms) = (monotonic(), wall_ms());
+            held.send(&mut context.client, LeaseAction::Renew, context.timeout)?;
+            // The answer may have waited for a suspended process. Only the wall clock runs while a machine sleeps.
+            let age = monotonic().since(sent).max(Duration::from_millis(wall_ms().saturating_sub(sent_ms)));
+            if age < LEASE / 2 {
+                return write(&mut context.client, context.timeout.min(LEASE.saturating_sub(age)));
+            }
+        }
+    }
+
+    /// False if the leader does not confirm the lease at once.
+    pub fn is_confirmed(&self, context: &mut CommandContext) -> bool {
+        self.0.as_ref().is_none_or(|(held, _)| held.send(&mut context.client, LeaseAction::Renew, PATIENCE).is_ok())
+    }
+
+    pub fn roll_back(&self, context: &mut CommandContext, to: u64) -> Result<(), ClientError> {
+        let Some((held, _)) = &self.0 else { return Ok(()) };
+        held.send(&mut context.client, LeaseAction::RollBack(to), context.timeout)
+    }
+
+    /// Gives the lease back. If that fails, the leader ends it.
+    pub fn finish(self, context: &mut CommandContext, outcome: DeployOutcome) {
+        let Some((held, _stop)) = self.0 else { return };
+        let _writing = lock(&held.writing);
+        let timeout = if outcome == DeployOutcome::Interrupted { PATIENCE } else { LEASE };
+        let result = held.send(&mut context.client, LeaseAction::Finish(outcome), timeout.min(context.timeout));
+        Signals::get().is_fatal.store(true, SeqCst);
+        held.end_if_signalled(|| None);
+        if let (Err(error), false) = (result, outcome == DeployOutcome::Interrupted) {
+            let why = &error.status().message;
+            warn(context.out.json, &clean(&format!("the history may show this command as interrupted: {why}")));
+        }
+    }
+}
+
+impl Held {
+    fn send(&self, client: &mut Client, action: LeaseAction, timeout: Duration) -> Result<(), ClientError> {
+        client.deploy_step(&self.stack, DeployStep { lease: self.id, action }, timeout)
+    }
+
+    /// The body of the thread. It connects at its first renewal, so a short command opens no second connection.
+    fn keep(&self, stopped: &Receiver<()>, connect: impl Fn(Duration) -> Result<Client, ClientError>) {
+        let (mut client, mut renew_at) = (None, Some(monotonic() + RENEWAL));
+        while matches!(stopped.recv_until(monotonic() + TICK), Received::TimedOut) {
+            let is_signalled = Signals::get().caught.load(SeqCst) != 0;
+            if !is_signalled && renew_at.is_none_or(|at| monotonic() < at) {
+                continue;
+            }
+            client = client.or_else(|| connect(PATIENCE).ok());
+            if is_signalled {
+                let _writing = lock(&self.writing);
+                self.end_if_signalled(|| client.as_mut());
+            }
+            renew_at = match client.as_mut().map(|client| self.send(client, LeaseAction::Renew, PATIENCE)) {
+                Some(Ok(())) => Some(monotonic() + RENEWAL),
+                Some(Err(ClientError::Refused(status))) if status.code == Code::Aborted => None,
+                _ => Some(monotonic() + RENEWAL / 4),
+            };
+        }
+    }
+
+    /// After a signal, gives the lease back and ends the process as the signal would have.
+    fn end_if_signalled<'a>(&self, client: impl FnOnce() -> Option<&'a mut Client>) {
+        let Ok(signal @ 1..) = i32::try_from(Signals::get().caught.load(SeqCst)) else { return };
+        if let Some(client) = client() {
+            // If this fails, the leader ends the lease.
+            let _ = self.send(client, LeaseAction::Finish(DeployOutcome::Interrupted), PATIENCE);
+        }
+        let _ = signal_hook::low_level::emulate_default_handler(signal);
+    }
+}
+
+impl Signals {
+    fn get() -> &'static Self {
+        static SIGNALS: OnceLock<Signals> = OnceLock::new();
+        SIGNALS.get_or_init(|| {
+            let signals = Self::default();
+            for signal in [SIGINT, SIGTERM] {
+                // Without a handler the signal ends the process, and the leader ends the lease.
+                let _ = flag::register_conditional_default(signal, signals.is_fatal.clone())
+                    .and_then(|_| flag::register_usize(signal, signals.caught.clone(), signal.unsigned_abs() as usize))
+                    .and_then(|_| flag::register(signal, signals.is_fatal.clone()));
+            }
+            signals
+        })
+    }
+}
+
+const LEASE: Duration = Duration::from_millis(LEASE_MS);
+const RENEWAL: Duration = Duration::from_millis(LEASE_MS / 5);
+/// For one request, so that a silent manager leaves time for another.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// How soon a signal is noticed.
+const TICK: Duration = Duration::from_millis(50);

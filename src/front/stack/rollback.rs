@@ -1,0 +1,321 @@
+//! The steps that return a stack to one of its revisions, and what a person should confirm first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use super::node::{Location, Warnings};
+use super::plan::{Change, DeployPlan, Operation, Step};
+use super::travel::SOURCE_LABEL;
+use super::versions::original;
+use super::{Condition, NAMESPACE_LABEL, ServiceDefinition, Swarm, guards, ports, stack_labels};
+use crate::base::types::api::Filter;
+use crate::base::types::labels::{ASKS_FOR_ROLLBACK, DEPENDS_ON, SCHEDULE, STOPPED};
+use crate::base::types::object::{MountKind, Network, Secret, Service, ServiceSpec, TaskState, UpdateState};
+use crate::base::types::workload::https::route;
+use crate::base::types::workload::revision::{RevisionSpec, StackHistory, comparable, route_secrets};
+use crate::base::types::workload::volumes::system;
+use crate::base::types::workload::{Convergence, ServiceSummary, TaskFilter, image, pushed};
+use crate::base::types::{Code, Kind, Object, ObjectId, Status};
+use crate::manager::revisions::changed_fields;
+use crate::manager::settings::{self, TaskTemplate};
+use crate::transport::client::ClientError;
+
+pub struct Rollback {
+    pub plan: DeployPlan,
+    /// The services not to wait for: jobs, and those that stay as they are.
+    pub settled: BTreeSet<String>,
+    /// What may do harm, as clauses.
+    pub risks: Vec<String>,
+}
+
+/// What the swarm has, of all stacks.
+#[derive(Default)]
+pub(super) struct Present {
+    pub services: Vec<ServiceSummary>,
+    pub networks: Vec<Network>,
+    pub secrets: Vec<Secret>,
+    pub configs: BTreeSet<ObjectId>,
+    /// For each task of the stack that has ever started: its service, its image, and whether it runs.
+    pub started: BTreeSet<(String, String, bool)>,
+}
+
+impl Swarm<'_> {
+    pub fn plan_rollback(
+        &mut self,
+        history: &StackHistory,
+        to: u64,
+        warnings: &mut Warnings,
+    ) -> Result<Rollback, ClientError> {
+        let (client, timeout, all) = (&mut *self.client, self.timeout, &Filter::default());
+        let mut specs = Vec::new();
+        for kept in history.specs_of(to) {
+            let key = RevisionSpec::key_of(&history.stack, &kept.service, kept.first);
+            let stored = client.record::<RevisionSpec>(&key, false, timeout)?.ok_or_else(|| {
+                ClientError::Refused(unusable(format!("the specs of revision {to} were too large to keep")))
+            })?;
+            specs.push(stored.value);
+        }
+        let mut present = Present {
+            services: client.services(all, false, timeout)?,
+            networks: client.networks(all, false, timeout)?,
+            ..Present::default()
+        };
+        let has_data = history.specs_of(to).any(|kept| !kept.data.is_empty());
+        if has_data {
+            let as_secret = |object: Object| if let Object::Secret(it) = object { Some(*it) } else { None };
+            present.secrets.extend(client.list_as(Kind::Secret, all, false, timeout, as_secret)?.into_iter().flatten());
+            present.configs.extend(client.list_as(Kind::Config, all, false, timeout, |object| object.id())?);
+        }
+        if specs.iter().any(|it| !data_of(&it.spec).is_empty()) {
+            let is_started = |state: &TaskState| *state >= TaskState::Starting && *state != TaskState::Rejected;
+            let states = TaskState::ALL.into_iter().filter(is_started).collect();
+            let filter = TaskFilter { labels: stack_labels(Some(&history.stack)), states, ..TaskFilter::default() };
+            present.started.extend(client.tasks_as(&filter, false, timeout, |it| {
+                let image = it.task.spec.container().map(|it| it.image.clone()).unwrap_or_default();
+                (it.task.service_annotations.name.clone(), image, it.task.status.state == TaskState::Running)
+            })?);
+        }
+        Rollback::new(history, to, specs, &present, warnings).map_err(ClientError::Refused)
+    }
+}
+
+impl Rollback {
+    pub(super) fn new(
+        history: &StackHistory,
+        to: u64,
+        specs: Vec<RevisionSpec>,
+        present: &Present,
+        warnings: &mut Warnings,
+    ) -> Result<Self, Status> {
+        let planner = Planner { history, to, present };
+        let definitions = specs.into_iter().map(|stored| planner.definition(stored, warnings));
+        let definitions = definitions.collect::<Result<Vec<_>, _>>()?;
+        let all = Vec::from_iter(present.services.iter().map(|it| it.service.clone()));
+        guards::check_moves(&definitions, &all)?;
+        let is_wanted = |service: &Service| definitions.iter().any(|it| name(&it.spec) == name(&service.spec));
+        let leaving = Vec::from_iter(all.iter().filter(|it| planner.is_own(it) && !is_wanted(it)));
+        // The others serve until the services that may use them have been replaced.
+        let (first, last): (Vec<&Service>, Vec<&Service>) =
+            leaving.iter().partition(|old| definitions.iter().any(|new| is_in_the_way(&old.spec, &new.spec)));
+        let staying = Vec::from_iter(all.iter().filter(|it| first.iter().all(|gone| gone.id != it.id)));
+        let remove = |it: &Service| Step::new(Kind::Service, name(&it.spec), Some(it.id), Operation::Remove);
+        let mut steps = Vec::from_iter(first.into_iter().map(remove));
+        let (mut settled, mut risks, mut written) = (BTreeSet::new(), Vec::new(), BTreeMap::new());
+        for index in ports::write_order(&definitions, &staying)? {
+            let (definition, spec) = (&definitions[index], &definitions[index].spec);
+            let old = present.services.iter().find(|it| name(&it.service.spec).eq_ignore_ascii_case(name(spec)));
+            let mut step = planner.step(definition, old)?;
+            step.after.extend(definition.after.clone().into_iter().filter(|(other, _)| written.contains_key(other)));
+            let is_kept = matches!(step.operation, Operation::Keep);
+            if spec.mode.is_job() || is_kept && old.is_some_and(|it| it.update == Convergence::Converged) {
+                settled.insert(step.name.clone());
+            }
+            if !is_kept {
+                let old = old.map(|it| &it.service.spec);
+                risks.extend(planner.revived_secrets(spec, old));
+                risks.extend(planner.older_image(spec, old, &leaving));
+                written.insert(step.name.clone(), Condition::Healthy);
+            }
+            steps.push(step);
+        }
+        steps.extend(last.into_iter().map(|service| Step { after: written.clone(), ..remove(service) }));
+        let networks = present.networks.iter().map(|network| (network.name().to_owned(), network.id)).collect();
+        Ok(Self { plan: DeployPlan { steps, networks, ..DeployPlan::default() }, settled, risks })
+    }
+}
+
+struct Planner<'a> {
+    history: &'a StackHistory,
+    to: u64,
+    present: &'a Present,
+}
+
+impl Planner<'_> {
+    fn is_own(&self, service: &Service) -> bool {
+        service.spec.annotations.labels.get(NAMESPACE_LABEL) == Some(&self.history.stack)
+    }
+
+    fn definition(&self, stored: RevisionSpec, warnings: &mut Warnings) -> Result<ServiceDefinition, Status> {
+        let RevisionSpec { mut spec, networks, had_login, .. } = stored;
+        let key = name(&spec).to_owned();
+        let removed = |kind: Kind, name: &str| {
+            unusable(format!("{key} has the {kind} {name} in revision {}, and that was removed", self.to))
+        };
+        for (attachment, name) in spec.task.networks.iter_mut().zip(&networks) {
+            let found = self.present.networks.iter().find(|network| network.name() == name);
+            attachment.target = found.ok_or_else(|| removed(Kind::Network, name))?.id;
+        }
+        for container in spec.task.container().iter() {
+            if let Some(gone) = container.secrets.iter().find(|it| self.secret(it.secret_id).is_none()) {
+                return Err(removed(Kind::Secret, &gone.secret_name));
+            }
+            if let Some(gone) = container.configs.iter().find(|it| !self.present.configs.contains(&it.config_id)) {
+                return Err(removed(Kind::Config, &gone.config_name));
+            }
+        }
+        if let Some(gone) = route_secrets(&spec).find(|name| self.secret_named(name).is_none()) {
+            return Err(removed(Kind::Secret, &gone));
+        }
+        if had_login && self.present.services.iter().all(|it| name(&it.service.spec) != key) {
+            warnings.push(format!(
+                "{key} comes back without its registry login; `skep service update --with-registry-auth {key}` adds it"
+            ));
+        }
+        let condition = |is_ready| if is_ready { Condition::Healthy } else { Condition::Started };
+        let after = DEPENDS_ON.of(&spec.annotations.labels).into_iter().map(|(other, it)| (other, condition(it)));
+        Ok(ServiceDefinition {
+            location: Location::in_file(&format!("revision {}", self.to), 0),
+            after: after.collect(),
+            spec,
+            networks,
+            conduct: None,
+            key,
+            is_compose: false,
+            travelled: Vec::new(),
+        })
+    }
+
+    fn step(&self, definition: &ServiceDefinition, old: Option<&ServiceSummary>) -> Result<Step, Status> {
+        let (mut new, name) = (definition.clone(), name(&definition.spec));
+        let Some(summary @ ServiceSummary { service: old, .. }) = old else {
+            return Ok(Step::new(Kind::Service, name, None, Operation::CreateService(new.into())));
+        };
+        if !self.is_own(old) || old.spec.mode.name() != new.spec.mode.name() {
+            let why = format!("the service {name} exists with another mode, or in another stack");
+            return Err(
+                Status::new(Code::AlreadyExists, why).with_hint(format!("remove it first: `skep service rm {name}`"))
+            );
+        }
+        let mut changes =
+            Vec::from_iter(changed_fields(&comparable(&old.spec), &new.spec).into_iter().map(Change::Field));
+        let state = old.update_status.as_ref().map(|status| status.state);
+        if let Some(state @ (UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)) =
+            state
+        {
+            changes.push(Change::UpdateStatus(state));
+        }
+        new.spec.task.force_update = old.spec.task.force_update;
+        // The revision that is left may have made it fail, and nothing else starts it again.
+        let is_down = summary.running == 0 && matches!(summary.tasks, Convergence::Failed { .. });
+        if changes.is_empty() && is_down && !old.spec.mode.is_job() {
+            new.spec.task.force_update += 1;
+            changes.push(Change::Field("force_update".to_owned()));
+        }
+        let stop = old.spec.annotations.labels.get_key_value(STOPPED.key);
+        new.spec.annotations.labels.extend(stop.map(|(key, text)| (key.clone(), text.clone())));
+        let replaces_tasks =
+            !old.spec.mode.is_job() && !TaskTemplate::of(&new.spec).is_met_by(&TaskTemplate::of(&old.spec));
+        let operation = if changes.is_empty() { Operation::Keep } else { Operation::UpdateService(new.into()) };
+        Ok(Step { changes, replaces_tasks, ..Step::new(Kind::Service, name, Some(old.id), operation) })
+    }
+
+    /// A secret is replaced by a later version of it, or by a later secret at its path. Mounted files count as configs.
+    fn revived_secrets(&self, new: &ServiceSpec, old: Option<&ServiceSpec>) -> Vec<String> {
+        let used = old.map(|old| self.secrets_of(old)).unwrap_or_default();
+        let revived = |(secret, path): (&Secret, Option<String>)| {
+            let has_its_path =
+                |other: &Secret| path.is_some() && used.iter().any(|it| it.0.id == other.id && it.1 == path);
+            let later = self.present.secrets.iter().filter(|other| other.meta.created_at > secret.meta.created_at);
+            let successors = later.filter(|other| {
+                original(&other.spec.annotations) == original(&secret.spec.annotations) || has_its_path(other)
+            });
+            let successor = &successors.max_by_key(|it| it.meta.created_at)?.spec.annotations.name;
+            Some(format!(
+                "{} gets the secret {} again, which {successor} has replaced",
+                name(new),
+                secret.spec.annotations.name
+            ))
+        };
+        let mut secrets = self.secrets_of(new);
+        secrets.retain(|(it, _)| !it.spec.annotations.labels.contains_key(SOURCE_LABEL));
+        secrets.retain(|(secret, _)| used.iter().all(|(other, _)| other.id != secret.id));
+        secrets.into_iter().filter_map(revived).collect()
+    }
+
+    /// A newer database may have converted its files.
+    fn older_image(&self, new: &ServiceSpec, old: Option<&ServiceSpec>, leaving: &[&Service]) -> Option<String> {
+        let (wanted, data) = (image_of(new), data_of(new).first().copied()?);
+        let choice = old.into_iter().chain([new]).find_map(|spec| ASKS_FOR_ROLLBACK.of(&spec.annotations.labels));
+        let never_runs = new.mode.is_job() && SCHEDULE.of(&new.annotations.labels).is_none();
+        if never_runs || !choice.unwrap_or(!pushed::is_reserved(wanted)) {
+            return None;
+        }
+        let started = || self.present.started.iter().filter(|(service, ..)| service == name(new));
+        let has_only_run_wanted = started().any(|it| it.2) && started().all(|it| is_same_image(&it.1, wanted));
+        let own = old.filter(|_| !has_only_run_wanted);
+        let writers = own.into_iter().chain(leaving.iter().map(|it| &it.spec)).filter(|it| shares_data(it, new));
+        let later =
+            self.history.specs.iter().filter(|it| old.is_none() && it.first > self.to && it.service == name(new));
+        let newer = writers.map(image_of).chain(later.map(|it| &*it.image)).find(|it| !is_same_image(it, wanted))?;
+        let (wanted, newer) = match (image::without_digest(wanted), image::without_digest(newer)) {
+            (one, other) if one == other => (wanted, newer),
+            tags => tags,
+        };
+        Some(format!("{} runs {wanted} on the data in {data}, which {newer} has opened", name(new)))
+    }
+
+    /// Each with its path in the task. That of a route has none.
+    fn secrets_of(&self, spec: &ServiceSpec) -> Vec<(&Secret, Option<String>)> {
+        let references = spec.task.container().into_iter().flat_map(|it| &it.secrets);
+        let files = references
+            .filter_map(|it| Some((self.secret(it.secret_id)?, it.target.as_ref().map(|it| it.name.clone()))));
+        files.chain(route_secrets(spec).filter_map(|name| Some((self.secret_named(&name)?, None)))).collect()
+    }
+
+    fn secret(&self, id: ObjectId) -> Option<&Secret> {
+        self.present.secrets.iter().find(|secret| secret.id == id)
+    }
+
+    fn secret_named(&self, name: &str) -> Option<&Secret> {
+        self.present.secrets.iter().find(|secret| secret.spec.annotations.name.eq_ignore_ascii_case(name))
+    }
+}
+
+/// Whether `old` has a port, a route or data that `new` needs.
+fn is_in_the_way(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let numbers = |spec| BTreeSet::from_iter(settings::ports(spec).iter().map(|port| port.published_port));
+    let routes = |spec: &ServiceSpec| {
+        BTreeSet::from_iter(route::of(&spec.annotations.labels).into_iter().map(|it| (it.host, it.path)))
+    };
+    // A port without a number may have been given any.
+    let (held, needed) = (numbers(old), numbers(new));
+    !held.is_disjoint(&needed)
+        || held.contains(&0) && !needed.is_empty()
+        || !routes(old).is_disjoint(&routes(new))
+        || shares_data(old, new)
+}
+
+/// The volumes and paths that a service can write to.
+fn data_of(spec: &ServiceSpec) -> Vec<&str> {
+    let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts).filter(|it| !it.read_only);
+    let data = mounts.filter(|mount| match mount.kind {
+        MountKind::Volume(_) | MountKind::Cluster => !mount.source.is_empty(),
+        MountKind::Bind(_) => system::is_data(mount),
+        MountKind::Tmpfs(_) | MountKind::Npipe => false,
+    });
+    data.map(|mount| mount.source.as_str()).collect()
+}
+
+fn shares_data(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let overlaps = |a: &str, b: &str| Path::new(a).starts_with(b) || Path::new(b).starts_with(a);
+    data_of(one).into_iter().any(|a| data_of(other).into_iter().any(|b| overlaps(a, b)))
+}
+
+fn is_same_image(one: &str, other: &str) -> bool {
+    match (image::split(one), image::split(other)) {
+        ((_, Some(one)), (_, Some(other))) => one == other,
+        ((one, _), (other, _)) => image::normalized(one) == image::normalized(other),
+    }
+}
+
+fn name(spec: &ServiceSpec) -> &str {
+    &spec.annotations.name
+}
+
+fn image_of(spec: &ServiceSpec) -> &str {
+    spec.task.container().map_or("", |container| &container.image)
+}
+
+fn unusable(why: String) -> Status {
+    Status::new(Code::FailedPrecondition, why).with_hint("choose another revision with --to, or deploy the older files")
+}

@@ -1,0 +1,118 @@
+//! The plan of a rollback, and what it asks.
+
+use super::super::rollback::Present;
+use super::*;
+use crate::base::types::object::{
+    ContainerSpec, EndpointSpec, FileTarget, MountKind, PortConfig, Runtime, Secret, SecretReference, Service,
+};
+use crate::base::types::workload::revision::{RevisionSpec, StackHistory};
+use crate::base::types::workload::{Convergence, ServiceSummary};
+use crate::base::types::{ObjectId, Timestamp};
+
+fn spec(name: &str, image: &str, change: impl FnOnce(&mut ContainerSpec)) -> ServiceSpec {
+    let (mut spec, mut container) =
+        (ServiceSpec::default(), ContainerSpec { image: image.to_owned(), ..Default::default() });
+    change(&mut container);
+    spec.task.runtime = Runtime::Container(container.into());
+    spec.annotations.name = name.to_owned();
+    labelled(spec, NAMESPACE_LABEL, "shop")
+}
+
+fn labelled(mut spec: ServiceSpec, key: &str, value: &str) -> ServiceSpec {
+    spec.annotations.labels.insert(key.to_owned(), value.to_owned());
+    spec
+}
+
+fn with_data(name: &str, image: &str) -> ServiceSpec {
+    let (kind, source, target) = (MountKind::Volume(Default::default()), "data".to_owned(), "/data".to_owned());
+    spec(name, image, |it| {
+        it.mounts.push(Mount { kind, source, target, read_only: false, consistency: Default::default() })
+    })
+}
+
+fn running(specs: Vec<ServiceSpec>) -> Present {
+    let summary = |(spec, id)| ServiceSummary {
+        service: Service { id: ObjectId(id), spec, ..Service::default() },
+        running: 1,
+        desired: 1,
+        completed: 0,
+        up_to_date: 1,
+        tasks: Convergence::Converged,
+        update: Convergence::Converged,
+    };
+    Present { services: specs.into_iter().zip(1..).map(summary).collect(), ..Present::default() }
+}
+
+fn check(present: &Present, revision: Vec<ServiceSpec>) -> Result<Rollback, Status> {
+    let history = StackHistory { stack: "shop".to_owned(), ..StackHistory::default() };
+    let stored =
+        |spec| RevisionSpec { stack: "shop".to_owned(), first: 1, spec, networks: Vec::new(), had_login: false };
+    Rollback::new(&history, 1, revision.into_iter().map(stored).collect(), present, &mut Warnings::default())
+}
+
+#[test]
+fn a_service_that_the_revision_lacks_goes_last_unless_it_is_in_the_way() {
+    let plain = |name, image| spec(name, image, |_| {});
+    let ports = vec![PortConfig { published_port: 80, target_port: 80, ..PortConfig::default() }];
+    let endpoint = Some(EndpointSpec { ports, ..EndpointSpec::default() });
+    let published = |name| ServiceSpec { endpoint: endpoint.clone(), ..plain(name, "proxy") };
+    let foreign = labelled(plain("other", "a"), NAMESPACE_LABEL, "blog");
+    let stopped = labelled(plain("db", "a"), "skep.stopped", "true");
+    let present = running(vec![plain("web", "b"), stopped, plain("api", "a"), published("new"), foreign]);
+    let rollback = check(&present, vec![plain("web", "a"), plain("db", "a"), published("old")]).unwrap();
+    let steps = Vec::from_iter(rollback.plan.steps.iter().map(|it| format!("{} {}", it.action().name(), it.name)));
+    assert_eq!(steps, ["remove new", "update web", "keep db", "create old", "remove api"]);
+    assert_eq!(Vec::from_iter(rollback.plan.steps[4].after.keys()), ["old", "web"]);
+    assert_eq!(Vec::from_iter(&rollback.settled), ["db"]);
+    assert_eq!(check(&present, vec![plain("other", "a")]).err().unwrap().code, Code::AlreadyExists);
+}
+
+#[test]
+fn an_older_image_on_data_is_a_risk_unless_the_project_builds_it_or_a_label_decides() {
+    let built = |version| with_data("db", &format!("skep.alt/shop/db:latest@sha256:{version}"));
+    let (old, new) = (with_data("db", "postgres:15"), with_data("db", "postgres:16"));
+    for (present, revision, is_risk) in [
+        (new.clone(), old.clone(), true),
+        (with_data("renamed", "postgres:16"), old.clone(), true),
+        (labelled(new.clone(), "skep.rollback", "allow"), old.clone(), false),
+        (labelled(old.clone(), "a", "b"), old.clone(), false),
+        (spec("db", "postgres:16", |_| {}), spec("db", "postgres:15", |_| {}), false),
+        (built(2), built(1), false),
+        (labelled(built(2), "skep.rollback", "ask"), built(1), true),
+    ] {
+        let risks = check(&running(vec![present.clone()]), vec![revision]).unwrap().risks;
+        assert_eq!(risks.len(), usize::from(is_risk), "{present:?}: {risks:?}");
+    }
+    let mut present = running(vec![new]);
+    present.started.insert(("db".to_owned(), "postgres:15".to_owned(), true));
+    assert!(check(&present, vec![old.clone()]).unwrap().risks.is_empty(), "the newer image has never started");
+    present.started.insert(("db".to_owned(), "postgres:16".to_owned(), false));
+    let risks = check(&present, vec![old]).unwrap().risks;
+    assert_eq!(risks, ["db runs postgres:15 on the data in data, which postgres:16 has opened"]);
+}
+
+#[test]
+fn a_replaced_secret_is_a_risk_and_a_removed_one_a_refusal() {
+    let names = ["key", "key.v2", "other", "mounted", "mounted-later"];
+    let secret = |index: usize| {
+        let mut secret = Secret { id: ObjectId(index as u128 + 1), ..Secret::default() };
+        secret.meta.created_at = Timestamp(index as u64);
+        secret.spec.annotations.name = names[index].to_owned();
+        let label = [None, Some("skep.stack.version-of"), None, Some("skep.stack.mounted-from"), None][index];
+        secret.spec.annotations.labels.extend(label.map(|key| (key.to_owned(), "key".to_owned())));
+        secret
+    };
+    let user = |index: usize| {
+        let target = Some(FileTarget { name: "key".to_owned(), ..FileTarget::default() });
+        let reference = SecretReference { secret_id: secret(index).id, secret_name: names[index].to_owned(), target };
+        spec("web", "a", |it| it.secrets.push(reference))
+    };
+    let using = |index| Present { secrets: (0..names.len()).map(secret).collect(), ..running(vec![user(index)]) };
+    for (present, revision, risks) in [(1, 0, 1), (2, 1, 1), (0, 0, 0), (0, 1, 0), (4, 3, 0)] {
+        assert_eq!(check(&using(present), vec![user(revision)]).unwrap().risks.len(), risks, "{present} {revision}");
+    }
+    let mut present = using(1);
+    present.secrets.remove(0);
+    let refusal = check(&present, vec![user(0)]).err().unwrap();
+    assert_eq!(refusal.message, "web has the secret key in revision 1, and that was removed");
+}

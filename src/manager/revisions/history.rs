@@ -1,0 +1,187 @@
+//! Records the services of a stack as a revision, and drops old revisions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::services;
+use crate::base::codec::{digest128, envelope};
+use crate::base::image::login::holds_login;
+use crate::base::types::object::{Service, ServiceSpec};
+use crate::base::types::record::{self, Record as _};
+use crate::base::types::workload::Convergence;
+use crate::base::types::workload::revision::{
+    DeployOutcome, KeptSpec, MAX_REVISIONS, RevisionSpec, ServiceAction, ServiceChange, StackHistory, StackLease,
+    StackRevision, comparable, route_secrets,
+};
+use crate::base::types::{Kind, Operation};
+use crate::consensus::store::State;
+use crate::manager::allocator::networks;
+use crate::manager::orchestrator::progress;
+use crate::manager::records::{self, Rules as _};
+
+/// Adds a revision if the stack's services differ from the newest one. It never fails: a stack whose history does not fit a
+/// record has none.
+pub(super) fn record(state: &State, lease: &StackLease, outcome: DeployOutcome) -> Vec<Operation> {
+    let stack = &lease.stack;
+    let stored =
+        records::get(state, stack).unwrap_or_else(|| StackHistory { stack: stack.clone(), ..Default::default() });
+    let present = BTreeMap::from_iter(services(state, stack).map(|it| (&*it.spec.annotations.name, it)));
+    let mut history = stored.clone();
+    let changes = advance(state, &mut history, &present);
+    if changes.is_empty() {
+        history.clone_from(&stored);
+        if let Some(newest) = history.revisions.last_mut() {
+            confirm(state, lease, newest, outcome);
+        }
+    } else {
+        let is_found = outcome == DeployOutcome::Found;
+        history.revisions.push(StackRevision {
+            number: newest(&stored) + 1,
+            began: lease.began,
+            author: if is_found { String::new() } else { lease.author.clone() },
+            outcome,
+            restores: lease.purpose.restores().filter(|_| !is_found),
+            has_recovered: false,
+            changes,
+        });
+        if !trim(&mut history, lease.purpose.restores()) {
+            return forget(state, stack);
+        }
+    }
+    let mut operations = store_specs(state, &history, &present);
+    if history != stored {
+        let kept = BTreeSet::from_iter(spec_keys(&history));
+        let dropped = spec_keys(&stored).filter(|key| !kept.contains(key));
+        operations.extend(dropped.filter_map(|key| records::remove::<RevisionSpec>(state, &key)));
+        operations.extend(records::put_admitted(state, &history));
+    }
+    operations
+}
+
+pub(super) fn forget(state: &State, stack: &str) -> Vec<Operation> {
+    let history = records::get::<StackHistory>(state, stack).unwrap_or_default();
+    let specs = spec_keys(&history).filter_map(|key| records::remove::<RevisionSpec>(state, &key));
+    specs.chain(records::remove::<StackHistory>(state, stack)).collect()
+}
+
+/// By the names that `skep service inspect` shows.
+pub fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
+    let (old, new) = (json!(old), json!(new));
+    let mut changed = Vec::new();
+    for (pointer, prefix) in CHANGE_GROUPS {
+        let Some(Value::Object(fields)) = new.pointer(pointer) else { continue };
+        for (key, value) in fields {
+            let path = format!("{pointer}/{key}");
+            if !CHANGE_GROUPS.iter().any(|(group, _)| group.starts_with(&path)) && old.pointer(&path) != Some(value) {
+                changed.push(format!("{prefix}{key}"));
+            }
+        }
+    }
+    changed
+}
+
+/// Gives the next revision the present specs, and returns how they differ from those of the newest.
+fn advance(state: &State, history: &mut StackHistory, present: &BTreeMap<&str, &Service>) -> Vec<ServiceChange> {
+    let (last, mut changes, mut added) = (newest(history), Vec::new(), Vec::new());
+    let of_newest = history.specs.iter_mut().filter(|kept| kept.last == last);
+    let mut former = BTreeMap::from_iter(of_newest.map(|kept| (kept.service.clone(), kept)));
+    for (name, service) in present {
+        let spec = comparable(&service.spec);
+        let digest = format!("{:032x}", digest128(&[&envelope::encode(&spec)]));
+        let (action, fields) = match former.remove(*name) {
+            Some(kept) if kept.digest == digest => {
+                kept.last += 1;
+                continue;
+            }
+            Some(kept) => {
+                let old = records::get::<RevisionSpec>(state, &RevisionSpec::key_of(&history.stack, name, kept.first));
+                (ServiceAction::Update, old.map(|old| changed_fields(&old.spec, &spec)).unwrap_or_default())
+            }
+            None => (ServiceAction::Create, Vec::new()),
+        };
+        changes.push(ServiceChange { service: (*name).to_owned(), action, fields });
+        added.push(kept_spec(state, &spec, last + 1, digest));
+    }
+    let removed = |service| ServiceChange { service, action: ServiceAction::Remove, fields: Vec::new() };
+    changes.extend(former.into_keys().map(removed));
+    history.specs.extend(added);
+    changes
+}
+
+fn kept_spec(state: &State, spec: &ServiceSpec, number: u64, digest: String) -> KeptSpec {
+    let of_routes = route_secrets(spec).filter_map(|name| Some(state.by_name(Kind::Secret, &name)?.object.id()));
+    let (mut data, container) = (BTreeSet::from_iter(of_routes), spec.task.container());
+    data.extend(container.iter().flat_map(|it| &it.secrets).map(|reference| reference.secret_id));
+    data.extend(container.iter().flat_map(|it| &it.configs).map(|reference| reference.config_id));
+    let image = container.map(|it| it.image.clone()).unwrap_or_default();
+    KeptSpec { service: spec.annotations.name.clone(), first: number, last: number, digest, image, data }
+}
+
+/// Notes that the newest revision works after all. Otherwise a later rollback would pass over what has run for weeks.
+fn confirm(state: &State, lease: &StackLease, newest: &mut StackRevision, outcome: DeployOutcome) {
+    let runs = |service: &Service| {
+        let summary = progress::summary(lease.began.0, state, service);
+        (summary.tasks, summary.update) == (Convergence::Converged, Convergence::Converged)
+            && progress::crash_loops(lease.began.0, state, service).is_empty()
+    };
+    match outcome {
+        DeployOutcome::Succeeded if newest.outcome != DeployOutcome::Found => {
+            (newest.outcome, newest.has_recovered) = (outcome, false);
+        }
+        DeployOutcome::Found if !newest.is_good() => newest.has_recovered = services(state, &lease.stack).all(runs),
+        _ => {}
+    }
+}
+
+/// Drops the oldest revisions that no rollback is likely to need. False if the history is still too large.
+fn trim(history: &mut StackHistory, wanted: Option<u64>) -> bool {
+    let last = |is: fn(&StackRevision) -> bool| history.revisions.iter().rfind(|it| is(it)).map(|it| it.number);
+    let spared =
+        [wanted, last(|_| true), last(StackRevision::is_good), last(|it| it.outcome == DeployOutcome::Succeeded)];
+    while history.revisions.len() > MAX_REVISIONS || history.to_json().0.len() > StackHistory::LIMIT.bytes {
+        let Some(oldest) = history.revisions.iter().position(|it| !spared.contains(&Some(it.number))) else {
+            return false;
+        };
+        history.revisions.remove(oldest);
+        let revisions = &history.revisions;
+        history.specs.retain(|kept| revisions.iter().any(|it| (kept.first..=kept.last).contains(&it.number)));
+    }
+    true
+}
+
+/// Stores the missing specs of the newest revision, as far as they fit into one change. The next step stores more.
+fn store_specs(state: &State, history: &StackHistory, present: &BTreeMap<&str, &Service>) -> Vec<Operation> {
+    let (mut operations, mut room) = (Vec::new(), RevisionSpec::LIMIT.bytes);
+    for KeptSpec { service, first, .. } in history.specs_of(newest(history)) {
+        let id = record::id(RevisionSpec::KIND, &RevisionSpec::key_of(&history.stack, service, *first));
+        let missing = present.get(service.as_str()).filter(|_| state.get(Kind::Resource, id).is_none());
+        let Some(Service { spec, .. }) = missing else { continue };
+        let name = |id| networks::get(state, id).map(|network| network.name().to_owned()).unwrap_or_default();
+        let stored = RevisionSpec {
+            stack: history.stack.clone(),
+            first: *first,
+            spec: comparable(spec),
+            networks: spec.task.networks.iter().map(|attachment| name(attachment.target)).collect(),
+            had_login: spec.task.container().is_some_and(|it| holds_login(&it.registry_auth)),
+        };
+        if let Some(left) = room.checked_sub(stored.to_json().0.len()) {
+            room = left;
+            operations.extend(records::put_admitted(state, &stored));
+        }
+    }
+    operations
+}
+
+fn spec_keys(history: &StackHistory) -> impl Iterator<Item = String> {
+    history.specs.iter().map(|kept| RevisionSpec::key_of(&history.stack, &kept.service, kept.first))
+}
+
+/// 0 before the first revision.
+fn newest(history: &StackHistory) -> u64 {
+    history.revisions.last().map_or(0, |revision| revision.number)
+}
+
+/// The objects in a spec whose fields are compared one by one, each with the prefix of its field names.
+const CHANGE_GROUPS: [(&str, &str); 4] =
+    [("", ""), ("/annotations", "service_"), ("/task", ""), ("/task/runtime/container", "")];

@@ -1,0 +1,115 @@
+//! The lease and the revisions of each stack.
+//!
+//! A command takes the stack's lease, changes services with ordinary writes, and gives the lease back. At both ends the leader
+//! compares the stack's services with its newest revision, and adds a revision if they differ (`history`). What differs at
+//! the beginning was changed by other means. A lease that nobody renews ends as an interrupted deploy (`leases`).
+//!
+//! Invariants: specs and authors come from the leader's store and never from a client, so that nobody can plant a spec for
+//! another's rollback. No record here has a registry login.
+//!
+//! Not here: the steps of a rollback (`front::stack`). The lease orders the commands that take it, and refuses no other write.
+
+mod history;
+mod leases;
+mod rules;
+
+pub use history::changed_fields;
+pub use leases::Leases;
+
+use crate::base::types::access::Principal;
+use crate::base::types::object::Service;
+use crate::base::types::workload::revision::{
+    DeployOutcome, DeployStep, LEASE_MS, LeaseAction, Purpose, StackHistory, StackLease,
+};
+use crate::base::types::workload::volumes::STACK_LABEL;
+use crate::base::types::{Code, Operation, Status, Timestamp, record};
+use crate::consensus::store::State;
+use crate::manager::records;
+
+/// The operations of one [`DeployStep`].
+pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64) -> Result<Vec<Operation>, Status> {
+    record::check_protocol(state.feature_level())?;
+    let DeployStep { lease: id, action } = serde_json::from_str(step).map_err(|_| {
+        Status::new(Code::InvalidArgument, "the step of the deploy cannot be read")
+            .with_hint("use the same version of skep as the managers")
+    })?;
+    let fresh = |purpose| {
+        let (stack, author) = (stack.to_owned(), author(state, by));
+        StackLease { stack, id, renewals: 0, purpose, author, began: Timestamp(now_ms) }
+    };
+    match (action, records::get::<StackLease>(state, stack)) {
+        (LeaseAction::Begin(purpose), None) => begin(state, &fresh(purpose)),
+        (LeaseAction::Begin(_), Some(other)) if other.id != id => Err(held_by(&other)),
+        (LeaseAction::Begin(_) | LeaseAction::Renew, Some(own)) if own.id == id => {
+            Ok(records::put_admitted(state, &StackLease { renewals: own.renewals + 1, ..own }))
+        }
+        (LeaseAction::RollBack(to), Some(own)) if own.id == id => {
+            if records::get::<StackHistory>(state, stack).is_none_or(|history| history.revision(to).is_none()) {
+                return Err(Status::new(Code::NotFound, format!("the stack has no revision {to}")));
+            }
+            let next = StackLease { renewals: own.renewals + 1, ..fresh(Purpose::Rollback(Some(to))) };
+            let mut operations = records::put_admitted(state, &next);
+            if own.purpose == Purpose::Deploy {
+                operations.extend(history::record(state, &own, DeployOutcome::Failed));
+            }
+            Ok(operations)
+        }
+        (LeaseAction::Finish(DeployOutcome::Found), _) => {
+            Err(Status::new(Code::InvalidArgument, "a deploy cannot end with this outcome"))
+        }
+        (LeaseAction::Finish(outcome), Some(own)) if own.id == id => Ok(end(state, &own, outcome)),
+        _ => {
+            let why = format!("the leader has not heard from this command for {} s, and has ended it", LEASE_MS / 1000);
+            Err(Status::new(Code::Aborted, why).with_hint("run the command again; it does only what is left"))
+        }
+    }
+}
+
+/// Keeps a job that a rollback writes from running. Its tasks end, and its schedule or its next change starts it.
+pub fn hold_job(state: &State, old: Option<&Service>, new: &mut Service) {
+    let is_new_run =
+        new.job_status.map(|job| job.iteration) != old.and_then(|it| it.job_status).map(|job| job.iteration);
+    let stack = new.spec.annotations.labels.get(STACK_LABEL).filter(|_| is_new_run);
+    let lease = stack.and_then(|stack| records::get::<StackLease>(state, stack));
+    if let Some(job) = new.job_status.as_mut().filter(|_| lease.is_some_and(|it| it.purpose.restores().is_some())) {
+        job.last_execution = None;
+    }
+}
+
+fn begin(state: &State, lease: &StackLease) -> Result<Vec<Operation>, Status> {
+    if !(1..=MAX_NAME_BYTES).contains(&lease.stack.len()) || lease.stack.contains('/') {
+        return Err(Status::new(Code::InvalidArgument, format!("{:.80?} is not a valid stack name", lease.stack)));
+    }
+    let mut operations = records::put(state, lease)?;
+    if matches!(lease.purpose, Purpose::Deploy | Purpose::Rollback(_)) {
+        operations.extend(history::record(state, lease, DeployOutcome::Found));
+    }
+    Ok(operations)
+}
+
+fn end(state: &State, lease: &StackLease, outcome: DeployOutcome) -> Vec<Operation> {
+    let mut operations = match lease.purpose {
+        Purpose::Deploy | Purpose::Rollback(_) => history::record(state, lease, outcome),
+        Purpose::Remove if services(state, &lease.stack).next().is_none() => history::forget(state, &lease.stack),
+        Purpose::Remove | Purpose::Switch => Vec::new(),
+    };
+    operations.extend(records::remove::<StackLease>(state, &lease.stack));
+    operations
+}
+
+fn services<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Service> {
+    state.services().filter(move |it| it.spec.annotations.labels.get(STACK_LABEL).is_some_and(|own| own == stack))
+}
+
+fn author(state: &State, by: Principal) -> String {
+    let Principal::Local { node: Some(node), caller } = by else { return by.to_string() };
+    state.node(node).map_or_else(|| by.to_string(), |node| format!("{caller} on {}", node.description.hostname))
+}
+
+fn held_by(StackLease { stack, author, purpose, began, .. }: &StackLease) -> Status {
+    let since = Timestamp(began.0 / 1000 * 1000);
+    Status::new(Code::Aborted, format!("{author} has been {} {stack} since {since}", purpose.activity()))
+        .with_hint(format!("end that command; if it was killed, the stack is free within {} s", LEASE_MS / 1000))
+}
+
+const MAX_NAME_BYTES: usize = 255;

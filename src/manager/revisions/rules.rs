@@ -1,0 +1,58 @@
+//! Who reads the records of stacks, and how large they get. No client writes one.
+
+use crate::base::types::access::Permission;
+use crate::base::types::workload::revision::{KeptSpec, LEVEL, RevisionSpec, StackHistory, StackLease, comparable};
+use crate::manager::records::{Limit, Rules};
+
+impl Rules for StackLease {
+    const NOUN: &'static str = "running deploy";
+    const LEVEL: u32 = LEVEL;
+    const LIMIT: Limit = Limit { count: 1000, bytes: 4 << 10, hint: "deploy fewer stacks at a time" };
+    const READ: Permission = Permission::View;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        // Whoever knows the id can end the lease.
+        let Self { stack, id: _, renewals, purpose, author, began } = self;
+        Self { stack, id: 0, renewals, purpose, author, began }
+    }
+}
+
+impl Rules for StackHistory {
+    const NOUN: &'static str = "revision list";
+    const LEVEL: u32 = LEVEL;
+    const LIMIT: Limit = Limit { count: usize::MAX, bytes: HALF_OF_A_STEP, hint: HINT };
+    const READ: Permission = Permission::View;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { stack, revisions, specs } = self;
+        let redacted = |KeptSpec { service, first, last, digest: _, image, data }| KeptSpec {
+            service,
+            first,
+            last,
+            digest: String::new(),
+            image,
+            data,
+        };
+        Self { stack, revisions, specs: specs.into_iter().map(redacted).collect() }
+    }
+}
+
+impl Rules for RevisionSpec {
+    const NOUN: &'static str = "former spec";
+    const LEVEL: u32 = LEVEL;
+    /// The bytes are also those of all specs that one step stores.
+    const LIMIT: Limit = Limit { count: usize::MAX, bytes: HALF_OF_A_STEP, hint: HINT };
+    const READ: Permission = Permission::Read;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { stack, first, spec, networks, had_login } = self;
+        Self { stack, first, spec: comparable(&spec), networks, had_login }
+    }
+}
+
+/// A step writes a history and specs. A third of a change remains for the names of their records, and for removals.
+const HALF_OF_A_STEP: usize = 512 << 10;
+const HINT: &str = "`skep stack rm` ends the history of a stack";

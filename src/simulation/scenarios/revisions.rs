@@ -1,0 +1,206 @@
+//! The leader's part in a deploy: the stack's lease, its revisions, and what they keep.
+
+use super::*;
+use crate::base::types::record::{Keys, Record, RecordRead};
+use crate::base::types::workload::pushed::{Blob, Version};
+use crate::base::types::workload::revision::DeployOutcome::{Detached, Failed, Found, Interrupted, Succeeded};
+use crate::base::types::workload::revision::LeaseAction::{Begin, Finish, Renew, RollBack};
+use crate::base::types::workload::revision::{
+    DeployOutcome, DeployStep, LEASE_MS, LeaseAction, Purpose, RevisionSpec, StackHistory, StackLease,
+};
+use crate::base::types::workload::volumes::STACK_LABEL;
+use crate::base::types::{Code, Status};
+use crate::manager::records;
+
+fn service(name: &str, version: u32) -> Spec {
+    Spec::replicated(name, 1).label(STACK_LABEL, "shop").env(&format!("PASSWORD=HIDE-{version}"))
+}
+
+fn step(world: &mut World, lease: u64, action: LeaseAction) -> Result<(), Status> {
+    let step = serde_json::json!(DeployStep { lease, action }).to_string();
+    world.try_write(WorkloadWrite::Deploy { stack: "shop".to_owned(), step })
+}
+
+fn deploy(world: &mut World, outcome: DeployOutcome, change: impl FnOnce(&mut World)) {
+    step(world, 1, Begin(Purpose::Deploy)).unwrap();
+    change(world);
+    step(world, 1, Finish(outcome)).unwrap();
+    world.settle();
+}
+
+/// Revision 1 has `web` and `db`.
+fn shop() -> World {
+    let mut world = World::new(1, 1);
+    deploy(&mut world, Succeeded, |world| ["web", "db"].into_iter().for_each(|name| world.create(&service(name, 1))));
+    world
+}
+
+fn history(world: &World) -> StackHistory {
+    records::get(&world.state(), "shop").unwrap_or_default()
+}
+
+fn outcomes(world: &World) -> Vec<(u64, DeployOutcome)> {
+    history(world).revisions.iter().map(|it| (it.number, it.outcome)).collect()
+}
+
+fn count<R: Record>(world: &World) -> usize {
+    records::of_kind(&world.state(), R::KIND).count()
+}
+
+/// All records of a kind, as a client gets them.
+fn shown<R: Record>(world: &World) -> String {
+    let keys = Keys::WithPrefix { prefix: String::new(), after: None };
+    let page = records::requests::read(&world.state(), &RecordRead { kind: R::KIND.to_owned(), keys }).unwrap();
+    page.items.iter().map(|it| String::from_utf8(it.value.0.clone()).unwrap()).collect()
+}
+
+#[test]
+fn a_lease_lasts_while_it_is_renewed_also_across_leaders_and_steps_of_the_clock() {
+    let mut world = shop();
+    step(&mut world, 1, Begin(Purpose::Deploy)).unwrap();
+    world.update(&service("web", 2));
+    for round in 0..6 {
+        match round {
+            1 => world.change_leader(2 * LEASE_MS),
+            3 => world.step_clock(3_600_000),
+            _ => {}
+        }
+        world.run(if round == 1 { 2 * LEASE_MS + LEASE_MS / 2 } else { LEASE_MS / 2 });
+        let busy = step(&mut world, 2, Begin(Purpose::Deploy)).unwrap_err();
+        assert!(busy.code == Code::Aborted && busy.message.contains("the daemon has been deploying shop"), "{busy}");
+        assert_eq!(step(&mut world, 2, Finish(Succeeded)).unwrap_err().code, Code::Aborted);
+        step(&mut world, 1, Renew).unwrap();
+    }
+    world.run(LEASE_MS + 1000);
+    assert_eq!(outcomes(&world), [(1, Succeeded), (2, Interrupted)]);
+    assert_eq!(step(&mut world, 1, Renew).unwrap_err().code, Code::Aborted);
+    step(&mut world, 2, Begin(Purpose::Deploy)).unwrap();
+    assert_eq!(step(&mut world, 1, RollBack(1)).unwrap_err().code, Code::Aborted);
+    assert_eq!(history(&world).last_good(), Some(2), "what was interrupted has run since");
+}
+
+#[test]
+fn only_a_change_makes_a_revision_and_one_by_hand_gets_its_own() {
+    let mut world = shop();
+    deploy(&mut world, Succeeded, |world| world.update(&service("web", 1).with(|it| it.task.force_update = 1)));
+    deploy(&mut world, Failed, |_| {});
+    assert_eq!((outcomes(&world), count::<StackLease>(&world)), (vec![(1, Succeeded)], 0));
+    world.scale("db", 2);
+    deploy(&mut world, Failed, |world| world.update(&service("web", 2)));
+    assert_eq!(outcomes(&world), [(1, Succeeded), (2, Found), (3, Failed)]);
+    let history = history(&world);
+    let changes = |number| {
+        Vec::from_iter(
+            history
+                .revision(number)
+                .unwrap()
+                .changes
+                .iter()
+                .map(|it| format!("{} {}", it.service, it.fields.join(" "))),
+        )
+    };
+    assert_eq!([changes(2), changes(3)], [["db mode"], ["web env"]]);
+    assert_eq!((history.last_good(), count::<RevisionSpec>(&world)), (Some(2), 4));
+}
+
+#[test]
+fn failed_deploys_never_push_out_the_last_good_revision() {
+    let mut world = shop();
+    step(&mut world, 1, Begin(Purpose::Deploy)).unwrap();
+    for version in 2..=15 {
+        world.update(&service("web", version));
+        step(&mut world, 1, Finish(Failed)).unwrap();
+        step(&mut world, 1, Begin(Purpose::Deploy)).unwrap();
+    }
+    let history = history(&world);
+    assert_eq!(Vec::from_iter(history.revisions.iter().map(|it| it.number)), [1, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
+    assert_eq!((history.last_good(), history.specs_of(1).count()), (Some(1), 2));
+    assert_eq!(count::<RevisionSpec>(&world), 11);
+}
+
+#[test]
+fn each_rollback_goes_further_back() {
+    let mut world = shop();
+    deploy(&mut world, Detached, |world| world.update(&service("web", 2)));
+    deploy(&mut world, Succeeded, |world| world.update(&service("web", 3)));
+    step(&mut world, 1, Begin(Purpose::Deploy)).unwrap();
+    world.update(&service("web", 4));
+    assert_eq!(step(&mut world, 1, RollBack(9)).unwrap_err().code, Code::NotFound);
+    for (to, previous) in [(3, Some(2)), (2, Some(1)), (1, None)] {
+        step(&mut world, 1, RollBack(to.into())).unwrap();
+        world.update(&service("web", to));
+        step(&mut world, 1, Finish(Succeeded)).unwrap();
+        assert_eq!(history(&world).previous(), previous);
+        step(&mut world, 1, Begin(Purpose::Rollback(None))).unwrap();
+    }
+    assert_eq!(outcomes(&world)[3..5], [(4, Failed), (5, Succeeded)]);
+}
+
+#[test]
+fn a_job_that_a_rollback_writes_does_not_run() {
+    let job = |name: &str, version: u32| {
+        let program = Program::Exit { after_ms: 100, code: 0 };
+        Spec::job(name, 1, 1).runs(program).label(STACK_LABEL, "shop").env(&format!("VERSION={version}"))
+    };
+    let mut world = shop();
+    deploy(&mut world, Succeeded, |world| world.create(&job("migrate", 2)));
+    step(&mut world, 1, Begin(Purpose::Rollback(None))).unwrap();
+    step(&mut world, 1, RollBack(1)).unwrap();
+    world.update(&job("migrate", 1));
+    world.create(&job("seed", 1));
+    step(&mut world, 1, Finish(Succeeded)).unwrap();
+    world.settle();
+    assert_eq!((world.summary("migrate").completed, world.tasks("seed").len()), (0, 0));
+    deploy(&mut world, Succeeded, |world| world.update(&job("migrate", 2)));
+    assert_eq!(world.summary("migrate").completed, 1);
+}
+
+#[test]
+fn a_revision_keeps_its_image_until_the_stack_is_removed() {
+    let digest = |version: u32| format!("sha256:{version:064}");
+    let reference = |version| format!("app:latest@{}", digest(version));
+    let mut world = shop();
+    for version in 1..=5 {
+        let (digest, media_type) = (digest(version), String::new());
+        let blobs = vec![Blob { digest: digest.clone(), size: 1 }];
+        let pushed = Version { digest, media_type, platforms: Vec::new(), blobs, pushed_ms: 0 };
+        world.try_write(WorkloadWrite::PutImage { name: "app".to_owned(), version: pushed }).unwrap();
+        let idle = Spec::replicated("web", 0).label(STACK_LABEL, "shop").container(|it| it.image = reference(version));
+        deploy(&mut world, Succeeded, |world| world.update(&idle));
+    }
+    let remove = |world: &mut World| world.try_write(WorkloadWrite::RemoveImages { images: vec![reference(1)] });
+    assert_eq!(remove(&mut world).unwrap_err().message, "it is in use by web");
+    step(&mut world, 1, Begin(Purpose::Remove)).unwrap();
+    for name in ["web", "db"] {
+        world.try_write(WorkloadWrite::RemoveService { service: name.to_owned(), if_version: None }).unwrap();
+    }
+    step(&mut world, 1, Finish(Succeeded)).unwrap();
+    assert_eq!((count::<StackHistory>(&world), count::<RevisionSpec>(&world)), (0, 0));
+    remove(&mut world).unwrap();
+}
+
+#[test]
+fn a_history_shows_no_value_and_no_record_has_a_login() {
+    let mut world = shop();
+    let private = service("web", 2).in_container().container(|it| it.registry_auth = Sensitive(b"LOGIN".to_vec()));
+    deploy(&mut world, Succeeded, |world| world.update(&private));
+    let (list, digest) = (shown::<StackHistory>(&world), history(&world).specs[0].digest.clone());
+    assert!(list.contains("env") && !list.contains("HIDE") && !list.contains(&digest), "{list}");
+    assert!(shown::<RevisionSpec>(&world).contains("HIDE-2"));
+    let state = world.state();
+    assert!(
+        records::of_kind(&state, RevisionSpec::KIND).all(|it| !String::from_utf8_lossy(it.json()).contains("LOGIN"))
+    );
+}
+
+#[test]
+fn the_specs_of_a_large_stack_are_stored_over_several_steps() {
+    let mut world = World::new(1, 1);
+    let large = |number| {
+        Spec::replicated(&format!("s{number}"), 0).label(STACK_LABEL, "shop").env(&format!("A={}", "a".repeat(50_000)))
+    };
+    deploy(&mut world, Succeeded, |world| (0..25).for_each(|number| world.create(&large(number))));
+    assert_eq!(count::<RevisionSpec>(&world), 10);
+    deploy(&mut world, Succeeded, |_| {});
+    assert_eq!((outcomes(&world), count::<RevisionSpec>(&world)), (vec![(1, Succeeded)], 25));
+}
