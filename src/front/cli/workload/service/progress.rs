@@ -1,8 +1,13 @@
 //! The progress of a wait, on standard error: redrawn in place on a terminal, elsewhere a line for each change.
 
+mod board;
+
+use std::cell::RefCell;
 use std::io::{IsTerminal as _, Write as _, stderr};
+use std::rc::Rc;
 use std::time::Duration;
 
+pub use self::board::Board;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::front::command::escape::clean;
 use crate::front::command::output::tell;
@@ -15,8 +20,15 @@ pub struct Progress {
 
 enum Style {
     Quiet,
-    Plain { last: String },
-    Terminal { drawn_rows: usize, drawn_columns: usize },
+    Plain {
+        last: String,
+    },
+    Terminal {
+        drawn_rows: usize,
+        drawn_columns: usize,
+    },
+    /// The command has a line for each of its services.
+    Board(Rc<RefCell<Board>>),
 }
 
 impl Progress {
@@ -31,8 +43,30 @@ impl Progress {
         Self { style, next_at: monotonic() + PERIOD }
     }
 
+    pub fn on(board: Rc<RefCell<Board>>) -> Self {
+        Self { style: Style::Board(board), next_at: monotonic() }
+    }
+
+    /// Whether it shows all services at once.
+    pub const fn is_board(&self) -> bool {
+        matches!(self.style, Style::Board(_))
+    }
+
+    const fn is_drawn(&self) -> bool {
+        matches!(self.style, Style::Terminal { drawn_rows: 1.., .. })
+    }
+
+    /// As [`Self::show`], or for a service that `is_done` as [`Self::finish`].
+    pub fn service(&mut self, name: &str, state: &str, is_done: bool, details: impl FnOnce() -> Vec<String>) {
+        match &self.style {
+            Style::Board(board) => board.borrow_mut().set(name, state, !is_done),
+            _ if is_done => self.finish(&format!("{name}: {state}"), details),
+            _ => self.show(&format!("{name}: {state}"), details),
+        }
+    }
+
     /// Whether each state replaces the one before it.
-    pub const fn is_live(&self) -> bool {
+    const fn is_live(&self) -> bool {
         matches!(self.style, Style::Terminal { .. })
     }
 
@@ -46,8 +80,12 @@ impl Progress {
 
     /// Makes way for a message. The next state is drawn below it.
     pub fn clear(&mut self) {
-        if let Style::Terminal { drawn_rows: rows @ 1.., .. } = &mut self.style {
-            let _ = write!(stderr(), "\x1b[{}A\r\x1b[J", std::mem::take(rows));
+        match &mut self.style {
+            Style::Terminal { drawn_rows: rows @ 1.., .. } => {
+                let _ = write!(stderr(), "\x1b[{}A\r\x1b[J", std::mem::take(rows));
+            }
+            Style::Board(board) => board.borrow_mut().clear(),
+            _ => {}
         }
     }
 
@@ -59,14 +97,16 @@ impl Progress {
     }
 
     /// How many details fit below a headline of one row.
-    pub fn detail_rows() -> usize {
+    fn detail_rows() -> usize {
         MAX_ROWS.min(size().1 - 1) - 1
     }
 
     /// Prints a line that stays, after [`Self::clear`].
     pub fn note(&self, text: &str) {
-        if !matches!(self.style, Style::Quiet) {
-            tell(&clean(text));
+        match &self.style {
+            Style::Quiet => {}
+            Style::Board(board) => board.borrow().progress.note(text),
+            Style::Plain { .. } | Style::Terminal { .. } => tell(&clean(text)),
         }
     }
 
@@ -78,6 +118,7 @@ impl Progress {
                 headline.clone_into(last);
             }
             Style::Quiet | Style::Plain { .. } => {}
+            Style::Board(board) => board.borrow_mut().begin(headline.to_owned()),
             Style::Terminal { drawn_rows, drawn_columns } => {
                 let (columns, height) = size();
                 let rows = layout(headline, &details(), columns, height);

@@ -1,13 +1,15 @@
 //! Waiting until a service has converged.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 
 use serde_json::Value;
 
 use super::error::{CommandError, ServiceFailure};
 use super::failures::{self, FailureWatch};
-use super::progress::Progress;
+use super::progress::{Board, Progress};
 use super::{WaitArgs, cannot, logs, rows};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::labels::STOPPED;
@@ -46,12 +48,14 @@ pub enum Goal {
 }
 
 /// The time limit of one command, which all its waits share.
+#[derive(Clone)]
 pub struct Waiter {
     limit: Duration,
     deadline: Instant,
     is_quiet: bool,
     fails_fast: bool,
     monitored: Monitored,
+    board: Option<Rc<RefCell<Board>>>,
 }
 
 /// The services that a wait which fails fast watches for their monitor period after they have converged.
@@ -91,16 +95,22 @@ impl Waiter {
             is_quiet: args.quiet || context.out.json,
             fails_fast: args.fail_fast,
             monitored: Monitored::All,
+            board: None,
         }
     }
 
     /// With the same deadline. Its waits end when the first task fails.
-    pub const fn failing_fast(&self, monitored: Monitored) -> Self {
-        Self { fails_fast: true, monitored, ..*self }
+    pub fn failing_fast(&self, monitored: Monitored) -> Self {
+        Self { fails_fast: true, monitored, ..self.clone() }
+    }
+
+    /// With the same deadline. Its waits show their services on `board`.
+    pub fn on(&self, board: &Rc<RefCell<Board>>) -> Self {
+        Self { board: Some(board.clone()), ..self.clone() }
     }
 
     pub fn progress(&self) -> Progress {
-        Progress::new(self.is_quiet)
+        self.board.clone().map_or_else(|| Progress::new(self.is_quiet), Progress::on)
     }
 
     /// Polls until each service has reached its goal, one has failed, or the time is up.
@@ -187,8 +197,12 @@ impl Waiter {
                         .flatten();
                     match if unplaced.is_some() { Convergence::Converged } else { convergence } {
                         Convergence::Converged => {
-                            progress.finish(&format!("{name}: {counts}"), || slots(&mut context.client, &summary));
-                            unplaced.inspect(|warning| warn(context.out.json, warning));
+                            progress.service(&name, &counts, true, || slots(&mut context.client, &summary));
+                            if let Some(warning) = unplaced {
+                                progress.leave();
+                                progress.clear();
+                                warn(context.out.json, &warning);
+                            }
                             return Ok(summary);
                         }
                         Convergence::Failed { reason, task } => {
@@ -202,20 +216,16 @@ impl Waiter {
                             }));
                         }
                         Convergence::Converging { obstacle } => {
-                            let state = state.insert(if obstacle.is_empty() {
-                                counts
-                            } else {
-                                format!("{counts}; {obstacle}")
-                            });
+                            let state = state.insert(with_obstacle(counts, &obstacle));
                             poll.allow_for(summary.desired);
                             watches.look_if_due(context, &mut progress)?;
-                            progress.show(&format!("{name}: {state}"), || slots(&mut context.client, &summary));
+                            progress.service(&name, state, false, || slots(&mut context.client, &summary));
                         }
                     }
                 }
                 Err(error) if is_transient(&error) => {
                     let outage = format!("waiting for a manager: {}", error.status().message);
-                    progress.show(&format!("{name}: {outage}"), Vec::new);
+                    progress.service(&name, &outage, false, Vec::new);
                     state = Some(outage);
                 }
                 Err(error) => return Err(cannot("wait for service", &name)(error).into()),
@@ -267,6 +277,9 @@ impl Watches<'_> {
                 failures::report(context.out.json, &failure);
             }
             watch.warn_of_reasons(context, progress, patience);
+            if progress.is_board() && target.written.is_some() {
+                show_on_board(&mut context.client, target, progress);
+            }
         }
         // Large services are looked at less often, so that watching them does not slow them down.
         let took = monotonic().since(began);
@@ -345,6 +358,18 @@ fn observe(
         _ => summary.tasks.clone(),
     };
     Ok((summary, convergence))
+}
+
+/// The command may be waiting for another service meanwhile.
+fn show_on_board(client: &mut Client, Target { service, goal, .. }: &Target, progress: &mut Progress) {
+    let Ok((summary, convergence)) = observe(client, service, goal, Duration::from_secs(1)) else { return };
+    let obstacle = if let Convergence::Converging { obstacle } = &convergence { obstacle.as_str() } else { "" };
+    let (state, is_done) = (with_obstacle(counts(&summary, goal), obstacle), convergence == Convergence::Converged);
+    progress.service(&summary.service.spec.annotations.name, &state, is_done, Vec::new);
+}
+
+fn with_obstacle(counts: String, obstacle: &str) -> String {
+    if obstacle.is_empty() { counts } else { format!("{counts}; {obstacle}") }
 }
 
 /// A warning that names the replicas which fit nowhere, if the update is over and all other replicas run.
