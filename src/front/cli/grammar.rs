@@ -30,7 +30,7 @@ use super::workload::reach::exec::ExecArgs;
 use super::workload::reach::forward::ForwardArgs;
 use super::workload::reach::top::TopArgs;
 use super::workload::service::{ServiceCommand, TaskCommand};
-use super::workload::stack::StackCommand;
+use super::workload::stack::{StackCommand, UpArgs};
 use super::workload::volume::VolumeCommand;
 use crate::front::command::args::Common;
 use crate::front::command::format::FormatArg;
@@ -105,6 +105,8 @@ pub enum Command {
     /// Inspect tasks, the instances of services
     #[command(subcommand)]
     Task(TaskCommand),
+    /// Build the images of a Compose project, push them, deploy, and roll back if that fails
+    Up(UpArgs),
     /// Manage stacks: services that are deployed together from Compose files
     #[command(subcommand)]
     Stack(StackCommand),

@@ -8,7 +8,20 @@ use clap::Command;
 const GROUPS: &[(&str, &[&str])] = &[
     (
         "Deploy and inspect applications",
-        &["stack", "service", "task", "exec", "port-forward", "top", "image", "volume", "network", "secret", "config"],
+        &[
+            "up",
+            "stack",
+            "service",
+            "task",
+            "exec",
+            "port-forward",
+            "top",
+            "image",
+            "volume",
+            "network",
+            "secret",
+            "config",
+        ],
     ),
     ("Serve sites", &["https", "route", "cert"]),
     ("Set up this machine", &["install", "uninstall", "run", "status", "unlock", "shutdown", "leave", "shim"]),

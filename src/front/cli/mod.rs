@@ -149,6 +149,7 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         Command::Shutdown(args) => daemon::shutdown::run(common, args, output()),
 
         Command::Service(command) => return workload::service::service(common, command, output()),
+        Command::Up(args) => return workload::stack::up(common, args, output()),
         Command::Stack(command) => return workload::stack::stack(common, command, output()),
         Command::Task(command) => connected(&|context| workload::service::task(context, command)),
         Command::Network(command) => connected(&|context| workload::network::network(context, command)),

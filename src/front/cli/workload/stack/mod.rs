@@ -11,6 +11,7 @@ mod observer;
 mod rollback;
 mod steps;
 mod switch;
+mod up;
 
 use std::collections::BTreeMap;
 
@@ -32,6 +33,7 @@ use crate::front::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
 pub use args::StackCommand;
 use former::Reading;
 use switch::Switch;
+pub use up::{UpArgs, up};
 
 pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result<Exit, CommandError> {
     match command {

@@ -1,0 +1,376 @@
+//! Drives `docker` or `podman` on this machine. Their commands know the user's contexts, builders and logins.
+//!
+//! Each run of `skep up` builds under tags of its own, so that no other run can change what it pushes. The id in `--iidfile`
+//! would not do: with containerd's store, some versions of buildx write one that Docker cannot find.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ffi::OsStr;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::process::{ChildStdout, Command, Output, Stdio};
+
+use serde_json::Value;
+
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::error::describe;
+use crate::base::sys::thread;
+use crate::base::types::Code;
+use crate::base::types::object::Sensitive;
+use crate::front::command::exit::Failure;
+use crate::front::stack::{Build, BuildOption, BuildSecret, Dockerfile};
+
+/// Dropping it removes its tags.
+pub struct Builder {
+    program: String,
+    /// Docker 20.10 uses its BuildKit only on request, and later versions refuse that request without buildx.
+    asks_for_buildkit: bool,
+    /// The flags that the help of its `build` lists.
+    flags: BTreeSet<String>,
+    own_tags: Vec<String>,
+}
+
+/// An image in the engine.
+pub struct LocalImage {
+    pub tag: String,
+    /// The digest of its configuration, or with containerd's store of its manifest.
+    pub id: String,
+    /// The one that it was built for.
+    pub platform: Option<String>,
+    /// Its `VOLUME` paths.
+    pub volumes: Vec<String>,
+}
+
+/// A command of the builder.
+#[derive(Debug, Default)]
+pub struct Invocation {
+    pub arguments: Vec<String>,
+    /// The values of secrets. Every user of a machine can read a command line.
+    pub variables: Vec<(String, Sensitive)>,
+    pub input: Option<String>,
+    pub warnings: Vec<String>,
+}
+
+/// A build that has failed.
+pub struct Failed {
+    pub failure: Failure,
+    pub last_lines: Vec<String>,
+}
+
+impl Builder {
+    /// `chosen`, or else the first of Docker and Podman whose engine answers.
+    pub fn find(chosen: Option<&str>) -> Result<Self, Failure> {
+        let mut causes = Vec::new();
+        for program in chosen.map_or_else(|| vec!["docker", "podman"], |program| vec![program]) {
+            match Self::probe(program) {
+                Ok(builder) => return Ok(builder),
+                Err(why) => causes.push(format!("{program}: {why}")),
+            }
+        }
+        Err(Failure::internal(format!("no engine on this machine can build images ({})", causes.join("; ")))
+            .with_hint("install or start Docker or Podman; --no-build deploys the images that were pushed last"))
+    }
+
+    fn probe(program: &str) -> Result<Self, String> {
+        let mut builder = Self {
+            program: program.to_owned(),
+            asks_for_buildkit: false,
+            flags: BTreeSet::new(),
+            own_tags: Vec::new(),
+        };
+        builder.ask(&["version"])?;
+        builder.asks_for_buildkit = std::env::var_os(BUILDKIT).is_none_or(|value| value.is_empty());
+        let help = builder.ask(&["build", "--help"]).or_else(|_| {
+            builder.asks_for_buildkit = false;
+            builder.ask(&["build", "--help"])
+        })?;
+        builder.flags = flags_in(&help);
+        Ok(builder)
+    }
+
+    /// Refuses what this builder cannot do. Returns warnings.
+    pub fn check(&self, build: &Build) -> Result<Vec<String>, Failure> {
+        Ok(render(&self.flags, build, "", &[])?.warnings)
+    }
+
+    /// The image also gets `names`, which keep the engine's cache. `each_line` gets the builder's output.
+    pub fn build(
+        &mut self,
+        build: &Build,
+        platform: &str,
+        names: &[&str],
+        mut each_line: impl FnMut(&str),
+    ) -> Result<LocalImage, Box<Failed>> {
+        let (tag, mut last_lines) = (own_tag(names[0]), VecDeque::new());
+        let keep = |line: &str| {
+            each_line(line);
+            last_lines.drain(..usize::from(last_lines.len() == KEPT_LINES));
+            last_lines.push_back(line.to_owned());
+        };
+        let tags = [&[tag.as_str()][..], names].concat();
+        let built = render(&self.flags, build, platform, &tags).and_then(|invocation| self.run(invocation, keep));
+        let image = built.and_then(|has_succeeded| match has_succeeded {
+            true => self.inspect(tag).map(|image| LocalImage { platform: Some(platform.to_owned()), ..image }),
+            false => {
+                let hint = hint(&Vec::from(last_lines.clone()).join("\n"), platform, &self.flags);
+                Err(Failure::internal(format!("`{} build` has failed for {platform}", self.program)).with_hint(hint))
+            }
+        });
+        image.map_err(|failure| Box::new(Failed { failure, last_lines: last_lines.into() }))
+    }
+
+    /// The image that the engine has as `name`, if any. Its tag is made from `pushed_name`.
+    pub fn existing(&mut self, name: &str, pushed_name: &str) -> Option<LocalImage> {
+        let tag = own_tag(pushed_name);
+        self.ask(&["tag", name, &tag]).ok()?;
+        self.inspect(tag).ok()
+    }
+
+    /// Passes the archive of an image to `read`.
+    pub fn save<T>(&self, tag: &str, read: impl FnOnce(ChildStdout) -> Result<T, String>) -> Result<T, Failure> {
+        let mut command = self.command(&["save", tag]);
+        let mut child =
+            command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(|it| self.cannot_run(&it))?;
+        let archive = child.stdout.take().expect("it was asked for");
+        // Only for speed.
+        let _ = rustix::pipe::fcntl_setpipe_size(&archive, 1 << 20);
+        let (result, output) = (read(archive), child.wait_with_output().map_err(|it| self.cannot_run(&it))?);
+        let cause = match result {
+            Ok(read) if output.status.success() => return Ok(read),
+            Err(why) if output.stderr.is_empty() => why,
+            Err(why) => format!("{why}: {}", complaint(&output)),
+            Ok(_) => complaint(&output),
+        };
+        Err(Failure::internal(format!("cannot read the archive of `{} save`: {cause}", self.program)))
+    }
+
+    fn inspect(&mut self, tag: String) -> Result<LocalImage, Failure> {
+        self.own_tags.push(tag.clone());
+        let missing = |why: &str| Failure::internal(format!("{} does not have the image: {why}", self.program));
+        let text = self.ask(&["image", "inspect", &tag]).map_err(|why| missing(&why))?;
+        let parsed: Value = serde_json::from_str(&text).unwrap_or_default();
+        let id = parsed[0]["Id"].as_str().ok_or_else(|| missing("it names no id"))?.trim_start_matches("sha256:");
+        let volumes =
+            parsed[0]["Config"]["Volumes"].as_object().into_iter().flat_map(|it| it.keys().cloned()).collect();
+        Ok(LocalImage { tag, id: format!("sha256:{id}"), platform: None, volumes })
+    }
+
+    /// Returns whether it has succeeded.
+    fn run(&self, invocation: Invocation, mut each_line: impl FnMut(&str)) -> Result<bool, Failure> {
+        let cannot_run = |error: std::io::Error| self.cannot_run(&error);
+        let (output, writer) = std::io::pipe().map_err(cannot_run)?;
+        let mut command = self.command(&invocation.arguments);
+        command.envs(invocation.variables.iter().map(|(name, value)| (name, OsStr::from_bytes(&value.0))));
+        if invocation.input.is_some() {
+            command.stdin(Stdio::piped());
+        }
+        command.stdout(writer.try_clone().map_err(cannot_run)?).stderr(writer);
+        let mut child = command.spawn().map_err(cannot_run)?;
+        // It holds the pipe's other end.
+        drop(command);
+        if let Some((mut pipe, text)) = child.stdin.take().zip(invocation.input) {
+            // A builder that does not read it has failed, and says why.
+            thread::spawn("dockerfile", move || drop(pipe.write_all(text.as_bytes()))).map_err(cannot_run)?;
+        }
+        let (mut output, mut line) = (BufReader::new(output), Vec::new());
+        while output.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).is_ok_and(|count| count > 0) {
+            let text = readable(&String::from_utf8_lossy(&std::mem::take(&mut line)));
+            if !text.is_empty() {
+                each_line(&text);
+            }
+        }
+        Ok(child.wait().map_err(cannot_run)?.success())
+    }
+
+    /// The standard output of a short command.
+    fn ask(&self, arguments: &[&str]) -> Result<String, String> {
+        let output = self.command(arguments).output().map_err(|error| match error.kind() {
+            std::io::ErrorKind::NotFound => "not installed".to_owned(),
+            _ => describe(&error),
+        })?;
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into())
+        } else {
+            Err(complaint(&output))
+        }
+    }
+
+    fn command(&self, arguments: &[impl AsRef<OsStr>]) -> Command {
+        let mut command = Command::new(&self.program);
+        command.args(arguments).stdin(Stdio::null()).env_remove("SKEP_CONTEXT");
+        command.envs(self.asks_for_buildkit.then_some((BUILDKIT, "1")));
+        command
+    }
+
+    fn cannot_run(&self, error: &std::io::Error) -> Failure {
+        Failure::internal(format!("cannot run {}: {}", self.program, describe(error)))
+    }
+}
+
+impl Drop for Builder {
+    fn drop(&mut self) {
+        if !self.own_tags.is_empty() {
+            // A tag that stays does no harm.
+            let _ = self.ask(&Vec::from_iter(["rmi"].into_iter().chain(self.own_tags.iter().map(String::as_str))));
+        }
+    }
+}
+
+/// The command for a builder that has these `flags`.
+fn render(flags: &BTreeSet<String>, build: &Build, platform: &str, tags: &[&str]) -> Result<Invocation, Failure> {
+    let lacks = |key: &str| {
+        Failure::refused(Code::FailedPrecondition, format!("the builder on this machine does not support {key}"))
+            .with_hint(NEEDS_BUILDX)
+    };
+    let mut invocation = Invocation::default();
+    let mut arguments = vec!["build".to_owned(), format!("--platform={platform}")];
+    arguments.extend(tags.iter().map(|tag| format!("--tag={tag}")));
+    arguments.extend(
+        ADJUSTMENTS.iter().filter(|(flag, _)| flags.contains(*flag)).map(|(flag, rest)| [*flag, *rest].concat()),
+    );
+    for BuildOption { key, flag, value } in &build.options {
+        match value {
+            _ if flags.contains(*flag) => {
+                arguments.push(value.as_ref().map_or_else(|| (*flag).to_owned(), |value| format!("{flag}={value}")));
+            }
+            _ if ["cache_to", "shm_size"].contains(key) => {
+                invocation.warnings.push(format!("{key} has no effect with the builder on this machine"));
+            }
+            _ => return Err(lacks(key)),
+        }
+    }
+    for (index, (id, secret)) in build.secrets.iter().enumerate() {
+        let source = match secret {
+            _ if !flags.contains("--secret") => return Err(lacks("secrets")),
+            BuildSecret::File(path) => format!("src={path}"),
+            BuildSecret::Variable { name, value } => {
+                let value = value.clone().ok_or_else(|| {
+                    Failure::refused(
+                        Code::InvalidArgument,
+                        format!("the variable {name} of the secret {id} is not set"),
+                    )
+                    .with_hint("export it, or name a file that sets it with --env-file")
+                })?;
+                invocation.variables.push((format!("SKEP_BUILD_SECRET_{index}"), value));
+                format!("env=SKEP_BUILD_SECRET_{index}")
+            }
+        };
+        arguments.push(format!("--secret={},{}", csv_field(&format!("id={id}")), csv_field(&source)));
+    }
+    match (&build.dockerfile, build.directory()) {
+        (Dockerfile::Default, _) => {}
+        (Dockerfile::Path(path), Some(context)) => arguments.push(format!("--file={}", context.join(path).display())),
+        (Dockerfile::Path(path), None) => arguments.push(format!("--file={path}")),
+        (Dockerfile::Inline(text), _) => {
+            arguments.push("--file=-".to_owned());
+            invocation.input = Some(text.clone());
+        }
+    }
+    arguments.push(build.context.clone());
+    Ok(Invocation { arguments, ..invocation })
+}
+
+fn csv_field(text: &str) -> String {
+    if text.contains([',', '"']) { format!("\"{}\"", text.replace('"', "\"\"")) } else { text.to_owned() }
+}
+
+fn flags_in(help: &str) -> BTreeSet<String> {
+    let flag = |line: &str| line.split_whitespace().take(2).find(|word| word.starts_with("--")).map(str::to_owned);
+    help.lines().filter(|line| line.trim_start().starts_with('-')).filter_map(flag).collect()
+}
+
+fn own_tag(name: &str) -> String {
+    format!("{}:up-{:016x}", name.rsplit_once(':').map_or(name, |(repository, _)| repository), OsEntropy.next_u64())
+}
+
+/// What a terminal would leave of a line, without its colours.
+fn readable(line: &str) -> String {
+    let mut pieces = line.trim_end().rsplit('\r').next().unwrap_or_default().split("\x1b[");
+    let first = pieces.next().unwrap_or_default();
+    let rest = pieces.map(|piece| piece.split_once(|it: char| it.is_ascii_alphabetic()).map_or("", |(_, text)| text));
+    String::from_iter([first].into_iter().chain(rest)).replace('\t', " ").trim_end().to_owned()
+}
+
+fn complaint(output: &Output) -> String {
+    let text = String::from_utf8_lossy(&output.stderr);
+    let line = text.lines().map(str::trim).find(|line| !line.is_empty());
+    line.map_or_else(|| output.status.to_string(), |line| format!("{line:.300}"))
+}
+
+fn hint(output: &str, platform: &str, flags: &BTreeSet<String>) -> String {
+    let output = output.to_lowercase();
+    if output.contains("exec format error") {
+        format!(
+            "this machine runs no programs for {platform}: install qemu-user-static, or cross-compile in a stage \
+             `FROM --platform=$BUILDPLATFORM`; `build.platforms` chooses the platforms"
+        )
+    } else if !flags.contains("--secret")
+        && ["requires buildkit", "does not match"].iter().any(|it| output.contains(it))
+    {
+        NEEDS_BUILDX.to_owned()
+    } else {
+        "the builder's output is above; nothing was deployed".to_owned()
+    }
+}
+
+/// Each is passed to the builders that have it.
+const ADJUSTMENTS: [(&str, &str); 4] = [
+    // A builder in a container would keep the image to itself.
+    ("--load", ""),
+    // An attestation holds the time, and so gives each build another id.
+    ("--provenance", "=false"),
+    ("--progress", "=plain"),
+    // Podman's default format has no HEALTHCHECK.
+    ("--format", "=docker"),
+];
+const NEEDS_BUILDX: &str =
+    "install Docker's buildx plugin (docker-buildx or docker-buildx-plugin), or use --build-with podman";
+const BUILDKIT: &str = "DOCKER_BUILDKIT";
+const KEPT_LINES: usize = 40;
+const MAX_LINE_BYTES: u64 = 16 << 10;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    const CLASSIC: &str = "Options:\n      --build-arg list  Set --secret values\n  -f, --file string   Name";
+    const BUILDX: &str = "  --build-arg stringArray\n --load  Shorthand\n --provenance string\n --secret stringArray";
+    const PODMAN: &str = "  --build-arg argument=value\n --format format\n --secret stringArray";
+
+    fn line(help: &str, build: &Build) -> Result<String, String> {
+        let rendered = render(&flags_in(help), build, "linux/arm64", &["a:1"]).map_err(|failure| failure.message)?;
+        Ok(rendered.arguments.join(" ").replace("build --platform=linux/arm64 --tag=a:1 ", ""))
+    }
+
+    #[test]
+    fn each_builder_gets_the_flags_that_it_has() {
+        let options = vec![BuildOption { key: "args", flag: "--build-arg", value: Some("A=-x".to_owned()) }];
+        let dockerfile = Dockerfile::Path("b/File".to_owned());
+        let mut build = Build { context: "/src".to_owned(), dockerfile, options, ..Build::default() };
+        assert_eq!(line(CLASSIC, &build).unwrap(), "--build-arg=A=-x --file=/src/b/File /src");
+        assert_eq!(line(BUILDX, &build).unwrap(), "--load --provenance=false --build-arg=A=-x --file=/src/b/File /src");
+        "git@example.com:a.git#v1".clone_into(&mut build.context);
+        assert_eq!(
+            line(PODMAN, &build).unwrap(),
+            "--format=docker --build-arg=A=-x --file=b/File git@example.com:a.git#v1"
+        );
+    }
+
+    #[test]
+    fn the_value_of_a_secret_is_no_argument() {
+        let variable = |value| ("a".to_owned(), BuildSecret::Variable { name: "TOKEN".to_owned(), value });
+        let secrets =
+            [variable(Some(Sensitive(b"hunter2".to_vec()))), ("b".to_owned(), BuildSecret::File("/x,y".to_owned()))];
+        let mut build = Build { context: "/src".to_owned(), secrets: secrets.into(), ..Build::default() };
+        let expected = "--format=docker --secret=id=a,env=SKEP_BUILD_SECRET_0 --secret=id=b,\"src=/x,y\" /src";
+        assert_eq!(line(PODMAN, &build).unwrap(), expected);
+        assert!(line(CLASSIC, &build).unwrap_err().ends_with("does not support secrets"));
+        build.secrets.extend([variable(None)]);
+        assert!(line(PODMAN, &build).unwrap_err().contains("TOKEN of the secret a is not set"));
+    }
+
+    #[test]
+    fn output_loses_its_colours_and_what_was_overwritten() {
+        assert_eq!(readable("10%\r\x1b[91mno\tway\x1b[0m\r\n"), "no way");
+    }
+}

@@ -1,0 +1,234 @@
+//! Builds and pushes the images of a stack, and puts their digests into its specs.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::UpArgs;
+use super::builder::{Builder, LocalImage};
+use super::store::{Name, Store};
+use crate::base::types::api::Filter;
+use crate::base::types::object::{Node, ServiceSpec};
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::pushed::{self, PushedImage};
+use crate::base::types::{Code, Kind, Object};
+use crate::front::cli::workload::service::cannot;
+use crate::front::cli::workload::service::progress::Board;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::{tell, tell_json, warn};
+use crate::front::stack::{BuildSecret, BuiltImage, Stack};
+use crate::manager::constraint::Constraint;
+use crate::worker::image::Platform;
+use crate::worker::oci::targets::volume_targets;
+
+/// The images that have the same `build`.
+struct Group {
+    images: Vec<BuiltImage>,
+    names: Vec<Name>,
+    platforms: Vec<String>,
+    /// Empty if the versions that were pushed last are deployed.
+    local: Vec<LocalImage>,
+}
+
+/// Returns a row for each image. All are built before the first is pushed, so a build that fails changes nothing.
+pub fn provide(
+    context: &mut CommandContext,
+    stack: &mut Stack,
+    args: &UpArgs,
+    board: &mut Board,
+) -> Result<Vec<Value>, Failure> {
+    let (json, mut groups, mut rows) = (context.out.json, groups(context, stack, args)?, Vec::new());
+    let mut wanted = Vec::from_iter(groups.iter_mut().filter(|it| !args.no_build || it.names[0].versions.is_empty()));
+    let mut builder = None;
+    if args.no_build {
+        for group in wanted {
+            builder = builder.or_else(|| Builder::find(args.build_with.as_deref()).ok());
+            group.take_existing(builder.as_mut())?;
+        }
+    } else if !wanted.is_empty() {
+        let builder = builder.insert(Builder::find(args.build_with.as_deref())?);
+        wanted
+            .iter()
+            .try_for_each(|group| group.check(builder, json).map_err(cannot("build", &group.images[0].key)))?;
+        board.begin(format!("building the images of {}", stack.name));
+        wanted.iter_mut().try_for_each(|group| group.build(builder, board, args, json))?;
+    }
+    for group in &groups {
+        let (first, service) = (&group.images[0], &group.images[0].services[0]);
+        let (version, sent_bytes, state) = match builder.as_ref().filter(|_| !group.local.is_empty()) {
+            Some(builder) => {
+                let show = &mut |state: String| board.set_if_live(service, &state);
+                let mut store = Store { context: &mut *context, builder, is_dry_run: args.dry_run, show };
+                let stored = store.store(&group.local, &group.names).map_err(cannot("push", &first.name))?;
+                let size_bytes = stored.version.blobs.iter().map(|blob| blob.size).sum();
+                let state = match (stored.is_new, args.dry_run) {
+                    (false, _) => "its image is unchanged".to_owned(),
+                    (true, true) => "its image would be pushed".to_owned(),
+                    (true, false) => {
+                        format!("pushed {} of {}", binary_size(stored.sent_bytes), binary_size(size_bytes))
+                    }
+                };
+                (stored.version, stored.sent_bytes, state)
+            }
+            None => (group.names[0].versions[0].clone(), 0, "gets the image that was pushed last".to_owned()),
+        };
+        board.set(service, &state, false);
+        for image in &group.images {
+            let reference = stack.use_image(image, Some(&version.digest));
+            stack.image_volumes.extend(group.local.first().map(|local| (reference, volume_targets(&local.volumes))));
+            rows.push(json!({
+                "name": image.name,
+                "digest": version.digest,
+                "platforms": version.platforms,
+                "services": image.services,
+                "sent_bytes": sent_bytes,
+            }));
+        }
+    }
+    Ok(rows)
+}
+
+fn groups(context: &mut CommandContext, stack: &mut Stack, args: &UpArgs) -> Result<Vec<Group>, Failure> {
+    let mut groups = Vec::<Group>::new();
+    for image in stack.images.clone() {
+        let record = context.client.record::<PushedImage>(&pushed::key(&image.name), false, context.timeout);
+        let versions = record.map_err(cannot("look up", &image.name))?.map(|it| it.value.versions).unwrap_or_default();
+        let name = Name { name: image.name.clone(), versions };
+        match groups.iter_mut().find(|group| !args.no_build && group.images[0].build == image.build) {
+            Some(group) => {
+                group.images.push(image);
+                group.names.push(name);
+            }
+            None => groups.push(Group { images: vec![image], names: vec![name], platforms: vec![], local: vec![] }),
+        }
+    }
+    if args.no_build || groups.is_empty() {
+        return Ok(groups);
+    }
+    let as_node = |object: Object| if let Object::Node(node) = object { Some(*node) } else { None };
+    let nodes = context.client.list_as(Kind::Node, &Filter::default(), false, context.timeout, as_node)?;
+    let nodes = Vec::from_iter(nodes.into_iter().flatten());
+    for group in &mut groups {
+        let runs_it = |spec: &&ServiceSpec| group.images.iter().any(|it| it.services.contains(&spec.annotations.name));
+        let needed = platforms(&Vec::from_iter(stack.specs_mut().map(|spec| &*spec).filter(runs_it)), &nodes);
+        let BuiltImage { key, build, .. } = &group.images[0];
+        let runs = |node: &str, built: &str| Platform::parse(node).rank(&Platform::parse(built)).is_some();
+        let is_left_out =
+            |node: &&String| !build.platforms.is_empty() && !build.platforms.iter().any(|it| runs(node, it));
+        for platform in needed.iter().filter(is_left_out) {
+            let advice = "add that platform, or a constraint on node.platform.arch";
+            warn(context.out.json, &format!("{key} may be placed on {platform}, for which it is not built; {advice}"));
+        }
+        group.platforms =
+            if build.platforms.is_empty() { needed.into_iter().collect() } else { build.platforms.clone() };
+        if group.platforms.is_empty() {
+            let failure = Failure::refused(Code::FailedPrecondition, "no node has reported its platform");
+            return Err(cannot("build", key)(failure.with_hint("name one in build.platforms")));
+        }
+    }
+    Ok(groups)
+}
+
+/// Those of the nodes that meet the constraints of one of `specs`, or of all if none does. A node that is down or drained
+/// counts: it may come back, and another set of platforms would replace the tasks.
+fn platforms(specs: &[&ServiceSpec], nodes: &[Node]) -> BTreeSet<String> {
+    let fits = |node: &&Node| specs.iter().any(|spec| Constraint::of(&spec.task).iter().all(|it| it.holds(node)));
+    let fitting = BTreeSet::from_iter(nodes.iter().filter(fits).filter_map(platform));
+    if fitting.is_empty() { nodes.iter().filter_map(platform).collect() } else { fitting }
+}
+
+/// A node names its processor as `uname -m` does.
+fn platform(node: &Node) -> Option<String> {
+    let architecture = match node.description.architecture.as_str() {
+        "" => return None,
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        "armv7l" | "armv8l" => "arm/v7",
+        "armv6l" => "arm/v6",
+        "i386" | "i586" | "i686" | "x86" => "386",
+        "loongarch64" => "loong64",
+        other => other,
+    };
+    Some(format!("linux/{architecture}"))
+}
+
+impl Group {
+    /// Finds what would fail this build, before another has taken its time.
+    fn check(&self, builder: &Builder, json: bool) -> Result<(), Failure> {
+        let build = &self.images[0].build;
+        let missing = |what: String| {
+            Failure::refused(Code::NotFound, what).with_hint("paths are relative to the first Compose file")
+        };
+        if build.directory().is_some_and(|context| !context.is_dir()) {
+            return Err(missing(format!("its context {} is no directory", build.context)));
+        }
+        for (id, secret) in &build.secrets {
+            if let BuildSecret::File(path) = secret
+                && !std::path::Path::new(path).exists()
+            {
+                return Err(missing(format!("the file {path} of the secret {id} does not exist")));
+            }
+        }
+        builder.check(build).map(|warnings| warnings.iter().for_each(|warning| warn(json, warning)))
+    }
+
+    fn build(&mut self, builder: &mut Builder, board: &mut Board, args: &UpArgs, json: bool) -> Result<(), Failure> {
+        let BuiltImage { key, name, services, build, .. } = &self.images[0];
+        // The Dockerfile of a later service may begin with such a name.
+        let named = self.images.iter().filter(|it| it.is_named && !it.local_name.contains('@'));
+        let names = Vec::from_iter([name.as_str()].into_iter().chain(named.map(|it| it.local_name.as_str())));
+        for platform in &self.platforms {
+            board.set(&services[0], &format!("building for {platform}"), true);
+            match builder.build(build, platform, &names, |line| board.output(&services[0], line)) {
+                Ok(image) => self.local.push(image),
+                Err(failed) => {
+                    board.clear();
+                    if json {
+                        tell_json(&json!({ "service": services[0], "log": failed.last_lines }));
+                    } else if board.is_live() || args.quiet {
+                        failed.last_lines.iter().for_each(|line| tell(&format!("{} | {line}", services[0])));
+                    }
+                    return Err(cannot("build", key)(failed.failure));
+                }
+            }
+        }
+        board.set(&services[0], "built", false);
+        Ok(())
+    }
+
+    fn take_existing(&mut self, builder: Option<&mut Builder>) -> Result<(), Failure> {
+        let BuiltImage { key, name, local_name, .. } = &self.images[0];
+        let found =
+            builder.and_then(|builder| [local_name, name].into_iter().find_map(|it| builder.existing(it, name)));
+        self.local.push(found.ok_or_else(|| {
+            let why = format!("no image was pushed for {key}, and this machine has no image {local_name}");
+            Failure::refused(Code::NotFound, why).with_hint("leave out --no-build")
+        })?);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::{NodeId, Role};
+
+    #[test]
+    fn an_image_is_built_for_the_nodes_that_its_constraints_admit() {
+        let nodes = ["x86_64", "aarch64", "armv7l", ""].map(|architecture| {
+            let mut node = Node::new(NodeId(1), Role::Worker);
+            architecture.clone_into(&mut node.description.architecture);
+            architecture.clone_into(&mut node.description.hostname);
+            node
+        });
+        let built_for = |constraint: &str| {
+            let mut spec = ServiceSpec::default();
+            spec.task.placement.get_or_insert_default().constraints.push(constraint.to_owned());
+            Vec::from_iter(platforms(&[&spec], &nodes)).join(" ")
+        };
+        assert_eq!(built_for("node.hostname!=armv7l"), "linux/amd64 linux/arm64");
+        assert_eq!(built_for("node.hostname==armv7l"), "linux/arm/v7");
+        assert_eq!(built_for("node.hostname==later"), "linux/amd64 linux/arm/v7 linux/arm64");
+    }
+}

@@ -1,0 +1,157 @@
+//! `skep up`: builds and pushes the images of a Compose project, and deploys it as `stack deploy --compose` does.
+//!
+//! The order is: read the files, reach the swarm, build, push, and only then take the stack's lease. So a mistake shows before
+//! a long build, and a long build blocks no other deploy.
+//!
+//! Not here: the defaults of its services (`front::stack`), and the writes, the waits and the rollback (`change`).
+//!
+//! | file | job |
+//! |---|---|
+//! | `builder` | runs `docker` or `podman` |
+//! | `store` | brings one image to the managers, unless they have it |
+//! | `images` | which images are built, and for which platforms |
+//! | `view` | shows the deploy and its end |
+
+mod builder;
+mod images;
+mod store;
+mod view;
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use self::view::View;
+use super::args::{DeployArgs, FileArgs};
+use super::former::Reading;
+use super::{change, services_of, with_warnings};
+use crate::base::types::Code;
+use crate::base::types::object::Runtime;
+use crate::base::types::workload::image;
+use crate::front::cli::workload::service::progress::Board;
+use crate::front::cli::workload::service::spec::pin;
+use crate::front::cli::workload::service::{CommandError, WaitArgs, cannot};
+use crate::front::command::args::Common;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{Exit, Failure};
+use crate::front::command::output::Output;
+use crate::front::command::remote;
+use crate::front::stack::{Stack, Warnings, is_of_compose};
+
+#[derive(Clone, Debug, Args)]
+pub struct UpArgs {
+    /// The name of the stack [default: that of the Compose project]
+    stack: Option<String>,
+    /// A Compose file, or - for standard input; a later one overrides an earlier one [default: compose.yaml]
+    #[arg(short, long, value_name = "FILE", value_delimiter = ',')]
+    compose_file: Vec<PathBuf>,
+    /// A .env file with variables for the Compose files; the environment overrides it; may be repeated
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<PathBuf>,
+    /// Include the services of this profile; may be repeated [default: $COMPOSE_PROFILES]
+    #[arg(long, value_name = "NAME")]
+    profile: Vec<String>,
+    /// Build nothing, and deploy the images that were pushed last
+    #[arg(long)]
+    no_build: bool,
+    /// The program that builds [default: docker, or else podman]
+    #[arg(long, value_name = "PROGRAM", env = "SKEP_BUILD_WITH")]
+    build_with: Option<String>,
+    /// Leave a deploy that has failed as it is
+    #[arg(long)]
+    no_rollback: bool,
+    /// Build, and print what would change; push and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Remove the stack's services that the files no longer have
+    #[arg(long)]
+    prune: bool,
+    /// Deploy over a stack that was deployed without --compose
+    #[arg(long)]
+    take_over: bool,
+    /// Pin new volumes although a node cannot be asked whether it has them
+    #[arg(long)]
+    skip_silent_nodes: bool,
+    /// Send the registry credentials of `docker login` to the nodes
+    #[arg(long)]
+    with_registry_auth: bool,
+    /// Which tags of registries to resolve to digests [default: changed, or never if SKEP_RESOLVE_IMAGE says so]
+    #[arg(long, value_name = "WHEN", value_parser = ["always", "changed", "never"])]
+    resolve_image: Option<String>,
+    /// Print only warnings and errors
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandError> {
+    let (json, deploy) = (out.json, args.of_deploy());
+    let read = |reading: &mut Reading, warnings: &mut Warnings| {
+        reading.project.is_up = true;
+        change::read(&deploy, reading, warnings)
+    };
+    let (mut reading, mut stack) = with_warnings(json, |warnings| {
+        let mut reading = Reading::new(&deploy.files, args.stack.as_deref(), warnings)?;
+        read(&mut reading, warnings).map(|stack| (reading, stack))
+    })?;
+    let context = &mut CommandContext::open(common, out)?;
+    if with_warnings(json, |warnings| reading.keep_former_names(context, warnings))? {
+        stack = read(&mut reading, &mut Warnings::default())?;
+    }
+    check_take_over(context, &stack.name, args).map_err(cannot("deploy stack", &stack.name))?;
+    if !args.dry_run {
+        remote::announce();
+    }
+    let mut board = Board::new(args.quiet || json, stack.specs_mut().map(|spec| spec.annotations.name.clone()));
+    let images = images::provide(context, &mut stack, args, &mut board).inspect_err(|_| board.clear())?;
+    board.clear();
+    pin_pushed(context, &mut stack, args)?;
+    reading.mark(&mut stack, context)?;
+    let mut view = View::new(args, &stack.name, board);
+    let options = change::Options { rolls_back: !args.no_rollback, stays_up: true };
+    let deployed = change::deploy(context, &mut stack, &deploy, options, &mut view);
+    view.finish(context, &mut stack, &images, &deployed)?;
+    deployed.map(|_| Exit::Done)
+}
+
+impl UpArgs {
+    fn of_deploy(&self) -> DeployArgs {
+        let (compose_file, env_file, profile) =
+            (self.compose_file.clone(), self.env_file.clone(), self.profile.clone());
+        DeployArgs {
+            stack: self.stack.clone(),
+            files: FileArgs { compose_file, compose: true, env_file, profile },
+            prune: self.prune,
+            dry_run: self.dry_run,
+            skip_silent_nodes: self.skip_silent_nodes,
+            detach: None,
+            wait: WaitArgs { quiet: self.quiet, fail_fast: false },
+            with_registry_auth: self.with_registry_auth,
+            // A tag that has moved in its registry is no change of the source.
+            resolve_image: self.resolve_image.clone().or_else(|| (!pin::is_off()).then(|| "changed".to_owned())),
+        }
+    }
+}
+
+/// Compose's dialect gives one file other restarts, volumes and ports.
+fn check_take_over(context: &mut CommandContext, stack: &str, args: &UpArgs) -> Result<(), Failure> {
+    let services = services_of(context, Some(stack))?;
+    if args.take_over || services.is_empty() || services.iter().any(|it| is_of_compose(&it.service.spec)) {
+        return Ok(());
+    }
+    let why =
+        "it was deployed without --compose or by an earlier version, and may get other restart policies and volumes";
+    Err(Failure::refused(Code::FailedPrecondition, why)
+        .with_hint("`skep up --take-over --dry-run` shows what would change, and `skep up --take-over` deploys"))
+}
+
+/// Whoever has pushed a name again means the new image, also if registries are asked only for new tags.
+fn pin_pushed(context: &mut CommandContext, stack: &mut Stack, args: &UpArgs) -> Result<(), Failure> {
+    for spec in stack.specs_mut().filter(|_| args.resolve_image.as_deref() != Some("never")) {
+        let Runtime::Container(container) = &mut spec.task.runtime else { continue };
+        if !container.is_host() && !image::is_pinned(&container.image) {
+            let found = context.client.find_images(vec![container.image.clone()], context.timeout)?;
+            found.into_iter().flatten().for_each(|it| container.image = image::pinned(&container.image, &it.digest));
+        }
+    }
+    Ok(())
+}

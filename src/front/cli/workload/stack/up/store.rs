@@ -1,0 +1,150 @@
+//! Brings an image from the engine to the managers, with as little work as what they have allows.
+//!
+//! 1. A pushed version with the image's id is the image. Nothing is saved.
+//! 2. A pushed version with the image's fingerprint differs only in its times. It stays, so that no task is replaced.
+//! 3. Otherwise the missing layers are sent.
+//!
+//! A [`Version`] can gain no field, so it lists its fingerprint as one more blob.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::builder::{Builder, LocalImage};
+use crate::base::image::digest::Digest;
+use crate::base::types::Code;
+use crate::base::types::workload::pushed::Version;
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::front::cli::workload::image::push::{offer, repeatable, send};
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
+use crate::worker::image::{Built, KnownLayers, Platform, Saved};
+
+/// A pushed name and its versions, newest first.
+pub struct Name {
+    pub name: String,
+    pub versions: Vec<Version>,
+}
+
+pub struct Stored {
+    pub version: Version,
+    pub sent_bytes: u64,
+    /// The swarm did not have it.
+    pub is_new: bool,
+}
+
+pub struct Store<'a> {
+    pub context: &'a mut CommandContext,
+    pub builder: &'a Builder,
+    pub is_dry_run: bool,
+    pub show: &'a mut dyn FnMut(String),
+}
+
+/// What the last run on this machine has found out about the image of a name. Without it, a run only takes longer.
+#[derive(Default, Serialize, Deserialize)]
+struct Memory {
+    ids: Vec<String>,
+    /// The digest of the blob with the fingerprint of those images.
+    fingerprint: String,
+    layers: KnownLayers,
+}
+
+impl Store<'_> {
+    /// `images` are those of one build, one for each platform. Afterwards each of `names` stands for them.
+    pub fn store(&mut self, images: &[LocalImage], names: &[Name]) -> Result<Stored, Failure> {
+        let versions = || names.iter().flat_map(|name| &name.versions);
+        let has = |version: &Version, digest: &str| version.blobs.iter().any(|blob| blob.digest == digest);
+        let (ids, memory) = (Vec::from_iter(images.iter().map(|it| it.id.clone())), Memory::read(&names[0].name));
+        let is_same = |version: &&Version| {
+            version.platforms.len() == ids.len() && ids.iter().all(|id| has(version, id))
+                || memory.ids == ids && has(version, &memory.fingerprint)
+        };
+        if let Some(version) = versions().find(is_same)
+            && let Some(stored) = self.put(&Saved::default(), version, names)?
+        {
+            return Ok(stored);
+        }
+        let mut skipped = memory.layers;
+        skipped.retain(|_, layer| versions().any(|version| version.blobs.contains(&layer.blob)));
+        // A manager may lack a layer that a version lists, as after a restore.
+        for skipped in [skipped, KnownLayers::new()] {
+            (self.show)("reading the image".to_owned());
+            let (saved, version, memory) = self.save(images, &skipped)?;
+            memory.write(&names[0].name);
+            for version in versions().find(|it| has(it, &memory.fingerprint)).into_iter().chain([&version]) {
+                if let Some(stored) = self.put(&saved, version, names)? {
+                    return Ok(stored);
+                }
+            }
+        }
+        Err(Failure::internal("the manager asks for a blob that the image does not have"))
+    }
+
+    fn save(&self, images: &[LocalImage], skipped: &KnownLayers) -> Result<(Saved, Version, Memory), Failure> {
+        let (mut saved, mut memory, mut versions, mut fingerprints) =
+            (Saved::default(), Memory::default(), vec![], vec![]);
+        for image in images {
+            let Built { version, fingerprint, layers } =
+                self.builder.save(&image.tag, |archive| saved.add_built(archive, skipped))?;
+            let found = &version.platforms[0];
+            if let Some(wanted) = &image.platform
+                && Platform::parse(wanted).rank(&Platform::parse(found)).is_none()
+            {
+                let why = format!("the builder was asked for {wanted}, and has made an image for {found}");
+                return Err(Failure::refused(Code::FailedPrecondition, why)
+                    .with_hint("the base image needs that platform, and Docker needs its buildx plugin"));
+            }
+            memory.ids.push(image.id.clone());
+            memory.layers.extend(layers);
+            versions.push(version);
+            fingerprints.push(fingerprint);
+        }
+        let (mut version, note) = (saved.join(versions), saved.add_note(&json!({ "fingerprints": fingerprints })));
+        memory.fingerprint.clone_from(&note.digest);
+        version.blobs.push(note);
+        Ok((saved, version, memory))
+    }
+
+    /// `None` if the manager lacks a blob that `saved` lacks too.
+    fn put(&mut self, saved: &Saved, version: &Version, names: &[Name]) -> Result<Option<Stored>, Failure> {
+        let is_new = !names.iter().flat_map(|name| &name.versions).any(|it| it.digest == version.digest);
+        let mut stored = Stored { version: version.clone(), sent_bytes: 0, is_new };
+        if self.is_dry_run {
+            return Ok(Some(stored));
+        }
+        let (stream, missing) = offer(self.context, version)?;
+        if missing.iter().any(|digest| saved.open(digest).is_none()) {
+            return Ok(None);
+        }
+        stored.sent_bytes = send(&stream, saved, version, &missing, &mut *self.show)?;
+        for Name { name, .. } in
+            names.iter().filter(|it| it.versions.first().is_none_or(|it| it.blobs != version.blobs))
+        {
+            let write = WorkloadWrite::PutImage { name: name.clone(), version: version.clone() };
+            self.context.client.write_workload(write, None, self.context.timeout).map_err(repeatable)?;
+        }
+        Ok(Some(stored))
+    }
+}
+
+impl Memory {
+    fn read(name: &str) -> Self {
+        Self::path(name).and_then(|path| serde_json::from_slice(&std::fs::read(path).ok()?).ok()).unwrap_or_default()
+    }
+
+    /// Another run may write at the same time, so the file is replaced as a whole.
+    fn write(&self, name: &str) {
+        let Some(path) = Self::path(name) else { return };
+        let new = path.with_extension(std::process::id().to_string());
+        let _ = (path.parent().map_or(Ok(()), std::fs::create_dir_all))
+            .and_then(|()| std::fs::write(&new, json!(self).to_string()))
+            .and_then(|()| std::fs::rename(&new, &path));
+    }
+
+    fn path(name: &str) -> Option<PathBuf> {
+        let directory = |variable| std::env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
+        let cache = directory("XDG_CACHE_HOME").or_else(|| Some(directory("HOME")?.join(".cache")))?;
+        Some(cache.join("skep/images").join(Digest::of(name.as_bytes()).hex()))
+    }
+}

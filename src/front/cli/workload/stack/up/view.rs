@@ -1,0 +1,151 @@
+//! Shows the deploy of `skep up`, and its end.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use serde_json::{Value, json};
+
+use super::UpArgs;
+use crate::base::types::Kind;
+use crate::base::types::api::Filter;
+use crate::base::types::object::ServiceSpec;
+use crate::base::types::workload::https::route;
+use crate::front::cli::workload::service::progress::Board;
+use crate::front::cli::workload::service::wait::{Target, Waiter};
+use crate::front::cli::workload::service::{CommandError, sites};
+use crate::front::cli::workload::stack::mounts;
+use crate::front::cli::workload::stack::observer::Observer;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::tell;
+use crate::front::stack::{Action, DeployPlan, MountRow, Stack, Step, stack_labels};
+use crate::manager::settings;
+
+/// The board is on the terminal only during a wait, so that the deploy may print at any other time.
+pub struct View<'a> {
+    args: &'a UpArgs,
+    stack: String,
+    board: Rc<RefCell<Board>>,
+    /// Of the deploy, and not of its rollback.
+    steps: Vec<Value>,
+    has_changes: bool,
+    mounts: Vec<MountRow>,
+    rollback_to: Option<u64>,
+}
+
+impl<'a> View<'a> {
+    pub fn new(args: &'a UpArgs, stack: &str, board: Board) -> Self {
+        let (stack, board) = (stack.to_owned(), Rc::new(board.into()));
+        Self { args, stack, board, steps: Vec::new(), has_changes: false, mounts: Vec::new(), rollback_to: None }
+    }
+
+    /// `deployed` is the result of `change::deploy`. The caller prints its error.
+    pub fn finish(
+        self,
+        context: &mut CommandContext,
+        stack: &mut Stack,
+        images: &[Value],
+        deployed: &Result<Option<u64>, CommandError>,
+    ) -> Result<(), Failure> {
+        let (json, name, mut routes) = (context.out.json, &self.stack, Vec::new());
+        if let (Ok(revision), false) = (deployed, self.args.dry_run) {
+            let state = if self.has_changes { "is deployed" } else { "is up to date" };
+            let revision = revision.map(|number| format!(" (revision {number})")).unwrap_or_default();
+            self.board.borrow_mut().finish(format!("{name} {state}{revision}"));
+            let ports = stack.specs_mut().filter_map(|spec| published_ports(spec));
+            ports.filter(|_| !json && !self.args.quiet).for_each(|line| tell(&clean(&line)));
+            if stack.specs_mut().any(|spec| route::is_routed(&spec.annotations.labels)) {
+                let filter = Filter { labels: stack_labels(Some(name)), ..Filter::default() };
+                routes = sites::announce(context, &filter, true, self.args.quiet || json);
+            }
+        }
+        if json {
+            context.out.document(&json!({
+                "stack": name,
+                "revision": deployed.as_ref().ok(),
+                "rollback_to": self.rollback_to,
+                "images": images,
+                "steps": self.steps,
+                "urls": Vec::from_iter(routes.iter().map(|route| &route.url)),
+            }))?;
+        } else if self.args.dry_run && !self.mounts.is_empty() {
+            context.out.text(&format!("\n{}", mounts::table(&self.mounts)))?;
+        }
+        context.out.flush().map(drop)
+    }
+
+    fn begin(&self) {
+        self.board.borrow_mut().begin(match self.rollback_to {
+            Some(number) => format!("rolling {} back to revision {number}", self.stack),
+            None => format!("deploying {}", self.stack),
+        });
+        self.board.borrow_mut().clear();
+    }
+}
+
+impl Observer for View<'_> {
+    fn planned(&mut self, _: &mut CommandContext, plan: &DeployPlan) {
+        if self.rollback_to.is_none() {
+            self.mounts.clone_from(&plan.storage.rows);
+            self.has_changes = plan.steps.iter().any(|step| step.action() != Action::Keep);
+        }
+        if self.has_changes && !self.args.dry_run {
+            self.begin();
+        }
+    }
+
+    fn step(&mut self, context: &mut CommandContext, step: &Step) -> Result<(), Failure> {
+        let Step { kind, name, changes, replaces_tasks, .. } = step;
+        let has_claim = self.mounts.iter().any(|mount| mount.service == *name && mount.node.is_some());
+        let (action, has_gap) = (step.action().name(), *replaces_tasks && has_claim);
+        if self.rollback_to.is_none() {
+            self.steps.push(json!({
+                "action": action,
+                "kind": kind.name(),
+                "name": name,
+                "changes": changes,
+                "replaces_tasks": replaces_tasks,
+                "has_gap": has_gap,
+            }));
+        }
+        if *kind == Kind::Service && step.action() == Action::Remove && !self.args.dry_run {
+            self.board.borrow_mut().set(name, "removed", false);
+            self.board.borrow_mut().clear();
+        }
+        if context.out.json || !self.args.dry_run && (self.args.quiet || step.action() == Action::Keep) {
+            return Ok(());
+        }
+        let effect = match (replaces_tasks, has_gap) {
+            (true, true) => " (replaces tasks, with a gap: its data has one writer)",
+            (true, false) => " (replaces tasks)",
+            (false, _) => "",
+        };
+        let changes = if changes.is_empty() { String::new() } else { format!(": {}", changes.join(", ")) };
+        context.out.line(&clean(&format!("{action:6} {:7} {name}{changes}{effect}", kind.name())))?;
+        context.out.flush().map(drop)
+    }
+
+    fn wait(&mut self, context: &mut CommandContext, waiter: &Waiter, targets: &[Target]) -> Result<(), CommandError> {
+        let waited = waiter.on(&self.board).wait(context, targets);
+        let mut board = self.board.borrow_mut();
+        if let Err(CommandError::ServiceFailed(failure)) = &waited {
+            board.set(&failure.service, "has failed", true);
+        }
+        board.clear();
+        waited.map(drop)
+    }
+
+    fn rolling_back(&mut self, _: &mut CommandContext, _: &CommandError, to: u64) {
+        self.rollback_to = Some(to);
+        self.begin();
+    }
+}
+
+/// Those with fixed numbers.
+fn published_ports(spec: &ServiceSpec) -> Option<String> {
+    let numbers = settings::ports(spec).iter().map(|port| port.published_port).filter(|number| *number != 0);
+    let mut numbers = Vec::from_iter(numbers.map(|number| number.to_string()));
+    numbers.dedup();
+    (!numbers.is_empty()).then(|| format!("{}: publishes port {:.80}", spec.annotations.name, numbers.join(", ")))
+}
