@@ -13,6 +13,7 @@ use crate::base::sys::time::monotonic;
 use crate::base::types::api::{Answer, Filter, QueryKind, Write};
 use crate::base::types::labels::SCHEDULE;
 use crate::base::types::object::{Annotations, ConfigSpec, SecretSpec, Sensitive, Service, ServiceSpec, UpdateState};
+use crate::base::types::workload::revision::StackHistory;
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, Kind, Object};
 use crate::front::command::context::{CommandContext, unexpected};
@@ -185,7 +186,12 @@ fn exists(context: &mut CommandContext, service: &str) -> bool {
 /// Removes the versions between the original and the newest that no rollback can need.
 fn remove_old(context: &mut CommandContext, all: &[StoredData], family: &[&StoredData]) -> Result<(), ClientError> {
     let [_, old @ .., _] = family else { return Ok(()) };
-    let needed = versions::needed(all, &services(context)?);
+    let mut needed = versions::needed(all, &services(context)?);
+    match context.client.records::<StackHistory>("", false, context.timeout) {
+        // An older swarm has no revisions.
+        Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => {}
+        histories => needed.extend(histories?.iter().flat_map(|history| history.value.kept_data())),
+    }
     // One that a stack has made may be what its file holds, and is left to that stack's deploys.
     for version in old.iter().filter(|it| it.is_followed() && !needed.contains(&it.id)) {
         remove(context, version)?;
