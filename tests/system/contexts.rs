@@ -64,8 +64,11 @@ fn a_context_with_a_key_goes_on_to_the_next_manager() {
     let cut = laptop.sh(&format!("{AWAY} SKEP_CONTEXT=$(head -c 300 line) skep node ls"));
     assert!(cut.code == Some(2) && cut.stderr.contains("cut off") && !cut.stderr.contains(&line[20..40]));
     laptop.sh(&format!("{AWAY} SKEP_CONTEXT=$(cat line) skep node ls")).ok();
+    laptop.write("compose.yaml", "x-skep: {context: prod}\nservices: {a: {image: host, command: sleep 1000}}");
+    laptop.sh(&format!("{AWAY} skep stack deploy -c compose.yaml s")).refused(3, &["no context is named prod"]);
     let addresses = managers.each_ref().map(|manager| manager.address.to_string()).join(" ");
-    laptop.sh(&format!("{AWAY} skep context add prod {addresses} <line && skep context use prod")).ok();
+    laptop.sh(&format!("{AWAY} skep context add prod {addresses} <line")).ok();
+    laptop.sh(&format!("{AWAY} skep stack deploy -c compose.yaml s && skep context use prod")).ok();
     outlives_each_manager(&lan, &managers, &laptop);
 
     managers[0].until("skep user rm alice");

@@ -24,6 +24,8 @@ pub struct Project {
     pub(super) written_sources: Vec<PathBuf>,
     /// In Compose's dialect, the name that it has unless the command gives one.
     own_name: Option<String>,
+    /// `x-skep: {context: NAME}` of the last file that has it.
+    pub context: Option<String>,
     /// Set by `skep up`, which builds the images and has defaults of its own.
     pub is_up: bool,
 }
@@ -68,6 +70,8 @@ impl Project {
         let mut variables = Variables::new(input.environment.clone(), dialect, budget.clone());
         read_env_files(&input, is_compose.then_some(naming), &mut variables, files, warnings)?;
         let own_name = if is_compose { name(&input, naming, &documents, &mut variables, warnings)? } else { None };
+        let context = documents.iter().rev().find_map(|file| file.get(EXTENSION)?.get("context")?.text().ok());
+        let context = context.map(str::to_owned);
         let mut loader = Loader::new(files, dialect, budget.clone(), warnings);
         let merged = loader.merged(documents, &input.directory, &variables, 0)?;
         let mut root = merged.ok_or_else(|| Status::new(Code::InvalidArgument, "no stack file is given"))?;
@@ -77,7 +81,7 @@ impl Project {
         let inactive = remove_inactive(&mut root, &profiles)?;
         let directory = input.directory;
         let mut project =
-            Self { root, variables, inactive, dialect, directory, written_sources, own_name, is_up: false };
+            Self { root, variables, inactive, dialect, directory, written_sources, own_name, context, is_up: false };
         if is_compose && naming == Naming::Former {
             let written = project.root.get("name").map(Node::text).transpose()?;
             project.own_name = written.map(str::to_owned).or(project.own_name.take());
@@ -97,7 +101,11 @@ impl Project {
         ranges::choose_ports(&mut self.root, budget, loader.warnings)?;
         // So that the printed file means the same.
         if let (marker, Value::Map(sections)) = (self.root.with_plain(true), &mut self.root.value) {
-            sections.insert(EXTENSION.to_owned(), marker.with_map([("compose", marker.clone())]));
+            let context = self.context.clone().map(|name| ("context", marker.with_text(name)));
+            sections.insert(
+                EXTENSION.to_owned(),
+                marker.with_map(context.into_iter().chain([("compose", marker.clone())])),
+            );
             sections.extend(given.or(self.own_name.clone()).map(|name| ("name".to_owned(), marker.with_text(name))));
         }
         Ok(())

@@ -86,6 +86,20 @@ pub fn select(common: &Common) -> Result<Option<Selected>, Failure> {
     Ok(Some(Selected { context: SavedContexts::of_user()?.read(&name)?, name: Some(name) }))
 }
 
+/// `common` with the context that a Compose file names, unless something comes before that.
+pub fn with_context_of_file(common: &Common, name: Option<&str>) -> Result<Common, Failure> {
+    let Some(name) = name.filter(|_| common.context.is_none() && follows_contexts(common)) else {
+        return Ok(common.clone());
+    };
+    if name != LOCAL {
+        SavedContexts::of_user().and_then(|saved| saved.read(name)).map_err(|failure| {
+            let hint = "save it with `skep context add`, or give --context; `local` is this machine's node";
+            failure.while_attempting(|| "cannot use the file's x-skep.context".to_owned()).with_hint(hint)
+        })?;
+    }
+    Ok(Common { context: Some(Sensitive(name.into())), ..common.clone() })
+}
+
 fn follows_contexts(common: &Common) -> bool {
     !common.is_about_this_machine && common.socket.is_empty() && common.data_dir.is_none()
 }

@@ -16,9 +16,12 @@ use crate::base::types::labels::COMPOSE_NAME;
 use crate::base::types::object::ServiceSpec;
 use crate::base::types::workload::volumes;
 use crate::base::types::{Kind, Object};
+use crate::front::command::args::Common;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::Failure;
+use crate::front::command::output::Output;
 use crate::front::command::output::warn;
+use crate::front::command::remote;
 use crate::front::stack::{Project, Stack, Warnings};
 
 /// A project, and the name of its stack.
@@ -42,6 +45,11 @@ impl<'a> Reading<'a> {
             Failure::usage("the stack has no name").with_hint(hint)
         })?;
         Ok(Self { is_compose_name: project.name()? == Some(name), name: name.to_owned(), project, reader, given })
+    }
+
+    /// Connects to the swarm that the files name, unless the command line or the environment names one.
+    pub fn connect(&self, common: &Common, out: Output) -> Result<CommandContext, Failure> {
+        CommandContext::open(&remote::with_context_of_file(common, self.project.context.as_deref())?, out)
     }
 
     /// Returns whether the name or the project has changed.

@@ -86,7 +86,7 @@ fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), C
         change::read(args, &reading, warnings).map(|stack| (reading, stack))
     })?;
     args.wait.check(args.detach)?;
-    let context = &mut CommandContext::open(common, out)?;
+    let context = &mut reading.connect(common, out)?;
     if with_warnings(json, |warnings| reading.keep_former_names(context, warnings))? {
         stack = change::read(args, &reading, &mut Warnings::default())?;
     }
@@ -114,7 +114,7 @@ fn open(common: &Common, out: Output, arg: &args::NameArg) -> Result<(CommandCon
         Failure::usage(format!("the command names no stack: {}", failure.message))
             .with_hint("give the stack's name; `skep stack ls` lists the stacks")
     })?;
-    let mut context = CommandContext::open(common, out)?;
+    let mut context = reading.connect(common, out)?;
     reading.keep_former_names(&mut context, warnings)?;
     Ok((context, reading.name))
 }

@@ -93,7 +93,7 @@ pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandEr
         let mut reading = Reading::new(&deploy.files, args.stack.as_deref(), warnings)?;
         read(&mut reading, warnings).map(|stack| (reading, stack))
     })?;
-    let context = &mut CommandContext::open(common, out)?;
+    let context = &mut reading.connect(common, out)?;
     if with_warnings(json, |warnings| reading.keep_former_names(context, warnings))? {
         stack = read(&mut reading, &mut Warnings::default())?;
     }
