@@ -41,6 +41,9 @@ fn a_secret_update_rolls_its_services_once_and_later_ones_follow_it() {
 fn a_context_by_ssh_goes_on_to_the_next_manager() {
     let Some(lan) = Lan::start().filter(|_| needs::tool("sshd")) else { return };
     let (managers, laptop) = (three_managers(&lan), lan.host("laptop"));
+    for host in managers.iter().chain([&laptop]) {
+        host.sh("mkdir /run/root; sed -i 's|:/root:|:/run/root:|' /etc/passwd").ok();
+    }
     laptop.sh("ssh-keygen -q -t ed25519 -N '' -f /run/key; install -D -m 600 /run/key /run/root/.ssh/id_ed25519").ok();
     let mut urls = String::new();
     for manager in &managers {
