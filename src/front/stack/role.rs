@@ -37,24 +37,36 @@ pub(super) fn explain_missing(user: Option<&User>, status: Status) -> Status {
 }
 
 pub(super) fn check(user: &User, stack: &Stack, existing: &Existing, plan: &mut DeployPlan) -> Result<(), Status> {
+    check_steps(user, &stack.name, Some(stack), existing, plan)
+}
+
+/// `files` locates the networks, secrets and configs that the plan creates. A rollback has none.
+pub(super) fn check_steps(
+    user: &User,
+    stack: &str,
+    files: Option<&Stack>,
+    existing: &Existing,
+    plan: &mut DeployPlan,
+) -> Result<(), Status> {
     let old = |step: &Step| existing.services.iter().find(|it| Some(it.id) == step.id).map(|it| &it.spec);
     for step in &mut plan.steps {
         if let (Some(old), Operation::UpdateService(new)) = (old(step), &mut step.operation) {
             keep_directory(old, &mut new.spec);
         }
     }
-    let own = [(NAMESPACE_LABEL.to_owned(), stack.name.clone())].into();
-    let seen = Seen { stack: &stack.name, existing, steps: &plan.steps, own };
+    let own = [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into();
+    let seen = Seen { stack, existing, steps: &plan.steps, own };
     plan.steps.iter().try_for_each(|step| match &step.operation {
         Operation::CreateService(new) | Operation::UpdateService(new) => {
             fields::check_service(&seen, user, old(step), &new.spec).map_err(at(Some(&new.location)))
         }
         Operation::CreateNetwork(spec) => {
-            let declared = stack.networks.iter().find(|it| it.name == step.name);
+            let declared = files.into_iter().flat_map(|it| &it.networks).find(|it| it.name == step.name);
             fields::check_network(&seen, user, spec).map_err(at(declared.map(|it| &it.location)))
         }
         Operation::CreateData(spec) => {
-            let declared = stack.data.iter().find(|it| it.kind == step.kind && it.name == step.name);
+            let declared =
+                files.into_iter().flat_map(|it| &it.data).find(|it| it.kind == step.kind && it.name == step.name);
             fields::check_data(&seen, user, step.kind, None, &spec.annotations)
                 .map_err(at(declared.map(|it| &it.location)))
         }

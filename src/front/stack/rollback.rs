@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::node::{Location, Warnings};
-use super::plan::{Change, DeployPlan, Operation, Step};
+use super::plan::{Change, DeployPlan, Existing, Operation, Step};
 use super::travel::SOURCE_LABEL;
-use super::versions::original;
-use super::{Condition, NAMESPACE_LABEL, ServiceDefinition, Swarm, guards, ports, stack_labels};
+use super::versions::{StoredData, original};
+use super::{Condition, NAMESPACE_LABEL, ServiceDefinition, Swarm, guards, ports, role, stack_labels};
 use crate::base::types::api::Filter;
 use crate::base::types::labels::{ASKS_FOR_ROLLBACK, DEPENDS_ON, SCHEDULE, STOPPED};
-use crate::base::types::object::{MountKind, Network, Secret, Service, ServiceSpec, TaskState, UpdateState};
+use crate::base::types::object::{
+    Annotations, MountKind, Network, Secret, Service, ServiceSpec, TaskState, UpdateState,
+};
 use crate::base::types::workload::https::route;
 use crate::base::types::workload::revision::{RevisionSpec, StackHistory, comparable, route_secrets};
 use crate::base::types::workload::volumes::system;
@@ -34,7 +36,7 @@ pub(super) struct Present {
     pub services: Vec<ServiceSummary>,
     pub networks: Vec<Network>,
     pub secrets: Vec<Secret>,
-    pub configs: BTreeSet<ObjectId>,
+    pub configs: BTreeMap<ObjectId, Annotations>,
     /// For each task of the stack that has ever started: its service, its image, and whether it runs.
     pub started: BTreeSet<(String, String, bool)>,
 }
@@ -64,7 +66,10 @@ impl Swarm<'_> {
         if has_data {
             let as_secret = |object: Object| if let Object::Secret(it) = object { Some(*it) } else { None };
             present.secrets.extend(client.list_as(Kind::Secret, all, false, timeout, as_secret)?.into_iter().flatten());
-            present.configs.extend(client.list_as(Kind::Config, all, false, timeout, |object| object.id())?);
+            let as_config = |object: Object| {
+                if let Object::Config(it) = object { Some((it.id, it.spec.annotations.clone())) } else { None }
+            };
+            present.configs.extend(client.list_as(Kind::Config, all, false, timeout, as_config)?.into_iter().flatten());
         }
         if specs.iter().any(|it| !data_of(&it.spec).is_empty()) {
             let is_started = |state: &TaskState| *state >= TaskState::Starting && *state != TaskState::Rejected;
@@ -75,7 +80,26 @@ impl Swarm<'_> {
                 (it.task.service_annotations.name.clone(), image, it.task.status.state == TaskState::Running)
             })?);
         }
-        Rollback::new(history, to, specs, &present, warnings).map_err(ClientError::Refused)
+        let mut rollback = Rollback::new(history, to, specs, &present, warnings).map_err(ClientError::Refused)?;
+        // The leader would refuse too, but only after the steps before it.
+        if let Some(user) = client.restricted_user(timeout)? {
+            role::check_steps(&user, &history.stack, None, &present.into_existing(), &mut rollback.plan)
+                .map_err(ClientError::Refused)?;
+        }
+        Ok(rollback)
+    }
+}
+
+impl Present {
+    fn into_existing(self) -> Existing {
+        let secrets = self.secrets.iter().map(|it| (Kind::Secret, it.id, it.spec.annotations.clone()));
+        let data = secrets.chain(self.configs.into_iter().map(|(id, annotations)| (Kind::Config, id, annotations)));
+        Existing {
+            data: data.map(|(kind, id, annotations)| StoredData { kind, id, annotations, is_current: false }).collect(),
+            services: self.services.into_iter().map(|summary| summary.service).collect(),
+            networks: self.networks,
+            ..Existing::default()
+        }
     }
 }
 
@@ -149,7 +173,7 @@ impl Planner<'_> {
             if let Some(gone) = container.secrets.iter().find(|it| self.secret(it.secret_id).is_none()) {
                 return Err(removed(Kind::Secret, &gone.secret_name));
             }
-            if let Some(gone) = container.configs.iter().find(|it| !self.present.configs.contains(&it.config_id)) {
+            if let Some(gone) = container.configs.iter().find(|it| !self.present.configs.contains_key(&it.config_id)) {
                 return Err(removed(Kind::Config, &gone.config_name));
             }
         }
