@@ -169,6 +169,7 @@ fn a_failed_up_returns_to_what_ran_before_it_and_fails_no_request() {
         vec![program("worker", "echo boom; exit 1", "")],
         vec![program("worker", "echo boom; exit 1", ", restart: always")],
         vec![program("worker", "sleep 3; echo boom; exit 1", ", restart: always")],
+        vec![program("worker", "echo boom; exec sleep 2000", ", healthcheck: {test: exit 1, interval: 200ms}")],
         vec![good(), program("new", "echo boom; exit 1", "")],
         vec![good(), program("new", "sleep 3; echo boom; exit 1", ", restart: always")],
         vec![program("migrate", "echo boom; exit 1", ""), program("worker", "exec sleep 2000", after_job)],

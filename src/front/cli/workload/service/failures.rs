@@ -13,6 +13,7 @@ use super::wait::Target;
 use super::{logs, why};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::Revision;
+use crate::base::types::labels::KEEPS_UNHEALTHY;
 use crate::base::types::object::{Service, Task, TaskState};
 use crate::base::types::workload::{Reason, ReasonKind, TaskFilter, TaskSummary};
 use crate::front::command::context::CommandContext;
@@ -53,6 +54,19 @@ impl FailureWatch {
         Some(self.failure(context, &found))
     }
 
+    /// A task that has become unhealthy since the command's write, and that its node leaves running.
+    pub fn unhealthy_task(&self, context: &mut CommandContext, target: &Target) -> Option<ServiceFailure> {
+        let written = target.written.filter(|_| KEEPS_UNHEALTHY.of(&self.service.spec.annotations.labels))?;
+        let states = vec![TaskState::Starting, TaskState::Running];
+        let filter = TaskFilter { states, ..TaskFilter::of_service(self.service.id.to_string()) };
+        let tasks = context.client.tasks(&filter, true, READ_TIMEOUT).ok()?;
+        let is_own = |task: &Task| task.is_wanted() && is_own_failure(&self.service, written, task);
+        tasks
+            .iter()
+            .find(|it| it.task.is_left_unhealthy() && is_own(&it.task))
+            .map(|found| self.failure(context, found))
+    }
+
     pub fn has_reported_failure(&self) -> bool {
         !self.reported.is_empty()
     }
@@ -74,7 +88,11 @@ impl FailureWatch {
     }
 
     fn failure(&self, context: &CommandContext, found: &TaskSummary) -> ServiceFailure {
-        let verb = if found.task.status.state == TaskState::Failed { "failed" } else { "could not start" };
+        let verb = match found.task.status.state {
+            TaskState::Failed => "failed",
+            TaskState::Rejected => "could not start",
+            _ => "fails its health check",
+        };
         ServiceFailure {
             service: self.service.spec.annotations.name.clone(),
             reason: format!("task {} {verb} on {}: {}", found.name, found.node_name, found.task.status.error),

@@ -276,6 +276,9 @@ impl Watches<'_> {
                 progress.clear();
                 failures::report(context.out.json, &failure);
             }
+            if let Some(failure) = self.fails_fast.then(|| watch.unhealthy_task(context, target)).flatten() {
+                return Err(CommandError::ServiceFailed(failure));
+            }
             watch.warn_of_reasons(context, progress, patience);
             if progress.is_board() && target.written.is_some() {
                 show_on_board(&mut context.client, target, progress);
