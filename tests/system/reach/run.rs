@@ -17,7 +17,7 @@ fn a_command_runs_once_in_a_new_task_of_every_kind_and_leaves_nothing() {
     swarm.form("worker");
     let [h1, h2, h3] = &swarm.hosts;
     h1.skep(&format!("image push -q {}", image.archive("box:latest"))).ok();
-    h1.sh("printf hunter2 | skep secret create key -; skep network create net; head -c 20M /dev/urandom >data").ok();
+    h1.sh("printf hunter2 | skep secret create key -; skep network create net; head -c 20M /dev/urandom >bytes").ok();
     let broken = "-q --detach --restart-condition none --secret key -e A=1 -e B=2";
     h1.skep(&format!("service create {broken} --name box --network net --health-cmd false -p 80:80 box nothing")).ok();
     h1.skep(&format!("service create {broken} --name plain host nothing")).ok();
@@ -60,7 +60,7 @@ fn streams_are_separate_and_whole(client: &Host, run: &str, service: &str) {
     assert_eq!((ended.code, &*ended.stdout), (Some(7), "out"), "{run}: {ended:?}");
     assert!(ended.stderr.ends_with("err"), "{run}: {ended:?}");
     // The reader stalls while the program writes its last bytes and exits.
-    let copy = format!("skep {run} {service} cat /dev/stdin <data | (head -c 19M; sleep 3; cat) | cmp - data");
+    let copy = format!("skep {run} {service} cat /dev/stdin <bytes | (head -c 19M; sleep 3; cat) | cmp - bytes");
     client.sh_within(Duration::from_secs(120), &copy).ok();
 }
 
