@@ -9,7 +9,9 @@
 //! - `model` has Docker's JSON shapes and their conversion to and from the stored objects. It does no I/O.
 //! - `engine` passes requests through.
 //! - `access` finds who has connected, and has each request authorized and logged.
-//! - `read_only` limits what a task with the label `skep.docker-socket` is told.
+//!
+//! A task with the label `skep.docker-socket` is told what `manager::control::redact::values` leaves. It is served as on a
+//! node without an engine, so nothing of the engine's can be passed through or merged into an answer.
 //!
 //! Not here: validation of specs, which the leader does, and state other than the execs of built-in containers.
 //! Nothing is cached between requests.
@@ -24,6 +26,8 @@ mod filters;
 pub mod fuzz;
 mod json;
 mod model;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod read_only;
 mod routes;
 mod server;

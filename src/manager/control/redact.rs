@@ -3,6 +3,8 @@
 //! Secrets, tokens and the cluster are copied field by field. A new field therefore fails to compile until it is either
 //! shown or redacted here.
 
+pub(crate) mod values;
+
 use std::borrow::Cow;
 
 use crate::base::types::Object;

@@ -154,6 +154,13 @@ impl Task {
         task
     }
 
+    /// Keeps only the state, the exit code and the cause of its status.
+    pub(crate) fn without_status_texts(&self) -> Self {
+        let status = TaskStatus { message: String::new(), error: String::new(), ..self.status.clone() };
+        let details = self.cause().map(|cause| TaskDetails { cause: Some(cause), ..TaskDetails::default() });
+        self.with_status(status, details.map(|details| extensible::encode(&details)))
+    }
+
     /// Labels that are too large make the store refuse the whole change, with the statuses of other tasks.
     fn has_room_for(&self, details: &str) -> bool {
         let others = self.annotations.labels.iter().filter(|(key, _)| key.as_str() != LABEL);

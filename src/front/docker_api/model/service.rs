@@ -4,7 +4,6 @@ use serde::Serialize;
 
 use super::super::error::{ApiError, Result, refuse_if};
 use super::super::json::{Empty, Millis, Word, Words as _, is_default, model, non_default, words};
-use super::super::read_only;
 use super::task::{NetworkConfig, ResolveNetwork, TaskSpec};
 use super::{Labels, Meta, Port, Version, annotations, convert_all};
 use crate::base::types::Timestamp;
@@ -124,21 +123,6 @@ words! {
     UpdateState {
         "" Unknown, "updating" Updating, "paused" Paused, "completed" Completed, "rollback_started" RollbackStarted,
         "rollback_paused" RollbackPaused, "rollback_completed" RollbackCompleted,
-    }
-}
-
-impl Service {
-    /// What a read-only connection sees. The message of an update quotes the error of a task.
-    pub fn read_only(self) -> Self {
-        Self {
-            meta: self.meta,
-            spec: read_only::service_spec(self.spec),
-            previous_spec: self.previous_spec.map(read_only::service_spec),
-            endpoint: self.endpoint,
-            update_status: self.update_status.map(|status| UpdateStatus { message: String::new(), ..status }),
-            service_status: self.service_status,
-            job_status: self.job_status,
-        }
     }
 }
 

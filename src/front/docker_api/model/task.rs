@@ -5,7 +5,6 @@ use serde_json::Value;
 
 use super::super::error::{ApiError, Result};
 use super::super::json::{Millis, Word, is_default, model, words};
-use super::super::read_only;
 use super::container::ContainerSpec;
 use super::network::TaskNetwork;
 use super::{Driver, GenericResource, Labels, Meta, Platform, Port, Resources, Version, convert_all};
@@ -164,12 +163,6 @@ impl Task {
             generic_resources: convert_all(task.assigned_generic_resources),
             job_iteration: task.job_iteration.map(|index| Version { index }),
         }
-    }
-
-    /// What a read-only connection sees. A message or an error may quote the command, or the output of a health check.
-    pub fn read_only(self) -> Self {
-        let status = TaskStatus { message: String::new(), err: String::new(), ..self.status };
-        Self { spec: read_only::task_spec(self.spec), status, ..self }
     }
 }
 

@@ -16,6 +16,7 @@ use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::workload::{DOCKER_EXECUTOR, ServiceSummary};
 use crate::front::stack::keep_digest;
 use crate::manager::constraint;
+use crate::manager::control::redact::values;
 use crate::manager::control::workload::login;
 use crate::manager::orchestrator::update::was_left_unchanged;
 use crate::manager::settings;
@@ -135,8 +136,7 @@ pub fn allows_runtime(filters: &Filters, spec: &stored::TaskSpec) -> bool {
 }
 
 fn render(call: &Call<'_>, service: stored::Service) -> Service {
-    let service = Service::from(service);
-    if call.options.is_read_only { service.read_only() } else { service }
+    Service::from(if call.options.is_read_only { values::service(service) } else { service })
 }
 
 /// The spec in the request's body, and its warnings. Docker sends no empty list of them.

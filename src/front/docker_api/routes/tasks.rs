@@ -12,6 +12,7 @@ use crate::base::types::object::{self as stored, NetworkAttachment, PublishMode}
 use crate::base::types::workload::{PROCESS_EXECUTOR, TaskFilter};
 use crate::base::types::{Kind, NodeId, ObjectId};
 use crate::manager::constraint;
+use crate::manager::control::redact::values;
 use crate::manager::settings::TaskTemplate;
 
 /// With more objects than this, reading all is as cheap as naming them.
@@ -116,8 +117,7 @@ fn render(call: &mut Call<'_>, tasks: Vec<stored::Task>) -> Result<Vec<Task>> {
             Some(TaskNetwork::new(networks.get(&attachment.network_id)?, own))
         };
         let attachments = task.networks.iter().filter_map(show).collect();
-        let task = Task::new(task, attachments);
-        if call.options.is_read_only { task.read_only() } else { task }
+        Task::new(if call.options.is_read_only { values::task(&task) } else { task }, attachments)
     };
     Ok(tasks.into_iter().map(render).collect())
 }
