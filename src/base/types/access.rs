@@ -41,6 +41,8 @@ pub(crate) enum Permission {
     Enroll,
     /// To make the reads behind the read-only Docker socket. The Docker API removes the confidential fields.
     View,
+    /// To make the other reads of a viewer. `manager::users::scope` removes the values.
+    Observe,
     /// To read all other state, and the logs of tasks.
     Read,
     /// To read what admits to the swarm or decrypts its data.
@@ -49,6 +51,8 @@ pub(crate) enum Permission {
     Deploy,
     /// To upload the blobs of an image.
     Push,
+    /// To download the blobs of an image.
+    Pull,
     /// To run a program in a task, or connect to its ports.
     Exec,
     /// To change the swarm itself: its settings, nodes, keys and volumes.
@@ -57,7 +61,7 @@ pub(crate) enum Permission {
     Operate,
     /// To connect a standalone container of the caller's node to a network.
     Attach,
-    /// To speak for the caller's node, and receive its tasks with their secrets and images.
+    /// To speak for the caller's node, and receive its tasks with their secrets.
     Node,
     /// To take part in the work of the managers.
     Manager,

@@ -34,11 +34,14 @@ use bytes::Bytes;
 use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
 use crate::base::types::access::Principal;
-use crate::base::types::api::{Answer, BackupRequest, Call, CertificateReport, LinkReport, RaftReport, RaftState};
+use crate::base::types::api::{
+    Answer, BackupRequest, Call, CertificateReport, LinkReport, RaftReport, RaftState, WriteRequest,
+};
 use crate::base::types::error::{Code, Status};
 use crate::base::types::limits::MAX_CHANGE_BYTES;
 use crate::base::types::{ClusterId, NodeId, ObjectId, Outcome, Revision, Standing};
 use crate::consensus::store::{RecentChanges, Store};
+use crate::manager::users::scope::Scope;
 use crate::transport::net::handler::Incoming;
 use crate::transport::net::requests::{Pull, Step};
 
@@ -192,7 +195,7 @@ impl Control {
     pub(crate) fn decide_for(
         &self,
         request: &Incoming,
-        _by: Principal,
+        by: Principal,
         attempt: u32,
         confirmed: bool,
         now_ms: u64,
@@ -200,12 +203,18 @@ impl Control {
         if let Some(step) = self.stranger(request, confirmed) {
             return step;
         }
+        let scope = match Scope::limits(by).then(|| self.store.view(|state| Scope::of(state, by))).transpose() {
+            Ok(scope) => scope.flatten(),
+            Err(status) => return Step::RefuseIfConfirmed(status),
+        };
         match request.call {
-            Call::Write => match decode(request) {
-                Ok(write) => match self
-                    .store
-                    .view(|state| decide_write(state, &write, attempt, now_ms, &self.context.raft.reachable))
-                {
+            Call::Write => match decode::<WriteRequest>(request) {
+                Ok(write) => match self.store.view(|state| {
+                    match scope.iter().try_for_each(|scope| scope.check_write(state, &write.write)) {
+                        Ok(()) => decide_write(state, &write, attempt, now_ms, &self.context.raft.reachable),
+                        Err(status) => Decision::Step(Step::RefuseIfConfirmed(status)),
+                    }
+                }) {
                     Decision::Step(step) => step,
                     Decision::Remembered(outcome) => {
                         let mistaken = match outcome {
@@ -218,13 +227,13 @@ impl Control {
                 Err(status) => Step::Refuse(status),
             },
             Call::Query => match decode(request) {
-                Ok(what) => query::decide(&self.store, &what, confirmed, &self.context),
+                Ok(what) => query::decide(&self.store, &what, scope.as_ref(), confirmed, &self.context),
                 Err(status) => Step::Refuse(status),
             },
             // A joining manager's store is empty, so the watch would show an empty swarm.
             Call::Watch if self.context.joining() => Step::Refuse(query::not_joined()),
             Call::Watch => match decode(request) {
-                Ok(watch) => match Watch::begin(&self.store, watch) {
+                Ok(watch) => match Watch::begin(&self.store, watch).and_then(|watch| watch.within(scope)) {
                     Ok(watch) => Step::Stream(Feed::Watch(Box::new(watch))),
                     Err(status) => Step::Refuse(status),
                 },

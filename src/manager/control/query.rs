@@ -9,6 +9,7 @@ use crate::base::types::api::{Answer, ChangeReport, Filter, ObjectAnswer, PAGE_B
 use crate::base::types::error::{Code, Status};
 use crate::base::types::{ChangeId, Kind, ObjectId, Outcome, Refusal, Revision, Role};
 use crate::consensus::store::{State, Store, Stored};
+use crate::manager::users::scope::Scope;
 use crate::transport::net::requests::Step;
 
 use super::Feed;
@@ -27,7 +28,13 @@ pub(super) fn looks(filter: &Filter) -> usize {
 
 /// Decides how to answer a query. Reports on this manager are answered at once. Other queries wait for a read barrier,
 /// unless the caller accepts stale data.
-pub(super) fn decide(store: &Store, asked: &Query, confirmed: bool, context: &Context) -> Step<Feed> {
+pub(super) fn decide(
+    store: &Store,
+    asked: &Query,
+    scope: Option<&Scope>,
+    confirmed: bool,
+    context: &Context,
+) -> Step<Feed> {
     let local = matches!(asked.what, QueryKind::Status | QueryKind::Members | QueryKind::Raft);
     if !local && context.joining() {
         return Step::Refuse(not_joined());
@@ -35,7 +42,14 @@ pub(super) fn decide(store: &Store, asked: &Query, confirmed: bool, context: &Co
     if !local && !asked.stale && !confirmed {
         return Step::Barrier;
     }
-    answer(store, &asked.what, context).map_or_else(Step::Refuse, Step::Answer)
+    let answered = match scope {
+        Some(scope) => {
+            let answer = scope.query(&store.snapshot(), &asked.what, context);
+            answer.map(|answer| encode(&answer)).inspect_err(|status| scope.log_denial(status))
+        }
+        None => answer(store, &asked.what, context),
+    };
+    answered.map_or_else(Step::Refuse, Step::Answer)
 }
 
 /// The error for a manager that has not received the swarm's state yet.

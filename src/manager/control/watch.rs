@@ -13,6 +13,7 @@ use crate::base::types::api::{Filter, WatchEvent, WatchItem, WatchRequest};
 use crate::base::types::error::{Code, Status};
 use crate::base::types::{Kind, Object, ObjectId, Revision, Selector};
 use crate::consensus::store::{Cursor, Event, EventBatch, RecentChanges, Search, State, Store, WatchError};
+use crate::manager::users::scope::Scope;
 use crate::transport::net::requests::Pull;
 
 use super::{filter, query, redact};
@@ -41,6 +42,8 @@ const MARK_EVERY: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct Watch {
     request: WatchRequest,
+    /// Of a viewer or a deployer.
+    scope: Option<Box<Scope>>,
     cursor: Cursor,
     /// Boxed, because most watches need it only briefly.
     snapshot: Option<Box<Snapshot>>,
@@ -86,7 +89,7 @@ impl Snapshot {
     }
 
     /// Scans at most `looks` more objects of `kind`, and returns those that match.
-    fn scan(&mut self, kind: Kind, wanted: &Filter, looks: usize) -> Found {
+    fn scan(&mut self, kind: Kind, wanted: &Filter, scope: Option<&Scope>, looks: usize) -> Found {
         let Self { state, search, from, .. } = self;
         let mut found = Found { objects: Vec::new(), scanned: 0, next: None };
         if search.is_none() {
@@ -106,9 +109,9 @@ impl Snapshot {
                 break;
             }
             found.scanned += 1;
-            if shows(wanted, &stored.object) {
+            if shows(wanted, &stored.object) && is_within(scope, &stored.object) {
                 bytes += query::visible_bytes(stored);
-                found.objects.push(redact::redact(&stored.object));
+                found.objects.push(shown(scope, &stored.object));
             }
         }
         found
@@ -150,6 +153,7 @@ impl Watch {
         let at = cursor.seen();
         Ok(Self {
             request,
+            scope: None,
             cursor,
             snapshot,
             begin: Some(at),
@@ -157,6 +161,17 @@ impl Watch {
             awaits_batch: false,
             marked: (at, None),
         })
+    }
+
+    /// Limits a new watch to what a user may see.
+    pub(crate) fn within(self, scope: Option<Scope>) -> Result<Self, Status> {
+        let Some(scope) = scope else { return Ok(self) };
+        self.request
+            .kinds
+            .iter()
+            .try_for_each(|kind| scope.check_kind(*kind))
+            .inspect_err(|it| scope.log_denial(it))?;
+        Ok(Self { scope: Some(Box::new(scope)), ..self })
     }
 
     /// Whether the watch still holds its initial snapshot, because part of it is unsent.
@@ -180,7 +195,7 @@ impl Watch {
         }
         // If the cursor is behind `news`, a pull must read the missing changes from the ring, or report their loss.
         let Some(unseen) = news.pass(&mut self.cursor) else { return true };
-        let is_wanted = |batch: &&Arc<EventBatch>| wants_any(&self.request, batch);
+        let is_wanted = |batch: &&Arc<EventBatch>| wants_any(&self.request, self.scope.as_deref(), batch);
         if filter.names.is_empty() && filter.name_prefixes.is_empty() {
             self.queued.extend(unseen.all().filter(is_wanted).cloned());
         } else {
@@ -218,7 +233,9 @@ impl Watch {
             }
             match store.poll(&mut self.cursor, CHANGES_PER_POLL) {
                 Ok(batches) if batches.is_empty() => return self.mark(now, room),
-                Ok(batches) => self.queued.extend(batches.into_iter().filter(|batch| wants_any(&self.request, batch))),
+                Ok(batches) => self
+                    .queued
+                    .extend(batches.into_iter().filter(|batch| wants_any(&self.request, self.scope.as_deref(), batch))),
                 Err(error) => return Pull::End(out_of_range(&error, Some(self.cursor.seen()))),
             }
         }
@@ -231,7 +248,7 @@ impl Watch {
         let wanted = &self.request.filter;
         let mut looks = query::looks(wanted).div_ceil(PARTS_PER_PAGE);
         while let Some(kind) = snapshot.kinds.last().copied() {
-            let Found { objects, scanned, next } = snapshot.scan(kind, wanted, looks);
+            let Found { objects, scanned, next } = snapshot.scan(kind, wanted, self.scope.as_deref(), looks);
             if !objects.is_empty() {
                 let part = envelope::encode(&WatchItem::Snapshot { objects });
                 if part.len() > room {
@@ -261,13 +278,14 @@ impl Watch {
 
     /// Encodes the matching events of one change.
     fn encode(&self, batch: &EventBatch) -> Bytes {
+        let scope = self.scope.as_deref();
         let encode = || -> Bytes {
-            let wanted = batch.events.iter().filter(|event| wants(&self.request, event));
+            let wanted = batch.events.iter().filter(|event| wants(&self.request, scope, event));
             let events = wanted.map(|event| self.event(event)).collect();
             envelope::encode(&WatchItem::Change { revision: batch.revision, events }).into()
         };
-        let is_whole = batch.events.len() == 1 || batch.events.iter().all(|event| wants(&self.request, event));
-        if is_whole && !self.request.include_old {
+        let is_whole = batch.events.len() == 1 || batch.events.iter().all(|event| wants(&self.request, scope, event));
+        if is_whole && !self.request.include_old && scope.is_none() {
             // All watchers that receive the whole change share one encoding, regardless of their filters.
             return Bytes::clone(batch.encoded.get_or_init(|| Box::new(encode())));
         }
@@ -275,8 +293,10 @@ impl Watch {
     }
 
     fn event(&self, event: &Event) -> WatchEvent {
-        let old = event.old.as_ref().filter(|_| self.request.include_old).map(|old| redact::redact(&old.object));
-        WatchEvent { action: event.action, object: redact::redact(&event.object.object), old }
+        let scope = self.scope.as_deref();
+        let old = event.old.as_ref().filter(|old| self.request.include_old && is_within(scope, &old.object));
+        let old = old.map(|old| shown(scope, &old.object));
+        WatchEvent { action: event.action, object: shown(scope, &event.object.object), old }
     }
 
     /// Tells an idle watcher the revision that it has reached, at most once per [`MARK_EVERY`].
@@ -297,13 +317,13 @@ impl Watch {
     }
 }
 
-fn wants_any(request: &WatchRequest, batch: &EventBatch) -> bool {
-    batch.events.iter().any(|event| wants(request, event))
+fn wants_any(request: &WatchRequest, scope: Option<&Scope>, batch: &EventBatch) -> bool {
+    batch.events.iter().any(|event| wants(request, scope, event))
 }
 
-fn wants(request: &WatchRequest, event: &Event) -> bool {
+fn wants(request: &WatchRequest, scope: Option<&Scope>, event: &Event) -> bool {
     let object = &event.object.object;
-    if !request.kinds.is_empty() && !request.kinds.contains(&object.kind()) {
+    if !request.kinds.is_empty() && !request.kinds.contains(&object.kind()) || !is_within(scope, object) {
         return false;
     }
     let filter = &request.filter;
@@ -312,6 +332,15 @@ fn wants(request: &WatchRequest, event: &Event) -> bool {
 
 fn shows(wanted: &Filter, object: &Object) -> bool {
     !redact::is_internal(object) && filter::matches(wanted, object)
+}
+
+fn is_within(scope: Option<&Scope>, object: &Object) -> bool {
+    scope.is_none_or(|scope| scope.watches(object))
+}
+
+fn shown(scope: Option<&Scope>, object: &Object) -> Object {
+    let object = redact::redact(object);
+    if let Some(scope) = scope { scope.shown(object) } else { object }
 }
 
 fn out_of_range(error: &WatchError, from: Option<Revision>) -> Status {

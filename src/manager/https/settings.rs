@@ -22,7 +22,7 @@ impl Rules for HttpsSettings {
     const LEVEL: u32 = LEVEL;
     const LIMIT: Limit =
         Limit { count: 1, bytes: 64 << 10, hint: "give --acme-ca only the roots of the ACME server's own certificate" };
-    const READ: Permission = Permission::Read;
+    const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {

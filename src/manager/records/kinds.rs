@@ -45,7 +45,7 @@ impl Rules for Claim {
     /// The claims of one service must fit into a change.
     const LIMIT: Limit =
         Limit { count: 2000, bytes: 4 << 10, hint: "`skep volume ls` lists them, and `skep volume rm` deletes one" };
-    const READ: Permission = Permission::Read;
+    const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {

@@ -17,7 +17,7 @@ impl Rules for User {
     const LEVEL: u32 = user::LEVEL;
     const LIMIT: Limit =
         Limit { count: 500, bytes: 8 << 10, hint: "`skep user ls` lists them, and `skep user rm` removes one" };
-    const READ: Permission = Permission::Administer;
+    const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {

@@ -9,6 +9,7 @@ pub mod entrance;
 pub mod fields;
 pub mod keys;
 pub mod roots;
+pub mod scope;
 
 use crate::base::types::Status;
 use crate::base::types::user::{User, UserRef};

@@ -10,10 +10,11 @@ use crate::base::sys::queue::{Sender, bounded};
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::access::Principal;
-use crate::base::types::workload::wire::WorkloadRead;
+use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
 use crate::base::types::{Code, Status};
-use crate::consensus::store::Store;
+use crate::consensus::store::{State, Store};
 use crate::manager::control::workload;
+use crate::manager::users::scope::Scope;
 use crate::transport::net::NetHandle;
 use crate::transport::net::handler::StreamId;
 
@@ -34,9 +35,9 @@ pub struct Query {
 pub fn spawn(store: Arc<Store>, net: NetHandle<Completion>, metrics: &Metrics) -> io::Result<(Sender<Query>, Thread)> {
     let (queries, inbox) = bounded::<Query>(QUEUE, metrics.queue("queries"));
     let thread = thread::spawn("queries", move || {
-        while let Some(Query { stream, by: _, what, deadline }) = inbox.recv() {
+        while let Some(Query { stream, by, what, deadline }) = inbox.recv() {
             let result = match monotonic() < deadline {
-                true => workload::read(&store.snapshot(), wall_ms(), &what).map(|it| envelope::encode_v2(&it).into()),
+                true => read(&store.snapshot(), by, &what).map(|it| envelope::encode_v2(&it).into()),
                 false => Err(Status::new(Code::DeadlineExceeded, "other reads were answered until its time was over")
                     .with_hint("give it more time: `--timeout 30s`")),
             };
@@ -45,4 +46,11 @@ pub fn spawn(store: Arc<Store>, net: NetHandle<Completion>, metrics: &Metrics) -
         }
     })?;
     Ok((queries, thread))
+}
+
+fn read(state: &State, by: Principal, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
+    match Scope::of(state, by)? {
+        Some(scope) => scope.read(state, wall_ms(), what).inspect_err(|status| scope.log_denial(status)),
+        None => workload::read(state, wall_ms(), what),
+    }
 }

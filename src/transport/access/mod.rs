@@ -8,7 +8,8 @@
 //! may name another principal ([`delegate`]). The node that receives the request then authorizes it again.
 //!
 //! Not here: who may connect at all (TLS, and the modes of the sockets), and whether an object is the caller's own. The
-//! service that reads the store checks the latter, for example that a worker reports only its own tasks.
+//! service that reads the store checks the latter, for example that a worker reports only its own tasks. For users that
+//! is `manager::users::scope`.
 //!
 //! Invariants: a principal has only the permissions that `granted` lists for it, and no [`Operation`] lacks a permission.
 
@@ -20,6 +21,7 @@ use std::os::fd::AsFd;
 use self::audit::Action;
 use crate::base::sys::credentials;
 use crate::base::types::access::{LocalCaller, Permission, Principal};
+use crate::base::types::user::UserRole;
 use crate::base::types::workload::docker_socket::{LABEL, READ_ONLY};
 use crate::base::types::{Code, Role, Status};
 
@@ -59,26 +61,32 @@ pub fn peer_of(socket: impl AsFd) -> LocalCaller {
 }
 
 const fn granted(principal: Principal) -> &'static [Permission] {
-    use Permission::{Administer, Attach, Deploy, Enroll, Exec, Node, Operate, Push, Read, ReadKeys, View};
+    use Permission::{
+        Administer, Attach, Deploy, Enroll, Exec, Node, Observe, Operate, Pull, Push, Read, ReadKeys, View,
+    };
     match principal {
         Principal::Anonymous | Principal::Node { is_expired: true, .. } => &[Enroll],
-        Principal::Node { role: Role::Worker, .. } => &[Enroll, Attach, Node],
+        Principal::Node { role: Role::Worker, .. } => &[Enroll, Pull, Attach, Node],
         Principal::Node { role: Role::Manager, .. } => OF_MANAGERS,
         // An account needs `Node` for `skep shutdown`. It gains nothing by it, since `Operate` already controls the node.
         Principal::Local { caller: LocalCaller::Daemon | LocalCaller::Account { .. }, .. } => {
-            &[Enroll, View, Read, ReadKeys, Deploy, Push, Exec, Administer, Operate, Attach, Node]
+            &[Enroll, View, Observe, Read, ReadKeys, Deploy, Push, Pull, Exec, Administer, Operate, Attach, Node]
         }
         Principal::Local { caller: LocalCaller::Task { is_read_only: false, .. }, .. } => {
-            &[View, Read, ReadKeys, Deploy, Exec, Administer, Operate, Attach]
+            &[View, Observe, Read, ReadKeys, Deploy, Exec, Administer, Operate, Attach]
         }
         Principal::Local { caller: LocalCaller::Task { is_read_only: true, .. }, .. } => &[View],
-        Principal::User(_) => &[],
+        Principal::User(user) => match user.role {
+            UserRole::Viewer => &[View, Observe],
+            UserRole::Deployer => &[View, Observe, Read, Deploy, Push, Pull, Exec],
+            UserRole::Admin => &[View, Observe, Read, ReadKeys, Deploy, Push, Pull, Exec, Administer, Operate],
+        },
     }
 }
 
 const OF_MANAGERS: &[Permission] = {
-    use Permission::{Administer, Attach, Deploy, Enroll, Exec, Manager, Node, Read, ReadKeys, View};
-    &[Enroll, View, Read, ReadKeys, Deploy, Exec, Administer, Attach, Node, Manager]
+    use Permission::{Administer, Attach, Deploy, Enroll, Exec, Manager, Node, Observe, Pull, Read, ReadKeys, View};
+    &[Enroll, View, Observe, Read, ReadKeys, Deploy, Pull, Exec, Administer, Attach, Node, Manager]
 };
 
 fn denial(principal: Principal, Operation { name, permission, .. }: &Operation) -> Status {
@@ -101,7 +109,13 @@ fn denial(principal: Principal, Operation { name, permission, .. }: &Operation) 
         Principal::Local { caller: LocalCaller::Task { .. }, .. } => denied("is not allowed from a task"),
         Principal::Local { .. } => denied("is a call between managers, not for the local socket"),
         Principal::User(user) => {
-            denied(&format!("is not allowed for user {}, whose role is {}", user.name(), user.role))
+            denied(&format!("is not allowed for user {}, whose role is {}", user.name(), user.role)).with_hint(
+                match user.role {
+                    UserRole::Viewer => "a viewer changes nothing, and reads no logs, keys or values",
+                    UserRole::Deployer => "a deployer reads and changes only its stacks; the rest is for admins",
+                    UserRole::Admin => "no user acts as a node; run the command on that machine",
+                },
+            )
         }
     }
 }
@@ -146,11 +160,11 @@ pub mod tests {
         for (permissions, holders) in [
             (&[Enroll][..], "daemon account manager worker expired anonymous"),
             (&[View], "daemon account task read-only manager"),
-            (&[Read, ReadKeys, Deploy, Exec, Administer], "daemon account task manager"),
+            (&[Observe, Read, ReadKeys, Deploy, Exec, Administer], "daemon account task manager"),
             (&[Push], "daemon account"),
             (&[Operate], "daemon account task"),
             (&[Attach], "daemon account task manager worker"),
-            (&[Node], "daemon account manager worker"),
+            (&[Node, Pull], "daemon account manager worker"),
             (&[Manager], "manager"),
         ] {
             for &permission in permissions {

@@ -10,8 +10,8 @@ use std::fmt;
 
 use crate::base::types::Selector;
 use crate::base::types::object::{NodeState, Service, Task, TaskState, UpdateState};
-use crate::base::types::workload::Convergence;
 use crate::base::types::workload::details::TaskCause;
+use crate::base::types::workload::{Convergence, Reason};
 use crate::consensus::store::State;
 use crate::manager::allocator::{networks, port_name};
 use crate::manager::orchestrator::progress::{self, Holdup};
@@ -58,6 +58,29 @@ pub(super) fn of(state: &State, now_ms: u64, service: &Service) -> Vec<(u64, Cau
     let mut counted = Vec::from_iter(counts.into_iter().map(|(cause, count)| (count, cause)));
     counted.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
     of_service(state, now_ms, service).into_iter().map(|cause| (0, cause)).chain(counted).collect()
+}
+
+/// As [`of`], for a viewer's `service why`.
+pub(crate) fn reasons(state: &State, now_ms: u64, service: &Service) -> Vec<Reason> {
+    let reason = |(count, cause): (u64, Cause)| Reason { count, text: cause.to_string(), tasks: Vec::new() };
+    of(state, now_ms, service).into_iter().map(reason).collect()
+}
+
+/// How the task has ended, or else the reasons of its service.
+pub(crate) fn reasons_of_task(state: &State, now_ms: u64, task: &Task) -> Vec<Reason> {
+    match task.service_id.and_then(|id| state.service(id)) {
+        Some(service) if !task.status.state.is_terminal() => reasons(state, now_ms, service),
+        _ => vec![Reason { text: of_error(task), ..Reason::default() }],
+    }
+}
+
+/// What a viewer is told in place of the task's error.
+pub(crate) fn of_error(task: &Task) -> String {
+    match task.status.state {
+        state if state.is_terminal() => Ending::of(task).to_string(),
+        _ if task.cause() == Some(TaskCause::Unhealthy) => Cause::Unhealthy.to_string(),
+        state => Cause::InState(state).to_string(),
+    }
 }
 
 fn of_service(state: &State, now_ms: u64, service: &Service) -> Vec<Cause> {

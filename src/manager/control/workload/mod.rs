@@ -4,7 +4,7 @@
 //! all tasks, so the node answers it from a snapshot on another thread.
 
 pub(crate) mod attachments;
-mod causes;
+pub(crate) mod causes;
 mod census;
 mod devices;
 mod docker_socket;
@@ -23,7 +23,7 @@ mod validate;
 mod write;
 
 pub(crate) use gauges::gauges;
-pub(crate) use networks::check_spec as check_network;
-pub(crate) use read::{read, running};
+pub(crate) use networks::{check_spec as check_network, find as find_network};
+pub(crate) use read::{find_service, find_task, read, running};
 pub(crate) use validate::service as check_service;
 pub(crate) use write::{check_data, decide, ended};

@@ -96,7 +96,7 @@ pub(super) fn is_attachment(task: &Task) -> bool {
 }
 
 /// Finds a network by id, name or unique id prefix.
-pub(super) fn find<'a>(state: &'a State, reference: &str) -> Result<Cow<'a, Network>, Status> {
+pub(crate) fn find<'a>(state: &'a State, reference: &str) -> Result<Cow<'a, Network>, Status> {
     let by_id = reference.parse().ok().and_then(|id| networks::get(state, id));
     if let Some(network) = by_id.or_else(|| networks::all(state).find(|it| it.name().eq_ignore_ascii_case(reference))) {
         return Ok(network);

@@ -265,12 +265,12 @@ fn find(state: &State, kind: Kind, reference: &str) -> Result<ObjectId, Status> 
     found.map_err(|error| refusal::unresolved(state, kind, reference, &error))
 }
 
-fn find_service<'a>(state: &'a State, reference: &str) -> Result<&'a Service, Status> {
+pub(crate) fn find_service<'a>(state: &'a State, reference: &str) -> Result<&'a Service, Status> {
     state.service(find(state, Kind::Service, reference)?).ok_or_else(|| refusal::not_found(Kind::Service, reference))
 }
 
 /// Finds a task by id, id prefix or `SERVICE.SLOT.ID`. `SERVICE.SLOT` selects the newest task of the slot.
-fn find_task<'a>(state: &'a State, reference: &str) -> Result<&'a Task, Status> {
+pub(crate) fn find_task<'a>(state: &'a State, reference: &str) -> Result<&'a Task, Status> {
     let found = match reference.split('.').collect::<Vec<_>>()[..] {
         [service, slot] => {
             let tasks = state.tasks(Selector::Service(find_service(state, service)?.id));

@@ -25,6 +25,7 @@ use crate::manager::https::claims;
 use crate::manager::images::names;
 use crate::manager::orchestrator::record::Record;
 use crate::manager::orchestrator::update;
+use crate::manager::users::scope::Scope;
 use crate::manager::{records, revisions, settings, volumes};
 use crate::transport::net::requests::Step;
 
@@ -115,6 +116,9 @@ fn operations(
     by: Principal,
     now_ms: u64,
 ) -> Result<Vec<Operation>, Reject> {
+    if let Some(scope) = Scope::of(state, by).map_err(Reject::Precondition)? {
+        scope.check_workload_write(state, &request.write).map_err(Reject::Precondition)?;
+    }
     match &request.write {
         WorkloadWrite::CreateService(spec) => create(state, object_id(request.change, Kind::Service), spec, now_ms),
         WorkloadWrite::UpdateService { service, spec, if_version } => {

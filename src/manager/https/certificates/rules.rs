@@ -19,7 +19,7 @@ impl Rules for Certificate {
     const LEVEL: u32 = https::LEVEL;
     const LIMIT: Limit =
         Limit { count: MAX_HOSTS, bytes: 64 << 10, hint: "`skep cert ls` lists them, and `skep cert rm` removes one" };
-    const READ: Permission = Permission::Read;
+    const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
     const RECEIVERS: Option<NodeFilter> = Some(|state, node| settings(state).is_some_and(|it| is_entry(&it, node)));
     const DEPENDS_ON: &'static [&'static str] = &[HttpsSettings::KIND];
@@ -60,7 +60,7 @@ impl Rules for Order {
     const NOUN: &'static str = "certificate order";
     const LEVEL: u32 = https::LEVEL;
     const LIMIT: Limit = Limit { count: MAX_HOSTS, bytes: 16 << 10, hint: "remove the routes that get no certificate" };
-    const READ: Permission = Permission::Read;
+    const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
@@ -101,7 +101,7 @@ impl Rules for PrivateRoot {
     const NOUN: &'static str = "private root";
     const LEVEL: u32 = https::LEVEL;
     const LIMIT: Limit = Limit { count: 1, bytes: 16 << 10, hint: "`skep cert root` prints it" };
-    const READ: Permission = Permission::Read;
+    const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 use crate::base::codec::{DecodeError, envelope};
 use crate::base::types::access::Permission::{
-    self, Administer, Attach, Deploy, Exec, Manager, Node, Operate, Push, Read, ReadKeys, View,
+    self, Administer, Attach, Deploy, Exec, Manager, Node, Observe, Operate, Pull, Push, Read, ReadKeys, View,
 };
 use crate::base::types::api::{Admin, Call, LeaveRequest, Query, QueryKind, WatchRequest, Write, WriteRequest};
 use crate::base::types::object::Sensitive;
@@ -52,13 +52,13 @@ pub fn of_call(call: Call, body: &[u8]) -> Result<Operation, Status> {
 pub fn of_stream(request: &Request) -> Operation {
     let (name, (permission, action)) = match request {
         Request::Task { action, .. } => ("reaching a task", task_action(action)),
-        Request::Usage { .. } => ("reading usage", (Read, None)),
+        Request::Usage { .. } => ("reading usage", (Observe, None)),
         Request::DialBack { .. } => ("dialling back", (Node, None)),
-        Request::Blob { .. } => ("fetching a blob", (Node, None)),
+        Request::Blob { .. } => ("fetching a blob", (Pull, None)),
         Request::Push { .. } => ("a push", does(Push, "pushes", "an image")),
         Request::Replicate { .. } => ("replicating blobs", (Manager, None)),
         Request::Collect => ("deleting blobs", does(Administer, "deletes", "unused blobs")),
-        Request::Volumes { action: VolumeAction::Measure(_), .. } => ("measuring volumes", (Read, None)),
+        Request::Volumes { action: VolumeAction::Measure(_), .. } => ("measuring volumes", (Observe, None)),
         Request::Volumes { action: VolumeAction::Remove(name), .. } => {
             ("deleting a volume", named(Administer, "deletes", "the volume", name.clone()))
         }
@@ -68,7 +68,7 @@ pub fn of_stream(request: &Request) -> Operation {
         Request::Volumes { action: VolumeAction::Survey(_), .. } => ("looking for volumes", (Deploy, None)),
         Request::Volumes { action: VolumeAction::Adopt(json), .. } => {
             let name = serde_json::from_str::<Adoption>(json).unwrap_or_default().name;
-            ("naming a volume", named(Administer, "gives an anonymous volume's data to", "the volume", name))
+            ("naming a volume", named(Deploy, "gives an anonymous volume's data to", "the volume", name))
         }
         Request::Entry { action: EntryAction::Traffic, .. } => ("reading the traffic of routes", (View, None)),
         Request::Entry { action: EntryAction::AccessLog(_), .. } => ("reading the access log", (Read, None)),
@@ -118,7 +118,8 @@ fn query(query: &QueryKind) -> Rule {
     match query {
         QueryKind::Status | QueryKind::Members => (View, None),
         QueryKind::List(kind, ..) | QueryKind::Inspect(kind, _) => (to_read(*kind), None),
-        QueryKind::Raft | QueryKind::Change(..) | QueryKind::RootCa => (Read, None),
+        QueryKind::Raft | QueryKind::RootCa => (Observe, None),
+        QueryKind::Change(..) => (Read, None),
         QueryKind::Token(role) => (ReadKeys, Some(Action::new("reads", "the join token").with(for_role(*role)))),
         QueryKind::UnlockKey => does(ReadKeys, "reads", "the unlock key"),
     }
@@ -127,7 +128,8 @@ fn query(query: &QueryKind) -> Rule {
 fn workload_query(query: &WorkloadQuery) -> Rule {
     let what = match query {
         WorkloadQuery::Read { what, .. } => what,
-        WorkloadQuery::Logs { .. } | WorkloadQuery::Raft { .. } => return (Read, None),
+        WorkloadQuery::Logs { .. } => return (Read, None),
+        WorkloadQuery::Raft { .. } => return (Observe, None),
     };
     match what {
         WorkloadRead::Services { .. }
@@ -145,11 +147,11 @@ fn workload_query(query: &WorkloadQuery) -> Rule {
         | WorkloadRead::FindImages(_)
         | WorkloadRead::TaskOfContainer(_)
         | WorkloadRead::RunningTasks { .. }
-        | WorkloadRead::PlanTransfer(_)
-        | WorkloadRead::BackupStatus { .. }
         | WorkloadRead::HttpsStatus
         | WorkloadRead::HttpRoutes { .. }
-        | WorkloadRead::Volumes { .. } => (Read, None),
+        | WorkloadRead::Volumes { .. } => (Observe, None),
+        // The error of a backup may quote the command that dumps a database.
+        WorkloadRead::PlanTransfer(_) | WorkloadRead::BackupStatus { .. } => (Read, None),
         WorkloadRead::Records(RecordRead { kind, .. }) => {
             let permission = read_permission(kind);
             (permission, (permission == ReadKeys).then(|| Action::new("reads", "records").with(of_kind(kind))))
@@ -162,7 +164,7 @@ fn workload_query(query: &WorkloadQuery) -> Rule {
 /// Docker's events also name secrets and configs. A watch without kinds has all of them.
 fn watch(WatchRequest { kinds, .. }: &WatchRequest) -> Rule {
     let is_shown = |kind: &Kind| to_read(*kind) == View || [Kind::Secret, Kind::Config].contains(kind);
-    (if !kinds.is_empty() && kinds.iter().all(is_shown) { View } else { Read }, None)
+    (if !kinds.is_empty() && kinds.iter().all(is_shown) { View } else { Observe }, None)
 }
 
 fn write(write: Write) -> Rule {
@@ -350,7 +352,8 @@ fn task_action(action: &TaskAction) -> Rule {
 const fn to_read(kind: Kind) -> Permission {
     match kind {
         Kind::Node | Kind::Service | Kind::Task | Kind::Network | Kind::Cluster => View,
-        Kind::Secret | Kind::Config | Kind::Extension | Kind::Resource | Kind::Volume | Kind::Token => Read,
+        Kind::Secret | Kind::Config => Observe,
+        Kind::Extension | Kind::Resource | Kind::Volume | Kind::Token => Read,
     }
 }
 

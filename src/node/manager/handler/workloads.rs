@@ -4,6 +4,7 @@
 use super::*;
 use crate::base::types::workload::wire::{NodeCall, WorkloadQuery};
 use crate::manager::logbroker::{self, LogRead};
+use crate::manager::users::scope;
 use crate::node::manager::workloads::decode;
 use crate::node::manager::{queries, streams};
 
@@ -26,8 +27,11 @@ impl NodeHandler {
                     let refused = member.queries.try_send(queries::Query { stream, by, what, deadline }).is_err();
                     refused.then(|| logbroker::Effect::Answer { caller: stream, result: Err(busy()) })
                 }
-                Ok(WorkloadQuery::Logs { node, tasks, relayed }) => {
-                    self.begin_log_read(LogRead { caller: stream, node, tasks, deadline }, relayed)
+                Ok(WorkloadQuery::Logs { node, mut tasks, relayed }) => {
+                    match member.store.view(|state| scope::narrow(state, by, |it| it.narrow_logs(state, &mut tasks))) {
+                        Ok(()) => self.begin_log_read(LogRead { caller: stream, node, tasks, deadline }, relayed),
+                        Err(status) => Some(logbroker::Effect::Answer { caller: stream, result: Err(status) }),
+                    }
                 }
                 Ok(WorkloadQuery::Raft { manager }) => return self.serve_sample(request, manager, out),
                 Err(status) => Some(logbroker::Effect::Answer { caller: stream, result: Err(status) }),

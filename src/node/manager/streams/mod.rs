@@ -52,6 +52,7 @@ use crate::base::types::{Code, NodeId, ObjectId, Role, Standing, Status};
 use crate::consensus::store::Store;
 use crate::manager::backup;
 use crate::manager::images::blobs::Blobs;
+use crate::manager::users::scope::{self, Scope};
 use crate::manager::volumes::Surveys;
 use crate::node::common::description::non_member_hello;
 use crate::node::common::operations;
@@ -212,7 +213,12 @@ impl Server {
     }
 
     /// `from` is the node at the other end.
-    fn answer(&self, stream: &Stream, request: Request, from: NodeId, by: Admitted) -> Result<(), Status> {
+    fn answer(&self, stream: &Stream, mut request: Request, from: NodeId, by: Admitted) -> Result<(), Status> {
+        // Another manager has done this already, and its store may be ahead.
+        if by.relays() && Scope::limits(by.principal) {
+            let state = self.store.snapshot();
+            scope::narrow(&state, by.principal, |scope| scope.narrow_stream(&state, &mut request))?;
+        }
         match request {
             Request::DialBack { .. } => Err(by.deny("the ticket is not this node's, was used, or has expired")),
             Request::Blob { digest, offset } => self.send_blob(stream, &digest, offset, &by),
@@ -225,7 +231,11 @@ impl Server {
             }
             Request::Usage { nodes, timeout_ms } => {
                 let (_session, timeout) = (self.claim_session()?, Duration::from_millis(timeout_ms.into()));
-                self.gather_usage(&nodes, timeout, by.relays(), by.principal, |node, usage| {
+                let scope = self.store.view(|state| Scope::of(state, by.principal))?;
+                self.gather_usage(&nodes, timeout, by.relays(), by.principal, |node, mut usage| {
+                    if let (Some(scope), Ok(usage)) = (&scope, &mut usage) {
+                        self.store.view(|state| scope.narrow_usage(state, usage));
+                    }
                     stream.send(&Message::NodeUsage(node, usage))
                 })?;
                 stream.send(&Message::Done)
