@@ -48,7 +48,7 @@ pub fn spawn(store: Arc<Store>, net: NetHandle<Completion>, metrics: &Metrics) -
     Ok((queries, thread))
 }
 
-fn read(state: &State, by: Principal, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
+pub(super) fn read(state: &State, by: Principal, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
     match Scope::of(state, by)? {
         Some(scope) => scope.read(state, wall_ms(), what).inspect_err(|status| scope.log_denial(status)),
         None => workload::read(state, wall_ms(), what),

@@ -1,5 +1,7 @@
 //! The certificate authority behind the `Requests` state machine, in a manager without threads.
 
+mod roles;
+
 use super::*;
 use crate::base::codec::envelope;
 use crate::base::pki;
