@@ -3,7 +3,7 @@
 use super::Scope;
 use crate::base::types::api::{Answer, QueryKind};
 use crate::base::types::object::Service;
-use crate::base::types::record::{Record, RecordRead};
+use crate::base::types::record::{Keys, Record, RecordRead};
 use crate::base::types::user::User;
 use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::defaults::ServiceDefaults;
@@ -11,6 +11,7 @@ use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::PrivateRoot;
 use crate::base::types::workload::https::status::RouteStatus;
 use crate::base::types::workload::pushed::PushedImage;
+use crate::base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
 use crate::base::types::workload::volumes::Claim;
 use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
 use crate::base::types::workload::{Convergence, LogPosition, Reason, ReasonKind, ServiceSummary, TaskSummary};
@@ -170,6 +171,17 @@ impl Scope {
                 Ok(retain(page, |claim: Claim| has_claim(&claim.name)))
             }
             PushedImage::KIND => Ok(retain(page, |image: PushedImage| self.owns_image(&image.name))),
+            // Their keys begin with the stack.
+            StackLease::KIND | StackHistory::KIND | RevisionSpec::KIND => {
+                let (Keys::One(key) | Keys::WithPrefix { prefix: key, .. }) = &read.keys;
+                let stack = key.split('/').next().unwrap_or_default();
+                match (&read.keys, read.kind.as_str()) {
+                    (Keys::One(_), _) if !self.has_stack(stack) => Err(self.outside("stack", stack)),
+                    (_, StackLease::KIND) => Ok(retain(page, |it: StackLease| self.has_stack(&it.stack))),
+                    (_, StackHistory::KIND) => Ok(retain(page, |it: StackHistory| self.has_stack(&it.stack))),
+                    _ => Ok(retain(page, |it: RevisionSpec| self.has_stack(&it.stack))),
+                }
+            }
             kind => Err(self.for_admins(format_args!("reading the records {}", kind.trim_start()))),
         }
     }

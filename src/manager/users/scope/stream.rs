@@ -41,7 +41,7 @@ impl Scope {
         match action {
             TaskAction::Inspect | TaskAction::Processes | TaskAction::Usage => Ok(()),
             // The task may be older than the spec of its service.
-            TaskAction::Exec(_) | TaskAction::Connect(_) => {
+            TaskAction::Exec(_) | TaskAction::Attach(_) | TaskAction::Connect(_) => {
                 let (annotations, task) = (task.service_annotations.clone(), task.spec.clone());
                 self.check_exec(&ServiceSpec { annotations, task, ..ServiceSpec::default() })
             }

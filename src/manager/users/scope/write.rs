@@ -64,6 +64,9 @@ impl Scope {
             WorkloadWrite::RemoveService { service, .. } => {
                 self.with_service(state, service, |old| fields::check_removal(state, user, &old.spec))
             }
+            WorkloadWrite::OneOff { service, .. } => self.with_service(state, service, |it| self.check_exec(&it.spec)),
+            WorkloadWrite::Deploy { stack, .. } if self.has_stack(stack) => Ok(()),
+            WorkloadWrite::Deploy { stack, .. } => Err(self.outside("stack", stack)),
             WorkloadWrite::CreateSecret(spec) => fields::check_data(state, user, Kind::Secret, None, &spec.annotations),
             WorkloadWrite::CreateConfig(spec) => fields::check_data(state, user, Kind::Config, None, &spec.annotations),
             WorkloadWrite::CreateNetwork(spec) => fields::check_network(state, user, spec),

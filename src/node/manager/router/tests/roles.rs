@@ -16,6 +16,7 @@ use crate::base::types::user::{User, UserRole};
 use crate::base::types::workload::backup::BackupSettings;
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::pushed::{Blob, PushedImage, Version};
+use crate::base::types::workload::revision::{RevisionSpec, StackHistory};
 use crate::base::types::workload::stream::{
     AccessQuery, EntryAction, ExecSpec, Request, TaskAction, TaskUsage, VolumeAction,
 };
@@ -418,6 +419,17 @@ fn a_deployer_reads_only_its_stacks_objects() {
             (list(Kind::Resource), [ROLE, NO_ADMIN, OK]),
         ],
     );
+    let record =
+        |kind: &str, key: &str| WorkloadRead::Records(RecordRead { kind: kind.into(), keys: Keys::One(key.into()) });
+    check(
+        World::read,
+        [
+            (record(StackHistory::KIND, "shop"), EVERYONE),
+            (record(StackHistory::KIND, "shop_x"), [OK, STACK, OK]),
+            (record(RevisionSpec::KIND, "shop/shop_web.1"), OWN),
+            (record(RevisionSpec::KIND, "shop_x/shop_x_web.1"), FOREIGN),
+        ],
+    );
     check(World::watch, [(vec![Kind::Resource], ["is for admins", NO_ADMIN, OK])]);
 }
 
@@ -514,6 +526,7 @@ fn a_stream_reaches_only_the_stacks_own_tasks_volumes_and_blobs() {
             (task(AGENT_TASK, exec()), reaches_node),
             (task(AGENT_TASK, TaskAction::Connect(80)), reaches_node),
             (task(OTHER_TASK, exec()), FOREIGN),
+            (task(OTHER_TASK, TaskAction::Attach(None)), FOREIGN),
             (task(OTHER_TASK, TaskAction::Connect(80)), FOREIGN),
             (task(OTHER_TASK, TaskAction::Inspect), FOREIGN),
             (volumes(VolumeAction::Measure(vec!["shop_data".into()])), EVERYONE),
