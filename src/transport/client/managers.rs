@@ -47,6 +47,8 @@ struct Ranking {
     avoided_until: Vec<Instant>,
     /// How long the last connection took, or more after a manager was given up as silent.
     latency: Duration,
+    /// How long one manager gets for a request. One that was just cut off waits for a leader for many seconds.
+    turn: Duration,
 }
 
 impl Client {
@@ -105,6 +107,23 @@ impl Client {
         self.connection = None;
         error
     }
+
+    /// As [`Self::fail_over`], after a request has used up the manager's turn and the caller has time left.
+    pub(super) fn end_turn(&mut self, error: ClientError) -> ClientError {
+        if let (Some(managers), Some(connection)) = (self.target.several(), &self.connection) {
+            managers.avoid(connection.manager);
+            // If it is the request that is slow, a later turn is long enough.
+            let mut ranking = lock(&managers.ranking);
+            ranking.turn = ranking.turn.saturating_mul(2).min(LONGEST_TURN);
+        }
+        self.fail_over(match error {
+            ClientError::Refused(status) if status.code == Code::Unknown => ClientError::Lost(status),
+            ClientError::Refused(status) if status.code == Code::DeadlineExceeded => {
+                ClientError::Refused(Status { code: Code::Unavailable, ..status })
+            }
+            other => other,
+        })
+    }
 }
 
 impl Target {
@@ -117,6 +136,11 @@ impl Target {
         self.several().map(|managers| lock(&managers.ranking).latency.max(SHORTEST_PATIENCE))
     }
 
+    /// When a request that is sent now goes on to another manager, if there is one.
+    pub(super) fn turn_ends(&self) -> Option<Instant> {
+        self.several().map(|managers| monotonic() + lock(&managers.ranking).turn)
+    }
+
     pub(super) fn announce_change(&self) {
         if let Self::Any(managers) = self {
             (managers.before_change)();
@@ -127,7 +151,7 @@ impl Target {
 impl Managers {
     pub fn new(swarm: ClusterId, targets: Vec<Target>, before_change: fn()) -> Self {
         let (order, avoided_until) = ((0..targets.len()).collect(), vec![Instant::default(); targets.len()]);
-        let ranking = Mutex::new(Ranking { order, avoided_until, latency: Duration::ZERO });
+        let ranking = Mutex::new(Ranking { order, avoided_until, latency: Duration::ZERO, turn: FIRST_TURN });
         Self { swarm, lineage: OnceLock::new(), targets, ranking, before_change }
     }
 
@@ -303,6 +327,8 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// How long the others get before a manager is tried that has said that it cannot serve.
 const LAST_RESORT: Duration = Duration::from_secs(2);
 const AVOIDED_FOR: Duration = Duration::from_secs(10);
+const FIRST_TURN: Duration = Duration::from_secs(2);
+const LONGEST_TURN: Duration = Duration::from_secs(3600);
 const SECOND_OPINION: Duration = Duration::from_secs(1);
 const SHORTEST_PATIENCE: Duration = Duration::from_millis(300);
 const LONGEST_PATIENCE: Duration = Duration::from_secs(5);

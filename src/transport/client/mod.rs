@@ -426,13 +426,20 @@ impl Client {
         // Other calls are for this manager alone, and are not repeated.
         let may_fail_over = matches!(call, Call::Query | Call::Write);
         connection.set_patience(self.target.patience().filter(|_| may_fail_over));
+        let turn_ends = self.target.turn_ends().filter(|end| may_fail_over && *end < deadline);
+        let deadline = turn_ends.unwrap_or(deadline);
         let remaining = deadline.since(monotonic());
         // Zero would select the manager's default timeout.
         let deadline_ms = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX).max(1);
         let result = exchange(&mut connection, &request::encode(call, deadline_ms, None, body), deadline + GRACE)
             .and_then(|answer| decode(&answer).map_err(ClientError::undecodable));
         self.connection = Some(connection);
-        let result = result.map_err(|error| if may_fail_over { self.fail_over(error) } else { error });
+        let result = result.map_err(|error| match turn_ends {
+            // The manager counts in whole milliseconds.
+            Some(end) if end <= monotonic() + Duration::from_millis(2) => self.end_turn(error),
+            _ if may_fail_over => self.fail_over(error),
+            _ => error,
+        });
         // The connection stays usable after a refusal. After any other error its state is unknown.
         if !matches!(result, Ok(_) | Err(ClientError::Refused(_))) {
             self.connection = None;
