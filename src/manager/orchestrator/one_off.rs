@@ -30,8 +30,7 @@ pub fn create(
     now_ms: u64,
 ) -> Result<Task, Status> {
     let first = volumes::sample(service, *volumes::slots(service).start());
-    let is_global_job = service.spec.mode.is_global();
-    let mut labels = Record { is_global_job, preferred_node: last_node(state, &first), ..Record::default() }.labels();
+    let mut labels = Record { is_global_job: service.spec.mode.is_global(), ..Record::default() }.labels();
     labels.insert(LABEL.to_owned(), service.id.to_string());
     let mut service_annotations = Annotations { indices: BTreeMap::new(), ..service.spec.annotations.clone() };
     service_annotations.labels.retain(|key, _| route::name_in(key).is_none());
@@ -59,6 +58,9 @@ pub fn create(
     // On another node the command would find an empty volume.
     let place = volumes::place_for(state, &task).filter(|it| it.exists && volumes::claims(state, &task).is_empty());
     task.node_id = node.or(place.map(|place| place.node));
+    // The scheduler would choose a preferred node also for a task that has one.
+    let preferred_node = last_node(state, &first).filter(|_| task.node_id.is_none());
+    task.annotations.labels.extend(Record { preferred_node, ..Record::default() }.labels());
     Ok(task)
 }
 

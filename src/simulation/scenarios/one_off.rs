@@ -166,8 +166,17 @@ fn it_goes_where_a_volume_without_a_claim_was_last_used() {
     world.scale("a", 0);
     world.settle();
     let visit = start(&mut world, Overrides { node: Some("n3".to_owned()), ..running(SERVE) });
-    assert!(is_alive(&world, visit.id) && visit.node_id != home);
+    assert!(is_alive(&world, visit.id) && home != visit.node_id);
     assert_eq!([(); 3].map(|()| start(&mut world, running(SERVE)).node_id), [home; 3]);
+}
+
+#[test]
+fn it_joins_the_service_unless_another_node_is_named() {
+    let mut world = swarm(&web(1));
+    let beside = start(&mut world, running(SERVE));
+    let apart = start(&mut world, Overrides { node: Some("n3".to_owned()), ..running(SERVE) });
+    assert!(is_alive(&world, beside.id) && is_alive(&world, apart.id));
+    assert_eq!(world.spread("a"), [2, 0, 1]);
 }
 
 #[test]
