@@ -19,6 +19,7 @@ use crate::base::sys::time::monotonic;
 use crate::base::types::workload::stream::{CHUNK_BYTES, ExecSpec, Message, WindowSize};
 use crate::transport::stream::Stream;
 use crate::worker::docker::Engine;
+use crate::worker::linux::procfs::ProcessId;
 use crate::worker::target::{Target, member_of};
 
 /// Returns the last message of the stream.
@@ -32,7 +33,9 @@ pub fn exec(socket: &Path, target: &Target, spec: &ExecSpec, stream: &Stream) ->
     {
         return Ok(Message::NotStarted(String::from_utf8_lossy(bytes).trim().to_owned()));
     }
-    exec.finish(first, output, spec.terminal.is_some(), stream).map(|code| Message::Exited { code })
+    let copied = exec.copy_all(first, output, spec.terminal.is_some(), stream);
+    let code = copied.and_then(|()| exec.exit_code());
+    code.map(|code| Message::Exited { code }).inspect_err(|_| exec.kill())
 }
 
 /// An exec, or the first process of a container.
@@ -91,16 +94,26 @@ impl Exec {
         self.state().is_ok_and(|it| it["Running"] == true || it["Status"] == "exited" && it["Error"] == "")
     }
 
-    /// Joins the running program and the stream, and returns the exit code.
+    /// Joins the running container and the stream, and returns the exit code. `main` is its first process.
     pub fn serve(
         self: &Arc<Self>,
         control: impl Control,
+        main: Option<ProcessId>,
         mut output: BufReader<UnixStream>,
         terminal: Option<WindowSize>,
         stream: &Stream,
     ) -> Result<i32, String> {
         self.begin(control, terminal, stream)?;
-        self.finish(read(&mut output, terminal.is_some()), output, terminal.is_some(), stream)
+        self.copy_all(read(&mut output, terminal.is_some()), output, terminal.is_some(), stream)?;
+        // An engine ends the output only at the exit. If it restarts, the container may live on and write to nobody.
+        let deadline = monotonic() + EXIT_PATIENCE;
+        while main.is_some_and(ProcessId::is_alive) {
+            if monotonic() >= deadline {
+                return Err("lost the engine, and with it the rest of the output".to_owned());
+            }
+            std::thread::sleep(10 * FIRST_PAUSE);
+        }
+        self.exit_code()
     }
 
     fn begin(
@@ -116,16 +129,15 @@ impl Exec {
         attend(stream, control, terminal.is_some(), None, move || watched.kill()).inspect_err(|_| self.kill())
     }
 
-    fn finish(
+    fn copy_all(
         &self,
         first: io::Result<Option<Message>>,
         mut output: BufReader<UnixStream>,
         is_terminal: bool,
         stream: &Stream,
-    ) -> Result<i32, String> {
+    ) -> Result<(), String> {
         let messages = std::iter::once(first).chain(std::iter::repeat_with(|| read(&mut output, is_terminal)));
-        let copied = self.copy(messages.map_while(Result::transpose), stream);
-        copied.and_then(|()| self.exit_code()).inspect_err(|_| self.kill())
+        self.copy(messages.map_while(Result::transpose), stream)
     }
 
     fn state(&self) -> Result<Value, String> {
@@ -236,6 +248,7 @@ fn read(output: &mut BufReader<UnixStream>, is_terminal: bool) -> io::Result<Opt
 
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 const STALL_POLL: Duration = Duration::from_millis(250);
+const EXIT_PATIENCE: Duration = Duration::from_millis(500);
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// More than the pipes and buffers of an engine hold.
 const MAX_TAIL_BYTES: usize = 8 << 20;
