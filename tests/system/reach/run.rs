@@ -37,7 +37,7 @@ fn a_command_runs_once_in_a_new_task_of_every_kind_and_leaves_nothing() {
         let script = "echo $ENTERED $A $B $(id -un) $PWD $$ $(cat /run/secrets/key); wget -qO- web/group | head -1";
         let flags = format!("--node {} --entrypoint /entry -e 'B={{{{x' -u nobody -w /tmp", home.name);
         let said = h1.skep(&format!("service run {flags} box sh -c '{script}'")).ok();
-        assert_eq!(said, "yes 1 {{x nobody /tmp 1 hunter2\nroot:x:0:\n", "{}", home.name);
+        assert_eq!(said, "yes 1 {{x nobody /tmp 1 hunter2\nroot:x:0:", "{}", home.name);
     }
     assert!(h1.log("node").contains(r#"runs "sh" as "nobody" in a new task of service "box""#));
     assert!(!h1.log("node").contains("ENTERED"));
