@@ -18,6 +18,7 @@ use crate::base::types::Code;
 use crate::base::types::object::Sensitive;
 use crate::front::command::exit::Failure;
 use crate::front::stack::{Build, BuildOption, BuildSecret, Dockerfile};
+use crate::worker::image::Platform;
 
 /// Dropping it removes its tags.
 pub struct Builder {
@@ -34,8 +35,8 @@ pub struct LocalImage {
     pub tag: String,
     /// The digest of its configuration, or with containerd's store of its manifest.
     pub id: String,
-    /// The one that it was built for.
-    pub platform: Option<String>,
+    /// Empty if the engine does not say.
+    architecture: String,
     /// Its `VOLUME` paths.
     pub volumes: Vec<String>,
 }
@@ -100,22 +101,42 @@ impl Builder {
         names: &[&str],
         mut each_line: impl FnMut(&str),
     ) -> Result<LocalImage, Box<Failed>> {
-        let (tag, mut last_lines) = (own_tag(names[0]), VecDeque::new());
-        let keep = |line: &str| {
-            each_line(line);
-            last_lines.drain(..usize::from(last_lines.len() == KEPT_LINES));
-            last_lines.push_back(line.to_owned());
-        };
-        let tags = [&[tag.as_str()][..], names].concat();
-        let built = render(&self.flags, build, platform, &tags).and_then(|invocation| self.run(invocation, keep));
-        let image = built.and_then(|has_succeeded| match has_succeeded {
-            true => self.inspect(tag).map(|image| LocalImage { platform: Some(platform.to_owned()), ..image }),
-            false => {
-                let hint = hint(&Vec::from(last_lines.clone()).join("\n"), platform, &self.flags);
-                Err(Failure::internal(format!("`{} build` has failed for {platform}", self.program)).with_hint(hint))
+        let mut last_lines = VecDeque::new();
+        let mut attempt = |builder: &mut Self, extra: Option<&str>| -> Result<LocalImage, Failure> {
+            let tag = own_tag(names[0]);
+            let mut invocation = render(&builder.flags, build, platform, &[&[tag.as_str()][..], names].concat())?;
+            extra.into_iter().for_each(|flag| invocation.arguments.insert(1, flag.to_owned()));
+            let keep = |line: &str| {
+                each_line(line);
+                last_lines.drain(..usize::from(last_lines.len() == KEPT_LINES));
+                last_lines.push_back(line.to_owned());
+            };
+            if builder.run(invocation, keep)? {
+                return builder.inspect(tag);
             }
-        });
-        image.map_err(|failure| Box::new(Failed { failure, last_lines: last_lines.into() }))
+            let hint = hint(&last_lines.make_contiguous().join("\n"), platform, &builder.flags);
+            Err(Failure::internal(format!("`{} build` has failed for {platform}", builder.program)).with_hint(hint))
+        };
+        let wanted = Platform { variant: None, ..Platform::parse(platform) };
+        let is_foreign = |image: &LocalImage| {
+            let found = Platform { architecture: image.architecture.clone(), ..wanted.clone() };
+            !found.architecture.is_empty() && wanted.rank(&found) != Some(0)
+        };
+        let mut built = attempt(self, None);
+        // The cache of Podman 4.3 takes no notice of the platform after `FROM scratch`.
+        if built.as_ref().is_ok_and(is_foreign) && self.flags.contains("--layers") {
+            built = attempt(self, Some("--layers=false"));
+        }
+        let failure = match built {
+            Ok(image) if !is_foreign(&image) => return Ok(image),
+            Ok(image) => Failure::internal(format!(
+                "the builder was asked for {platform}, and has built for {}",
+                image.architecture
+            ))
+            .with_hint("the base image needs that platform, and Docker needs its buildx plugin"),
+            Err(failure) => failure,
+        };
+        Err(Box::new(Failed { failure, last_lines: last_lines.into() }))
     }
 
     /// The image that the engine has as `name`, if any. Its tag is made from `pushed_name`.
@@ -151,7 +172,8 @@ impl Builder {
         let id = parsed[0]["Id"].as_str().ok_or_else(|| missing("it names no id"))?.trim_start_matches("sha256:");
         let volumes =
             parsed[0]["Config"]["Volumes"].as_object().into_iter().flat_map(|it| it.keys().cloned()).collect();
-        Ok(LocalImage { tag, id: format!("sha256:{id}"), platform: None, volumes })
+        let architecture = parsed[0]["Architecture"].as_str().unwrap_or_default().to_owned();
+        Ok(LocalImage { tag, id: format!("sha256:{id}"), architecture, volumes })
     }
 
     /// Returns whether it has succeeded.
@@ -298,7 +320,7 @@ fn complaint(output: &Output) -> String {
 
 fn hint(output: &str, platform: &str, flags: &BTreeSet<String>) -> String {
     let output = output.to_lowercase();
-    if output.contains("exec format error") {
+    if output.contains("exec format error") && Platform::own().rank(&Platform::parse(platform)).is_none() {
         format!(
             "this machine runs no programs for {platform}: install qemu-user-static, or cross-compile in a stage \
              `FROM --platform=$BUILDPLATFORM`; `build.platforms` chooses the platforms"

@@ -56,7 +56,7 @@ pub fn provide(
     }
     for group in &groups {
         let (first, service) = (&group.images[0], &group.images[0].services[0]);
-        let (version, sent_bytes, state) = match builder.as_ref().filter(|_| !group.local.is_empty()) {
+        let (version, mut sent_bytes, state) = match builder.as_ref().filter(|_| !group.local.is_empty()) {
             Some(builder) => {
                 let show = &mut |state: String| board.set_if_live(service, &state);
                 let mut store = Store { context: &mut *context, builder, is_dry_run: args.dry_run, show };
@@ -82,7 +82,7 @@ pub fn provide(
                 "digest": version.digest,
                 "platforms": version.platforms,
                 "services": image.services,
-                "sent_bytes": sent_bytes,
+                "sent_bytes": std::mem::take(&mut sent_bytes),
             }));
         }
     }

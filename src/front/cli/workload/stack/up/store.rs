@@ -13,13 +13,12 @@ use serde_json::json;
 
 use super::builder::{Builder, LocalImage};
 use crate::base::image::digest::Digest;
-use crate::base::types::Code;
 use crate::base::types::workload::pushed::Version;
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::front::cli::workload::image::push::{offer, repeatable, send};
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::Failure;
-use crate::worker::image::{Built, KnownLayers, Platform, Saved};
+use crate::worker::image::{Built, KnownLayers, Saved};
 
 /// A pushed name and its versions, newest first.
 pub struct Name {
@@ -87,14 +86,6 @@ impl Store<'_> {
         for image in images {
             let Built { version, fingerprint, layers } =
                 self.builder.save(&image.tag, |archive| saved.add_built(archive, skipped))?;
-            let found = &version.platforms[0];
-            if let Some(wanted) = &image.platform
-                && Platform::parse(wanted).rank(&Platform::parse(found)).is_none()
-            {
-                let why = format!("the builder was asked for {wanted}, and has made an image for {found}");
-                return Err(Failure::refused(Code::FailedPrecondition, why)
-                    .with_hint("the base image needs that platform, and Docker needs its buildx plugin"));
-            }
             memory.ids.push(image.id.clone());
             memory.layers.extend(layers);
             versions.push(version);
