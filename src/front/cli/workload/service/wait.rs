@@ -126,7 +126,7 @@ impl Waiter {
         let (mut poll, mut progress) =
             (Poll { deadline: watch_until.min(self.deadline), ..self.poll() }, self.progress());
         while poll.pause() {
-            if self.fails_fast {
+            if self.fails_fast && !matches!(self.monitored, Monitored::None) {
                 progress.show("watching that the tasks keep running", Vec::new);
             }
             watches.look_if_due(context, &mut progress)?;
@@ -434,7 +434,7 @@ fn counts(summary: &ServiceSummary, goal: &Goal) -> String {
         Goal::Settled | Goal::Update | Goal::OwnUpdate(_) => {
             format!("{up_to_date} of {desired} tasks up to date, {running} running")
         }
-        Goal::Started if *running == 0 => "starting".to_owned(),
+        Goal::Started if *running == 0 || *up_to_date == 0 => "starting".to_owned(),
         Goal::Tasks | Goal::Started | Goal::Replaced(_) => format!("{running} of {desired} tasks running"),
     }
 }
