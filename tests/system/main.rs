@@ -47,6 +47,7 @@ mod shop;
 mod stores;
 mod traffic_keys;
 mod tutorial;
+mod up;
 mod upgrade;
 mod users;
 mod versions;
