@@ -33,7 +33,7 @@ pub fn check_forwardable(swarm_level: u32, call: Call, body: &[u8]) -> Result<()
     let has_record = || match call {
         Call::Write => {
             let write = envelope::decode_v2::<WorkloadWriteRequest>(body).map(|request| request.write);
-            matches!(write, Ok(WorkloadWrite::Record(_) | WorkloadWrite::Deploy { .. }))
+            matches!(write, Ok(WorkloadWrite::Record(_) | WorkloadWrite::Deploy { .. } | WorkloadWrite::OneOff { .. }))
         }
         Call::Report => matches!(envelope::decode_v2(body), Ok(NodeReport::Record { .. })),
         _ => false,
