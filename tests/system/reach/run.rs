@@ -23,6 +23,7 @@ fn a_command_runs_once_in_a_new_task_of_every_kind_and_leaves_nothing() {
     h1.skep(&format!("service create {broken} --name plain host nothing")).ok();
     h1.skep("service create -q --name web --network net box httpd -f -h /etc").ok();
 
+    h1.spawn("long", "skep service run --node h2 box sleep 1004");
     for (service, home) in [("box", h1), ("box", h2), ("box", h3), ("plain", h2)] {
         let run = format!("service run --node {}", home.name);
         streams_are_separate_and_whole(h1, &run, service);
@@ -39,7 +40,7 @@ fn a_command_runs_once_in_a_new_task_of_every_kind_and_leaves_nothing() {
         let said = h1.skep(&format!("service run {flags} box sh -c '{script}'")).ok();
         assert_eq!(said, "yes 1 {{x nobody /tmp 1 hunter2\nroot:x:0:", "{}", home.name);
     }
-    assert!(h1.log("node").contains(r#"runs "sh" as "nobody" in a new task of service "box""#));
+    assert!(h1.log("node").contains(r#"runs "/entry" as "nobody" in a new task of service "box""#));
     assert!(!h1.log("node").contains("ENTERED"));
 
     h1.skep("service create -q --name nowhere --replicas 0 --constraint node.hostname==h9 box").ok();
@@ -52,7 +53,10 @@ fn a_command_runs_once_in_a_new_task_of_every_kind_and_leaves_nothing() {
         host.until_eq(0, || host.processes(".* shim-helper (idle|launch .*)"));
     }
     h3.until("[ -z \"$(find . -name '*.client')\" ]");
+    assert_eq!(h2.processes("sleep 1004"), 1, "its lease was not renewed");
+    a_volume_is_the_services_own(h1);
     a_removed_service_ends_its_commands(&swarm);
+    an_engine_that_ends_under_its_container_fails_the_command(h1, h3);
 }
 
 fn streams_are_separate_and_whole(client: &Host, run: &str, service: &str) {
@@ -76,6 +80,27 @@ fn a_terminal_has_its_size_and_takes_ctrl_c(client: &Host, run: &str, service: &
     home.until_eq(1, || home.processes("sleep 1001"));
     sleep.tmux("send-keys C-c");
     sleep.until_shows(|line| line.ends_with("ended 130"));
+}
+
+fn a_volume_is_the_services_own(client: &Host) {
+    let flags = "--mount src=files,dst=/files --label skep.volumes=pin --stop-signal KILL";
+    client.skep(&format!("service create -q --name db {flags} box sleep 1000")).ok();
+    client.sh("echo written | skep service run db tee /files/note").ok();
+    assert_eq!(client.skep("exec db.1 cat /files/note").ok(), "written");
+    client.skep("service scale -q db=0").ok();
+    assert_eq!(client.skep("service run db cat /files/note").ok(), "written");
+}
+
+fn an_engine_that_ends_under_its_container_fails_the_command(client: &Host, home: &Host) {
+    home.kill("engine", "TERM");
+    home.start_engine_with("--live-restore");
+    client.skep("service create -q --name late --replicas 0 box").ok();
+    client.until("skep service run --node h3 late true");
+    client.spawn("cut", "sh -c 'skep service run --node h3 late sh -c \"echo begun; sleep 1005\"; echo ended $?'");
+    client.until_eq(true, || client.log("cut").contains("begun"));
+    home.kill("engine", "KILL");
+    client.until_eq(true, || client.log("cut").ends_with("the rest of the output\nended 125\n"));
+    home.until_eq(0, || home.processes("sleep 1005"));
 }
 
 /// A program that exits with 0 at its stop signal has not succeeded.
