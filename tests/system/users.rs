@@ -8,12 +8,12 @@ use crate::frame::{Host, Lan, binary};
 const FLAGS: &str = "--containers none";
 
 fn run(client: &Host, context: &str, line: &str) -> Ended {
-    client.sh(&format!("SKEP_CONTEXT={context} skep {line}"))
+    client.sh(&format!("env -u SKEP_DATA_DIR SKEP_CONTEXT={context} skep {line}"))
 }
 
 /// Starts a command that logs its exit code when it ends.
 fn begin(client: &Host, name: &str, context: &str, line: &str) {
-    client.spawn(name, &format!("sh -c 'SKEP_CONTEXT={context} skep {line}; echo exit $?'"));
+    client.spawn(name, &format!("sh -c 'env -u SKEP_DATA_DIR SKEP_CONTEXT={context} skep {line}; echo exit $?'"));
 }
 
 #[test]
