@@ -136,6 +136,12 @@ pub fn check_data(
     deployer.compare(&old.map(given).unwrap_or_default(), &given(new))
 }
 
+/// The name of the original, and the stack. All versions of a secret or config have the same.
+pub fn identity(name: &str, labels: &Labels) -> (String, Option<String>) {
+    let original = labels.get(labels::VERSION_OF).map_or(name, String::as_str);
+    (original.to_lowercase(), stack_of(labels).map(str::to_owned))
+}
+
 /// Whether the volume with this name is one of the user's stacks.
 pub fn owns_volume(swarm: &dyn Inventory, user: &User, name: &str) -> bool {
     user.stacks.iter().any(|stack| volumes::is_own(swarm, stack, name))

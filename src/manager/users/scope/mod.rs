@@ -24,7 +24,8 @@ mod storage;
 mod stream;
 mod write;
 
-use std::collections::BTreeMap;
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -32,6 +33,7 @@ use super::fields;
 use crate::base::types::access::Principal;
 use crate::base::types::object::{Network, ServiceSpec};
 use crate::base::types::user::{User, UserRole};
+use crate::base::types::workload::https::route;
 use crate::base::types::workload::network::HOST_NETWORK_ID;
 use crate::base::types::workload::volumes::STACK_LABEL;
 use crate::base::types::{Code, Kind, Object, ObjectId, Selector, Status};
@@ -114,29 +116,38 @@ impl Scope {
         self.is_viewer() || self.owns(labels)
     }
 
-    fn sees(&self, state: &State, object: &Object) -> bool {
-        let id = object.id();
-        self.watches(object)
-            || object.kind() == Kind::Network && self.uses(state, Selector::ReferencedNetwork(id))
-            || object.kind() == Kind::Secret && self.uses(state, Selector::ReferencedSecret(id))
-            || object.kind() == Kind::Config && self.uses(state, Selector::ReferencedConfig(id))
+    /// Returns a test for the objects that the user may read. Of a secret or config that one of its services uses, also in a
+    /// route, those are all versions.
+    fn objects<'a>(&'a self, state: &'a State) -> impl Fn(&Object) -> bool + 'a {
+        let identity = |it: &Object| (it.kind(), fields::identity(it.name().unwrap_or_default(), it.labels()));
+        let used = LazyCell::new(move || {
+            let mut used = Vec::new();
+            for service in state.iter(Kind::Service).map(|it| &it.object).filter(|it| self.owns(it.labels())) {
+                let of_routes = route::of(service.labels()).into_iter().filter_map(|route| route.auth_secret);
+                used.extend(of_routes.filter_map(|name| state.by_name(Kind::Secret, &name)));
+                used.extend(service.referenced_secrets().filter_map(|id| state.get(Kind::Secret, id)));
+                used.extend(service.referenced_configs().filter_map(|id| state.get(Kind::Config, id)));
+            }
+            BTreeSet::from_iter(used.into_iter().map(|stored| identity(&stored.object)))
+        });
+        move |object| {
+            self.watches(object)
+                || matches!(object, Object::Network(network) if self.sees_network(state, network))
+                || matches!(object, Object::Secret(_) | Object::Config(_)) && used.contains(&identity(object))
+        }
     }
 
     /// Every swarm has `host` and `ingress`.
     fn sees_network(&self, state: &State, network: &Network) -> bool {
+        let users = || state.find(Kind::Service, &[Selector::ReferencedNetwork(network.id)]);
         network.id == HOST_NETWORK_ID
             || network.spec.ingress
             || self.reads(&network.spec.annotations.labels)
-            || self.uses(state, Selector::ReferencedNetwork(network.id))
+            || users().iter().any(|stored| self.owns(stored.object.labels()))
     }
 
     fn sees_task(&self, state: &State, task: ObjectId) -> bool {
         state.task(task).is_some_and(|task| self.reads(&task.service_annotations.labels))
-    }
-
-    /// Whether one of the user's services matches.
-    fn uses(&self, state: &State, selector: Selector) -> bool {
-        state.find(Kind::Service, &[selector]).iter().any(|stored| self.owns(stored.object.labels()))
     }
 
     /// Refuses a reference to an object that `may` rejects. `None` leaves it to the request to say that there is none.

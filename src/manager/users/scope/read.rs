@@ -35,9 +35,9 @@ impl Scope {
             }
             QueryKind::Token(_) | QueryKind::UnlockKey => return Err(self.for_admins("reading keys")),
         }
-        let narrow = |objects: Vec<Object>| {
-            Vec::from_iter(objects.into_iter().filter(|it| self.sees(state, it)).map(|it| self.shown(it)))
-        };
+        let sees = self.objects(state);
+        let narrow =
+            |objects: Vec<Object>| Vec::from_iter(objects.into_iter().filter(|it| sees(it)).map(|it| self.shown(it)));
         #[allow(clippy::wildcard_enum_match_arm, reason = "the match above has decided on the other answers")]
         let answer = match control::query(state, what, context)? {
             Answer::Object(object) => Answer::Object(Box::new(self.shown(*object))),
@@ -111,7 +111,7 @@ impl Scope {
     }
 
     fn check_read(&self, state: &State, kind: Kind, reference: &str) -> Result<(), Status> {
-        self.resolve(state, (kind, reference), |object| self.sees(state, object)).map(drop)
+        self.resolve(state, (kind, reference), self.objects(state)).map(drop)
     }
 
     fn check_task(&self, state: &State, reference: &str) -> Result<(), Status> {

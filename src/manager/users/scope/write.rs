@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use super::Scope;
 use crate::base::types::api::Write;
-use crate::base::types::object::{Annotations, Service};
+use crate::base::types::object::{Annotations, Service, ServiceSpec};
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Kind, Object, Status};
 use crate::consensus::store::State;
 use crate::manager::control::workload::find_network;
+use crate::manager::settings::limits;
 use crate::manager::users::fields;
 
 impl Scope {
@@ -48,9 +49,9 @@ impl Scope {
     pub fn check_workload_write(&self, state: &State, write: &WorkloadWrite) -> Result<(), Status> {
         let user = &self.user;
         match write {
-            WorkloadWrite::CreateService(spec) => fields::check_service(state, user, None, spec),
+            WorkloadWrite::CreateService(spec) => self.check_spec(state, None, spec),
             WorkloadWrite::UpdateService { service, spec, .. } => {
-                self.with_service(state, service, |old| fields::check_service(state, user, Some(&old.spec), spec))
+                self.with_service(state, service, |old| self.check_spec(state, Some(&old.spec), spec))
             }
             // The previous spec may have what an admin has taken away since.
             WorkloadWrite::RollbackService { service } | WorkloadWrite::RollbackVersion { service, .. } => self
@@ -89,6 +90,16 @@ impl Scope {
         }
     }
 
+    /// Bounds the spec first: this runs on the `net` thread, and each mount may be compared with all claims.
+    fn check_spec(&self, state: &State, old: Option<&ServiceSpec>, new: &ServiceSpec) -> Result<(), Status> {
+        limits::check(new)?;
+        let mounts = |spec: &ServiceSpec| spec.task.container().map_or(0, |container| container.mounts.len());
+        if mounts(new) > MAX_MOUNTS.max(old.map_or(0, mounts)) {
+            return Err(self.for_admins(format_args!("volumes: a service with more than {MAX_MOUNTS} mounts")));
+        }
+        fields::check_service(state, &self.user, old, new)
+    }
+
     /// Refuses a service that is not the user's, and runs `check` on one that is.
     fn with_service(
         &self,
@@ -104,3 +115,5 @@ impl Scope {
 fn annotations(name: &str, labels: &BTreeMap<String, String>) -> Annotations {
     Annotations { name: name.to_owned(), labels: labels.clone(), ..Annotations::default() }
 }
+
+const MAX_MOUNTS: usize = 32;

@@ -16,7 +16,7 @@ use crate::base::types::user::{User, UserRole};
 use crate::base::types::workload::backup::BackupSettings;
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::pushed::{Blob, PushedImage, Version};
-use crate::base::types::workload::revision::{RevisionSpec, StackHistory};
+use crate::base::types::workload::revision::{DeployStep, LeaseAction, Purpose, RevisionSpec, StackHistory};
 use crate::base::types::workload::stream::{
     AccessQuery, EntryAction, ExecSpec, Request, TaskAction, TaskUsage, VolumeAction,
 };
@@ -322,6 +322,8 @@ fn a_deployer_changes_only_its_stacks_objects() {
             WorkloadWrite::RemoveImages { images: vec![format!("skep.alt/{stack}/web")] },
         ];
         check(World::write, writes.map(|write| (write, verdicts)));
+        let step = serde_json::json!(DeployStep { lease: 1, action: LeaseAction::Begin(Purpose::Deploy) }).to_string();
+        check(World::write, [(WorkloadWrite::Deploy { stack: stack.to_owned(), step }, verdicts)]);
         let after_update = |world: &mut World, by, write| {
             world.write(Principal::DAEMON, update.clone()).unwrap();
             world.write(by, write)
@@ -354,6 +356,36 @@ fn a_deployer_changes_only_its_stacks_objects() {
             (claim("shop:/etc"), FOREIGN),
         ],
     );
+}
+
+#[test]
+fn a_deployer_sees_every_version_of_a_secret_that_its_route_names() {
+    let (mut world, [_, deployer, admin]) = (World::new(), principals());
+    for (name, original) in [("staff", None), ("staff.v2", Some("staff")), ("board", None)] {
+        let labels = original.iter().map(|it| ("skep.stack.version-of".to_owned(), (*it).to_owned())).collect();
+        let data = Sensitive(b"ann:$6$salt$hash".to_vec());
+        world.write_v1(admin, Write::CreateSecret { name: name.to_owned(), labels, data }).unwrap();
+    }
+    let mut spec = spec("shop", "office", |_| {});
+    spec.annotations.labels.insert("skep.route".to_owned(), "host=office.example,port=80,auth=staff.v2".to_owned());
+    world.write(admin, WorkloadWrite::CreateService(spec)).unwrap();
+    let sees = |name: &str| world.query(deployer, QueryKind::Inspect(Kind::Secret, name.to_owned())).is_ok();
+    assert_eq!(["staff", "staff.v2", "board"].map(sees), [true, true, false]);
+}
+
+#[test]
+fn a_deployers_spec_is_bounded_before_its_fields_are_checked() {
+    let with_mounts = |count: usize| {
+        let mount = |number: usize| Mount {
+            kind: MountKind::Tmpfs(Default::default()),
+            source: String::new(),
+            target: format!("/tmp/{number}"),
+            read_only: false,
+            consistency: Default::default(),
+        };
+        WorkloadWrite::CreateService(spec("shop", "new", |it| it.mounts = (0..count).map(mount).collect()))
+    };
+    check(World::write, [(with_mounts(32), OWN), (with_mounts(33), [ROLE, NO_ADMIN, OK])]);
 }
 
 #[test]
