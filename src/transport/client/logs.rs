@@ -383,6 +383,7 @@ impl Logs {
             match answer {
                 Ok(pages) if pages.iter().any(|(id, _)| self.unread.contains(id)) => self.take_pages(node, pages),
                 Ok(_) => self.give_up(node, "it answered for none of its tasks".to_owned()),
+                Err(status) if status.code == Code::PermissionDenied => return Err(ClientError::Refused(status)),
                 Err(status) => self.give_up(node, status.message),
             }
         }

@@ -3,6 +3,7 @@
 //! Following is polling, so it finds new entry nodes and survives the loss of one. Each round is sorted by the nodes' clocks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
@@ -57,16 +58,25 @@ pub fn run(context: &mut CommandContext, args: &LogsArgs) -> Ended {
         subjects => select(&context.client.http_routes(&Filter::default(), context.stale, context.timeout)?, subjects)?,
     };
     let (mut reader, mut nodes) = (Reader::default(), entry_nodes(context, context.stale)?.unwrap_or_default());
-    let mut tail = Some(args.tail);
+    let (mut tail, denial) = (Some(args.tail), Arc::new(OnceLock::new()));
     loop {
         let (dialer, next, routes, began) = (context.client.dialer(), reader.next.clone(), routes.clone(), monotonic());
         let timeout = if args.follow { FOLLOW_PATIENCE.min(context.timeout) } else { context.timeout };
+        let denied = denial.clone();
         let ask = move |node: NodeId| {
             let from = next.get(&node).copied();
             let limit = if from.is_some() { MAX_ACCESS_LINES } else { tail.unwrap_or(0) };
-            dialer.access_log(node, AccessQuery { from, limit, routes: routes.clone() }, timeout)
+            let page = dialer.access_log(node, AccessQuery { from, limit, routes: routes.clone() }, timeout);
+            page.inspect_err(|status| {
+                if status.code == Code::PermissionDenied {
+                    denied.get_or_init(|| status.clone());
+                }
+            })
         };
         let round = reader.take(&nodes, ask_nodes("access-log", nodes.keys().copied().collect(), timeout, ask));
+        if let Some(status) = denial.get() {
+            return Err(status.clone().into());
+        }
         round.warnings.iter().for_each(|warning| warn(context.out.json, warning));
         let skipped = tail.take().map_or(0, |tail| round.lines.len().saturating_sub(tail as usize));
         for (node, line) in &round.lines[skipped..] {
