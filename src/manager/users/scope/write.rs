@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use super::Scope;
 use crate::base::types::api::Write;
 use crate::base::types::object::{Annotations, Service, ServiceSpec};
+use crate::base::types::workload::revision::{DeployStep, LeaseAction, Purpose};
+use crate::base::types::workload::volumes::STACK_LABEL;
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Kind, Object, Status};
 use crate::consensus::store::State;
@@ -66,8 +68,7 @@ impl Scope {
                 self.with_service(state, service, |old| fields::check_removal(state, user, &old.spec))
             }
             WorkloadWrite::OneOff { service, .. } => self.with_service(state, service, |it| self.check_exec(&it.spec)),
-            WorkloadWrite::Deploy { stack, .. } if self.has_stack(stack) => Ok(()),
-            WorkloadWrite::Deploy { stack, .. } => Err(self.outside("stack", stack)),
+            WorkloadWrite::Deploy { stack, step } => self.check_lease(state, stack, step),
             WorkloadWrite::CreateSecret(spec) => fields::check_data(state, user, Kind::Secret, None, &spec.annotations),
             WorkloadWrite::CreateConfig(spec) => fields::check_data(state, user, Kind::Config, None, &spec.annotations),
             WorkloadWrite::CreateNetwork(spec) => fields::check_network(state, user, spec),
@@ -88,6 +89,19 @@ impl Scope {
             | WorkloadWrite::SetAddressPool { .. }
             | WorkloadWrite::ChangeEncryption { .. } => Err(self.for_admins("this change")),
         }
+    }
+
+    /// A removal that would have to leave a service is refused at its start, before it takes the others away.
+    fn check_lease(&self, state: &State, stack: &str, step: &str) -> Result<(), Status> {
+        if !self.has_stack(stack) {
+            return Err(self.outside("stack", stack));
+        }
+        let action = serde_json::from_str::<DeployStep>(step).ok().map(|step| step.action);
+        if action != Some(LeaseAction::Begin(Purpose::Remove)) {
+            return Ok(());
+        }
+        let is_of_stack = |it: &&Service| it.spec.annotations.labels.get(STACK_LABEL).is_some_and(|own| own == stack);
+        state.services().filter(is_of_stack).try_for_each(|it| fields::check_removal(state, &self.user, &it.spec))
     }
 
     /// Bounds the spec first: this runs on the `net` thread, and each mount may be compared with all claims.

@@ -53,7 +53,8 @@ impl Lease {
                 Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => return Ok(Self(None)),
                 // A leader with a full disk still stops and removes services. Their writes report any other refusal.
                 Err(ClientError::Refused(status))
-                    if matches!(purpose, Purpose::Remove | Purpose::Switch) && status.code != Code::Unavailable =>
+                    if matches!(purpose, Purpose::Remove | Purpose::Switch)
+                        && !matches!(status.code, Code::Unavailable | Code::PermissionDenied) =>
                 {
                     return Ok(Self(None));
                 }

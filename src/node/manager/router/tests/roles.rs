@@ -337,6 +337,9 @@ fn a_deployer_changes_only_its_stacks_objects() {
         ];
         check(World::write_v1, writes.map(|write| (write, verdicts)));
     }
+    let step = serde_json::json!(DeployStep { lease: 1, action: LeaseAction::Begin(Purpose::Remove) }).to_string();
+    let removal = WorkloadWrite::Deploy { stack: "shop".to_owned(), step };
+    check(World::write, [(removal, [ROLE, "may not remove service shop_agent", OK])]);
     let (object, remove) = ("shop_key".to_owned(), vec![STACK_LABEL.to_owned()]);
     let disown = Write::UpdateLabels { kind: Kind::Secret, object, set: Default::default(), remove, if_version: None };
     check(World::write_v1, [(disown, [ROLE, "deployer", OK])]);
