@@ -6,7 +6,9 @@
 use std::fmt::Debug;
 
 use super::*;
-use crate::base::types::api::{Admin, Filter, LeaveRequest, QueryKind, WatchItem, WatchRequest, Write, WriteRequest};
+use crate::base::types::api::{
+    Admin, Filter, LeaveRequest, QueryKind, RaftState, WatchItem, WatchRequest, Write, WriteRequest,
+};
 use crate::base::types::object::{
     Annotations, ConfigSpec, ContainerSpec, ContainerStatus, Mount, MountKind, NetworkSpec, Runtime, SecretSpec,
     ServiceSpec, Task, TaskSpec, TaskState, TaskStatus,
@@ -99,6 +101,7 @@ struct World {
 impl World {
     fn new() -> Self {
         let mut world = Self { leader: Leader::new(), changes: 0 };
+        world.leader.services.control.context.raft.state = RaftState::Leader;
         for user in users() {
             world.apply(records::put(&world.state(), &user).unwrap());
         }
@@ -366,7 +369,7 @@ fn a_deployer_sees_every_version_of_a_secret_that_its_route_names() {
     let (mut world, [_, deployer, admin]) = (World::new(), principals());
     for (name, original) in [("staff", None), ("staff.v2", Some("staff")), ("board", None)] {
         let labels = original.iter().map(|it| ("skep.stack.version-of".to_owned(), (*it).to_owned())).collect();
-        let data = Sensitive(b"ann:$6$salt$hash".to_vec());
+        let data = Sensitive(format!("ann:$6$salt${}", "a".repeat(86)).into_bytes());
         world.write_v1(admin, Write::CreateSecret { name: name.to_owned(), labels, data }).unwrap();
     }
     let mut spec = spec("shop", "office", |_| {});
