@@ -137,6 +137,7 @@ impl Rollback {
             if !is_kept {
                 let old = old.map(|it| &it.service.spec);
                 risks.extend(planner.revived_secrets(spec, old));
+                risks.extend(old.map(|old| abandoned_data(spec, old)).unwrap_or_default());
                 risks.extend(planner.older_image(spec, old, &leaving));
                 written.insert(step.name.clone(), Condition::Healthy);
             }
@@ -260,8 +261,7 @@ impl Planner<'_> {
     fn older_image(&self, new: &ServiceSpec, old: Option<&ServiceSpec>, leaving: &[&Service]) -> Option<String> {
         let (wanted, data) = (image_of(new), data_of(new).first().copied()?);
         let choice = old.into_iter().chain([new]).find_map(|spec| ASKS_FOR_ROLLBACK.of(&spec.annotations.labels));
-        let never_runs = new.mode.is_job() && SCHEDULE.of(&new.annotations.labels).is_none();
-        if never_runs || !choice.unwrap_or(!pushed::is_reserved(wanted)) {
+        if never_runs(new) || !choice.unwrap_or(!pushed::is_reserved(wanted)) {
             return None;
         }
         let started = || self.present.started.iter().filter(|(service, ..)| service == name(new));
@@ -293,6 +293,21 @@ impl Planner<'_> {
     fn secret_named(&self, name: &str) -> Option<&Secret> {
         self.present.secrets.iter().find(|secret| secret.spec.annotations.name.eq_ignore_ascii_case(name))
     }
+}
+
+/// A deploy may have moved the data of an anonymous volume into a named one. The older spec would start on an empty volume.
+fn abandoned_data(new: &ServiceSpec, old: &ServiceSpec) -> Vec<String> {
+    let choice = [old, new].into_iter().find_map(|spec| ASKS_FOR_ROLLBACK.of(&spec.annotations.labels));
+    if choice == Some(false) || never_runs(new) {
+        return Vec::new();
+    }
+    let mounts = Vec::from_iter(new.task.container().into_iter().flat_map(|it| &it.mounts));
+    let abandoned = data_of(old).into_iter().filter(|source| mounts.iter().all(|mount| mount.source != *source));
+    abandoned.map(|source| format!("{} runs without the data in {source}", name(new))).collect()
+}
+
+fn never_runs(spec: &ServiceSpec) -> bool {
+    spec.mode.is_job() && SCHEDULE.of(&spec.annotations.labels).is_none()
 }
 
 /// Whether `old` has a port, a route or data that `new` needs.

@@ -78,6 +78,7 @@ fn an_older_image_on_data_is_a_risk_unless_the_project_builds_it_or_a_label_deci
         (labelled(old.clone(), "a", "b"), old.clone(), false),
         (spec("db", "postgres:16", |_| {}), spec("db", "postgres:15", |_| {}), false),
         (built(2), built(1), false),
+        (old.clone(), spec("db", "postgres:15", |_| {}), true),
         (labelled(built(2), "skep.rollback", "ask"), built(1), true),
     ] {
         let risks = check(&running(vec![present.clone()]), vec![revision]).unwrap().risks;
