@@ -178,9 +178,12 @@ impl StackHistory {
             return Some(unfinished);
         }
         let origins = std::iter::successors(Some(newest.number), |number| self.revision(*number)?.restores);
-        let origin = origins.take(MAX_REVISIONS + 1).last()?;
+        self.good_before(origins.take(MAX_REVISIONS + 1).last()?)
+    }
+
+    pub fn good_before(&self, number: u64) -> Option<u64> {
         let is_usable = |it: &&StackRevision| it.is_good() && self.specs_of(it.number).next().is_some();
-        self.revisions.iter().filter(|it| it.number < origin).rfind(is_usable).map(|it| it.number)
+        self.revisions.iter().filter(|it| it.number < number).rfind(is_usable).map(|it| it.number)
     }
 }
 

@@ -8,7 +8,7 @@ use super::observer::{Observer, Report};
 use super::steps::{self, Run, Stopped};
 use super::with_warnings;
 use crate::base::types::Code;
-use crate::base::types::workload::revision::{DeployOutcome, Purpose, StackHistory};
+use crate::base::types::workload::revision::{DeployOutcome, Purpose, StackHistory, StackRevision};
 use crate::front::cli::workload::service::wait::Waiter;
 use crate::front::cli::workload::service::{CommandError, WaitArgs};
 use crate::front::command::context::CommandContext;
@@ -104,7 +104,7 @@ fn plan_undo(context: &mut CommandContext, lease: &Lease, stack: &str) -> Result
 fn plan(context: &mut CommandContext, stack: &str, args: &RollbackArgs) -> Result<(u64, Rollback), Failure> {
     let history = history::read(context, stack)?;
     let listed = format!("`skep stack history {stack}` lists the revisions");
-    let to = match args.to {
+    let mut next = match args.to {
         _ if history.revisions.is_empty() => return Err(history::none(stack)),
         Some(to) if history.revision(to).is_none() => {
             return Err(Failure::refused(Code::NotFound, format!("it has no revision {to}")).with_hint(listed));
@@ -113,11 +113,20 @@ fn plan(context: &mut CommandContext, stack: &str, args: &RollbackArgs) -> Resul
         None if args.dry_run && has_unrecorded_changes(context, &history) => history.last_good(),
         None => history.previous(),
     };
-    let to = to.ok_or_else(|| {
-        Failure::refused(Code::FailedPrecondition, "it has no earlier revision that has worked")
-            .with_hint(format!("{listed}, and --to chooses any of them"))
-    })?;
-    let rollback = with_warnings(context.out.json, |warnings| swarm(context).plan_rollback(&history, to, warnings))?;
+    // An unfinished revision with the same specs is still to be waited for.
+    let must_differ = args.to.is_none() && history.revisions.last().is_some_and(StackRevision::is_good);
+    let (to, rollback) = loop {
+        let to = next.ok_or_else(|| {
+            Failure::refused(Code::FailedPrecondition, "it has no earlier revision that has worked")
+                .with_hint(format!("{listed}, and --to chooses any of them"))
+        })?;
+        let rollback =
+            with_warnings(context.out.json, |warnings| swarm(context).plan_rollback(&history, to, warnings))?;
+        if !(must_differ && is_idle(&rollback)) {
+            break (to, rollback);
+        }
+        next = history.good_before(to);
+    };
     if !context.out.json && !args.quiet {
         tell(&clean(&format!("{} {stack} to revision {to}", if args.dry_run { "would return" } else { "returning" })));
     }
