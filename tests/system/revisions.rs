@@ -60,7 +60,7 @@ fn a_rollback_returns_the_whole_stack_and_runs_no_job() {
     assert_eq!(m.skep("stack rollback").ok(), planned);
     m.until_eq([1, 1, 0, 0], || [1001, 1002, 2001, 2002].map(|seconds| m.processes(&format!("sleep {seconds}"))));
     assert_eq!((db.len(), tasks(&m, "db")), (1, db));
-    assert_eq!(m.sh("cat ran").ok(), "1\n2\n");
+    assert_eq!(m.sh("cat ran").ok(), "1\n2");
     assert_eq!(m.rows("stack history")[2]["rollback_to"], 1);
     m.skep("stack rollback --to 9").refused_with_hint(3, &["no revision 9"]);
 
@@ -79,7 +79,8 @@ fn deploys_take_turns_and_one_that_is_ended_or_suspended_blocks_nobody() {
         let web = format!("{}, depends_on: {{job: {{condition: service_completed_successfully}}}}", sleeper(version));
         write_project(&m, &[("job", job), ("web", web)], "");
         m.sh("rm -f go").ok();
-        m.spawn("first", "skep stack deploy -q --compose");
+        // `nsenter` stops itself when its own child is stopped.
+        m.spawn("shell", "sh -c 'skep stack deploy -q --compose >>first.log 2>&1 & echo $! >first.pid; wait'");
         m.until(&format!("pgrep -f '[d]one # {version}'"));
     };
     begin(1001);
