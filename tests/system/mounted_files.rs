@@ -66,9 +66,11 @@ fn check(lan: &Lan, worker: &Host) {
         assert_eq!(get("").trim(), text);
     }
     deploy();
-    assert_eq!(secrets(), count + 1, "only a rollback needs an old version");
+    assert_eq!(secrets(), count + 4, "each revision keeps its files");
     manager.skep("service rollback -q shop_web").ok();
     assert_eq!(get("").trim(), "three");
+    manager.skep("stack rollback -q --to 1 shop").ok();
+    assert_eq!(get("version").trim(), "1");
 
     manager.skep("stack rm --detach=false shop").ok();
     assert_eq!(secrets(), 0);

@@ -140,6 +140,29 @@ fn revisions_keep_their_images_and_secrets_and_a_rollback_asks_before_it_does_ha
 
 #[test]
 #[ignore = "slow"]
+fn a_version_of_a_config_goes_after_its_last_revision_and_a_rollback_passes_over_what_runs() {
+    let Some((_lan, m)) = manager("") else { return };
+    let deploy = |version: u32| {
+        let web = format!("image: host, command: sleep 1000, configs: [site], {QUICK}");
+        write_project(&m, &[("web", web)], &format!("configs: {{site: {{content: '{version}'}}}}"));
+        m.skep(DEPLOY).ok()
+    };
+    assert!((1..=12).all(|version| !deploy(version).contains("remove")));
+    assert!(deploy(12).ends_with("remove config  shop_site.v2"));
+    m.skep("service update -q --env-add A=1 shop_web").ok();
+    deploy(12);
+    m.skep("stack rollback -q").ok();
+    m.skep("stack rollback -q").ok();
+    assert_eq!(m.rows("stack history").last().unwrap()["rollback_to"], 12);
+    write_project(&m, &[("web", "image: host, command: 'false'".to_owned())], "");
+    m.skep(DEPLOY).refused(7, &[]);
+    deploy(12);
+    m.skep("stack rollback -q").ok();
+    assert_eq!(m.rows("stack history").last().unwrap()["rollback_to"], 15);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_failed_up_returns_to_what_ran_before_it_and_fails_no_request() {
     let Some((lan, m)) = needs::tool("haproxy").then(|| manager("--containers builtin")).flatten() else { return };
     m.install_webapp();
