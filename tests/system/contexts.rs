@@ -75,7 +75,8 @@ fn a_context_with_a_key_goes_on_to_the_next_manager() {
     outlives_each_manager(&lan, &managers, &laptop);
 
     managers[0].until("skep user rm alice");
-    laptop.until(&format!("{AWAY} skep node ls; [ $? = 3 ]"));
+    laptop.until(&format!("{AWAY} ! skep node ls"));
+    laptop.sh(&format!("{AWAY} skep node ls")).refused(3, &["alice"]);
 }
 
 fn three_managers(lan: &Lan) -> [Host; 3] {
