@@ -99,8 +99,10 @@ fn add(
             .with_hint("add --force to replace it"));
     }
     if managers.iter().any(|manager| manager.len() > MAX_ADDRESS_BYTES || remote::without_lines(manager) != *manager) {
-        return Err(Failure::usage("a manager is an address, and other users of this machine can read an argument")
-            .with_hint("give the line of `skep user add` on standard input"));
+        return Err(Failure::usage(
+            "a context's line is no argument, because other users of this machine could read it",
+        )
+        .with_hint("give the line of `skep user add` on standard input"));
     }
     if managers.len() > MAX_MANAGERS {
         return Err(Failure::usage(format!("a context has at most {MAX_MANAGERS} managers")));

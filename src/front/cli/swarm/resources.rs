@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
+use crate::base::types::Code;
 use crate::base::types::api::Write;
 use crate::base::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
 use crate::base::types::object::{Annotations, ConfigSpec, Driver, Kind, SecretSpec, Sensitive};
@@ -43,12 +44,11 @@ pub enum DataCommand {
         write: WriteArgs,
     },
     /// Store new data as a new version and update the services that use it; or change the labels
-    #[command(group = clap::ArgGroup::new("labels").required(true).multiple(true))]
     Update {
         #[command(flatten)]
         object: ObjectArg,
         /// The new data, or `-` for standard input
-        #[arg(value_name = "FILE|-", group = "labels", conflicts_with_all = ["label", "label_rm", "if_version", "change_id"])]
+        #[arg(value_name = "FILE|-", required_unless_present_any = ["label", "label_rm"], conflicts_with_all = ["label", "label_rm", "if_version", "change_id"])]
         file: Option<PathBuf>,
         /// Return at once; else the command waits for the services, for 15m unless --timeout is given
         #[arg(short, long, conflicts_with_all = ["label", "label_rm"])]
@@ -56,10 +56,10 @@ pub enum DataCommand {
         #[command(flatten)]
         wait: WaitArgs,
         /// Set a label; may be repeated
-        #[arg(short, long, visible_alias = "label-add", value_name = "K[=V]", value_parser = values::label, group = "labels")]
+        #[arg(short, long, visible_alias = "label-add", value_name = "K[=V]", value_parser = values::label)]
         label: Vec<(String, String)>,
         /// Remove a label; may be repeated
-        #[arg(long, value_name = "K[=V]", group = "labels")]
+        #[arg(long, value_name = "K[=V]")]
         label_rm: Vec<String>,
         #[command(flatten)]
         version: VersionArg,
@@ -189,7 +189,12 @@ pub fn data(common: &Common, kind: Kind, command: &DataCommand, out: Output) -> 
         service::data::update(context, kind, &object.object, &data, (!detach).then_some(*wait))?;
         return Ok(Exit::Done);
     }
-    let exit = one_object(context, kind, command, data)?;
+    let exit = one_object(context, kind, command, data).map_err(|failure| match command {
+        DataCommand::Create { stack: None, .. } if failure.code == Code::PermissionDenied.name() => {
+            failure.with_hint("a deployer adds --stack STACK, and begins the name with STACK_")
+        }
+        _ => failure,
+    })?;
     context.out.flush()?;
     Ok(exit)
 }
