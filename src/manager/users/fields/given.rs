@@ -63,9 +63,7 @@ pub(super) fn of(swarm: &dyn Inventory, spec: &ServiceSpec) -> Vec<Given> {
         restart: _,
         force_update: _,
     } = task;
-    let stack = stack_of(labels).unwrap_or_default();
-    let mut walk =
-        Walk { swarm, service: annotations, stack, shares_network: false, reads_labels: false, given: Vec::new() };
+    let mut walk = Walk::new(swarm, annotations);
     walk.service_labels();
     endpoint.iter().for_each(|it| walk.endpoint(it));
     (if networks.is_empty() { deprecated } else { networks }).iter().for_each(|it| walk.network(it));
@@ -87,6 +85,14 @@ pub(super) fn of(swarm: &dyn Inventory, spec: &ServiceSpec) -> Vec<Given> {
     walk.given
 }
 
+/// Includes those of [`of`] that are [`Given::is_of_stack`]. It skips the mounts, each of which may take a scan of the swarm.
+pub(super) fn of_stack(swarm: &dyn Inventory, spec: &ServiceSpec) -> Vec<Given> {
+    let mut walk = Walk::new(swarm, &spec.annotations);
+    spec.task.placement.iter().for_each(|it| walk.placement(it));
+    spec.task.container().into_iter().for_each(|it| walk.files(&it.secrets, &it.configs));
+    walk.given
+}
+
 struct Walk<'a> {
     swarm: &'a dyn Inventory,
     service: &'a Annotations,
@@ -97,7 +103,12 @@ struct Walk<'a> {
     given: Vec<Given>,
 }
 
-impl Walk<'_> {
+impl<'a> Walk<'a> {
+    fn new(swarm: &'a dyn Inventory, service: &'a Annotations) -> Self {
+        let stack = stack_of(&service.labels).unwrap_or_default();
+        Self { swarm, service, stack, shares_network: false, reads_labels: false, given: Vec::new() }
+    }
+
     fn service_labels(&mut self) {
         for (key, text) in self.service.labels.iter().filter(|(key, _)| !labels::is_free_on_service(key)) {
             let secret = route::name_in(key).and_then(|_| route::syntax::auth_secret(text));
@@ -207,12 +218,7 @@ impl Walk<'_> {
         self.given.extend(labels::of_object(own_labels, self.stack));
         mounts.iter().for_each(|mount| self.mount(mount));
         self.storage_labels(container);
-        for SecretReference { secret_id, secret_name, target } in secrets {
-            self.file(Kind::Secret, *secret_id, secret_name, target.as_ref());
-        }
-        for ConfigReference { config_id, config_name, target } in configs {
-            self.file(Kind::Config, *config_id, config_name, target.as_ref());
-        }
+        self.files(secrets, configs);
         dns.iter().for_each(|it| self.dns(it));
         if self.shares_network && !hostname.is_empty() {
             let given = Given::new("hostname", format!("the host name {hostname:.80}")).with(hostname);
@@ -315,6 +321,15 @@ impl Walk<'_> {
         for mount in binds.filter(|it| std::path::Path::new(&it.source).starts_with(directory)) {
             let given = labels::given(DIRECTORY_LABEL, &mount.source);
             self.given.push(given.because("backups save the bind mounts below that directory"));
+        }
+    }
+
+    fn files(&mut self, secrets: &[SecretReference], configs: &[ConfigReference]) {
+        for SecretReference { secret_id, secret_name, target } in secrets {
+            self.file(Kind::Secret, *secret_id, secret_name, target.as_ref());
+        }
+        for ConfigReference { config_id, config_name, target } in configs {
+            self.file(Kind::Config, *config_id, config_name, target.as_ref());
         }
     }
 

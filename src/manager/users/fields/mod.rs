@@ -235,11 +235,10 @@ impl<'a> Deployer<'a> {
     /// For a service that is created or removed. It may copy what [`Given::is_of_stack`] from the other services.
     fn given_to_it_alone(&self, spec: &ServiceSpec) -> Vec<Given> {
         let mut given = given::of(self.swarm, spec);
-        for other in self.services().filter(|it| it.spec.annotations.name != spec.annotations.name) {
-            if given.iter().any(|it| it.is_of_stack) {
-                let of_other = given::of(self.swarm, &other.spec);
-                given.retain(|it| !(it.is_of_stack && of_other.contains(it)));
-            }
+        if given.iter().any(|it| it.is_of_stack) {
+            let others = self.services().filter(|it| it.spec.annotations.name != spec.annotations.name);
+            let of_others = BTreeSet::from_iter(others.flat_map(|it| given::of_stack(self.swarm, &it.spec)));
+            given.retain(|it| !(it.is_of_stack && of_others.contains(it)));
         }
         given
     }
