@@ -81,7 +81,7 @@ const GAINS_OF_OTHERS: &[(&str, &str)] = &[
 ];
 
 const FREE: &[&str] = &[
-    "command: [sh], entrypoint: [env], environment: {A: '{{.Service.Labels}}'}, user: root, working_dir: /a, init: true",
+    "command: [sh], entrypoint: [env], environment: {A: '{{.Node.Hostname}}'}, user: root, working_dir: /a, init: true",
     "volumes: ['data:/data', 'by_slot:/slot', /anonymous], tmpfs: ['/t:exec,uid=1000,size=9g', /dev/shm]",
     "secrets: [own], configs: [{source: own, target: /etc/app.conf}]",
     "hostname: db, networks: {default: {aliases: [bank_web]}}, extra_hosts: ['a:192.0.2.1'], dns_search: [a.test]",
@@ -195,7 +195,7 @@ impl Files for Any {
     }
 
     fn data(&self, _: &Path, _: usize) -> Result<Vec<u8>, Status> {
-        Ok(b"{}".to_vec())
+        Ok(htpasswd())
     }
 }
 
@@ -224,8 +224,12 @@ fn network(name: &str, stack: &str, change: impl FnOnce(&mut NetworkSpec)) -> Wo
     WorkloadWrite::CreateNetwork(spec.into())
 }
 
+fn htpasswd() -> Vec<u8> {
+    format!("me:$5$s${}", "a".repeat(43)).into_bytes()
+}
+
 fn data(kind: Kind, annotations: Annotations) -> WorkloadWrite {
-    let data = format!("me:$5$s${}", "a".repeat(43)).into_bytes();
+    let data = htpasswd();
     match kind {
         Kind::Secret => WorkloadWrite::CreateSecret(
             SecretSpec { annotations, data: Sensitive(data), ..SecretSpec::default() }.into(),
@@ -267,6 +271,9 @@ fn a_deployer_keeps_what_an_admin_has_given_and_neither_adds_nor_drops_it() {
         swarm.only_admin(update(&given), &format!("may not add {what}"));
         swarm.refused(update(&plain), "may not remove");
         swarm.refused(remove("shop_web"), "may not remove service shop_web, which has");
+        // A rollback would pass over the admin's update, which is unfinished.
+        swarm.admin(remove("shop_web"));
+        swarm.admin(create(&given));
         swarm.deployer(update(&Spec(given).env("V=2").0)).expect(keys);
         swarm.deployer(roll_back()).expect(keys);
         swarm.admin(update(&Spec(plain).env("V=3").0));
