@@ -67,7 +67,6 @@ pub(super) fn of(swarm: &dyn Inventory, spec: &ServiceSpec) -> Vec<Given> {
     walk.service_labels();
     endpoint.iter().for_each(|it| walk.endpoint(it));
     (if networks.is_empty() { deprecated } else { networks }).iter().for_each(|it| walk.network(it));
-    placement.iter().for_each(|it| walk.placement(it));
     resources.iter().for_each(|it| walk.resources(it));
     log_driver.iter().for_each(|it| walk.log_driver(it));
     walk.given.extend(resource_references.iter().map(|it| Given::new("resources", "a reference".to_owned()).with(it)));
@@ -78,6 +77,8 @@ pub(super) fn of(swarm: &dyn Inventory, spec: &ServiceSpec) -> Vec<Given> {
                 .push(Given::new("runtime", "a runtime other than containers".to_owned()).with(runtime).on_node());
         }
     }
+    // Last, so that a refusal names a bind mount and not the constraint that `--compose` adds for it.
+    placement.iter().for_each(|it| walk.placement(it));
     if walk.reads_labels {
         let given = Given::new("labels", "the labels".to_owned()).with(labels);
         walk.given.push(given.because("a template in a field that an admin has set may read them"));
