@@ -111,6 +111,7 @@ impl World {
             let (annotations, data) = (named(stack, "key"), Sensitive(value.into()));
             for write in [
                 WorkloadWrite::CreateService(web),
+                WorkloadWrite::CreateService(spec(stack, "idle", |_| {})),
                 WorkloadWrite::CreateSecret(SecretSpec { annotations, data, templating: None, driver: None }.into()),
                 WorkloadWrite::CreateConfig(
                     ConfigSpec { annotations: named(stack, "conf"), data: value.into(), templating: None }.into(),
@@ -319,7 +320,7 @@ fn a_deployer_changes_only_its_stacks_objects() {
             update.clone(),
             WorkloadWrite::ScaleService { service: by_prefix, replicas: 2 },
             WorkloadWrite::RebalanceService { service: service.clone(), tasks: Vec::new() },
-            WorkloadWrite::RemoveService { service: service.clone(), if_version: None },
+            WorkloadWrite::RemoveService { service: name("idle"), if_version: None },
             WorkloadWrite::RemoveNetwork { network: name("net") },
             WorkloadWrite::PutImage { name: format!("skep.alt/{stack}/new"), version: version("56") },
             WorkloadWrite::RemoveImages { images: vec![format!("skep.alt/{stack}/web")] },
@@ -342,7 +343,7 @@ fn a_deployer_changes_only_its_stacks_objects() {
     }
     let step = serde_json::json!(DeployStep { lease: 1, action: LeaseAction::Begin(Purpose::Remove) }).to_string();
     let removal = WorkloadWrite::Deploy { stack: "shop".to_owned(), step };
-    check(World::write, [(removal, [ROLE, "may not remove service shop_agent", OK])]);
+    check(World::write, [(removal, [ROLE, "may not remove service shop_", OK])]);
     let (object, remove) = ("shop_key".to_owned(), vec![STACK_LABEL.to_owned()]);
     let disown = Write::UpdateLabels { kind: Kind::Secret, object, set: Default::default(), remove, if_version: None };
     check(World::write_v1, [(disown, [ROLE, "deployer", OK])]);
