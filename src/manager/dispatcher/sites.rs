@@ -96,6 +96,8 @@ impl Sites {
             }
             (Changed::Service { old, new }, _) => {
                 self.stale.services.extend(old.into_iter().chain(new).filter(is_routed).map(|it| it.id));
+                // A deploy ends when the entry nodes report this version of the service.
+                self.stale.is_awaited |= new.is_some_and(|it| is_routed(&it));
             }
             (Changed::Node { old, new }, Some(settings)) => {
                 self.stale.entries |= old.into_iter().chain(new).any(|node| https::is_entry(settings, node));

@@ -120,6 +120,15 @@ fn entry_nodes_get_all_routes_and_only_a_port_that_tasks_lack_replaces_them() {
 }
 
 #[test]
+fn entry_nodes_confirm_a_change_of_a_service_that_leaves_its_routes_as_they_are() {
+    let (mut world, _) = served(1, &site("a", "a.test:80"));
+    world.update(&site("a", "a.test:80").label("owner", "shop"));
+    world.settle();
+    let version = world.summary("a").service.meta.version;
+    assert!(world.node(1).entry.as_ref().unwrap().revision >= version);
+}
+
+#[test]
 fn a_task_stops_only_after_every_entry_node_has_let_go_of_it() {
     for seed in 0..6 {
         let (mut world, old) = served(seed, &site("a", "a.test:80"));
