@@ -27,7 +27,7 @@ use crate::front::command::steps::milliseconds;
 use crate::front::command::{address, parse, several};
 use crate::front::stack::stack_labels;
 use crate::manager::users::fields::reaches_node;
-use crate::transport::client::ClientError;
+use crate::transport::client::{ClientError, Written};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum UserCommand {
@@ -88,8 +88,9 @@ pub fn user(context: &mut CommandContext, command: &UserCommand) -> Ended {
         UserCommand::Ls { quiet } => list(context, *quiet),
         UserCommand::Rm { names } => {
             several::write_each(context, names, &WriteArgs { change_id: None }, "remove user", |context, name| {
+                let id = find(context, name)?.value.id;
                 let removed = context.client.remove_record::<User>(name, None, context.timeout);
-                removed.map(Some).map_err(|error| failed(error, "`skep user ls` lists the users"))
+                Ok(Some(Written { id, ..removed.map_err(|error| failed(error, LIST_HINT))? }))
             })
         }
     }
@@ -123,10 +124,7 @@ fn add(context: &mut CommandContext, args: &KeyArgs, role: UserRole, stacks: &[S
 }
 
 fn renew(context: &mut CommandContext, args: &KeyArgs, overlap: Option<Duration>) -> Ended {
-    let Some(Versioned { value: old, version }) = context.client.record::<User>(&args.name, false, context.timeout)?
-    else {
-        return Err(Failure::refused(Code::NotFound, "there is no such user").with_hint("`skep user ls` lists them"));
-    };
+    let Versioned { value: old, version } = find(context, &args.name)?;
     let now = Timestamp(wall_ms());
     if let Some(former) = old.former.as_ref().filter(|former| former.expires > now && overlap.is_none()) {
         let why = format!("the key before the last renewal works until {}, and this would end it now", former.expires);
@@ -142,6 +140,11 @@ fn renew(context: &mut CommandContext, args: &KeyArgs, overlap: Option<Duration>
         ..old
     };
     key.store_and_print(context, &user, Expect::Version(version))
+}
+
+fn find(context: &mut CommandContext, name: &str) -> Result<Versioned<User>, Failure> {
+    let found = context.client.record::<User>(name, false, context.timeout)?;
+    found.ok_or_else(|| Failure::refused(Code::NotFound, "there is no such user").with_hint(LIST_HINT))
 }
 
 fn list(context: &mut CommandContext, is_quiet: bool) -> Ended {
@@ -302,5 +305,6 @@ fn ttl(text: &str) -> Result<Duration, String> {
     (Duration::from_secs(1)..=MAX_TTL).contains(&ttl).then_some(ttl).ok_or_else(|| "it must be 1s to 3650d".to_owned())
 }
 
+const LIST_HINT: &str = "`skep user ls` lists the users";
 const MAX_TTL: Duration = Duration::from_secs(3650 * 86_400);
 const OVERLAP: Duration = Duration::from_secs(7 * 86_400);

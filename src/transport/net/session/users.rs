@@ -16,7 +16,10 @@ impl<H: Handler> Net<H> {
     pub(super) fn user_of(&self, connection: &Connection) -> Option<Result<UserRef, Status>> {
         let certificate = connection.link.tls()?.peer_certificates()?.first().filter(|_| connection.dial.is_none())?;
         let user = self.handler.identify_user(&Claim::of(certificate)?);
-        Some(user.inspect_err(|status| audit::denied(Principal::Anonymous, &connection.addr, status)))
+        if let Err(status @ Status { code: Code::Unauthenticated, .. }) = &user {
+            audit::denied(Principal::Anonymous, &connection.addr, status);
+        }
+        Some(user)
     }
 
     /// The connection's [`Caller`] stays anonymous, so code that asks only for that grants a user nothing.
