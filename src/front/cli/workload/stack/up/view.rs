@@ -30,6 +30,8 @@ pub struct View<'a> {
     /// Of the deploy, and not of its rollback.
     steps: Vec<Value>,
     has_changes: bool,
+    /// Only then does the end wait for the entry nodes and for certificates.
+    may_change_routes: bool,
     mounts: Vec<MountRow>,
     rollback_to: Option<u64>,
 }
@@ -37,7 +39,16 @@ pub struct View<'a> {
 impl<'a> View<'a> {
     pub fn new(args: &'a UpArgs, stack: &str, board: Board) -> Self {
         let (stack, board) = (stack.to_owned(), Rc::new(board.into()));
-        Self { args, stack, board, steps: Vec::new(), has_changes: false, mounts: Vec::new(), rollback_to: None }
+        Self {
+            args,
+            stack,
+            board,
+            steps: Vec::new(),
+            has_changes: false,
+            may_change_routes: false,
+            mounts: Vec::new(),
+            rollback_to: None,
+        }
     }
 
     /// `deployed` is the result of `change::deploy`. The caller prints its error.
@@ -57,7 +68,7 @@ impl<'a> View<'a> {
             ports.filter(|_| !json && !self.args.quiet).for_each(|line| tell(&clean(&line)));
             if stack.specs_mut().any(|spec| route::is_routed(&spec.annotations.labels)) {
                 let filter = Filter { labels: stack_labels(Some(name)), ..Filter::default() };
-                routes = sites::announce(context, &filter, true, self.args.quiet || json);
+                routes = sites::announce(context, &filter, self.may_change_routes, self.args.quiet || json);
             }
         }
         if json {
@@ -99,6 +110,7 @@ impl Observer for View<'_> {
         let Step { kind, name, changes, replaces_tasks, .. } = step;
         let has_claim = self.mounts.iter().any(|mount| mount.service == *name && mount.node.is_some());
         let (action, has_gap) = (step.action().name(), *replaces_tasks && has_claim);
+        self.may_change_routes |= step.created().is_some() || changes.iter().any(|it| json!(it) == "service_labels");
         if self.rollback_to.is_none() {
             self.steps.push(json!({
                 "action": action,
