@@ -43,6 +43,9 @@ pub(super) fn record(state: &State, lease: &StackLease, outcome: DeployOutcome) 
             outcome,
             restores: lease.purpose.restores().filter(|_| !is_found),
             has_recovered: false,
+            is_still_failing: is_found
+                && stored.revisions.last().is_some_and(|it| !it.is_good())
+                && !runs(state, lease),
             changes,
         });
         if !trim(&mut history, lease.purpose.restores()) {
@@ -120,18 +123,21 @@ fn kept_spec(state: &State, spec: &ServiceSpec, number: u64, digest: String) -> 
 
 /// Notes that the newest revision works after all. Otherwise a later rollback would pass over what has run for weeks.
 fn confirm(state: &State, lease: &StackLease, newest: &mut StackRevision, outcome: DeployOutcome) {
-    let runs = |service: &Service| {
+    match outcome {
+        DeployOutcome::Succeeded if newest.outcome == DeployOutcome::Found => newest.is_still_failing = false,
+        DeployOutcome::Succeeded => (newest.outcome, newest.has_recovered) = (outcome, false),
+        DeployOutcome::Found if !newest.is_good() => newest.has_recovered = runs(state, lease),
+        _ => {}
+    }
+}
+
+/// Whether all services of the stack have converged.
+fn runs(state: &State, lease: &StackLease) -> bool {
+    services(state, &lease.stack).all(|service| {
         let summary = progress::summary(lease.began.0, state, service);
         (summary.tasks, summary.update) == (Convergence::Converged, Convergence::Converged)
             && progress::crash_loops(lease.began.0, state, service).is_empty()
-    };
-    match outcome {
-        DeployOutcome::Succeeded if newest.outcome != DeployOutcome::Found => {
-            (newest.outcome, newest.has_recovered) = (outcome, false);
-        }
-        DeployOutcome::Found if !newest.is_good() => newest.has_recovered = services(state, &lease.stack).all(runs),
-        _ => {}
-    }
+    })
 }
 
 /// Drops the oldest revisions that no rollback is likely to need. False if the history is still too large.
@@ -140,10 +146,13 @@ fn trim(history: &mut StackHistory, wanted: Option<u64>) -> bool {
     let spared =
         [wanted, last(|_| true), last(StackRevision::is_good), last(|it| it.outcome == DeployOutcome::Succeeded)];
     while history.revisions.len() > MAX_REVISIONS || history.to_json().0.len() > StackHistory::LIMIT.bytes {
-        let Some(oldest) = history.revisions.iter().position(|it| !spared.contains(&Some(it.number))) else {
-            return false;
-        };
-        history.revisions.remove(oldest);
+        let is_detour =
+            |it: &&StackRevision| !it.is_good() || it.restores.is_some_and(|to| history.revision(to).is_some());
+        let has_many_detours = history.revisions.iter().filter(is_detour).count() > MAX_DETOURS;
+        let mut free = history.revisions.iter().filter(|it| !spared.contains(&Some(it.number)));
+        let detour = free.clone().find(is_detour).filter(|_| has_many_detours);
+        let Some(dropped) = detour.or_else(|| free.next()).map(|it| it.number) else { return false };
+        history.revisions.retain(|it| it.number != dropped);
         let revisions = &history.revisions;
         history.specs.retain(|kept| revisions.iter().any(|it| (kept.first..=kept.last).contains(&it.number)));
     }
@@ -182,6 +191,9 @@ fn newest(history: &StackHistory) -> u64 {
     history.revisions.last().map_or(0, |revision| revision.number)
 }
 
+/// Failed revisions, and rollbacks to a revision that is still kept. Beyond this many they go first, so that a series of failed
+/// deploys leaves the earlier versions.
+const MAX_DETOURS: usize = 4;
 /// The objects in a spec whose fields are compared one by one, each with the prefix of its field names.
 const CHANGE_GROUPS: [(&str, &str); 4] =
     [("", ""), ("/annotations", "service_"), ("/task", ""), ("/task/runtime/container", "")];

@@ -119,6 +119,33 @@ fn failed_deploys_never_push_out_the_last_good_revision() {
 }
 
 #[test]
+fn a_series_of_deploys_that_are_rolled_back_leaves_the_earlier_versions() {
+    let mut world = shop();
+    deploy(&mut world, Succeeded, |world| world.update(&service("web", 2)));
+    for version in 3..=12 {
+        let good = history(&world).last_good().unwrap();
+        step(&mut world, 1, Begin(Purpose::Deploy)).unwrap();
+        world.update(&service("web", version));
+        step(&mut world, 1, RollBack(good)).unwrap();
+        world.update(&service("web", 2));
+        step(&mut world, 1, Finish(Succeeded)).unwrap();
+    }
+    let outcomes = outcomes(&world);
+    assert_eq!((outcomes.len(), outcomes[0], outcomes[8]), (10, (1, Succeeded), (21, Failed)));
+    assert_eq!(history(&world).specs_of(1).count(), 2);
+}
+
+#[test]
+fn a_change_by_hand_does_not_make_a_failed_revision_good() {
+    let mut world = shop();
+    deploy(&mut world, Failed, |world| world.update(&service("web", 2).constraint("node.hostname==none")));
+    world.scale("db", 2);
+    world.settle();
+    deploy(&mut world, Failed, |world| world.update(&service("web", 3)));
+    assert_eq!((outcomes(&world)[2], history(&world).last_good()), ((3, Found), Some(1)));
+}
+
+#[test]
 fn each_rollback_goes_further_back() {
     let mut world = shop();
     deploy(&mut world, Detached, |world| world.update(&service("web", 2)));

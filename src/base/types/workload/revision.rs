@@ -90,6 +90,8 @@ pub struct StackRevision {
     pub restores: Option<u64>,
     /// It had failed or was interrupted, and a later command has found all its services running.
     pub has_recovered: bool,
+    /// It was found after a revision that had failed, and its services did not run either.
+    pub is_still_failing: bool,
     /// Since the revision before it.
     pub changes: Vec<ServiceChange>,
 }
@@ -190,7 +192,8 @@ impl StackHistory {
 impl StackRevision {
     /// Whether nothing is known against it.
     pub const fn is_good(&self) -> bool {
-        self.has_recovered || !matches!(self.outcome, DeployOutcome::Failed | DeployOutcome::Interrupted)
+        let has_failed = matches!(self.outcome, DeployOutcome::Failed | DeployOutcome::Interrupted);
+        self.has_recovered || !(has_failed || self.is_still_failing)
     }
 }
 

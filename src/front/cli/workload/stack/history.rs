@@ -27,7 +27,8 @@ pub fn list(context: &mut CommandContext, stack: &str) -> Result<(), Failure> {
             "author": author,
             "outcome": "running",
             "recovered": false,
-            "rollback_to": purpose.restores(),
+            "good": revision.is_good(),
+        "rollback_to": purpose.restores(),
             "changes": [],
             "images": {},
         }),
@@ -78,11 +79,16 @@ fn row(revision: &StackRevision) -> Value {
     if revision.changes.len() > MAX_NAMED_SERVICES {
         changes.push(format!("{} more", revision.changes.len() - MAX_NAMED_SERVICES));
     }
+    let sequel = match revision {
+        StackRevision { has_recovered: true, .. } => ", then ran",
+        StackRevision { is_still_failing: true, .. } => ", still failing",
+        _ => "",
+    };
     json!({
         "revision": revision.number,
         "time": in_seconds(revision.began),
         "author": revision.author,
-        "outcome": format!("{outcome}{}", if revision.has_recovered { ", then ran" } else { "" }),
+        "outcome": format!("{outcome}{sequel}"),
         "changes": changes.join("; "),
     })
 }
