@@ -22,7 +22,8 @@ use crate::base::types::object::Task;
 use crate::base::types::workload::stream::{ExecSpec, Message, TaskAction, exit_code_of_failed_start};
 use crate::base::types::{Code, Status};
 use crate::front::cli::workload::service::cannot;
-use crate::front::command::args::{Common, boolean};
+use crate::front::cli::workload::service::session_args::SessionArgs;
+use crate::front::command::args::Common;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::Failure;
 use crate::front::command::output::{Output, tell};
@@ -40,26 +41,6 @@ pub struct ExecArgs {
     /// SERVICE, SERVICE.SLOT or a task's id; then the command with its arguments
     #[arg(value_names = ["TARGET", "COMMAND"], required = true, num_args = 2.., trailing_var_arg = true)]
     words: Vec<String>,
-}
-
-// The flags that `skep service run` has too. A doc comment would replace the help of the commands.
-#[derive(Clone, Debug, Args)]
-pub struct SessionArgs {
-    /// Pass standard input on [default without -i and -t: yes, unless it is a terminal and the output is not]
-    #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean(), hide_possible_values = true)]
-    interactive: Option<bool>,
-    /// Give the command a terminal [default without -i and -t: if skep runs on one]
-    #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean(), hide_possible_values = true)]
-    tty: Option<bool>,
-    /// Run as USER or USER:GROUP [default: the task's]
-    #[arg(short, long)]
-    user: Option<String>,
-    /// The working directory [default: the task's]
-    #[arg(short, long, value_name = "DIR")]
-    workdir: Option<String>,
-    /// Set a variable; a name alone takes its value from here; may be repeated
-    #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = variable)]
-    env: Vec<String>,
 }
 
 impl SessionArgs {
@@ -258,14 +239,6 @@ impl io::Read for Blocking {
 
 const fn killed_by(signal: i32) -> u8 {
     128 + signal as u8
-}
-
-fn variable(text: &str) -> Result<String, String> {
-    if text.is_empty() || text.starts_with('=') {
-        Err("expected KEY=VALUE or KEY".to_owned())
-    } else {
-        Ok(text.to_owned())
-    }
 }
 
 const WRITE: &str = "write the command's output";

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use clap::Args;
-
-use super::exec::{self, FAILED, SessionArgs};
+use super::exec::{self, FAILED};
 use crate::base::sys::error::describe;
 use crate::base::sys::metrics::Gauge;
 use crate::base::sys::queue::{Received, bounded};
@@ -17,34 +15,13 @@ use crate::base::types::workload::stream::TaskAction;
 use crate::base::types::{Code, ObjectId};
 use crate::front::cli::workload::service::cannot;
 use crate::front::cli::workload::service::progress::Progress;
+use crate::front::cli::workload::service::session_args::OneOffArgs;
 use crate::front::command::args::Common;
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
 use crate::front::command::output::Output;
-use crate::front::syntax::values::{Words, words};
 use crate::transport::client::{Client, of_manager};
-
-#[derive(Clone, Debug, Args)]
-pub struct OneOffArgs {
-    #[command(flatten)]
-    session: SessionArgs,
-    /// Give the command no terminal
-    #[arg(short = 'T', long, conflicts_with = "tty")]
-    no_tty: bool,
-    /// Replace the entrypoint of the service and its image; an empty one removes it
-    #[arg(long, value_name = "COMMAND", value_parser = words)]
-    entrypoint: Option<Words>,
-    /// Run on this node [default: that of the service's volumes, or of its first task]
-    #[arg(long)]
-    node: Option<String>,
-    /// Accepted for users of Compose: the task is always removed
-    #[arg(long = "rm", hide = true)]
-    _rm: bool,
-    /// The service; then the command with its arguments
-    #[arg(value_names = ["SERVICE", "COMMAND"], required = true, num_args = 1.., trailing_var_arg = true)]
-    words: Vec<String>,
-}
 
 /// Returns the command's exit code, or an error with the code for it.
 pub fn run(common: &Common, args: &OneOffArgs, out: Output) -> Result<u8, (Failure, u8)> {

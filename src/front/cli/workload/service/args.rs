@@ -2,9 +2,9 @@
 
 use clap::{Args, Subcommand};
 
+use super::session_args::OneOffArgs;
 use super::spec::{CreateFlags, UpdateFlags};
 use crate::base::types::object::TaskState;
-use crate::front::cli::workload::reach::run::OneOffArgs;
 use crate::front::command::args::{LsArgs, VersionArg, WriteArgs};
 use crate::front::command::exit::Failure;
 use crate::front::command::format::FormatArg;

@@ -14,6 +14,7 @@ pub mod pinned;
 pub mod progress;
 pub mod read;
 pub mod rows;
+pub mod session_args;
 pub mod sites;
 pub mod spec;
 pub mod wait;

@@ -1,0 +1,55 @@
+//! The grammar of `skep service run`, and the flags that it shares with `skep exec`. `reach` carries both out.
+
+use clap::Args;
+
+use crate::front::command::args::boolean;
+use crate::front::syntax::values::{Words, words};
+
+#[derive(Clone, Debug, Args)]
+pub struct OneOffArgs {
+    #[command(flatten)]
+    pub session: SessionArgs,
+    /// Give the command no terminal
+    #[arg(short = 'T', long, conflicts_with = "tty")]
+    pub no_tty: bool,
+    /// Replace the entrypoint of the service and its image; an empty one removes it
+    #[arg(long, value_name = "COMMAND", value_parser = words)]
+    pub entrypoint: Option<Words>,
+    /// Run on this node [default: that of the service's volumes, or of its first task]
+    #[arg(long)]
+    pub node: Option<String>,
+    /// Accepted for users of Compose: the task is always removed
+    #[arg(long = "rm", hide = true)]
+    _rm: bool,
+    /// The service; then the command with its arguments
+    #[arg(value_names = ["SERVICE", "COMMAND"], required = true, num_args = 1.., trailing_var_arg = true)]
+    pub words: Vec<String>,
+}
+
+// The flags that `skep service run` has too. A doc comment would replace the help of the commands.
+#[derive(Clone, Debug, Args)]
+pub struct SessionArgs {
+    /// Pass standard input on [default without -i and -t: yes, unless it is a terminal and the output is not]
+    #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean(), hide_possible_values = true)]
+    pub interactive: Option<bool>,
+    /// Give the command a terminal [default without -i and -t: if skep runs on one]
+    #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean(), hide_possible_values = true)]
+    pub tty: Option<bool>,
+    /// Run as USER or USER:GROUP [default: the task's]
+    #[arg(short, long)]
+    pub user: Option<String>,
+    /// The working directory [default: the task's]
+    #[arg(short, long, value_name = "DIR")]
+    pub workdir: Option<String>,
+    /// Set a variable; a name alone takes its value from here; may be repeated
+    #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = variable)]
+    pub env: Vec<String>,
+}
+
+fn variable(text: &str) -> Result<String, String> {
+    if text.is_empty() || text.starts_with('=') {
+        Err("expected KEY=VALUE or KEY".to_owned())
+    } else {
+        Ok(text.to_owned())
+    }
+}
