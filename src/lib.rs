@@ -108,16 +108,16 @@
 //! | `manager/constraint` | placement constraints |
 //! | `manager/settings` | what a service's spec means: defaults, `skep.` labels, equality in effect |
 //! | `manager/records` | typed state in hidden resources: the registry of kinds, and their reads, writes and delivery |
-//! | `manager/users` | users: whether a key works, and what each role may do with an object |
 //! | `manager/images` | the images that were pushed: their names in the store, and their blobs on disk |
-//! | `manager/revisions` | the lease and the revisions of each stack |
 //! | `manager/volumes` | the claims that keep tasks with their named volumes |
 //! | `manager/allocator` | gives out published ports, subnets and addresses |
 //! | `manager/encryption` | which tasks need a tunnel, and which nodes can have one |
 //! | `manager/https` | entry nodes, the routes of services, and certificates |
 //! | `manager/backup` | decides what is saved when, and orders the nodes to do it |
+//! | `manager/users` | users: whether a key works, and what each role may do with an object |
 //! | `manager/scheduler` | gives pending tasks to nodes |
 //! | `manager/orchestrator` | makes, replaces, stops and deletes the tasks of services and jobs |
+//! | `manager/revisions` | the lease and the revisions of each stack |
 //! | `manager/control` | the service behind the command line: validation, changes, queries, redaction |
 //! | `manager/ca` | the service that hands out the root certificate and signs nodes' requests |
 //! | `manager/roles` | the service that makes a node's role what was asked: promotion, demotion, removal |

@@ -23,6 +23,7 @@ use crate::manager::controller::{Machine, Now};
 use crate::manager::dispatcher::assignments::Assignments;
 use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
 use crate::manager::orchestrator::{EventLog, controllers, progress};
+use crate::manager::revisions;
 use crate::manager::term::Ended;
 use crate::manager::volumes::Surveys;
 use crate::transport::net::requests::Step;
@@ -174,6 +175,7 @@ impl World {
         }
         self.statuses = StatusInbox::default();
         let mut all = controllers(self.surveys.clone());
+        all.push(Box::new(revisions::Leases::default()));
         all.push(Box::new(StatusWriter::new(self.statuses.clone())));
         let log = self.log.clone();
         all.push(Box::new(EventLog::new(Box::new(move |_, line| log.lock().unwrap().push(line)))));

@@ -67,7 +67,7 @@ use plan::Plan;
 use replicated::Agenda;
 use view::{SlotKey, View};
 
-/// All controllers of a term.
+/// The controllers of a term that work on services, tasks and their volumes.
 pub fn controllers(surveys: volumes::Surveys) -> Vec<Box<dyn Controller>> {
     vec![
         Box::new(Orchestrator::default()),
@@ -78,7 +78,6 @@ pub fn controllers(surveys: volumes::Surveys) -> Vec<Box<dyn Controller>> {
         Box::new(one_off::Leases::default()),
         Box::new(volumes::Keeper::default()),
         Box::new(volumes::holds::Leases::default()),
-        Box::new(crate::manager::revisions::Leases::default()),
         Box::new(crate::manager::https::reports::ReportReaper::default()),
     ]
 }

@@ -24,6 +24,7 @@ use crate::manager::controller::{Machine, Now, Proposal};
 use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
 use crate::manager::https::certificates::{Issuer, Threads};
 use crate::manager::orchestrator::{self, EventLog};
+use crate::manager::revisions;
 use crate::manager::volumes::Surveys;
 use crate::worker::image::SettingsDirs;
 
@@ -107,6 +108,7 @@ impl Runner {
         }
         if leads {
             let mut controllers = orchestrator::controllers(self.surveys.clone());
+            controllers.push(Box::new(revisions::Leases::default()));
             controllers.push(Box::new(StatusWriter::new(self.statuses.clone())));
             controllers.push(Box::new(SchedulingObserver::new(&self.metrics)));
             controllers.push(Box::new(EventLog::to_log()));

@@ -3,10 +3,11 @@
 use std::io::{self, BufWriter};
 use std::sync::Arc;
 
-use super::{Admitted, DAEMON, Requester, Server};
+use super::{Admitted, Requester, Server};
 use crate::base::sys::entropy::OsEntropy;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::NodeId;
+use crate::base::types::access::Principal;
 use crate::base::types::workload::backup::order::{Job, Order, Outcome};
 use crate::base::types::workload::backup::{Cause, Fault};
 use crate::base::types::workload::stream::{CHUNK_BYTES, Message, Request};
@@ -48,7 +49,7 @@ impl Server {
     }
 
     fn open_job(&self, node: NodeId, order: &Order, job: &Conversation) -> Result<Stream, Fault> {
-        let by = Admitted { requester: Requester::Local, principal: DAEMON, action: None };
+        let by = Admitted { requester: Requester::Local, principal: Principal::DAEMON, action: None };
         let name = self.name(node);
         match self.open(None, node, &Request::Backup { node, order: order.to_json() }, &by) {
             Ok(Some((stream, Message::Accepted))) => {

@@ -45,7 +45,7 @@ use crate::base::sys::mutex::lock;
 use crate::base::sys::queue::{Received, Receiver, Sender, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::{monotonic, wall_ms};
-use crate::base::types::access::{LocalCaller, PRINCIPAL_LEVEL, Principal};
+use crate::base::types::access::{PRINCIPAL_LEVEL, Principal};
 use crate::base::types::workload::stream::{Message, Request};
 use crate::base::types::workload::wire::Assignment;
 use crate::base::types::{Code, NodeId, ObjectId, Role, Standing, Status};
@@ -123,9 +123,6 @@ struct Admitted {
     principal: Principal,
     action: Option<Action>,
 }
-
-/// The principal of this manager's own requests.
-const DAEMON: Principal = Principal::local(LocalCaller::Daemon);
 
 /// The threads end after `net` has.
 pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()> {

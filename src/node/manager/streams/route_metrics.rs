@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use super::{Admitted, DAEMON, Requester, Server};
+use super::{Admitted, Requester, Server};
 use crate::base::sys::metrics_text::{write_family, write_header};
 use crate::base::sys::time::wall_ms;
+use crate::base::types::access::Principal;
 use crate::base::types::object::NodeState;
 use crate::base::types::workload::https::certificate::Certificate;
 use crate::base::types::workload::https::entry::{LATENCY_BOUNDS_MS, RouteTraffic, Traffic};
@@ -42,7 +43,7 @@ impl Server {
     }
 
     fn traffic(&self, node: NodeId) -> Result<Traffic, Status> {
-        let by = Admitted { requester: Requester::Local, principal: DAEMON, action: None };
+        let by = Admitted { requester: Requester::Local, principal: Principal::DAEMON, action: None };
         match self.open(None, node, &Request::Entry { node, action: EntryAction::Traffic }, &by)? {
             Some((_, Message::Json(text))) => serde_json::from_str(&text).map_err(|_| unexpected()),
             _ => Err(unexpected()),

@@ -12,6 +12,7 @@ use crate::base::sys::mutex::lock;
 use crate::base::sys::queue::Receiver;
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::access::Principal;
 use crate::base::types::workload::stream::TaskUsage;
 use crate::base::types::workload::wire::RunningTask;
 use crate::manager::backup::judge;
@@ -60,7 +61,7 @@ impl Server {
         let nodes = Vec::from_iter(BTreeSet::from_iter(tasks.iter().map(|task| task.node_id)));
         let (mut usage, mut answered) = (BTreeMap::new(), BTreeSet::new());
         // A node without an answer is shown as such.
-        let _ = self.gather_usage(&nodes, TIMEOUT, true, super::DAEMON, |node, tasks| {
+        let _ = self.gather_usage(&nodes, TIMEOUT, true, Principal::DAEMON, |node, tasks| {
             answered.extend(tasks.is_ok().then_some(node));
             usage.extend(tasks.into_iter().flatten().map(|it| ((node, it.task), it)));
             Ok(())

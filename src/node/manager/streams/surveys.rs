@@ -2,8 +2,9 @@
 
 use std::sync::{Arc, Weak};
 
-use super::{Admitted, DAEMON, Requester, Server};
+use super::{Admitted, Requester, Server};
 use crate::base::sys::thread;
+use crate::base::types::access::Principal;
 use crate::base::types::workload::stream::{Message, Request};
 use crate::base::types::workload::survey::{Query, Survey};
 use crate::base::types::{Code, NodeId, Status};
@@ -32,7 +33,7 @@ impl Server {
     fn survey(&self, node: NodeId, query: &Query) -> Result<Survey, Status> {
         let level = self.level_towards(node);
         let request = Request::Volumes { node, action: query.action(level) };
-        let by = Admitted { requester: Requester::Local, principal: DAEMON, action: None };
+        let by = Admitted { requester: Requester::Local, principal: Principal::DAEMON, action: None };
         match self.open(None, node, &request, &by)? {
             Some((_, Message::Json(text))) => Survey::decode(level, &text).ok_or_else(unexpected),
             Some(_) => Err(unexpected()),
