@@ -58,6 +58,7 @@ impl Swarm<'_> {
             data: self.stored_data(stack)?,
         };
         let (mut facts, has_unknown_image) = self.name_image_volumes(stack, &existing.services, warnings)?;
+        facts.is_of_deployer = user.is_some();
         existing::adapt(stack, &existing.services, &existing.networks, &surroundings, warnings)
             .map_err(ClientError::Refused)?;
         self.check_entry_ports(stack, &existing.services)?;

@@ -16,8 +16,11 @@ fn a_deployer_changes_the_source_and_no_request_fails_also_while_the_first_manag
     let loads = shop.clients().map(|client| Load::posts(&client, "shop.test"));
     let check = |loads: &[Load], during: &str| loads.iter().for_each(|load| load.check(during));
 
+    shop.skep("up bank").refused_with_hint(3, &["the deployer ci may not change stack bank"]);
+    shop.laptop.sh("mv shop first; cp -r first shop.2; ln -s shop.2 shop").ok();
     let tasks = shop.tasks();
-    shop.skep("up").ok();
+    let said = shop.skep("up 2>&1").ok();
+    assert!(!said.contains("warning"), "{said}");
     assert_eq!((shop.tasks(), shop.skep("--json stack history").json().as_array().unwrap().len()), (tasks, 1));
 
     shop.edit(2, WORKS);

@@ -25,6 +25,8 @@ pub struct Facts {
     /// That manager is any one of a context's, so its node is not the project's own machine.
     pub is_here_arbitrary: bool,
     pub nodes: Vec<Node>,
+    /// The client has the key of a deployer, which names its stacks.
+    pub is_of_deployer: bool,
     /// With the places of volumes.
     pub claims: BTreeMap<String, Claim>,
     /// The stack's tasks that have a node, and are meant to run.

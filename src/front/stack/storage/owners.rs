@@ -109,8 +109,10 @@ impl Situation<'_> {
         is_notable
     }
 
+    /// A deployer's key was made for this stack, and each CI run may have another directory.
     fn warn_of_other_project(&self, warnings: &mut Warnings) -> bool {
-        let (name, Some(directory)) = (&self.stack.name, &self.stack.directory) else { return false };
+        let directory = self.stack.directory.as_ref().filter(|_| !self.facts.is_of_deployer);
+        let (name, Some(directory)) = (&self.stack.name, directory) else { return false };
         let labels = self.services.iter().map(|service| &service.spec.annotations.labels);
         let own = labels.filter(|labels| labels.get(STACK_LABEL) == Some(name));
         let earlier = BTreeSet::from_iter(own.filter_map(|labels| labels.get(DIRECTORY_LABEL)));

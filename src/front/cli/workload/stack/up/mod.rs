@@ -27,6 +27,7 @@ use super::former::Reading;
 use super::{change, services_of, with_warnings};
 use crate::base::types::Code;
 use crate::base::types::object::Runtime;
+use crate::base::types::user::UserRole;
 use crate::base::types::workload::image;
 use crate::front::cli::workload::service::progress::Board;
 use crate::front::cli::workload::service::spec::pin;
@@ -97,6 +98,7 @@ pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandEr
     if with_warnings(json, |warnings| reading.keep_former_names(context, warnings))? {
         stack = read(&mut reading, &mut Warnings::default())?;
     }
+    check_role(context, &stack.name).map_err(cannot("deploy stack", &stack.name))?;
     check_take_over(context, &stack.name, args).map_err(cannot("deploy stack", &stack.name))?;
     if !args.dry_run {
         remote::announce();
@@ -130,6 +132,18 @@ impl UpArgs {
             resolve_image: self.resolve_image.clone().or_else(|| (!pin::is_off()).then(|| "changed".to_owned())),
         }
     }
+}
+
+/// The manager would refuse too, but only after the build.
+fn check_role(context: &mut CommandContext, stack: &str) -> Result<(), Failure> {
+    let user = context.client.restricted_user(context.timeout)?;
+    let Some(user) = user.filter(|it| it.role != UserRole::Deployer || !it.stacks.contains(stack)) else {
+        return Ok(());
+    };
+    let why = format!("the {} {} may not change stack {stack}", user.role, user.name);
+    Err(Failure::refused(Code::PermissionDenied, why).with_hint(
+        "`skep user ls` shows its stacks; without a `name` in the file, a stack is named after its directory",
+    ))
 }
 
 /// Compose's dialect gives one file other restarts, volumes and ports.
