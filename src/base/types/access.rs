@@ -41,7 +41,7 @@ pub(crate) enum Permission {
     Enroll,
     /// To make the reads behind the read-only Docker socket. The Docker API removes the confidential fields.
     View,
-    /// To make the other reads of a viewer. `manager::users::scope` removes the values.
+    /// To make the other reads of a viewer. `manager::control::scope` removes the values.
     Observe,
     /// To read all other state, and the logs of tasks.
     Read,

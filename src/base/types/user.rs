@@ -73,6 +73,25 @@ impl Record for User {
     }
 }
 
+/// The roots that the swarm has had, so that a user's client can follow them to the present one.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Successions {
+    /// Each root as the one before has signed it, in PEM, oldest first.
+    pub certificates: Vec<String>,
+}
+
+impl Successions {
+    pub const KEY: &'static str = "swarm";
+}
+
+impl Record for Successions {
+    const KIND: &'static str = " skep.successions";
+
+    fn key(&self) -> String {
+        Self::KEY.to_owned()
+    }
+}
+
 impl User {
     /// The user as the holder of the newest key.
     pub fn reference(&self) -> UserRef {

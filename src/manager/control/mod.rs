@@ -31,6 +31,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::scope::Scope;
 use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
 use crate::base::types::access::Principal;
@@ -41,7 +42,6 @@ use crate::base::types::error::{Code, Status};
 use crate::base::types::limits::MAX_CHANGE_BYTES;
 use crate::base::types::{ClusterId, NodeId, ObjectId, Outcome, Revision, Standing};
 use crate::consensus::store::{RecentChanges, Store};
-use crate::manager::users::scope::Scope;
 use crate::transport::net::handler::Incoming;
 use crate::transport::net::requests::{Pull, Step};
 
@@ -56,6 +56,7 @@ mod refusal;
 mod repeat;
 mod report;
 mod rotate;
+pub(crate) mod scope;
 mod tokens;
 mod validate;
 mod watch;

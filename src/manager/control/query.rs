@@ -9,7 +9,7 @@ use crate::base::types::api::{Answer, ChangeReport, Filter, ObjectAnswer, PAGE_B
 use crate::base::types::error::{Code, Status};
 use crate::base::types::{ChangeId, Kind, ObjectId, Outcome, Refusal, Revision, Role};
 use crate::consensus::store::{State, Store, Stored};
-use crate::manager::users::scope::Scope;
+use crate::manager::control::scope::Scope;
 use crate::transport::net::requests::Step;
 
 use super::Feed;

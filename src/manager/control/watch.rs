@@ -13,7 +13,7 @@ use crate::base::types::api::{Filter, WatchEvent, WatchItem, WatchRequest};
 use crate::base::types::error::{Code, Status};
 use crate::base::types::{Kind, Object, ObjectId, Revision, Selector};
 use crate::consensus::store::{Cursor, Event, EventBatch, RecentChanges, Search, State, Store, WatchError};
-use crate::manager::users::scope::Scope;
+use crate::manager::control::scope::Scope;
 use crate::transport::net::requests::Pull;
 
 use super::{filter, query, redact};

@@ -3,7 +3,7 @@
 use super::rules::{Entry, Limit, Rules, Series};
 use crate::base::types::Status;
 use crate::base::types::access::Permission;
-use crate::base::types::user::User;
+use crate::base::types::user::{Successions, User};
 use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
 use crate::base::types::workload::defaults::ServiceDefaults;
 use crate::base::types::workload::https::HttpsSettings;
@@ -14,7 +14,6 @@ use crate::base::types::workload::revision::{RevisionSpec, StackHistory, StackLe
 use crate::base::types::workload::stream;
 use crate::base::types::workload::volumes::{self, Claim};
 use crate::consensus::store::State;
-use crate::manager::users::roots::Successions;
 
 pub(super) static KINDS: &[Entry] = &[
     Entry::of::<AcmeAccount>(),

@@ -1,15 +1,15 @@
-//! Users: who holds a key, and what each role may do with the objects in the store.
+//! Users: who holds a key, and which fields a deployer may change.
 //!
 //! A user's certificate says nothing that counts. The record ([`User`]) pins the key, and has the role and the expiry.
 //! Every entrance of a manager asks the store for each request, and ends what is open when the key stops working.
 //!
-//! Not here: certificates (`pki::user`), and the permissions of each role (`transport::access`).
+//! Not here: certificates (`pki::user`), the permissions of each role (`transport::access`), and whose an object is
+//! (`control::scope`).
 
 pub mod entrance;
 pub mod fields;
 pub mod keys;
 pub mod roots;
-pub mod scope;
 
 use crate::base::types::Status;
 use crate::base::types::user::{User, UserRef};

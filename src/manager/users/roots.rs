@@ -1,26 +1,16 @@
 //! The roots that the swarm has had, so that a user's client can follow them to the present one (`pki::user`).
 
-use serde::{Deserialize, Serialize};
-
 use crate::base::pki::user::MAX_SUCCESSIONS;
 use crate::base::types::Operation;
 use crate::base::types::access::Permission;
 use crate::base::types::object::RootRotation;
-use crate::base::types::record::Record;
-use crate::base::types::user::{self, User};
+use crate::base::types::record::Record as _;
+use crate::base::types::user::{self, Successions, User};
 use crate::consensus::store::State;
 use crate::manager::records::{self, Limit, Rules};
 
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Successions {
-    /// Each root as the one before has signed it, in PEM, oldest first.
-    certificates: Vec<String>,
-}
-
-const KEY: &str = "swarm";
-
 pub fn successions(state: &State) -> Vec<String> {
-    records::get::<Successions>(state, KEY).unwrap_or_default().certificates
+    records::get::<Successions>(state, Successions::KEY).unwrap_or_default().certificates
 }
 
 /// What the change that ends a rotation adds. Nothing in a swarm without users.
@@ -32,14 +22,6 @@ pub fn record_succession(state: &State, rotation: &RootRotation) -> Vec<Operatio
     certificates.push(rotation.cross_signed_certificate.clone());
     certificates.drain(..certificates.len().saturating_sub(MAX_SUCCESSIONS));
     records::put_admitted(state, &Successions { certificates })
-}
-
-impl Record for Successions {
-    const KIND: &'static str = " skep.successions";
-
-    fn key(&self) -> String {
-        KEY.to_owned()
-    }
 }
 
 impl Rules for Successions {

@@ -13,8 +13,8 @@ use crate::base::types::access::Principal;
 use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
 use crate::base::types::{Code, Status};
 use crate::consensus::store::{State, Store};
+use crate::manager::control::scope::Scope;
 use crate::manager::control::workload;
-use crate::manager::users::scope::Scope;
 use crate::transport::net::NetHandle;
 use crate::transport::net::handler::StreamId;
 

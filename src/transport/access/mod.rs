@@ -9,7 +9,7 @@
 //!
 //! Not here: who may connect at all (TLS, and the modes of the sockets), and whether an object is the caller's own. The
 //! service that reads the store checks the latter, for example that a worker reports only its own tasks. For users that
-//! is `manager::users::scope`.
+//! is `manager::control::scope`.
 //!
 //! Invariants: a principal has only the permissions that `granted` lists for it, and no [`Operation`] lacks a permission.
 

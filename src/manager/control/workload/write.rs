@@ -20,12 +20,12 @@ use crate::base::types::{
 };
 use crate::consensus::store::State;
 use crate::manager::allocator::{allocate_ports, check_fixed_addresses, set_default_pool};
+use crate::manager::control::scope::Scope;
 use crate::manager::encryption;
 use crate::manager::https::claims;
 use crate::manager::images::names;
 use crate::manager::orchestrator::record::Record;
 use crate::manager::orchestrator::update;
-use crate::manager::users::scope::Scope;
 use crate::manager::{records, revisions, settings, volumes};
 use crate::transport::net::requests::Step;
 

@@ -3,8 +3,8 @@
 
 use super::*;
 use crate::base::types::workload::wire::{NodeCall, WorkloadQuery};
+use crate::manager::control::scope;
 use crate::manager::logbroker::{self, LogRead};
-use crate::manager::users::scope;
 use crate::node::manager::workloads::decode;
 use crate::node::manager::{queries, streams};
 

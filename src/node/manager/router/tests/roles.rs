@@ -28,8 +28,8 @@ use crate::base::types::workload::wire::{
     NodeCall, NodeReport, WorkloadAnswer, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
 use crate::base::types::workload::{LogPosition, TaskFilter};
+use crate::manager::control::scope::{self, Scope};
 use crate::manager::records;
-use crate::manager::users::scope::{self, Scope};
 use crate::node::common::operations;
 use crate::node::manager::queries;
 use crate::transport::access::authorize;

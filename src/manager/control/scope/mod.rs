@@ -29,7 +29,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
-use super::fields;
 use crate::base::types::access::Principal;
 use crate::base::types::object::{Network, ServiceSpec};
 use crate::base::types::user::{User, UserRole};
@@ -39,6 +38,7 @@ use crate::base::types::workload::volumes::STACK_LABEL;
 use crate::base::types::{Code, Kind, Object, ObjectId, Selector, Status};
 use crate::consensus::store::{ResolveError, State, Stored};
 use crate::manager::control::redact::values;
+use crate::manager::users::{self, fields};
 use crate::transport::access::audit;
 
 /// The limits of one viewer or deployer.
@@ -61,7 +61,7 @@ impl Scope {
     /// `None` for an admin, and for every principal that is no user.
     pub fn of(state: &State, by: Principal) -> Result<Option<Self>, Status> {
         let (Principal::User(user), true) = (by, Self::limits(by)) else { return Ok(None) };
-        Ok(Some(Self { user: super::get(state, &user)? }))
+        Ok(Some(Self { user: users::get(state, &user)? }))
     }
 
     /// Refuses the kinds that belong to no stack and are not needed to deploy one.
