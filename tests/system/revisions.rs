@@ -70,6 +70,26 @@ fn a_rollback_returns_the_whole_stack_and_runs_no_job() {
 
 #[test]
 #[ignore = "slow"]
+fn a_migration_that_a_rollback_has_written_runs_with_the_next_change_of_its_dependant() {
+    let Some((_lan, m)) = manager("") else { return };
+    let log = m.path().join("ran").display().to_string();
+    m.sh("install -m 666 /dev/null ran").ok();
+    let up = |script: &str, version: u32| {
+        let job = format!("image: host, command: [sh, -c, '{script} >>{log}']");
+        let web = format!("{}, depends_on: {{job: {{condition: service_completed_successfully}}}}", sleeper(version));
+        write_project(&m, &[("job", job), ("web", web)], "");
+        m.skep("up")
+    };
+    up("echo ran", 1001).ok();
+    up("false", 1001).refused_with_hint(7, &["the stack was rolled back"]);
+    up("echo ran", 1001).ok();
+    assert_eq!(m.sh("cat ran").ok(), "ran");
+    up("echo ran", 1002).ok();
+    assert_eq!(m.sh("cat ran").ok(), "ran\nran");
+}
+
+#[test]
+#[ignore = "slow"]
 fn deploys_take_turns_and_one_that_is_ended_or_suspended_blocks_nobody() {
     let Some((_lan, m)) = manager("") else { return };
     // The deploy waits for the job, which waits for the file `go`.

@@ -94,7 +94,11 @@ pub(super) fn adapt(
 pub(super) fn runs_again(summary: &ServiceSummary) -> bool {
     let spec = &summary.service.spec;
     let has_ended = match spec.mode.is_job() {
-        true => summary.completed > 0 && SCHEDULE.of(&spec.annotations.labels).is_none(),
+        // A rollback has written the job without running it.
+        true => {
+            (summary.completed > 0 || summary.service.awaits_first_run())
+                && SCHEDULE.of(&spec.annotations.labels).is_none()
+        }
         false => summary.running < summary.desired,
     };
     match summary.tasks {
