@@ -28,7 +28,9 @@ pub(super) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exh
         }
         RestartCondition::None => {
             let spec = &view.service.spec;
-            !ended_by_itself(last) && !spec.mode.is_job() && UP.of(&spec.annotations.labels)
+            // A job may have done a part of its work, unless its node has never acknowledged it.
+            let may_have_run = spec.mode.is_job() && state > TaskState::Assigned;
+            !ended_by_itself(last) && !may_have_run && UP.of(&spec.annotations.labels)
         }
         RestartCondition::OnFailure => state != TaskState::Complete,
         RestartCondition::Any => true,

@@ -53,6 +53,27 @@ fn under_up_a_task_is_replaced_if_it_is_lost_and_not_if_it_ends() {
 }
 
 #[test]
+fn under_up_a_job_that_is_lost_runs_elsewhere_only_if_its_node_has_never_heard_of_it() {
+    let job = Spec::job("a", 1, 1).runs(Program::Exit { after_ms: 200_000, code: 0 });
+    let job = job.restart(RestartCondition::None, 0, 0).label("skep.up", "true");
+    for (is_cut_first, tasks) in [(true, 2), (false, 1)] {
+        let mut world = World::new(1, 1);
+        world.change_node(1, |node| node.description.state_feature_level());
+        world.settle();
+        if is_cut_first {
+            world.cut(1);
+        }
+        world.create(&job);
+        world.run(5000);
+        assert!(world.tasks("a")[0].node_id.is_some());
+        world.cut(1);
+        world.add_node();
+        world.run(60_000);
+        assert_eq!(world.tasks("a").len(), tasks, "{is_cut_first}");
+    }
+}
+
+#[test]
 fn a_reboot_fails_no_update_and_its_deadline_begins_again() {
     for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
         // The new task is starting, or is in its monitor period.
