@@ -69,6 +69,10 @@ fn a_context_with_a_key_goes_on_to_the_next_manager() {
     laptop.sh(&format!("{AWAY} SKEP_CONTEXT=$(cat line) skep node ls")).ok();
     laptop.write("compose.yaml", "x-skep: {context: prod}\nservices: {a: {image: host, command: sleep 1000}}");
     laptop.sh(&format!("{AWAY} skep stack deploy -c compose.yaml s")).refused(3, &["no context is named prod"]);
+    for line in ["stack rollback s", "stack rm s"] {
+        let ended = laptop.sh(&format!("{AWAY} COMPOSE_PROJECT_NAME=s skep {line}"));
+        ended.refused(3, &["no context is named prod"]);
+    }
     let addresses = managers.each_ref().map(|manager| manager.address.to_string()).join(" ");
     laptop.sh(&format!("{AWAY} skep context add prod {addresses} <line")).ok();
     laptop.sh(&format!("{AWAY} skep stack deploy -c compose.yaml s && skep context use prod")).ok();

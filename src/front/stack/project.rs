@@ -128,6 +128,16 @@ impl Project {
         self.variables.get(PROJECT_NAME)
     }
 
+    /// Whether the environment or a `.env` file sets this variable.
+    pub fn has_variable(&self, name: &str) -> bool {
+        self.variables.get(name).is_some()
+    }
+
+    /// Of the active profiles.
+    pub fn has_service(&self, key: &str) -> bool {
+        self.root.get("services").is_some_and(|services| services.get(key).is_some())
+    }
+
     /// Checks the tree as [`Self::stack`] does, except that the data of secrets and configs is not read.
     pub fn check(&self, name: &str, warnings: &mut Warnings) -> Result<(), Status> {
         convert::stack(self, name, None, warnings).map(drop)

@@ -393,7 +393,7 @@ fn cannot_reach(path: &Path, error: &io::Error) -> ClientError {
                 // The directory holds no node, so `skep run` would create a new swarm.
                 status.with_hint(
                     "start it (or `systemctl start skep`); if it already runs, try `sudo`, check that its disk is \
-                     mounted, or give --socket; note that `skep run` in an empty directory creates a new swarm",
+                     mounted, or give --socket or --context; note that `skep run` in an empty directory creates a new swarm",
                 )
             }
         }

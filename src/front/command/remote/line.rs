@@ -54,7 +54,7 @@ impl Context {
 
     /// White space is ignored anywhere, because terminals and mail programs wrap long lines.
     pub fn from_line(line: &str) -> Result<Self, Failure> {
-        let word = Zeroizing::new(line.split_whitespace().collect::<String>());
+        let word = Zeroizing::new(line.trim_start_matches('\u{feff}').split_whitespace().collect::<String>());
         let refuse = |why: &str| {
             Failure::usage(why).with_hint("copy the whole line that `skep user add` has printed, without quotes")
         };
@@ -135,6 +135,7 @@ pub(super) mod tests {
         let line = context().to_line();
         assert!(line.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it)), "{}", *line);
         assert_eq!(Context::from_line(&format!(" {}\r\n{}\n", &line[..40], &line[40..])), Ok(context()));
+        assert_eq!(Context::from_line(&format!("\u{feff}{}\r\n", *line)), Ok(context()));
         assert!(!format!("{:?}", context()).contains("PLANTED"));
         assert_eq!(without_lines(&format!("unexpected '{}' found", *line)), "unexpected '(a context's line)' found");
     }

@@ -42,8 +42,13 @@ pub struct Selected {
 
 /// Moves `SKEP_CONTEXT` into `common`, where `--context` comes first. No child program inherits the key then.
 pub fn take_variable(common: &mut Common) -> Result<(), Failure> {
-    let (variable, json) = (environment::take(VARIABLE).filter(|value| !value.is_empty()), common.json);
+    let (variable, json) = (environment::take(VARIABLE), common.json);
     match &common.context {
+        // A CI system gives that for a secret that is missing. The command would go to another swarm.
+        None if variable.as_ref().is_some_and(|value| value.is_empty()) && follows_contexts(common) => {
+            return Err(Failure::usage(format!("{VARIABLE} is set, but empty"))
+                .with_hint("in CI, check that the job gets its secret; else unset it, or set it to `local`"));
+        }
         None => common.context = variable.map(|value| Sensitive(value.into_encoded_bytes())),
         Some(_) if common.is_about_this_machine => {
             return Err(Failure::usage("this command is about this machine, and takes no --context")
@@ -88,7 +93,7 @@ pub fn select(common: &Common) -> Result<Option<Selected>, Failure> {
 
 /// `common` with the context that a Compose file names, unless something comes before that.
 pub fn with_context_of_file(common: &Common, name: Option<&str>) -> Result<Common, Failure> {
-    let Some(name) = name.filter(|_| common.context.is_none() && follows_contexts(common)) else {
+    let Some(name) = name.filter(|_| is_undecided(common)) else {
         return Ok(common.clone());
     };
     if name != LOCAL {
@@ -98,6 +103,11 @@ pub fn with_context_of_file(common: &Common, name: Option<&str>) -> Result<Commo
         })?;
     }
     Ok(Common { context: Some(Sensitive(name.into())), ..common.clone() })
+}
+
+/// Whether a Compose file may choose the swarm.
+pub fn is_undecided(common: &Common) -> bool {
+    common.context.is_none() && follows_contexts(common)
 }
 
 fn follows_contexts(common: &Common) -> bool {
@@ -168,4 +178,4 @@ enum Notice {
 /// A process runs one command, whose questions, clients and streams share this.
 static NOTICE: Mutex<Option<Notice>> = Mutex::new(None);
 
-const VARIABLE: &str = "SKEP_CONTEXT";
+pub const VARIABLE: &str = "SKEP_CONTEXT";

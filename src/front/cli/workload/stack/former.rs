@@ -49,6 +49,9 @@ impl<'a> Reading<'a> {
 
     /// Connects to the swarm that the files name, unless the command line or the environment names one.
     pub fn connect(&self, common: &Common, out: Output) -> Result<CommandContext, Failure> {
+        if remote::is_undecided(common) && self.project.has_variable(remote::VARIABLE) {
+            warn(out.json, "SKEP_CONTEXT in a .env file has no effect; export it, or write `x-skep: {context: NAME}`");
+        }
         CommandContext::open(&remote::with_context_of_file(common, self.project.context.as_deref())?, out)
     }
 

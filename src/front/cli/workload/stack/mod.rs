@@ -28,6 +28,7 @@ use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::format::{FormatArg, rows};
 use crate::front::command::output::{Output, warn};
 use crate::front::command::parse::FilterTerm;
+use crate::front::command::remote;
 use crate::front::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
 
 pub use args::StackCommand;
@@ -73,7 +74,7 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
         StackCommand::Start(args) => switch(common, out, Switch::Start, args)?,
         StackCommand::Restart(args) => switch(common, out, Switch::Restart, args)?,
         StackCommand::Rm { stacks, detach } => {
-            change::remove(&mut CommandContext::open(common, out)?, stacks, *detach == Some(false))?;
+            change::remove(&mut open_named(common, out, stacks)?, stacks, *detach == Some(false))?;
         }
     }
     Ok(Exit::Done)
@@ -107,7 +108,7 @@ fn switch(common: &Common, out: Output, switch: Switch, args: &args::SwitchArgs)
 /// The stack is that of the argument, or else the one that `stack deploy --compose` deploys from this directory.
 fn open(common: &Common, out: Output, arg: &args::NameArg) -> Result<(CommandContext, String), Failure> {
     if let Some(name) = &arg.stack {
-        return Ok((CommandContext::open(common, out)?, name.clone()));
+        return Ok((open_named(common, out, std::slice::from_ref(name))?, name.clone()));
     }
     let (args, warnings) = (args::FileArgs { compose: true, ..Default::default() }, &mut Warnings::default());
     let mut reading = Reading::new(&args, None, warnings).map_err(|failure| {
@@ -117,6 +118,17 @@ fn open(common: &Common, out: Output, arg: &args::NameArg) -> Result<(CommandCon
     let mut context = reading.connect(common, out)?;
     reading.keep_former_names(&mut context, warnings)?;
     Ok((context, reading.name))
+}
+
+/// The project in this directory chooses the swarm also if its stack is named, as it is in every hint. Staging and production
+/// usually have a stack of that name each.
+fn open_named(common: &Common, out: Output, stacks: &[String]) -> Result<CommandContext, Failure> {
+    let args = args::FileArgs { compose: true, ..Default::default() };
+    let reading = remote::is_undecided(common).then(|| Reading::new(&args, None, &mut Warnings::default()).ok());
+    match reading.flatten().filter(|reading| stacks.contains(&reading.name)) {
+        Some(reading) => reading.connect(common, out),
+        None => CommandContext::open(common, out),
+    }
 }
 
 fn config(out: &mut Output, args: &args::FileArgs, quiet: bool) -> Result<(), Failure> {
