@@ -109,7 +109,7 @@ impl<'a> Holders<'a> {
         for route in &routes {
             if let Some(other) = self.of(&route.host).find(|it| it.path == route.path && it.service != name) {
                 let status = invalid(format!("the route {} belongs to service {}", route.address(), other.service))
-                    .with_hint("remove it there first, or give this route another host or a path=");
+                    .with_hint("remove it there first (--prune, for a renamed service of a stack), or give this route another host or a path=");
                 return Err(Clash { holder: Some(other.service), status });
             }
             let is_shared = routes.iter().any(|it| it.host == route.host && it.is_shared);

@@ -17,6 +17,10 @@ fn a_deployer_changes_the_source_and_no_request_fails_also_while_the_first_manag
     let check = |loads: &[Load], during: &str| loads.iter().for_each(|load| load.check(during));
 
     shop.skep("up bank").refused_with_hint(3, &["the deployer ci may not change stack bank"]);
+    shop.skep("up -d --build web").refused_with_hint(2, &["web is a service"]);
+    shop.laptop
+        .sh("unset SKEP_DATA_DIR; SKEP_CONTEXT= skep up")
+        .refused_with_hint(2, &["SKEP_CONTEXT is set, but empty"]);
     shop.laptop.sh("mv shop first; cp -r first shop.2; ln -s shop.2 shop").ok();
     let tasks = shop.tasks();
     let said = shop.skep("up 2>&1").ok();
@@ -30,17 +34,19 @@ fn a_deployer_changes_the_source_and_no_request_fails_also_while_the_first_manag
     shop.expect(&shop.clients(), "2/2");
     assert_eq!(shop.skep("service run shop_web psql -h db -U postgres -tAc 'select count(*) from runs'").ok(), "2");
 
-    // The requests that a machine has when it dies are lost, so the deploy begins after the others have noticed.
-    let [_, loads @ ..] = loads;
+    // The swarm takes `h1` for ready for another 30 s, and may give it the migration.
     swarm.lan.set_link(&swarm.hosts[0], "down");
-    swarm.hosts[1].until("skep status --timeout 1s");
-    swarm.hosts[1].until("skep node ls | grep -w h1 | grep -iw down");
-    swarm.hosts[1].until_eq(2, || shop.running("web"));
-    loads.iter().for_each(|load| drop(load.failures()));
     shop.edit(3, WORKS);
     println!("{}", shop.skep("up 2>&1").ok());
-    check(&loads, "a deploy without the first manager");
     shop.expect(&shop.clients()[1..], "3/3");
+
+    // The requests that a machine has when it dies are lost, so these count from now on.
+    let [_, loads @ ..] = loads;
+    loads.iter().for_each(|load| drop(load.failures()));
+    shop.edit(4, WORKS);
+    shop.skep("up").ok();
+    check(&loads, "a deploy without the first manager");
+    shop.expect(&shop.clients()[1..], "4/4");
     println!("{} requests were answered", loads.iter().map(Load::answers).sum::<usize>());
 }
 

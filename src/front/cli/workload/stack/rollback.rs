@@ -36,7 +36,11 @@ pub fn run(context: &mut CommandContext, stack: &str, args: &RollbackArgs) -> Re
     let waiter = Some(Waiter::new(context, wait)).filter(|_| args.detach != Some(true));
     let mut run = Run { lease: &lease, observer: report, waiter, stays_up: true, settled: None };
     let result = match planned {
-        Ok((to, rollback)) => carry_out(context, &mut run, to, rollback),
+        Ok((to, rollback)) => carry_out(context, &mut run, to, rollback).inspect(|()| {
+            if !json && !args.quiet && args.detach != Some(true) {
+                tell(&clean(&format!("{stack} runs revision {to} again")));
+            }
+        }),
         Err(failure) => Err(cannot(failure).into()),
     };
     let outcome = run.outcome(&result);

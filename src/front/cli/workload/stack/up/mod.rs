@@ -44,7 +44,7 @@ pub struct UpArgs {
     /// The name of the stack [default: that of the Compose project]
     stack: Option<String>,
     /// A Compose file, or - for standard input; a later one overrides an earlier one [default: compose.yaml]
-    #[arg(short, long, value_name = "FILE", value_delimiter = ',')]
+    #[arg(short, long, short_alias = 'f', value_name = "FILE", value_delimiter = ',')]
     compose_file: Vec<PathBuf>,
     /// A .env file with variables for the Compose files; the environment overrides it; may be repeated
     #[arg(long, value_name = "FILE")]
@@ -82,6 +82,12 @@ pub struct UpArgs {
     /// Print only warnings and errors
     #[arg(short, long)]
     quiet: bool,
+    /// Accepted for users of Compose: the images are built anyway
+    #[arg(long = "build", hide = true, conflicts_with = "no_build")]
+    _build: bool,
+    /// Accepted for users of Compose: the tasks always outlast the command
+    #[arg(short = 'd', long = "detach", hide = true)]
+    _detach: bool,
 }
 
 pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandError> {
@@ -98,6 +104,7 @@ pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandEr
     if with_warnings(json, |warnings| reading.keep_former_names(context, warnings))? {
         stack = read(&mut reading, &mut Warnings::default())?;
     }
+    check_name(context, &reading, args).map_err(cannot("deploy stack", &stack.name))?;
     check_role(context, &stack.name).map_err(cannot("deploy stack", &stack.name))?;
     check_take_over(context, &stack.name, args).map_err(cannot("deploy stack", &stack.name))?;
     if !args.dry_run {
@@ -132,6 +139,17 @@ impl UpArgs {
             resolve_image: self.resolve_image.clone().or_else(|| (!pin::is_off()).then(|| "changed".to_owned())),
         }
     }
+}
+
+/// `docker compose up web` starts one service. Here it would make a second stack.
+fn check_name(context: &mut CommandContext, reading: &Reading, args: &UpArgs) -> Result<(), Failure> {
+    let Some(name) = args.stack.as_deref().filter(|name| reading.project.has_service(name)) else { return Ok(()) };
+    if reading.project.name()? == Some(name) || !services_of(context, Some(name))?.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::usage(format!("{name} is a service of the project, and the argument names a stack")).with_hint(
+        "`skep up` changes only the services that differ; for a new stack of that name, set COMPOSE_PROJECT_NAME",
+    ))
 }
 
 /// The manager would refuse too, but only after the build.

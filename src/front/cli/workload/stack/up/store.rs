@@ -17,7 +17,7 @@ use crate::base::types::workload::pushed::Version;
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::front::cli::workload::image::push::{offer, repeatable, send};
 use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
+use crate::front::command::exit::{Exit, Failure};
 use crate::worker::image::{Built, KnownLayers, Saved};
 
 /// A pushed name and its versions, newest first.
@@ -104,11 +104,15 @@ impl Store<'_> {
         if self.is_dry_run {
             return Ok(Some(stored));
         }
-        let (stream, missing) = offer(self.context, version)?;
-        if missing.iter().any(|digest| saved.open(digest).is_none()) {
-            return Ok(None);
+        let mut sent = self.send(saved, version);
+        for _ in 1..PUSH_ATTEMPTS {
+            if sent.as_ref().is_err_and(|it| it.exit == Exit::Unavailable) && self.context.client.has_several_managers()
+            {
+                sent = self.send(saved, version);
+            }
         }
-        stored.sent_bytes = send(&stream, saved, version, &missing, &mut *self.show)?;
+        let Some(sent_bytes) = sent? else { return Ok(None) };
+        stored.sent_bytes = sent_bytes;
         for Name { name, .. } in
             names.iter().filter(|it| it.versions.first().is_none_or(|it| it.blobs != version.blobs))
         {
@@ -116,6 +120,15 @@ impl Store<'_> {
             self.context.client.write_workload(write, None, self.context.timeout).map_err(repeatable)?;
         }
         Ok(Some(stored))
+    }
+
+    /// Returns the bytes that were sent, or `None` as [`Self::put`] does.
+    fn send(&mut self, saved: &Saved, version: &Version) -> Result<Option<u64>, Failure> {
+        let (stream, missing) = offer(self.context, version)?;
+        if missing.iter().any(|digest| saved.open(digest).is_none()) {
+            return Ok(None);
+        }
+        send(&stream, saved, version, &missing, &mut *self.show).map(Some)
     }
 }
 
@@ -139,3 +152,6 @@ impl Memory {
         Some(cache.join("skep/images").join(Digest::of(name.as_bytes()).hex()))
     }
 }
+
+/// A push ends with its manager, and the next one begins at another.
+const PUSH_ATTEMPTS: usize = 3;
