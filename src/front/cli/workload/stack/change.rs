@@ -90,7 +90,7 @@ pub fn deploy(
     }
     let has_revisions = lease.is_held();
     lease.finish(context, outcome);
-    result.map_err(|stopped| stopped.error)?;
+    result.map_err(|stopped| *stopped.error)?;
     if has_unknown_image {
         // The deploy has succeeded, and the next one warns too.
         let _ = with_warnings(context.out.json, |warnings| swarm(context).warn_of_image_volumes(stack, warnings));

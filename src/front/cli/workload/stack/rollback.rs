@@ -45,7 +45,7 @@ pub fn run(context: &mut CommandContext, stack: &str, args: &RollbackArgs) -> Re
     };
     let outcome = run.outcome(&result);
     lease.finish(context, outcome);
-    result.map_err(|stopped| stopped.error)
+    result.map_err(|stopped| *stopped.error)
 }
 
 /// Returns the stack to its last good revision after `cause` has ended a deploy. The error then says what runs.
@@ -68,7 +68,7 @@ pub fn undo(
     observer.rolling_back(context, cause, to);
     let mut run = Run { lease, observer, waiter: Some(Waiter::new(context, wait)), stays_up: true, settled: None };
     let result = carry_out(context, &mut run, to, rollback);
-    let why = match result.as_ref().map_err(|stopped| &stopped.error) {
+    let why = match result.as_ref().map_err(|stopped| &*stopped.error) {
         Ok(()) => None,
         Err(CommandError::Failure(it)) => Some(format!("{}: {}", it.attempted, it.message)),
         Err(CommandError::ServiceFailed(it)) => Some(format!("{}: {}", it.service, it.reason)),

@@ -28,14 +28,14 @@ pub struct Run<'a> {
 
 /// Why a run has ended early.
 pub struct Stopped {
-    pub error: CommandError,
+    pub error: Box<CommandError>,
     /// The swarm has rejected the new specs, or their tasks do not run. Otherwise the command could not go on.
     pub has_failed: bool,
 }
 
 impl From<Failure> for Stopped {
     fn from(failure: Failure) -> Self {
-        Self { error: failure.into(), has_failed: false }
+        Self { error: Box::new(failure.into()), has_failed: false }
     }
 }
 
@@ -48,7 +48,7 @@ impl Run<'_> {
             self.await_dependencies(context, &plan.steps[index], &targets, &mut reached)?;
             let written = apply(context, self.lease, plan, index).map_err(|failure| {
                 let is_rejected = failure.exit == Exit::Refused && failure.code != Code::Aborted.name();
-                Stopped { has_failed: has_written && is_rejected, error: failure.into() }
+                Stopped { has_failed: has_written && is_rejected, error: Box::new(failure.into()) }
             })?;
             let step = &plan.steps[index];
             has_written |= step.kind == Kind::Service && written.is_some();
@@ -108,7 +108,7 @@ impl Run<'_> {
                 }
                 CommandError::ServiceFailed(_) => true,
             };
-            Stopped { error, has_failed }
+            Stopped { error: Box::new(error), has_failed }
         })
     }
 
