@@ -9,7 +9,8 @@
 //! ```
 //!
 //! A [`Swarm`] is three such hosts, with or without dockerd. What needs systemd, a firewall or AppArmor runs in a [`Guest`].
-//! A test of routes takes [`Pebble`], a [`WebApp`] and an [`Https`] client. A test of backups takes a [`Bucket`].
+//! A test of routes takes [`Pebble`], a [`WebApp`] and an [`Https`] client. A test of backups takes a [`Bucket`],
+//! and one of alerts a [`Receiver`].
 //!
 //! Dropping a host kills all that runs in it, also when a test has failed. The end of its logs is printed then.
 
@@ -27,6 +28,7 @@ mod load;
 mod mirror;
 mod network;
 mod pebble;
+mod receiver;
 mod swarm;
 mod webapp;
 
@@ -43,6 +45,7 @@ pub use self::load::Load;
 pub use self::mirror::Mirror;
 pub use self::network::Network;
 pub use self::pebble::Pebble;
+pub use self::receiver::Receiver;
 pub use self::swarm::{Containers, Swarm};
 pub use self::webapp::WebApp;
 pub use crate::command::eventually;
