@@ -119,6 +119,7 @@
 //! | `manager/orchestrator` | makes, replaces, stops and deletes the tasks of services and jobs |
 //! | `manager/revisions` | the lease and the revisions of each stack |
 //! | `manager/control` | the service behind the command line: validation, changes, queries, redaction |
+//! | `manager/alerts` | opens an alert for each failure that lasts, and ends it |
 //! | `manager/ca` | the service that hands out the root certificate and signs nodes' requests |
 //! | `manager/roles` | the service that makes a node's role what was asked: promotion, demotion, removal |
 //! | `manager/dispatcher` | the service that nodes keep a session with: their role, their roots, the managers |

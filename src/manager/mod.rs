@@ -1,5 +1,6 @@
 //! What a manager does with the replicated state: it answers requests, and the leader runs the control loops.
 
+pub(crate) mod alerts;
 pub(crate) mod allocator;
 pub(crate) mod backup;
 pub mod ca;

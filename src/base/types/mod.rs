@@ -8,6 +8,7 @@
 //! bytes of a secret.
 
 pub(crate) mod access;
+pub(crate) mod alert;
 pub mod api;
 pub mod base64;
 pub mod change;

@@ -3,6 +3,7 @@
 use super::rules::{Entry, Limit, Rules, Series};
 use crate::base::types::Status;
 use crate::base::types::access::Permission;
+use crate::base::types::alert::{Alert, AlertSettings};
 use crate::base::types::user::{Successions, User};
 use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
 use crate::base::types::workload::defaults::ServiceDefaults;
@@ -17,6 +18,8 @@ use crate::consensus::store::State;
 
 pub(super) static KINDS: &[Entry] = &[
     Entry::of::<AcmeAccount>(),
+    Entry::of::<Alert>(),
+    Entry::of::<AlertSettings>(),
     Entry::of::<BackupRequest>(),
     Entry::of::<BackupSettings>(),
     Entry::of::<BackupState>(),

@@ -1,6 +1,7 @@
 //! What a viewer and a deployer are told. A read is answered as for an admin, and the answer is then narrowed.
 
 use super::Scope;
+use crate::base::types::alert::Alert;
 use crate::base::types::api::{Answer, QueryKind};
 use crate::base::types::object::Service;
 use crate::base::types::record::{Keys, Record, RecordRead};
@@ -165,6 +166,8 @@ impl Scope {
         let page = requests::read(state, read)?;
         match read.kind.as_str() {
             User::KIND => Ok(retain(page, |user: User| user.id == self.user.id)),
+            Alert::KIND if self.is_viewer() => Ok(without_details(page)),
+            Alert::KIND => Ok(retain(page, |it: Alert| it.subject.stack.is_some_and(|stack| self.has_stack(&stack)))),
             kind if self.is_viewer() || OF_THE_SWARM.contains(&kind) => Ok(page),
             Claim::KIND => {
                 let has_claim = self.claims(state);
@@ -260,6 +263,13 @@ fn first_page<T>(
 
 fn retain<R: Record>(mut page: RecordPage, keeps: impl Fn(R) -> bool) -> RecordPage {
     page.items.retain(|it| R::from_json(&it.value.0).is_some_and(&keeps));
+    page
+}
+
+fn without_details(mut page: RecordPage) -> RecordPage {
+    for item in &mut page.items {
+        item.value = Alert { detail: String::new(), ..Alert::from_json(&item.value.0).unwrap_or_default() }.to_json();
+    }
     page
 }
 

@@ -1,0 +1,43 @@
+//! Who may read and write the records of alerts.
+
+use crate::base::types::access::Permission;
+use crate::base::types::alert::{Alert, AlertSettings, LEVEL, MAX_ENDED, MAX_OPEN};
+use crate::base::types::{Code, Status};
+use crate::consensus::store::State;
+use crate::manager::records::{Limit, Rules};
+
+impl Rules for Alert {
+    const NOUN: &'static str = "alert";
+    const LEVEL: u32 = LEVEL;
+    const LIMIT: Limit = Limit { count: MAX_OPEN + 1 + MAX_ENDED, bytes: 16 << 10, hint: "mend what they report" };
+    const READ: Permission = Permission::Observe;
+    const WRITE: Permission = Permission::Administer;
+
+    /// `control::scope` removes the detail for a viewer.
+    fn redacted(self) -> Self {
+        let Self { id: _, key: _, kind: _, subject: _, summary: _, hint: _, detail: _, since: _, ended: _, is_moot: _ } =
+            &self;
+        self
+    }
+}
+
+impl Rules for AlertSettings {
+    const NOUN: &'static str = "alert setting";
+    const LEVEL: u32 = LEVEL;
+    const LIMIT: Limit = Limit { count: 1, bytes: 4 << 10, hint: "a swarm has one" };
+    const READ: Permission = Permission::Observe;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { after_ms: _ } = &self;
+        self
+    }
+
+    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        if new.is_none_or(|it| (Self::LEAST_AFTER_MS..=Self::MOST_AFTER_MS).contains(&it.after_ms)) {
+            return Ok(());
+        }
+        Err(Status::new(Code::InvalidArgument, "the wait before an alert must be from 1s to 24h")
+            .with_hint("the default is 5m, which is longer than most reboots"))
+    }
+}
