@@ -78,6 +78,7 @@ pub fn controllers(surveys: volumes::Surveys) -> Vec<Box<dyn Controller>> {
         Box::new(one_off::Leases::default()),
         Box::new(volumes::Keeper::default()),
         Box::new(volumes::holds::Leases::default()),
+        Box::new(volumes::disks::ReportReaper::default()),
         Box::new(crate::manager::https::reports::ReportReaper::default()),
     ]
 }

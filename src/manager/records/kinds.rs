@@ -7,6 +7,7 @@ use crate::base::types::alert::{Alert, AlertSettings};
 use crate::base::types::user::{Successions, User};
 use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
 use crate::base::types::workload::defaults::ServiceDefaults;
+use crate::base::types::workload::disk::DiskReport;
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot};
 use crate::base::types::workload::https::entry::EntryReport;
@@ -30,6 +31,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<User>(),
     Entry::of::<Successions>(),
     Entry::of::<Claim>(),
+    Entry::of::<DiskReport>(),
     Entry::of::<EntryReport>(),
     Entry::of::<PushedImage>(),
     Entry::of::<RevisionSpec>(),

@@ -110,6 +110,9 @@ pub(super) fn report_as<R: Rules>(state: &State, node: NodeId, json: &[u8]) -> R
     let decode = |stored: StoredRecord<'_>| stored.decode::<R>().ok_or_else(malformed::<R>);
     let old = by_key::<R>(state, &new.key()).map(decode).transpose()?;
     R::check_report(state, node, old.as_ref(), &new)?;
+    if new.is_empty_report() {
+        return Ok(Vec::from_iter(super::remove::<R>(state, &new.key())));
+    }
     if old.is_some_and(|old| old.to_json() == new.to_json()) { Ok(Vec::new()) } else { put(state, &new) }
 }
 

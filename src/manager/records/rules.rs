@@ -45,6 +45,11 @@ pub trait Rules: Record {
         Err(Status::new(Code::PermissionDenied, format!("a node cannot report {}s", Self::NOUN)))
     }
 
+    /// Whether a node's report removes the record instead of replacing it.
+    fn is_empty_report(&self) -> bool {
+        false
+    }
+
     /// The series of the record, which must follow from its key. Adding to a series may decode all records of the kind.
     fn series(&self) -> Option<Series> {
         None

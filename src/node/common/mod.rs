@@ -2,6 +2,7 @@
 
 mod config;
 pub mod description;
+mod disks;
 pub mod error;
 pub mod exposure;
 pub mod links;

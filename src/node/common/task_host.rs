@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use super::description::{describe_machine, non_member_hello, with_links};
 use super::exposure::Addresses;
-use super::{Config, Options};
+use super::{Config, Options, disks};
 use crate::base::codec::digest128;
 use crate::base::sys::metrics::Metrics;
+use crate::base::sys::mutex::lock;
+use crate::base::sys::queue::Sender;
 use crate::base::sys::time::wall_ms;
 use crate::base::template::NodeFields;
 use crate::base::types::api::Hello;
@@ -34,6 +36,8 @@ pub struct TaskHost {
     /// `None` on a node without executors.
     manager: Option<Arc<TaskManager>>,
     uplink: Uplink,
+    /// Keeps the thread `disks` running.
+    disks: Arc<Mutex<Option<Sender<()>>>>,
 }
 
 /// Where the node's assignments come from.
@@ -102,7 +106,9 @@ impl TaskHost {
         let start =
             || TaskManager::start(&node, fields, executors, connector, options.streams, options.tunnel_port, metrics);
         let manager = (!options.executors.is_empty()).then(start).transpose()?.map(Arc::new);
-        Ok(Self { description, manager, uplink })
+        let reporter = uplink.clone();
+        let disks = disks::spawn(id, config.data_dir.clone(), move || reporter.connect())?;
+        Ok(Self { description, manager, uplink, disks: Arc::new(Mutex::new(Some(disks))) })
     }
 
     /// The node's description as it is now.
@@ -152,6 +158,7 @@ impl TaskHost {
     }
 
     pub fn stop(&self, detach: Detach) {
+        lock(&self.disks).take();
         self.manager.iter().for_each(|manager| manager.stop(detach));
     }
 }

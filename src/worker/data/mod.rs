@@ -14,6 +14,7 @@
 //! | part | charter |
 //! |---|---|
 //! | `paths` | follows a path without touching a network file system |
+//! | `disks` | measures the file systems that the node depends on; it also runs in the daemon |
 //! | `containers` | an engine's containers, with their mounts |
 //! | `stores` | **locates a volume**, and knows which store the tasks use |
 //! | `anonymous` | lists volumes without a name, and gives their data to a named one |
@@ -27,6 +28,7 @@
 mod anonymous;
 mod containers;
 mod copies;
+pub mod disks;
 mod holdings;
 mod paths;
 mod source;

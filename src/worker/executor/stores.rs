@@ -64,14 +64,8 @@ pub fn remember_root(data_dir: &Path, mountpoint: &Path) {
 
 /// The data directories that a Docker which does not run may have. One that is configured hides the default.
 pub fn docker_roots(data_dir: &Path) -> Vec<PathBuf> {
-    let root = |(settings, default): &(&str, &str)| {
-        let settings: serde_json::Value =
-            fs::read(settings).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
-        let named =
-            ["data-root", "graph"].iter().find_map(|key| settings[key].as_str().filter(|it| it.starts_with('/')));
-        PathBuf::from(named.unwrap_or(default))
-    };
-    let mut roots = Vec::from_iter(DOCKER.iter().map(root).flat_map(|root| remapped(&root).into_iter().chain([root])));
+    let configured = DOCKER.iter().map(configured_root);
+    let mut roots = Vec::from_iter(configured.flat_map(|root| remapped(&root).into_iter().chain([root])));
     let remembered = fs::read_link(data_dir.join(ENGINE_ROOT_FILE)).ok();
     if let Some(root) = remembered.filter(|root| !roots.contains(root) && *root != podman_root()) {
         roots.insert(0, root);
@@ -83,6 +77,19 @@ pub fn docker_roots(data_dir: &Path) -> Vec<PathBuf> {
 pub fn podman_root() -> PathBuf {
     let settings = fs::read_to_string("/etc/containers/storage.conf").unwrap_or_default();
     graph_root(&settings).unwrap_or("/var/lib/containers/storage").into()
+}
+
+/// Where the engine of the node's tasks may keep its data. It touches none of these directories.
+pub fn engine_roots(data_dir: &Path) -> Vec<PathBuf> {
+    let usual = |_| DOCKER.iter().map(configured_root).chain([podman_root()]).collect();
+    fs::read_link(data_dir.join(ENGINE_ROOT_FILE)).map_or_else(usual, |root| vec![root])
+}
+
+fn configured_root((settings, default): &(&str, &str)) -> PathBuf {
+    let settings: serde_json::Value =
+        fs::read(settings).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+    let named = ["data-root", "graph"].iter().find_map(|key| settings[key].as_str().filter(|it| it.starts_with('/')));
+    PathBuf::from(named.unwrap_or(default))
 }
 
 /// Refuses a pinned volume that the node has only in the store which the task does not use. Returns a warning for each

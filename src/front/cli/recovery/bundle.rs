@@ -278,8 +278,9 @@ fn threads(pid: u32) -> String {
 
 fn system(facts: &facts::Facts) -> String {
     let mut text = format!("skep {}\nwall clock {} ms since 1970\n", facts.version, facts.now_ms);
-    if let Some((free, total, inodes)) = facts.dir.disk {
-        let _ = writeln!(text, "disk of {}: {free} of {total} bytes free, {inodes} inodes", facts.dir.path.display());
+    for disk in &facts.dir.disks {
+        let (free, total, inodes) = (disk.space.free_bytes, disk.space.total_bytes, disk.space.free_inodes);
+        let _ = writeln!(text, "disk of {}: {free} of {total} bytes free, {inodes} inodes", disk.path);
     }
     text + &show(
         "/proc",

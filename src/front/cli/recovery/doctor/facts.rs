@@ -14,6 +14,7 @@ use crate::base::pki::{self, Identity};
 use crate::base::sys::files::RealDisk;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::api::{Answer, Call, Diagnosis, MemberReport, QueryKind, RaftState, StatusReport};
+use crate::base::types::workload::disk::{Content, Disk};
 use crate::base::types::{Code, Status};
 use crate::consensus::wal::Found;
 use crate::front::cli::recovery::wal;
@@ -24,6 +25,7 @@ use crate::front::daemon::run::STOPPED_FILE;
 use crate::front::install::OPTIONS_FILE;
 use crate::node::{repair, retired_logs};
 use crate::transport::client::Client;
+use crate::worker::data::disks;
 use crate::worker::docker::Discovery;
 use crate::worker::network::sandbox::filters;
 use crate::worker::oci::{apparmor, runtime};
@@ -107,8 +109,8 @@ pub struct DirFacts {
     pub containers: ContainerSupport,
     /// The kernel offers no memory controller for cgroups.
     pub lacks_memory_controller: bool,
-    /// The disk's available bytes, total bytes and free inodes.
-    pub disk: Option<(u64, u64, u64)>,
+    /// The file systems that the node depends on. That of the data directory is the first.
+    pub disks: Vec<Disk>,
     /// The file system of the data directory or of the log is mounted read-only.
     pub read_only: bool,
 }
@@ -319,13 +321,10 @@ fn inspect_dir(path: &Path, running: bool) -> DirFacts {
         }
     }
     // The log may have a disk of its own.
-    let disks: Vec<_> = [path, &raft].into_iter().filter_map(|dir| rustix::fs::statvfs(dir).ok()).collect();
-    facts.read_only = disks.iter().any(|stat| stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY));
-    facts.disk = disks.into_iter().min_by_key(|stat| stat.f_bavail * stat.f_frsize).map(|stat| {
-        // Some file systems, such as btrfs, have no inode limit and report a total of 0.
-        let inodes = if stat.f_files == 0 { u64::MAX } else { stat.f_favail };
-        (stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize, inodes)
-    });
+    let own = [(Content::Data, path.to_owned()), (Content::Log, raft)];
+    let mut stats = own.iter().filter_map(|(_, dir)| rustix::fs::statvfs(dir).ok());
+    facts.read_only = stats.any(|stat| stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY));
+    facts.disks = disks::measure(&[own.to_vec(), disks::directories(path)].concat());
     facts
 }
 

@@ -3,6 +3,7 @@
 use super::{Found, MIB, damage, fail, manager, ok, recent_events, warn};
 use crate::base::types::api::{DiskLevel, DiskSpace};
 use crate::base::types::duration::short_duration;
+use crate::base::types::workload::disk::{Content, Disk, Space};
 use crate::front::cli::recovery::doctor::facts::{DirFacts, Facts};
 
 pub(super) fn disk_space(facts: &Facts) -> Vec<Found> {
@@ -11,8 +12,6 @@ pub(super) fn disk_space(facts: &Facts) -> Vec<Found> {
              copy the directory to another disk and start from the copy";
         return fail("the disk is mounted read-only", hint);
     }
-    let Some((free, total, inodes)) = facts.dir.disk else { return Vec::new() };
-    let said = format!("{} of {} are free", size(free), size(total));
     let hint = "free space there, or move the directory to a larger disk while skep is stopped";
     let low = manager(facts)
         .map(|manager| &manager.diagnosis.raft.disk)
@@ -23,10 +22,20 @@ pub(super) fn disk_space(facts: &Facts) -> Vec<Found> {
     }
     // A running manager reports its own shortage (above), and has already reserved most of the space that it needs.
     let least = if manager(facts).is_some() { SPACE_FAILURE / 32 } else { SPACE_FAILURE };
-    if free < least || inodes == 0 {
-        return fail(said, hint);
-    }
-    if free < SPACE_WARNING || free < total / 20 { warn(said, hint) } else { ok(said) }
+    let judge = |disk: &Disk| {
+        let Disk { holds, path, space } = disk;
+        let Space { free_bytes, total_bytes, free_inodes, total_inodes } = *space;
+        let inodes =
+            if space.lacks_inodes() { format!(" and {free_inodes} of {total_inodes} inodes") } else { String::new() };
+        let (free, total) = (size(free_bytes), size(total_bytes));
+        let said = format!("{free} of {total}{inodes} are free for {} at {path}", disk.contents());
+        let is_vital = holds.contains(&Content::Data) || holds.contains(&Content::Log);
+        if is_vital && (free_bytes < least || free_inodes == 0 && total_inodes > 0) {
+            return fail(said, hint);
+        }
+        if space.is_nearly_full() { warn(said, hint) } else { ok(said) }
+    };
+    facts.dir.disks.iter().flat_map(judge).collect()
 }
 
 pub(super) fn disk_sync(facts: &Facts) -> Vec<Found> {
@@ -183,8 +192,6 @@ fn size(bytes: u64) -> String {
 const REJOIN_HINT: &str = "with a majority of the others alive, remove this member there (`skep node rm --force \
      NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the data directory aside and join \
      again with `skep run --join HOST:PORT --token-file FILE`";
-/// Warn below this much free space: soon a new segment or snapshot will not fit.
-const SPACE_WARNING: u64 = 512 * MIB;
 /// Fail below this much free space, which fits only one segment and its preallocated successor.
 const SPACE_FAILURE: u64 = 64 * MIB;
 /// Warn above this 99th-percentile sync latency, which noticeably delays writes. etcd recommends 10 ms.

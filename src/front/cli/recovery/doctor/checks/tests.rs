@@ -7,6 +7,7 @@ use crate::base::pki::Identity;
 use crate::base::types::api::{
     Diagnosis, DiskLevel, DiskSpace, LinkReport, MemberReport, QueueReport, RaftEvent, RaftReport, RaftState,
 };
+use crate::base::types::workload::disk::{Content, Disk, Space};
 use crate::base::types::{ClusterId, Index, MemberRole, NodeId, RaftId, Revision, Role, Term};
 use crate::front::cli::recovery::doctor::facts::{DirFacts, NoReport, ProcessFacts};
 use crate::front::cli::recovery::doctor::{exit, lines, rows};
@@ -14,6 +15,11 @@ use crate::front::command::exit::Exit;
 use crate::manager::control::OUTLIVED;
 
 const NOW: u64 = 1_800_000_000_000;
+
+fn disk(content: Content, free_bytes: u64, free_inodes: u64) -> Disk {
+    let space = Space { free_bytes, total_bytes: 20 << 30, free_inodes, total_inodes: 2_000_000 };
+    Disk { holds: [content].into(), path: "/d".to_owned(), space }
+}
 
 fn member(id: u64) -> MemberReport {
     MemberReport {
@@ -126,7 +132,7 @@ fn healthy() -> Facts {
             certificate: Some(Ok(identity)),
             has_log: true,
             raft_bytes: 40 << 20,
-            disk: Some((9 << 30, 20 << 30, 1_000_000)),
+            disks: vec![disk(Content::Data, 9 << 30, 1_000_000)],
             ..DirFacts::default()
         },
         process: Some(ProcessFacts { pid: 77, files: Some((40, 65536)) }),
@@ -322,9 +328,10 @@ fn what_is_wrong_with_the_group_is_a_warning() {
 #[test]
 fn what_is_wrong_with_the_disk() {
     use Severity::{Fail, Warn};
-    check(|facts| facts.dir.disk = Some((100 << 20, 20 << 30, 9)), "disk-space", Warn, &["100 MiB of 20.0 GiB"]);
-    check(|facts| facts.dir.disk = Some((1 << 20, 20 << 30, 9)), "disk-space", Fail, &["1 MiB", "free space"]);
-    check(|facts| facts.dir.disk = Some((9 << 30, 20 << 30, 0)), "disk-space", Fail, &["free"]);
+    check(|facts| facts.dir.disks[0].space.free_bytes = 100 << 20, "disk-space", Warn, &["100 MiB of 20.0 GiB"]);
+    check(|facts| facts.dir.disks[0].space.free_bytes = 1 << 20, "disk-space", Fail, &["1 MiB", "free space"]);
+    check(|facts| facts.dir.disks[0].space.free_inodes = 0, "disk-space", Fail, &["0 of 2000000 inodes"]);
+    check(|facts| facts.dir.disks.push(disk(Content::Volumes, 0, 0)), "disk-space", Warn, &["the volumes at /d"]);
     check(|facts| facts.dir.read_only = true, "disk-space", Fail, &["read-only", "`dmesg`"]);
     let low = |facts: &mut Facts| manager_mut(facts).diagnosis.raft.disk.level = DiskLevel::Low;
     check(low, "disk-space", Fail, &["writes are refused"]);

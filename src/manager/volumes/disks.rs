@@ -1,0 +1,68 @@
+//! What nodes may report of their disks, and the removal of a report with its node.
+
+use crate::base::types::access::Permission;
+use crate::base::types::record::Record as _;
+use crate::base::types::workload::disk::{DiskReport, LEVEL};
+use crate::base::types::{Code, NodeId, Status};
+use crate::consensus::store::State;
+use crate::manager::controller::{Batch, Changed, Clock, Controller};
+use crate::manager::records::{self, Limit, Rules};
+
+impl Rules for DiskReport {
+    const NOUN: &'static str = "disk report";
+    const LEVEL: u32 = LEVEL;
+    const LIMIT: Limit = Limit { count: 1000, bytes: 16 << 10, hint: "free space on the nodes" };
+    const READ: Permission = Permission::Administer;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { node: _, full: _ } = &self;
+        self
+    }
+
+    fn check_report(_: &State, node: NodeId, _: Option<&Self>, new: &Self) -> Result<(), Status> {
+        if new.node != node {
+            return Err(Status::new(Code::PermissionDenied, "a node can report only of itself"));
+        }
+        Ok(())
+    }
+
+    fn is_empty_report(&self) -> bool {
+        self.full.is_empty()
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct ReportReaper {
+    is_dirty: bool,
+}
+
+impl Controller for ReportReaper {
+    fn rebuild(&mut self, state: &State) {
+        self.is_dirty = records::of_kind(state, DiskReport::KIND).next().is_some();
+    }
+
+    fn changed(&mut self, _: &State, change: Changed<'_>) {
+        self.is_dirty |= match change {
+            Changed::Node { new: None, .. } => true,
+            // It may have been under way when its node was removed.
+            Changed::Record { old: None, new: Some(new) } => new.is::<DiskReport>(),
+            _ => false,
+        };
+    }
+
+    fn reconcile(&mut self, _: &Clock, state: &State, batch: &mut Batch) {
+        if std::mem::take(&mut self.is_dirty) {
+            let stale = records::list::<DiskReport>(state).filter(|report| state.node(report.node).is_none());
+            stale.filter_map(|it| records::remove::<DiskReport>(state, &it.key())).for_each(|it| batch.push(it));
+        }
+    }
+
+    fn retry(&mut self) {
+        self.is_dirty = true;
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.is_dirty.then_some(0)
+    }
+}

@@ -1,0 +1,68 @@
+//! Finds the file systems that a node depends on, and measures them. It needs no privilege, and starts no program.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use super::paths::MountTable;
+use crate::base::types::workload::disk::{Content, Disk, Space};
+use crate::worker::executor::choice::ContainerKind;
+use crate::worker::executor::stores::engine_roots;
+use crate::worker::oci::bundle::{IMAGES_DIR, VOLUMES_DIR};
+use crate::worker::shim::layout::Layout;
+
+pub type Directories = Vec<(Content, PathBuf)>;
+
+/// Those that exist, and are not on a network file system.
+pub fn directories(data_dir: &Path) -> Directories {
+    let mounts = MountTable::load();
+    let local = |(content, path): (Content, PathBuf)| Some((content, mounts.follow(&path).ok()?.path()?.to_owned()));
+    let Some((_, data_dir)) = local((Content::Data, data_dir.to_owned())) else { return Vec::new() };
+    let own = [
+        (Content::Data, data_dir.clone()),
+        (Content::Log, data_dir.join("raft")),
+        (Content::Tasks, Layout::of(&data_dir).root),
+        (Content::Volumes, data_dir.join(VOLUMES_DIR)),
+        (Content::Images, data_dir.join(IMAGES_DIR)),
+    ];
+    let uses_engine = ContainerKind::load(&data_dir) == Some(ContainerKind::Engine);
+    let engines = if uses_engine { engine_roots(&data_dir) } else { Vec::new() };
+    own.into_iter().chain(engines.into_iter().map(|root| (Content::Engine, root))).filter_map(local).collect()
+}
+
+/// One for each file system, in the order of `directories`.
+pub fn measure(directories: &[(Content, PathBuf)]) -> Vec<Disk> {
+    let mut disks: Vec<(u64, Disk)> = Vec::new();
+    for (content, path) in directories {
+        let Ok(device) = fs::metadata(path).map(|dir| dir.dev()) else { continue };
+        if let Some((_, disk)) = disks.iter_mut().find(|(known, _)| *known == device) {
+            disk.holds.insert(*content);
+        } else if let Ok(stat) = rustix::fs::statvfs(path) {
+            let space = Space {
+                free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
+                total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
+                free_inodes: stat.f_favail,
+                total_inodes: stat.f_files,
+            };
+            disks.push((device, Disk { holds: [*content].into(), path: path.display().to_string(), space }));
+        }
+    }
+    disks.into_iter().map(|(_, disk)| disk).collect()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_on_one_file_system_are_one_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("raft")).unwrap();
+        std::os::unix::fs::symlink("/proc/sys", dir.path().join(VOLUMES_DIR)).unwrap();
+        let disks = measure(&directories(dir.path()));
+        let holds = Vec::from_iter(disks.iter().map(|disk| Vec::from_iter(disk.holds.clone())));
+        assert_eq!(holds, [vec![Content::Data, Content::Log], vec![Content::Volumes]]);
+        assert!(disks[0].space.total_bytes > 0 && disks[1].path == "/proc/sys");
+    }
+}
