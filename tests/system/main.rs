@@ -12,6 +12,7 @@ mod frame;
 #[path = "../process/needs.rs"]
 mod needs;
 
+mod alerts;
 mod audit;
 mod backups;
 mod certificates;
