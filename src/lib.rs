@@ -94,6 +94,7 @@
 //! | `base/template` | Go templates in specs, secrets and configs |
 //! | `base/image` | names and digests of images, logins to registries, the floor of free space |
 //! | `base/outbound` | the HTTP client for registries and certificate authorities: dialling, proxies, TLS |
+//! | `base/history` | the history of events on a manager's disk: recording, copying, reading, and its gaps |
 //! | `consensus/wal` | the log and snapshot files; knows index and term, not contents |
 //! | `consensus/store` | tables, indexes, read snapshots, transactions, watch |
 //! | `consensus/apply` | committed entries to store; deterministic, exactly once, the one writer |

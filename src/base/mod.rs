@@ -1,6 +1,7 @@
 //! What every other group builds on: access to the system, data types, encodings and cryptography.
 
 pub mod codec;
+pub(crate) mod history;
 pub(crate) mod http;
 pub(crate) mod image;
 pub(crate) mod outbound;

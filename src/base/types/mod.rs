@@ -14,6 +14,7 @@ pub mod base64;
 pub mod change;
 pub(crate) mod duration;
 pub mod error;
+pub(crate) mod event;
 pub mod ids;
 pub(crate) mod labels;
 pub mod limits;

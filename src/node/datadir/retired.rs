@@ -47,6 +47,8 @@ impl DataDir {
         self.disk.sync_dir(&self.path)?;
         // A worker may have only the images of its own tasks. What stays only takes space.
         let _ = crate::base::sys::tree::remove(&self.path.join(crate::manager::images::blobs::BLOBS_DIR));
+        // The other managers have the events, and a worker must not know them.
+        let _ = crate::base::sys::tree::remove(&self.path.join(crate::base::history::HISTORY_DIR));
         // This log is never written again, so free the disk space reserved for it.
         wal::abandon_reserve(self.disk.as_ref(), &aside);
         self.forget_between(&aside);
@@ -126,7 +128,10 @@ mod tests {
         for (time, kept) in [(17, vec![17]), (19, vec![17, 19]), (12, vec![17, 20])] {
             std::fs::create_dir(dir.raft()).unwrap();
             std::fs::write(dir.raft().join("wal-00000001"), time.to_string()).unwrap();
+            let history = root.path().join(crate::base::history::HISTORY_DIR);
+            std::fs::create_dir(&history).unwrap();
             let aside = dir.retire(time).unwrap();
+            assert!(!history.exists());
             assert_eq!(std::fs::read_to_string(aside.join("wal-00000001")).unwrap(), time.to_string());
             assert_eq!(
                 retired_logs(root.path()),

@@ -16,6 +16,7 @@ use super::pace::{Pace, WritePacer};
 use super::workloads::Workloads;
 use super::{Manager, Running};
 use super::{controllers, key_manager, leader, queries, snapshots, space, streams};
+use crate::base::history::{self, History, Recorder};
 use crate::base::pki::seal::DataKey;
 use crate::base::sys::entropy::{Entropy, OsEntropy};
 use crate::base::sys::files::RealDisk;
@@ -83,6 +84,8 @@ pub struct Starter<'a> {
     net_parts: Option<(net::Config, NodeHandler, NetInbox<Completion>)>,
     net_thread: Option<Thread>,
     stream_inputs: Option<streams::Inputs>,
+    recorder: Recorder,
+    recorded: Option<history::Inbox>,
     listen: std::net::SocketAddr,
 }
 
@@ -120,6 +123,7 @@ impl<'a> Starter<'a> {
         net_inbox.operations = operations::of_call;
         (net_inbox.streams, net_inbox.scrapes) = (Some(streams), scrapes.0);
         let stream_inputs = Some(streams::Inputs { credentials: credentials.clone(), handovers, scrapes: scrapes.1 });
+        let (recorder, recorded) = Recorder::new(metrics.queue("history"));
         let parts = Parts {
             identity: identity.clone(),
             raft: raft.clone(),
@@ -159,6 +163,8 @@ impl<'a> Starter<'a> {
             net_parts,
             net_thread: None,
             stream_inputs,
+            recorder,
+            recorded: Some(recorded),
             listen: addr,
         })
     }
@@ -266,6 +272,10 @@ impl<'a> Starter<'a> {
         if self.context.sockets.http.is_some() {
             workloads.monitor = Monitor::start(store.clone()).map_err(internal)?;
         }
+        let owner =
+            history::Owner { swarm: self.identity.cluster_id, node: here, name: self.identity.hostname.clone() };
+        let recorded = self.recorded.take().ok_or_else(|| internal("the history was started already"))?;
+        let history = History::start(dir.path(), owner, self.recorder.clone(), recorded).map_err(internal)?;
         let parts = streams::Parts {
             store: store.clone(),
             net: self.net.clone(),
@@ -275,6 +285,7 @@ impl<'a> Starter<'a> {
             surveys,
             backups,
             controllers: controllers.clone(),
+            history,
             runs_tasks: self.context.tasks.runs_tasks(),
             inputs: self.stream_inputs.take().ok_or_else(|| internal("streams are served already"))?,
         };

@@ -49,6 +49,7 @@ mod backup_status;
 mod connection;
 mod departure;
 mod error;
+mod events;
 mod https;
 mod images;
 mod local;

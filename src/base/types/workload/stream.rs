@@ -114,6 +114,12 @@ pub enum Request {
         node: NodeId,
         order: Sensitive,
     },
+    /// The JSON of a [`Reading`](crate::base::types::event::Reading). Answered with the `Json` of each
+    /// [`Reply`](crate::base::types::event::Reply), and `Done`. Sent only at feature level 5.
+    Events(String),
+    /// The summary of a manager's history. Answered with the `Json` of the other's. Then the requester, and after it the
+    /// server, sends the `Data` of the events that the other lacks, and `End`. Sent only at feature level 5.
+    CopyEvents(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Scope;
+use crate::base::types::event::{self, Reading};
 use crate::base::types::object::{ServiceSpec, Task};
 use crate::base::types::workload::https::route;
 use crate::base::types::workload::stream::{AccessQuery, EntryAction, Request, TaskAction, TaskUsage, VolumeAction};
@@ -21,10 +22,15 @@ impl Scope {
             Request::Entry { action: EntryAction::AccessLog(query), .. } => self.narrow_access_log(state, query),
             Request::Entry { action: EntryAction::Traffic, .. } if self.is_viewer() => Ok(()),
             Request::Blob { digest, .. } => self.check_blob(state, digest),
+            Request::Events(json) => {
+                *json = serde_json::json!(self.narrow_events(parse(json)?)?).to_string();
+                Ok(())
+            }
             // The answer passes `narrow_usage`. Pushed blobs are deleted unless a write gives them a name.
             Request::Usage { .. } | Request::Push { .. } => Ok(()),
             Request::Entry { action: EntryAction::Traffic, .. }
             | Request::Collect
+            | Request::CopyEvents(_)
             | Request::Backup { .. }
             | Request::DialBack { .. }
             | Request::Replicate { .. } => Err(self.for_admins("this request")),
@@ -88,6 +94,24 @@ impl Scope {
             true => Ok(()),
             false => Err(self.for_admins(format_args!("giving {name} the data of a container outside its stack"))),
         }
+    }
+
+    /// The events of users, keys and denials are for admins. A deployer gets only those of its stacks.
+    fn narrow_events(&self, mut reading: Reading) -> Result<Reading, Status> {
+        let (query, hidden) = (&mut reading.query, [event::Kind::User, event::Kind::Access]);
+        if let Some(kind) = query.kinds.iter().find(|kind| hidden.contains(kind)) {
+            return Err(self.for_admins(format_args!("reading events of the kind {}", kind.name())));
+        }
+        if query.kinds.is_empty() {
+            query.kinds.extend(event::Kind::ALL.into_iter().filter(|kind| !hidden.contains(kind)));
+        }
+        if !self.is_viewer() {
+            if let Some(other) = query.stack.as_ref().filter(|stack| !self.has_stack(stack)) {
+                return Err(self.outside("stack", other));
+            }
+            query.within_stacks = Some(self.user.stacks.iter().cloned().collect());
+        }
+        Ok(reading)
     }
 
     fn narrow_access_log(&self, state: &State, query: &mut AccessQuery) -> Result<(), Status> {

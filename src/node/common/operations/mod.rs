@@ -73,6 +73,8 @@ pub fn of_stream(request: &Request) -> Operation {
         Request::Entry { action: EntryAction::Traffic, .. } => ("reading the traffic of routes", (View, None)),
         Request::Entry { action: EntryAction::AccessLog(_), .. } => ("reading the access log", (Read, None)),
         Request::Backup { order, .. } => ("a job on backups", backup_job(order)),
+        Request::Events(_) => ("reading events", (Observe, None)),
+        Request::CopyEvents(_) => ("copying events", (Manager, None)),
     };
     Operation { name: name.into(), permission, action }
 }

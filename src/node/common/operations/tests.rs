@@ -142,6 +142,8 @@ fn every_stream_admits_exactly_its_callers() {
         (of_stream(&Request::Usage { nodes: Vec::new(), timeout_ms: 1 }), ADMINS, ""),
         (entry(EntryAction::AccessLog(AccessQuery { from: None, limit: 1, routes: Vec::new() })), ADMINS, ""),
         (entry(EntryAction::Traffic), VIEWERS, ""),
+        (of_stream(&Request::Events(String::new())), ADMINS, ""),
+        (of_stream(&Request::CopyEvents(String::new())), "manager", ""),
         (of_stream(&Request::Collect), ADMINS, "deletes unused blobs"),
         (of_stream(&Request::Push { blobs: Vec::new() }), "daemon account", "pushes an image"),
         (of_stream(&Request::Replicate { blobs: Vec::new() }), "manager", ""),

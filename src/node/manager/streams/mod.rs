@@ -13,11 +13,13 @@
 //! | `users` | limits the streams of users, and ends them with their keys |
 //! | `surveys` | asks nodes for the scheduler which volumes they have |
 //! | `backups` | carries the leader's jobs on backups to the nodes |
+//! | `events` | reads the history of events, and copies it between managers |
 //! | `images` | receives, replicates and serves blobs |
 //! | `upkeep` | the thread `blobs`: catches up, and deletes |
 //! | `scrapes` | adds the tasks' usage to `/metrics` |
 
 mod backups;
+mod events;
 mod images;
 mod rendezvous;
 mod route_metrics;
@@ -39,6 +41,7 @@ use self::users::UserThreads;
 use super::event_sink::Completion;
 use super::leader::LeaderHandle;
 use super::users::Users;
+use crate::base::history::History;
 use crate::base::sys::limits::{allow_open_files, is_kept_back};
 use crate::base::sys::metrics::{Gauge, Metrics};
 use crate::base::sys::mutex::lock;
@@ -74,6 +77,7 @@ struct Server {
     credentials: Credentials,
     rendezvous: Rendezvous,
     blobs: Blobs,
+    history: Arc<History>,
     /// The data directory, if this node has no task manager to run its jobs on backups.
     own_jobs_dir: Option<PathBuf>,
     /// Makes the thread `blobs` look now. `true` has it delete the blobs that wait for a name.
@@ -84,6 +88,7 @@ struct Server {
     user_threads: Mutex<UserThreads>,
     sessions: Pool,
     transfers: Pool,
+    long_reads: Pool,
     open: Gauge,
     is_stopped: Arc<AtomicBool>,
 }
@@ -97,6 +102,7 @@ pub struct Parts {
     pub surveys: Surveys,
     pub backups: backup::Link,
     pub controllers: LeaderHandle,
+    pub history: Arc<History>,
     pub runs_tasks: bool,
     pub inputs: Inputs,
 }
@@ -126,7 +132,8 @@ struct Admitted {
 
 /// The threads end after `net` has.
 pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()> {
-    let Parts { store, net, own, users, rendezvous, surveys, backups, controllers, runs_tasks, inputs } = parts;
+    let Parts { store, net, own, users, rendezvous, surveys, backups, controllers, history, runs_tasks, inputs } =
+        parts;
     let Inputs { credentials, handovers, scrapes } = inputs;
     let (upkeep, orders) = bounded(4, Gauge::default());
     let server = Arc::new_cyclic(|this| Server {
@@ -138,6 +145,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         credentials,
         rendezvous,
         blobs: Blobs::open(data_dir),
+        history,
         own_jobs_dir: (!runs_tasks).then(|| data_dir.to_owned()),
         upkeep,
         threads: Mutex::default(),
@@ -146,6 +154,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         // A session has two descriptors, so all of them take at most a quarter of the limit.
         sessions: Pool::new(MAX_SESSIONS.min(allow_open_files(0) as usize / 8)),
         transfers: Pool::new(MAX_TRANSFERS),
+        long_reads: Pool::new(events::MAX_LONG_READS),
         open: metrics.gauge("skep_manager_streams"),
         is_stopped: Arc::default(),
     });
@@ -155,6 +164,8 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
     backups::serve(&server, &backups);
     let (for_upkeep, missing) = (server.clone(), metrics.gauge("skep_image_blobs_missing"));
     thread::spawn_background("blobs", move || for_upkeep.keep_blobs(&orders, &missing))?;
+    let for_history = server.clone();
+    thread::spawn("history-copy", move || for_history.copy_events())?;
     scrapes.map(|scrapes| scrapes::spawn(server.clone(), scrapes)).transpose()?;
     let accept = move || {
         while let Some(handover) = handovers.recv() {
@@ -162,6 +173,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         }
         drop(controllers);
         server.is_stopped.store(true, Relaxed);
+        server.history.close();
         server.wake_upkeep(false);
     };
     thread::spawn("streams", accept).map(drop)
@@ -240,6 +252,8 @@ impl Server {
             Request::Push { blobs } => self.receive_push(stream, &blobs, by),
             Request::Replicate { blobs } => self.replicate_from(stream, from, &blobs),
             Request::Collect => self.collect(stream, by),
+            Request::Events(json) => self.send_events(stream, &json, by.principal),
+            Request::CopyEvents(summary) => self.serve_exchange(stream, from, &summary),
         }
     }
 

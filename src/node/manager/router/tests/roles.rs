@@ -9,6 +9,7 @@ use super::*;
 use crate::base::types::api::{
     Admin, Filter, LeaveRequest, QueryKind, RaftState, WatchItem, WatchRequest, Write, WriteRequest,
 };
+use crate::base::types::event::{self, Event, Reading};
 use crate::base::types::object::{
     Annotations, ConfigSpec, ContainerSpec, ContainerStatus, Mount, MountKind, NetworkSpec, Runtime, SecretSpec,
     ServiceSpec, Task, TaskSpec, TaskState, TaskStatus,
@@ -583,11 +584,35 @@ fn a_stream_reaches_only_the_stacks_own_tasks_volumes_and_blobs() {
             (blob('2'), OWN),
             (blob('4'), FOREIGN),
             (Request::Collect, ADMINS),
+            (events("{}"), EVERYONE),
+            (events(r#"{"stack": "shop"}"#), EVERYONE),
+            (events(r#"{"stack": "shop_x"}"#), [OK, STACK, OK]),
+            (events(r#"{"kinds": ["task", "access"]}"#), ["is for admins, and eve is a viewer", NO_ADMIN, OK]),
+            (Request::CopyEvents(String::new()), NODES),
             (Request::Backup { node: FIRST, order: Sensitive::default() }, ADMINS),
             (Request::DialBack { ticket: 1 }, NODES),
             (Request::Replicate { blobs: Vec::new() }, NODES),
         ],
     );
+}
+
+fn events(query: &str) -> Request {
+    Request::Events(format!(r#"{{"query": {query}}}"#))
+}
+
+#[test]
+fn a_viewer_reads_no_events_of_users_or_keys_and_a_deployer_only_those_of_its_stacks() {
+    use event::Kind::{Access, Node, Task, User};
+    let world = World::new();
+    let all = [(Task, "shop"), (Task, "shop_x"), (Node, ""), (User, ""), (Access, "shop")];
+    let all = all.map(|(kind, stack)| Event { stack: stack.to_owned(), ..Event::new(kind, "") });
+    let seen = |by, query: &str| {
+        let Ok(Request::Events(json)) = world.stream(by, events(query)) else { panic!("it is refused") };
+        let query = serde_json::from_str::<Reading>(&json).unwrap().query;
+        Vec::from_iter((0..all.len()).filter(|at| query.matches(&all[*at])))
+    };
+    assert_eq!(principals().map(|by| seen(by, "{}")), [vec![0, 1, 2], vec![0], vec![0, 1, 2, 3, 4]]);
+    assert_eq!(seen(principals()[1], r#"{"within_stacks": ["shop_x", ""]}"#), [0]);
 }
 
 fn access_log(routes: &[&str]) -> Request {

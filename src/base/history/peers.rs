@@ -1,0 +1,215 @@
+//! When to exchange events with which manager, and the gaps of those that cannot be asked. Reads no clock.
+//!
+//! An exchange follows a new event, a start, a manager's return and a read. So managers at rest exchange nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::sys::time::Instant;
+use crate::base::types::event::{Gap, GapReason};
+use crate::base::types::{NodeId, Timestamp};
+
+/// Another manager, as the store and the connections show it.
+#[derive(Clone, Debug)]
+pub struct Manager {
+    pub node: NodeId,
+    pub name: String,
+    /// Its version has no history.
+    pub is_older: bool,
+    /// `None` while it does not answer.
+    pub address: Option<String>,
+}
+
+#[derive(Default)]
+pub struct Peers {
+    peers: BTreeMap<NodeId, Peer>,
+    started: Instant,
+    /// A manager that appears after the first look is new, and has no older events.
+    has_observed: bool,
+}
+
+/// What is kept of a manager across restarts.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Standing {
+    name: String,
+    is_older: bool,
+    /// Its events from this time on may be missing here.
+    missing_since: Option<Timestamp>,
+}
+
+#[derive(Default)]
+struct Peer {
+    standing: Standing,
+    /// `None` while nothing can be sent to it.
+    address: Option<String>,
+    is_removed: bool,
+    /// When it last answered, with all its events here.
+    heard: Timestamp,
+    due: Option<Instant>,
+    not_before: Instant,
+    /// The start of the exchange that is under way.
+    busy_since: Option<Instant>,
+    /// The start of the last exchange that has ended.
+    asked: Option<Instant>,
+    has_failed: bool,
+}
+
+impl Peers {
+    /// `newest` is the time of the last stored event. This manager ran until then at least.
+    pub fn new(saved: &BTreeMap<NodeId, Standing>, newest: Timestamp, now: Instant) -> Self {
+        let peer = |standing: &Standing| {
+            let standing = Standing { missing_since: standing.missing_since.or(Some(newest)), ..standing.clone() };
+            Peer { standing, ..Peer::default() }
+        };
+        let peers = saved.iter().map(|(node, standing)| (*node, peer(standing))).collect();
+        Self { peers, started: now, has_observed: false }
+    }
+
+    /// Returns the gaps that have become final.
+    pub fn observe(&mut self, managers: Vec<Manager>, now: Instant, time: Timestamp) -> Vec<Gap> {
+        let mut gaps = Vec::new();
+        let joined =
+            if std::mem::replace(&mut self.has_observed, true) { time.0.saturating_sub(DETECTION_MS) } else { 0 };
+        self.peers.values_mut().for_each(|peer| peer.is_removed = true);
+        for Manager { node, name, is_older, address } in managers {
+            let peer = self.peers.entry(node).or_insert_with(|| Peer {
+                standing: Standing { missing_since: Some(Timestamp(joined)), ..Standing::default() },
+                ..Peer::default()
+            });
+            if peer.standing.is_older && !is_older {
+                gaps.extend(peer.gap().map(|gap| Gap { until: Some(time), ..gap }));
+                peer.standing.missing_since = Some(time);
+            }
+            let address = address.filter(|_| !is_older);
+            if address.is_none() {
+                peer.miss();
+            } else if peer.address.is_none() {
+                (peer.due, peer.not_before, peer.has_failed) = (Some(now), now, false);
+            }
+            (peer.standing.name, peer.standing.is_older, peer.address, peer.is_removed) =
+                (name, is_older, address, false);
+            peer.heard = time;
+        }
+        // After a start, the others may still tell that they have all events of a manager that is gone.
+        let is_settled = now >= self.started + SETTLING;
+        self.peers.retain(|_, peer| {
+            peer.address.take_if(|_| peer.is_removed);
+            let is_gone = peer.is_removed && is_settled;
+            if let Some(gap) = peer.gap().filter(|_| is_gone) {
+                gaps.push(Gap { until: Some(time), ..gap });
+            }
+            !is_gone
+        });
+        gaps
+    }
+
+    /// This manager has new events. Those of another manager are passed on late, since that sends them to all itself.
+    pub fn share(&mut self, from: Option<NodeId>, now: Instant) {
+        let at = if from.is_some() { now + PASSING_ON } else { now };
+        for (_, peer) in self.peers.iter_mut().filter(|(node, _)| Some(**node) != from) {
+            peer.due = Some(peer.due.map_or(at, |due| due.min(at)));
+        }
+    }
+
+    /// A reader waits.
+    pub fn hurry(&mut self, now: Instant) {
+        for peer in self.peers.values_mut().filter(|peer| !peer.has_failed) {
+            (peer.due, peer.not_before) = (Some(now), now);
+        }
+    }
+
+    /// The managers whose answer a reader that has come at `asked` waits for.
+    pub fn awaited(&self, asked: Instant) -> impl Iterator<Item = NodeId> {
+        let is_awaited = move |peer: &Peer| peer.address.is_some() && !peer.has_failed && peer.asked < Some(asked);
+        self.peers.iter().filter(move |(_, peer)| is_awaited(peer)).map(|(node, _)| *node)
+    }
+
+    /// The reader waits no longer, so it must be told what it may lack.
+    pub fn give_up(&mut self, asked: Instant) {
+        for node in Vec::from_iter(self.awaited(asked)) {
+            self.peers.entry(node).and_modify(Peer::fail);
+        }
+    }
+
+    pub fn next_due(&self) -> Option<Instant> {
+        self.peers.values().filter_map(Peer::next_due).min()
+    }
+
+    pub fn begin_due(&mut self, now: Instant) -> Vec<(NodeId, String)> {
+        let due = self.peers.iter_mut().filter(|(_, peer)| peer.next_due().is_some_and(|at| at <= now));
+        let begin = |(node, peer): (&NodeId, &mut Peer)| {
+            (peer.due, peer.not_before, peer.busy_since) = (None, now + PAUSE, Some(now));
+            Some((*node, peer.address.clone()?))
+        };
+        due.filter_map(begin).collect()
+    }
+
+    /// Ends an exchange that this manager has begun.
+    pub fn end(&mut self, node: NodeId, is_complete: bool, now: Instant) {
+        let Some(peer) = self.peers.get_mut(&node) else { return };
+        (peer.asked, peer.has_failed) = (peer.busy_since.take(), false);
+        if !is_complete {
+            self.refused(node, now);
+        }
+    }
+
+    /// Events of `node` have not arrived, or could not be stored.
+    pub fn refused(&mut self, node: NodeId, now: Instant) {
+        let Some(peer) = self.peers.get_mut(&node) else { return };
+        peer.fail();
+        (peer.due, peer.not_before) = (Some(now), now + RETRY_PAUSE);
+    }
+
+    /// This manager has all that `node` has. That includes its verdict on each former manager that it does not list.
+    pub fn received_all(&mut self, node: NodeId, listed: &BTreeMap<NodeId, Standing>, now: Instant) {
+        self.peers.retain(|other, peer| !peer.is_removed || *other == node || listed.contains_key(other));
+        if let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.address.is_some() || peer.is_removed) {
+            (peer.standing.missing_since, peer.has_failed) = (None, false);
+            peer.not_before = peer.not_before.min(now + PAUSE);
+        }
+    }
+
+    pub fn standings(&self) -> BTreeMap<NodeId, Standing> {
+        self.peers.iter().map(|(node, peer)| (*node, peer.standing.clone())).collect()
+    }
+
+    pub fn gaps(&self) -> impl Iterator<Item = Gap> {
+        self.peers.values().filter_map(Peer::gap)
+    }
+}
+
+impl Peer {
+    fn next_due(&self) -> Option<Instant> {
+        self.due.filter(|_| self.address.is_some() && self.busy_since.is_none()).map(|due| due.max(self.not_before))
+    }
+
+    fn fail(&mut self) {
+        self.has_failed = true;
+        self.miss();
+    }
+
+    fn miss(&mut self) {
+        // A connection is found dead only after a while.
+        self.standing.missing_since.get_or_insert(Timestamp(self.heard.0.saturating_sub(DETECTION_MS)));
+    }
+
+    fn gap(&self) -> Option<Gap> {
+        let reason = match (self.standing.is_older, self.is_removed) {
+            (true, _) => GapReason::NotRecorded,
+            (false, true) => GapReason::Lost,
+            (false, false) => GapReason::NotCopied,
+        };
+        let since = Some(self.standing.missing_since?).filter(|since| since.0 > 0);
+        Some(Gap { reason, manager: self.standing.name.clone(), since, ..Gap::default() })
+    }
+}
+
+/// Between the starts of two exchanges with one manager. Each costs a TLS handshake.
+const PAUSE: Duration = Duration::from_millis(100);
+const PASSING_ON: Duration = Duration::from_secs(3);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const SETTLING: Duration = Duration::from_secs(10);
+const DETECTION_MS: u64 = 10_000;

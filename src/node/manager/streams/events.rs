@@ -1,0 +1,124 @@
+//! Serves reads of the history, and carries its exchanges with the other managers. The thread `history-copy` starts those.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Server;
+use crate::base::history::{Exchange, Manager};
+use crate::base::sys::thread;
+use crate::base::sys::time::monotonic;
+use crate::base::types::access::Principal;
+use crate::base::types::event::{self, Reading};
+use crate::base::types::workload::stream::{Message, Request};
+use crate::base::types::{Code, NodeId, Status};
+use crate::transport::stream::{Stream, unexpected};
+
+impl Server {
+    pub(super) fn send_events(&self, stream: &Stream, json: &str, by: Principal) -> Result<(), Status> {
+        let reading: Reading = serde_json::from_str(json).map_err(|_| unexpected())?;
+        let _session = self.claim_session()?;
+        // A long read holds about a megabyte until its client has taken all.
+        let is_long = matches!(by, Principal::User(_)) && reading.query.limit.is_none_or(|limit| limit > SHORT_READ);
+        let busy = || {
+            Status::new(Code::ResourceExhausted, "this manager has its limit of long reads of the history")
+                .with_hint("ask for fewer events, or use another manager")
+        };
+        let place = is_long.then(|| self.long_reads.claim(1).ok_or_else(busy)).transpose()?;
+        self.observe_managers();
+        self.history.refresh(REFRESH_TIMEOUT);
+        let mut reader = self.history.reader(reading);
+        let send = |reply: event::Reply| stream.send(&Message::Json(serde_json::json!(reply).to_string()));
+        reader.round(send)?;
+        drop(place);
+        while !reader.is_done() {
+            if stream.is_closed() {
+                return Ok(());
+            }
+            if reader.wait(TICK) {
+                reader.round(send)?;
+            }
+        }
+        stream.send(&Message::Done)
+    }
+
+    pub(super) fn copy_events(self: &Arc<Self>) {
+        while !self.history.is_closed() {
+            self.observe_managers();
+            self.history.sync();
+            let deadline = monotonic() + TICK;
+            while monotonic() < deadline && !self.history.is_closed() {
+                self.history.due_exchanges(deadline).into_iter().for_each(|peer| self.spawn_exchange(peer));
+            }
+        }
+    }
+
+    pub(super) fn serve_exchange(&self, stream: &Stream, peer: NodeId, summary: &str) -> Result<(), Status> {
+        let mut exchange = self.history.exchange(peer, summary).ok_or_else(unexpected)?;
+        stream.send(&Message::Json(self.history.summary()))?;
+        take(stream, &mut exchange)?;
+        give(stream, &exchange)
+    }
+
+    /// A manager that hangs delays no other.
+    fn spawn_exchange(self: &Arc<Self>, peer: (NodeId, String)) {
+        let (server, node) = (self.clone(), peer.0);
+        let run = move || {
+            let result = server.request_exchange(&peer);
+            let result = result.inspect_err(|status| debug!("cannot exchange events with {node}: {status}"));
+            server.history.exchanged(node, result.unwrap_or(false));
+        };
+        if thread::spawn("history-peer", run).is_err() {
+            self.history.exchanged(node, false);
+        }
+    }
+
+    /// Returns whether this manager has stored all that it got.
+    fn request_exchange(&self, peer: &(NodeId, String)) -> Result<bool, Status> {
+        let stream = self.request(peer, &Message::Open(Request::CopyEvents(self.history.summary())))?;
+        let Message::Json(summary) = stream.receive()? else { return Err(unexpected()) };
+        let mut exchange = self.history.exchange(peer.0, &summary).ok_or_else(unexpected)?;
+        give(&stream, &exchange)?;
+        take(&stream, &mut exchange)
+    }
+
+    fn observe_managers(&self) {
+        let state = self.store.snapshot();
+        // A manager that has not received the swarm's state knows no others.
+        let Some(founded) = state.cluster().map(|cluster| cluster.meta.created_at) else { return };
+        let others = state.members().values().map(|member| member.node_id).filter(|node| *node != self.here);
+        let manager = |node: NodeId| {
+            let level = state.node(node).and_then(|node| node.description.feature_level());
+            let is_older = state.feature_level().max(level.unwrap_or(0)) < event::LEVEL;
+            Manager { node, name: self.name(node), is_older, address: None }
+        };
+        let mut managers = Vec::from_iter(others.map(manager));
+        drop(state);
+        let asked = if managers.is_empty() { None } else { self.ask(Vec::new()).ok() };
+        for (node, address) in asked.into_iter().flat_map(|asked| asked.peers) {
+            managers.iter_mut().filter(|it| it.node == node).for_each(|it| it.address = Some(address.clone()));
+        }
+        self.history.observe(founded, managers);
+    }
+}
+
+fn give(stream: &Stream, exchange: &Exchange<'_>) -> Result<(), Status> {
+    exchange.give(|lines| stream.send(&Message::Data(lines)))?;
+    stream.send(&Message::End)
+}
+
+fn take(stream: &Stream, exchange: &mut Exchange<'_>) -> Result<bool, Status> {
+    loop {
+        match stream.receive()? {
+            Message::Data(lines) => exchange.take(&lines),
+            Message::End => return Ok(exchange.finish_taking()),
+            _ => return Err(unexpected()),
+        }
+    }
+}
+
+/// Of users. Whoever has the control socket is not limited.
+pub(super) const MAX_LONG_READS: usize = 16;
+const SHORT_READ: u32 = 1000;
+/// How long a read waits for the other managers' newest events.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+const TICK: Duration = Duration::from_secs(2);
