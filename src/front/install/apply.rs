@@ -17,8 +17,8 @@ use super::registries::RegistrySettings;
 use super::systemd::{self, Cursor, UnitState, systemctl};
 use super::units::{self, DAEMON, SHIM, SHUTDOWN};
 use super::{
-    CONFIG_DIR, InstallArgs, OPTIONS_FILE, OWN_BINARY, TOKEN_FILE, exceptions, packages, plan, progress, refusal,
-    requirements, sudo,
+    CONFIG_DIR, InstallArgs, OPTIONS_FILE, OWN_BINARY, TOKEN_FILE, VERSION, exceptions, is_newer, packages, plan,
+    progress, refusal, requirements, sudo,
 };
 use crate::base::sys::time::monotonic;
 use crate::base::types::Code;
@@ -394,8 +394,7 @@ impl Before {
         }
         let version = systemd::run(binary, &["--version"]).ok();
         let version = version.and_then(|line| Some(line.strip_prefix("skep ")?.to_owned()));
-        let numbers = |text: &str| text.split(['.', '-']).map_while(|it| it.parse().ok()).collect::<Vec<u32>>();
-        if let Some(newer) = version.as_ref().filter(|version| numbers(version) > numbers(VERSION)) {
+        if let Some(newer) = version.as_ref().filter(|version| is_newer(version, VERSION)) {
             let why = format!("skep {newer} is installed, and this binary is the older {VERSION}");
             return Err(refusal(why, format!("a node cannot be downgraded; run `{} install`", binary.display())));
         }
@@ -494,7 +493,6 @@ fn not_ready(status: Option<&StatusReport>) -> Failure {
         .with_hint("it keeps trying; `skep status` and `skep doctor` show what it waits for")
 }
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 const READY_PATIENCE: Duration = Duration::from_secs(60);
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(200);

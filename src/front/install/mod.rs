@@ -46,6 +46,7 @@ mod units;
 
 pub use apply::{admit_nodes, install};
 pub use uninstall::uninstall;
+pub use units::PACKAGED_BINARY;
 
 #[derive(Clone, Debug, Args)]
 // `--http` may be among the stored flags.
@@ -105,6 +106,13 @@ pub fn refusal(why: impl Into<String>, hint: impl Into<String>) -> Failure {
     Failure::refused(Code::FailedPrecondition, why).with_hint(hint)
 }
 
+/// Compares two versions of skep by their numbers.
+pub fn is_newer(version: &str, other: &str) -> bool {
+    let numbers = |text: &str| text.split(['.', '-']).map_while(|it| it.parse().ok()).collect::<Vec<u32>>();
+    numbers(version) > numbers(other)
+}
+
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CONFIG_DIR: &str = "/etc/skep";
 pub const OPTIONS_FILE: &str = "/etc/skep/options";
 /// Exists only until the node has joined.

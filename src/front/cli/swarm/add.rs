@@ -6,25 +6,27 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
+use self::binary::{Binary, in_directory};
 use self::host::{Host, quote};
-use self::machine::{Access, Machine, PROBE, Processor, processor_of};
+use self::machine::{Access, Machine, PROBE};
 use super::tokens;
 use crate::base::types::Kind;
 use crate::base::types::api::{Filter, Write};
 use crate::base::types::object::{Object, Sensitive};
 use crate::front::command::args::{RoleArg, WriteArgs};
-use crate::front::command::context::{CommandContext, SHARED_SOCKET, SYSTEM_DATA_DIR, read_data, unexpected};
+use crate::front::command::context::{CommandContext, SHARED_SOCKET, SYSTEM_DATA_DIR, unexpected};
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::nodes;
 use crate::front::command::output::warn;
 use crate::front::install::firewall::{Source, admit_command};
 use crate::front::install::options::Flags;
 use crate::front::install::registries::RegistrySettings;
-use crate::front::install::{OWN_BINARY, admit_nodes, progress, refusal};
+use crate::front::install::{VERSION, admit_nodes, progress, refusal};
 use crate::worker::image::SettingsDirs;
 
-mod host;
-mod machine;
+pub(super) mod binary;
+pub(super) mod host;
+pub(super) mod machine;
 
 #[derive(Clone, Debug, Args)]
 pub struct AddArgs {
@@ -64,14 +66,9 @@ enum SettingsMode {
 
 /// `skep node add`. One host at a time, because ssh may ask questions, and managers join one by one.
 pub fn add_nodes(context: &mut CommandContext, args: &AddArgs) -> Ended {
-    let binary = read_data(args.binary.as_deref().unwrap_or(Path::new(OWN_BINARY)), MAX_BINARY_BYTES)?;
-    let processor = processor_of(&binary).ok_or_else(|| {
-        Failure::usage("--binary is not a program for a known processor").with_hint("`scripts/dist` builds one")
-    })?;
     let job = Job {
         args,
-        binary,
-        processor,
+        binary: Binary::read(args.binary.as_deref())?,
         flags: install_flags(context, args)?,
         registries: registry_settings(context, args)?,
     };
@@ -163,8 +160,7 @@ impl AddArgs {
 /// What every host gets.
 struct Job<'a> {
     args: &'a AddArgs,
-    binary: Vec<u8>,
-    processor: Processor,
+    binary: Binary,
     flags: String,
     registries: RegistrySettings,
 }
@@ -172,12 +168,10 @@ struct Job<'a> {
 impl Job<'_> {
     fn add(&self, context: &mut CommandContext, destination: &str) -> Result<(), Failure> {
         let json = context.out.json;
-        let (host, machine) = Host::log_in(destination, json, PROBE, |answer| Machine::of(answer, self.processor))?;
-        host.say(&format!("copying skep ({} MB)", self.binary.len().div_ceil(1_000_000)));
-        let answer = host.ask(COPY, &self.binary).map_err(|failure| {
-            failure.with_hint("the user's home needs room for skep; `scripts/dist` builds one that needs no library")
-        })?;
-        let (dir, version) = answer.rsplit_once(" skep ").unwrap_or((&answer, VERSION));
+        let (host, machine) =
+            Host::log_in(destination, json, PROBE, |answer| Machine::of(answer, self.binary.processor))?;
+        let copied = self.binary.copy_to(&host)?;
+        let (dir, version) = (&copied.dir, &copied.version);
         let known = node_addresses(context);
         let once = WriteArgs { change_id: None };
         let prepared = self.further_flags(&host, machine, dir, version, &known).and_then(|flags| {
@@ -186,7 +180,7 @@ impl Job<'_> {
             let write = Write::CreateToken { role, labels, ttl_ms, uses, token: token.clone() };
             Ok((flags, context.write(&once, write)?.id, token))
         });
-        let (flags, id, token) = prepared.inspect_err(|_| drop(host.run(&in_directory(dir, ":"), b"", |_| {})))?;
+        let (flags, id, token) = prepared.inspect_err(|_| copied.remove(&host))?;
         let installed = install(&host, machine.access, dir, &format!("{}{flags}", self.flags), &token);
         // It expires by itself if this fails.
         let _ = context.write(&once, Write::RemoveToken { token: id.to_string() });
@@ -274,22 +268,7 @@ fn list(addresses: &[Source]) -> String {
     addresses.iter().map(Source::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// A script that has the directory of [`COPY`] in `$dir`, and deletes it afterwards.
-fn in_directory(dir: &str, command: &str) -> String {
-    let clean_up =
-        r#"trap 'rm -f "$dir/skep" "$dir/token" "$dir/registries"; rmdir "$dir"' EXIT; trap 'exit 1' HUP INT"#;
-    format!("dir={}; {clean_up}; {command}", quote(dir))
-}
-
-/// Into the home directory, because `/tmp` often forbids programs. It also shows that the binary runs there.
-const COPY: &str = "dir=$(mktemp -d \"$HOME/.skep-add.XXXXXX\") || exit; \
-    cat >\"$dir/skep\" && chmod 700 \"$dir/skep\" && version=$(\"$dir/skep\" --version) && \
-    echo \"skep-answer $dir $version\" || \
-    { rm -f \"$dir/skep\"; rmdir \"$dir\"; exit 1; }";
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 const TOKEN_TTL_MS: u64 = 15 * 60_000;
-/// Above a binary with debug information.
-const MAX_BINARY_BYTES: usize = 1 << 30;
 
 #[cfg(test)]
 mod tests {

@@ -1,4 +1,4 @@
-//! Runs scripts on another machine through `ssh`.
+//! Runs scripts on another machine through `ssh`, or on this one.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
@@ -10,9 +10,10 @@ use crate::front::install::{progress, refusal};
 use crate::transport::client::{SSH_FAILED, SshStage, SshUser};
 
 pub struct Host<'a> {
-    destination: &'a str,
+    pub destination: &'a str,
     pub json: bool,
-    user: SshUser,
+    /// `None` for this machine.
+    user: Option<SshUser>,
     /// Whether `ssh` must ask nothing.
     is_quiet: bool,
 }
@@ -25,13 +26,18 @@ impl<'a> Host<'a> {
         script: &str,
         judge: impl Fn(&str) -> Result<T, Failure>,
     ) -> Result<(Self, T), Failure> {
-        let host = |user: SshUser, is_quiet| Self { destination, json, user, is_quiet };
+        let host = |user: SshUser, is_quiet| Self { destination, json, user: Some(user), is_quiet };
         host(SshUser::default(), false).say("checking the machine");
         let (user, judged) = SshUser::find(true, |user, is_quiet| {
             let answer = host(user.clone(), is_quiet).ask_staged(script, b"")?;
             judge(&answer).map_err(|failure| (SshStage::Command, failure))
         })?;
         Ok((host(user, false), judged))
+    }
+
+    /// This machine, which needs no ssh.
+    pub const fn local(json: bool) -> Self {
+        Self { destination: "this machine", json, user: None, is_quiet: false }
     }
 
     pub fn say(&self, line: &str) {
@@ -56,7 +62,12 @@ impl<'a> Host<'a> {
 
     /// The script runs in `sh`, whatever the user's shell is.
     fn command(&self, terminal_flag: &str, script: &str) -> Command {
-        let mut ssh = self.user.command();
+        let Some(user) = &self.user else {
+            let mut sh = Command::new("sh");
+            sh.args(["-c", script]);
+            return sh;
+        };
+        let mut ssh = user.command();
         ssh.args(SshUser::QUIET.iter().filter(|_| self.is_quiet));
         ssh.args([terminal_flag, "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=15", "--", self.destination]);
         ssh.arg(format!("sh -c {}", quote(script)));
