@@ -149,7 +149,7 @@ pub enum Command {
     /// Manage resources: objects of a custom kind
     #[command(subcommand)]
     Resource(ResourceCommand),
-    /// Show or change the swarm's settings
+    /// Show or change the swarm's settings, or upgrade its nodes
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Manage the users who reach the swarm over the network, and their keys
@@ -238,6 +238,7 @@ impl Command {
                 | Self::Doctor
                 | Self::Debug(_)
                 | Self::Bench(_)
+                | Self::Cluster(ClusterCommand::Upgrade(_))
                 | Self::DialStdio
         )
     }

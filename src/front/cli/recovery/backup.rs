@@ -1,7 +1,7 @@
 //! `skep backup`: save a swarm to a file, look at the file, begin a swarm from it.
 
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, IsTerminal as _, Read, Write};
+use std::io::{self, BufReader, BufWriter, IsTerminal as _, Read, Seek as _, Write};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
@@ -104,9 +104,7 @@ fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
         stdout.flush().map_err(|error| Failure::internal(error.to_string()))?;
         summary
     } else {
-        let target = Target::create(&args.file)?;
-        let (file, summary) = copy(stream, BufWriter::with_capacity(1 << 20, &target.file), secret)?;
-        drop(file);
+        let (target, summary) = Target::filled(&args.file, stream, secret)?;
         target.finish(args.force)?;
         summary
     };
@@ -127,6 +125,14 @@ fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
     }
     out.flush()?;
     Ok(Exit::Done)
+}
+
+/// Saves a backup to a new file, which gets its name only after it was read back as a restore reads it.
+pub fn save_verified(stream: client::Backup, path: &Path, passphrase: Option<&[u8]>) -> Result<(), Failure> {
+    let (target, _) = Target::filled(path, stream, passphrase)?;
+    (&target.file).rewind().map_err(|error| Failure::internal(format!("cannot read it back: {error}")))?;
+    Opened::read(BufReader::with_capacity(1 << 20, &target.file), passphrase).map_err(failed)?;
+    target.finish(false)
 }
 
 fn saved(info: &BackupInfo, summary: &Summary, args: &SaveArgs, sealed: bool) -> Value {
@@ -186,19 +192,27 @@ impl Target {
         remove_remains(directory(path), &name);
         let temporary = path.with_file_name(format!(".{name}.{:016x}.new", OsEntropy.next_u64()));
         let path = path.to_owned();
-        let nameless = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+        let nameless = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
         // Where /proc is not mounted it could never be given a name.
         if Path::new("/proc/self/fd").exists()
             && let Ok(file) = openat(CWD, directory(&path), nameless, Mode::RUSR | Mode::WUSR)
         {
             return Ok(Self { file: file.into(), temporary, named: false, path });
         }
-        let open = File::options().write(true).create_new(true).mode(0o600).open(&temporary);
+        let open = File::options().read(true).write(true).create_new(true).mode(0o600).open(&temporary);
         let file = open.map_err(|error| {
             Failure::internal(format!("cannot make {}: {error}", temporary.display()))
                 .with_hint("choose a directory that you can write to")
         })?;
         Ok(Self { file, temporary, named: true, path })
+    }
+
+    fn filled(path: &Path, stream: client::Backup, passphrase: Option<&[u8]>) -> Result<(Self, Summary), Failure> {
+        let target = Self::create(path)?;
+        let (mut file, summary) = copy(stream, BufWriter::with_capacity(1 << 20, &target.file), passphrase)?;
+        file.flush().map_err(|error| Failure::internal(format!("cannot write: {error}")))?;
+        drop(file);
+        Ok((target, summary))
     }
 
     /// Gives a file without a name one.

@@ -1,4 +1,4 @@
-//! `skep cluster`: the swarm's settings.
+//! `skep cluster`: the swarm's settings, and its upgrade.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use clap::Subcommand;
 
 use super::encryption::{self, EncryptionArgs};
 use super::unlock;
+use super::upgrade::{self, UpgradeArgs};
 use crate::base::types::ObjectId;
 use crate::base::types::api::{Autolock, Write};
 use crate::base::types::object::Kind;
@@ -78,11 +79,17 @@ pub enum ClusterCommand {
         #[command(flatten)]
         write: WriteArgs,
     },
+    /// Upgrade this manager and the named machines, one at a time; run it with the new binary
+    ///
+    /// It checks all machines, saves a backup, and upgrades the workers, the followers and then the leader. Tasks keep
+    /// running. It stops at the first failure, and can be run again. --timeout limits each wait [default: 5m].
+    Upgrade(UpgradeArgs),
 }
 
 /// `skep cluster`.
 pub fn cluster(context: &mut CommandContext, command: &ClusterCommand) -> Ended {
     match command {
+        ClusterCommand::Upgrade(args) => upgrade::upgrade(context, args),
         ClusterCommand::Inspect => {
             let id = context.client.hello().cluster_id.to_string();
             several::show(context, &[id], |context, id| {

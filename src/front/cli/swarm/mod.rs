@@ -11,6 +11,7 @@
 //! | `add` | `skep node add` |
 //! | `nodes` | `skep node` and `skep members` |
 //! | `unlock` | `skep unlock` and `skep unlock-key` |
+//! | `upgrade` | `skep cluster upgrade` |
 //! | `encryption` | `skep cluster update --encrypt-traffic` |
 //! | `contexts` | `skep context` |
 //! | `cluster` | `skep cluster` |
@@ -29,5 +30,6 @@ pub mod resources;
 pub mod status;
 pub mod tokens;
 pub mod unlock;
+mod upgrade;
 pub mod users;
 pub mod watch;

@@ -1,0 +1,163 @@
+#![allow(clippy::unwrap_used)]
+
+use super::*;
+use crate::base::types::ClusterId;
+use crate::front::cli::swarm::upgrade::target::Status;
+
+/// A name that begins with `l` is the leader, with `m` a follower, with `u` an unreachable manager, and else a worker.
+fn swarm(names: &str) -> Swarm {
+    let member = |(index, name): (usize, &str)| Member {
+        id: NodeId(index as u128),
+        name: name.to_owned(),
+        version: "0.3.0".to_owned(),
+        level: 4,
+        seat: match name.as_bytes()[0] {
+            b'l' => Seat::Leader,
+            b'm' => Seat::Follower,
+            b'u' => Seat::Unreachable,
+            _ => Seat::Worker,
+        },
+        is_ready: true,
+        executors: BTreeMap::from([("process".to_owned(), true)]),
+    };
+    let members = names.split(' ').enumerate().map(member).collect();
+    Swarm { id: ClusterId(7), level: 4, commit: Index(9), members, activities: Vec::new() }
+}
+
+/// One for each node. The first is this machine.
+fn machines(swarm: &Swarm) -> Vec<Candidate> {
+    let machine = |member: &Member| {
+        let (state, version) = ("ready".to_owned(), member.version.clone());
+        let status = Some(Status { node_id: member.id, cluster_id: swarm.id, state, version, applied: Index(9) });
+        let found = Found { setup: Setup::Install, free_bytes: 1 << 30, status, ..Found::default() };
+        Candidate { host: format!("op@{}", member.name), is_local: member.id == NodeId(0), found }
+    };
+    swarm.members.iter().map(machine).collect()
+}
+
+/// The nodes to upgrade in their order, and the warnings; or the refusals.
+fn check(swarm: &Swarm, machines: &[Candidate]) -> String {
+    match plan(swarm, machines, "0.4.0", 20 << 20, machines.len() > 1) {
+        Ok(plan) => {
+            let order = plan.pending().into_iter().map(|id| swarm.member(id).unwrap().name.clone());
+            Vec::from_iter(order.chain(plan.warnings)).join(" ")
+        }
+        Err(problems) => problems.iter().map(Failure::text).collect(),
+    }
+}
+
+/// With a change of the worker's machine.
+fn check_worker(change: impl FnOnce(&mut Found)) -> String {
+    let swarm = swarm("l m1 m2 w");
+    let mut machines = machines(&swarm);
+    change(&mut machines[3].found);
+    check(&swarm, &machines)
+}
+
+fn status(found: &mut Found) -> &mut Status {
+    found.status.as_mut().unwrap()
+}
+
+#[test]
+fn workers_come_first_and_whoever_leads_by_then_comes_last() {
+    let mut swarm = swarm("l m1 w2 m2 w1");
+    assert_eq!(check(&swarm, &machines(&swarm)), "w1 w2 m1 m2 l");
+    let mut plan = plan(&swarm, &machines(&swarm), "0.4.0", 1, true).unwrap();
+    (swarm.members[0].seat, swarm.members[1].seat) = (Seat::Follower, Seat::Leader);
+    let mut order = Vec::new();
+    while let Some(index) = plan.next(&swarm) {
+        plan.steps[index].progress = Progress::Upgraded;
+        order.push(plan.steps[index].member.name.clone());
+    }
+    assert_eq!(order, ["w1", "w2", "m2", "l", "m1"]);
+}
+
+#[test]
+fn a_node_is_skipped_only_if_its_daemon_and_its_shim_run_the_binary() {
+    assert_eq!(check_worker(|it| it.is_daemon_new = true), "m1 m2 l");
+    assert_eq!(check_worker(|it| (it.is_daemon_new, it.is_shim_behind) = (true, true)), "w m1 m2 l");
+    assert_eq!(check_worker(|it| status(it).version = "0.4.0".to_owned()), "w m1 m2 l");
+    assert_eq!(check_worker(|it| (it.is_daemon_new, it.setup, it.free_bytes) = (true, Setup::Package, 0)), "m1 m2 l");
+}
+
+#[test]
+fn each_fault_of_a_machine_refuses_the_whole_upgrade() {
+    for (said, expected) in [
+        (check_worker(|it| it.setup = Setup::Other), "another service manager"),
+        (check_worker(|it| it.setup = Setup::Package), "install the new package"),
+        (check_worker(|it| it.is_installing = true), "still installing"),
+        (check_worker(|it| it.status = None), "does not answer"),
+        (check_worker(|it| it.free_bytes = 50 << 20), "make room"),
+        (check_worker(|it| it.file_version = "0.10.0".to_owned()), "it has skep 0.10.0"),
+        (check_worker(|it| status(it).version = "1.0.0".to_owned()), "cannot be downgraded"),
+        (check_worker(|it| status(it).state = "locked".to_owned()), "skep unlock"),
+        (check_worker(|it| status(it).state = "no manager".to_owned()), "no manager"),
+        (check_worker(|it| status(it).cluster_id = ClusterId(8)), "not a node of this swarm"),
+        (check_worker(|it| status(it).node_id = NodeId(99)), "not a node of this swarm"),
+        (check_worker(|it| status(it).node_id = NodeId(1)), "the same node as op@m1"),
+    ] {
+        assert!(said.starts_with("skep: cannot upgrade op@w: ") && said.contains(expected), "{expected} in {said}");
+    }
+}
+
+#[test]
+fn this_machine_may_be_named_too_and_needs_no_ssh_then() {
+    let swarm = swarm("l m1 m2");
+    let mut machines = machines(&swarm);
+    machines.push(Candidate { is_local: false, ..machines[0].clone() });
+    let plan = plan(&swarm, &machines, "0.4.0", 1, true).unwrap();
+    assert_eq!(Vec::from_iter(plan.steps.iter().map(|step| step.host.as_ref().unwrap().0)), [1, 2, 0]);
+}
+
+#[test]
+fn nodes_that_are_left_out_are_named_with_the_consequence() {
+    let swarm = swarm("l m1 m2 w");
+    let said = check(&swarm, &machines(&swarm)[..2]);
+    assert!(said.starts_with("m1 l left out: w; a worker keeps"), "{said}");
+    assert!(said.contains("left out: m2; the feature level stays at 4"), "{said}");
+    assert!(check(&swarm, &machines(&swarm)[..1]).contains("no machine is named for w, m1, m2"));
+}
+
+#[test]
+fn a_manager_restarts_only_if_the_others_are_a_majority_or_can_never_be() {
+    let of = |names: &str, named: usize| check(&swarm(names), &machines(&swarm(names))[..named]);
+    assert!(of("l", 1).starts_with("l while the only manager restarts"));
+    assert!(of("l m", 2).starts_with("m l two managers have no majority"));
+    assert!(of("l m u", 2).contains("cannot spare a manager while it lacks u"));
+    assert!(of("l m1 m2 m3 u", 4).starts_with("m1 m2 m3 l left out: u"));
+    assert!(of("l m1 m2 u1 u2", 3).contains("lacks u1, u2"));
+    assert!(of("m1 m2 m3", 3).contains("no leader"));
+    assert!(clearance(&swarm("l m u w"), NodeId(1), "0.4.0").is_err());
+    assert!(clearance(&swarm("l m u w"), NodeId(3), "0.4.0").is_ok());
+}
+
+#[test]
+fn what_is_under_way_holds_up_the_plan_and_each_step() {
+    let mut swarm = swarm("l m1 m2");
+    swarm.activities.push(activity("volume db is being moved".to_owned(), ""));
+    assert_eq!(check(&swarm, &machines(&swarm)), "skep: volume db is being moved\n");
+    assert!(clearance(&swarm, NodeId(1), "0.4.0").is_err());
+}
+
+#[test]
+fn the_leader_hands_over_to_an_upgraded_follower() {
+    let successor = |swarm: &Swarm, id| clearance(swarm, NodeId(id), "0.4.0").unwrap().map(|it| it.name.clone());
+    let mut three = swarm("l m1 m2");
+    three.members[2].version = "0.4.0".to_owned();
+    assert_eq!([successor(&three, 0), successor(&three, 1)], [Some("m2".to_owned()), None]);
+    assert_eq!(successor(&swarm("l w"), 0), None);
+}
+
+#[test]
+fn a_node_is_back_when_it_has_caught_up_and_can_start_what_it_could() {
+    let mut swarm = swarm("l m1 m2");
+    let (before, mut found) = (swarm.members[1].clone(), machines(&swarm)[1].found.clone());
+    assert!(check_return(&swarm, &before, "0.4.0").is_err() && check_machine(&before, &found, Index(9)).is_err());
+    (swarm.members[1].version, found.is_daemon_new) = ("0.4.0".to_owned(), true);
+    assert_eq!((check_return(&swarm, &before, "0.4.0"), check_machine(&before, &found, Index(9))), (Ok(()), Ok(())));
+    assert!(check_machine(&before, &found, Index(10)).unwrap_err().message.contains("caught up"));
+    found.is_shim_behind = true;
+    assert!(check_machine(&before, &found, Index(9)).unwrap_err().message.contains("shim"));
+    swarm.members[1].executors.insert("process".to_owned(), false);
+    assert!(check_return(&swarm, &before, "0.4.0").unwrap_err().message.contains("executor process"));
+}

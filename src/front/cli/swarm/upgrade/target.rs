@@ -1,0 +1,206 @@
+//! A machine of the upgrade: what runs there, and the script that installs. Both need root.
+
+use serde::Deserialize;
+use zeroize::Zeroizing;
+
+use crate::base::image::digest::Digest;
+use crate::base::types::{ClusterId, Index, NodeId};
+use crate::front::cli::swarm::add::binary::{Binary, Copied, in_directory};
+use crate::front::cli::swarm::add::host::{Host, quote};
+use crate::front::cli::swarm::add::machine::{Access, Machine, PROBE, Processor};
+use crate::front::command::exit::Failure;
+use crate::front::command::unlock_key::read_unseen;
+use crate::front::install::{PACKAGED_BINARY, refusal};
+
+pub struct Target<'a> {
+    pub host: Host<'a>,
+    access: Access,
+    /// For sudo, with a line break. It is asked for once, because the machine is looked at many times.
+    password: Zeroizing<Vec<u8>>,
+    /// Of the new binary.
+    digest: Digest,
+}
+
+/// A machine at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Found {
+    pub setup: Setup,
+    /// Of the installed file, which need not be what runs.
+    pub file_version: String,
+    /// The installed file is the new binary, byte for byte, and the daemon was started from it.
+    pub is_daemon_new: bool,
+    /// A shim runs, and from another file than the installed one.
+    pub is_shim_behind: bool,
+    /// The script of [`Target::install`] runs.
+    pub is_installing: bool,
+    /// The less of the user's home and the binary's directory.
+    pub free_bytes: u64,
+    /// `None` if the daemon does not answer.
+    pub status: Option<Status>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Setup {
+    Install,
+    Package,
+    #[default]
+    Other,
+}
+
+/// The fields of `skep status --json` that matter here.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub struct Status {
+    pub node_id: NodeId,
+    pub cluster_id: ClusterId,
+    pub state: String,
+    pub version: String,
+    pub applied: Index,
+}
+
+impl<'a> Target<'a> {
+    /// Logs in, and checks the processor and sudo. Without a destination it is this machine.
+    pub fn open(
+        destination: Option<&'a str>,
+        processor: Processor,
+        digest: &Digest,
+        json: bool,
+    ) -> Result<Self, Failure> {
+        let judge = |answer: &str| match answer.contains(" systemd ") {
+            true => Machine::of(answer, processor),
+            false => Err(not_installed()),
+        };
+        let (host, machine) = match destination {
+            Some(destination) => Host::log_in(destination, json, PROBE, judge)?,
+            None => (Host::local(json), judge(&Host::local(json).ask(PROBE, b"")?)?),
+        };
+        let mut password = Zeroizing::default();
+        if machine.access == Access::Password {
+            password = read_unseen(&format!("password for sudo on {}", host.destination), MAX_PASSWORD_BYTES)?;
+            password.retain(|byte| *byte != b'\n');
+            password.push(b'\n');
+        }
+        Ok(Self { host, access: machine.access, password, digest: digest.clone() })
+    }
+
+    pub fn look(&self) -> Result<Found, Failure> {
+        let answer = self.host.ask(&self.as_root(&format!("{LOCATE}; {LOOK}")), &self.password)?;
+        Found::of(&answer, &self.digest)
+            .ok_or_else(|| refusal("its answer cannot be read", "it needs the programs of coreutils and util-linux"))
+    }
+
+    /// Only a machine with the right processor can say.
+    pub fn version_of(&self, binary: &Binary) -> Result<String, Failure> {
+        let copied = binary.copy_to(&self.host)?;
+        copied.remove(&self.host);
+        // It becomes part of the backup's name.
+        if !copied.version.chars().all(|it| it.is_ascii_alphanumeric() || ".-+".contains(it)) {
+            return Err(Failure::usage("--binary prints no version of skep").with_hint("`scripts/dist` builds one"));
+        }
+        Ok(copied.version)
+    }
+
+    /// Runs `skep install` without flags, so the stored ones stay, and unlocks the daemon if there is a key.
+    ///
+    /// `must_restart` is for a new daemon beside an old shim, in which `install` finds nothing to do.
+    pub fn install(&self, copied: &Copied, must_restart: bool, unlock_key: Option<&str>) -> Result<(), Failure> {
+        let restart = if must_restart { "systemctl restart skep.service" } else { ":" };
+        // Ignored signals stay ignored in `install`. The key is read first, so a lost connection cannot leave a manager locked.
+        let script = format!(
+            "trap '' HUP INT TERM PIPE; read -r key && exec 9</var/lib/skep && flock 9 || exit; {LOCATE}; \
+             {{ \"$dir/skep\" install && {restart}; }} </dev/null 9<&-; code=$?; \
+             [ -z \"$key\" ] || printf %s \"$key\" | \"$dir/skep\" --socket \"$socket\" unlock >/dev/null 2>&1; exit $code"
+        );
+        let script = in_directory(&copied.dir, &script);
+        let input =
+            Zeroizing::new([self.password.as_slice(), unlock_key.unwrap_or_default().as_bytes(), b"\n"].concat());
+        self.host.run(&self.as_root(&script), &input, |line| self.host.say(line))
+    }
+
+    /// The script has the user's home in `$1`. Its input must begin with the password.
+    fn as_root(&self, script: &str) -> String {
+        let sudo = match self.access {
+            Access::Root => "",
+            Access::Sudo => "sudo -n",
+            // With -k it always reads the password, which thus never reaches the script.
+            Access::Password => "sudo -k -S -p ''",
+        };
+        format!(r#"exec {sudo} sh -c {} sh "$HOME""#, quote(script))
+    }
+}
+
+impl Found {
+    /// Reads the answer to [`LOOK`].
+    fn of(answer: &str, new: &Digest) -> Option<Self> {
+        let [binary, digest, version, free_kib, facts, status] = *Vec::from_iter(answer.splitn(6, '|')) else {
+            return None;
+        };
+        let has = |fact: &str| facts.split(' ').any(|it| it == fact);
+        let setup = match binary {
+            "" => return Some(Self::default()),
+            PACKAGED_BINARY if has("packaged") => Setup::Package,
+            _ => Setup::Install,
+        };
+        Some(Self {
+            setup,
+            file_version: version.strip_prefix("skep ").unwrap_or_default().to_owned(),
+            is_daemon_new: Digest::from_hex(digest)? == *new && has("daemon-runs-file"),
+            is_shim_behind: has("shim-behind"),
+            is_installing: has("installing"),
+            free_bytes: free_kib.parse::<u64>().ok()?.saturating_mul(1024),
+            status: serde_json::from_str(status).ok(),
+        })
+    }
+}
+
+pub fn not_installed() -> Failure {
+    refusal(
+        "it has no node that `skep install` has set up",
+        "leave it out; under another service manager, replace the binary there and restart the daemon, but not the shim",
+    )
+}
+
+/// Sets `$binary`, if the unit is one of skep's, and the daemon's `$pid` and `$socket`. A named socket comes before any context.
+const LOCATE: &str = "unset SKEP_DATA_DIR SKEP_SOCKET SKEP_TOKEN SKEP_CONTEXT; \
+    unit=$(systemctl show --property=MainPID,ExecStart skep.service); \
+    pid=$(printf '%s\\n' \"$unit\" | sed -n 's/^MainPID=//p'); \
+    binary=$(printf '%s\\n' \"$unit\" | sed -n 's|.*argv..=\\(/[^ ]*skep\\) run --data-dir .{STATE_DIRECTORY} .*|\\1|p'); \
+    socket=$(cat /proc/$pid/cmdline 2>/dev/null | tr '\\0' '\\n' | sed -n '/^--socket$/{n;p;}; s/^--socket=//p'); \
+    socket=${socket:-/var/lib/skep/skep.sock}";
+/// `installing` is looked for first: if it is absent, all that follows is from after the installation.
+const LOOK: &str = "[ -x \"$binary\" ] || { echo 'skep-answer |||||'; exit; }; facts=; \
+    flock -ns -E 75 /var/lib/skep true; [ $? = 75 ] && facts=installing; \
+    pid=$(systemctl show --property=MainPID skep.service | sed -n 's/^MainPID=//p'); \
+    [ /proc/$pid/exe -ef \"$binary\" ] && facts=\"$facts daemon-runs-file\"; \
+    shim=/proc/$(cat /var/lib/skep/shim/lock 2>/dev/null); \
+    grep -qsxz shim $shim/cmdline && ! [ $shim/exe -ef \"$binary\" ] && facts=\"$facts shim-behind\"; \
+    [ -e /var/lib/dpkg/info/skep.list ] && facts=\"$facts packaged\"; \
+    free=$(df -Pk \"$1\" \"$binary\" | sed -n 's/.* \\([0-9][0-9]*\\)  *[0-9]*% .*/\\1/p' | sort -n | head -n 1); \
+    printf 'skep-answer %s|%s|%s|%s|%s|%s\\n' \"$binary\" \"$(sha256sum <\"$binary\" | cut -c-64)\" \
+    \"$(\"$binary\" --version)\" \"$free\" \"$facts\" \
+    \"$(\"$binary\" --socket \"$socket\" --json status 2>/dev/null | tr -d '\\n')\"";
+const MAX_PASSWORD_BYTES: usize = 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(binary: &str, contents: &[u8], facts: &str) -> Found {
+        let answer = format!("{binary}|{}|skep 0.3.0|2|{facts}|", Digest::of(contents).hex());
+        Found::of(&answer, &Digest::of(b"new")).expect("the answer is whole")
+    }
+
+    #[test]
+    fn a_daemon_is_new_only_if_it_runs_a_file_with_the_new_bytes() {
+        assert!(check("/opt/skep", b"new", " daemon-runs-file").is_daemon_new);
+        assert!(!check("/opt/skep", b"new", "").is_daemon_new);
+        assert!(!check("/opt/skep", b"another build", " daemon-runs-file").is_daemon_new);
+    }
+
+    #[test]
+    fn the_package_counts_only_where_the_node_runs_its_binary() {
+        assert_eq!(check("/usr/bin/skep", b"", " packaged").setup, Setup::Package);
+        assert_eq!(check("/usr/local/bin/skep", b"", " packaged").setup, Setup::Install);
+        assert_eq!(check("", b"", "").setup, Setup::Other);
+        assert_eq!(Found::of("Welcome", &Digest::of(b"")), None);
+    }
+}
