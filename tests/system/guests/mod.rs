@@ -10,10 +10,7 @@ use crate::frame::{Guest, Mirror, binary, quote};
 #[ignore = "slow"]
 fn the_readme_runs_a_site_that_outlasts_the_upkeep_of_its_machines() {
     let Some(mirror) = Mirror::start() else { return };
-    let [one, two] = std::thread::scope(|scope| {
-        let mirror = &mirror;
-        [1, 2].map(|number| scope.spawn(move || Guest::start(number, mirror))).map(|boot| boot.join().unwrap())
-    });
+    let [one, two] = start_guests(&mirror);
     let guests = [&one, &two];
     follow_the_first_screen(&one, &two);
     deploy_the_site(&one, &two);
@@ -73,6 +70,57 @@ fn containers_of_the_last_release_keep_running_through_the_upgrade() {
     guest.root(KILL_SHIM).ok();
     assert_eq!(guest.until("skep exec new.1 wget -qO- web"), WELCOME);
     assert!(task_pids(&guest).contains(&new));
+}
+
+#[test]
+#[ignore = "slow"]
+fn one_command_upgrades_two_machines_under_load_with_the_same_pids() {
+    let old = released_binary("117a0db");
+    let Some(mirror) = Mirror::start() else { return };
+    let [one, two] = start_guests(&mirror);
+    let guests = [&one, &two];
+    guests.into_iter().for_each(prepare);
+    one.put(&old, "/home/op/old");
+    // Version 0.3.0 opens no port, and runs ssh as root.
+    one.root("systemctl stop firewalld; cp -r /home/op/.ssh/. .ssh").ok();
+    two.root("ufw disable").ok();
+    one.op(&format!("sudo ./old install --listen {}; sudo skep node add op@{}", one.address, two.address)).ok();
+    create(&one, "web --mode global -p 80:80 nginx");
+    create(&one, "process --mode global host sleep 100000");
+    for (from, to) in [(&one, &two), (&two, &one)] {
+        from.until(&format!("[ $(curl -fsm 20 -H 'Connection: close' '{}/?[1-4]' | wc -l) = 4 ]", to.address));
+        let load = format!("while sleep 0.2; do curl -fsSm 60 {} || echo failed; done >/run/load 2>&1", to.address);
+        from.root(&format!("systemd-run --unit load sh -c {}", quote(&load))).ok();
+    }
+    let state = || guests.map(|guest| (task_pids(guest), guest.root(SHIM_AND_OPTIONS).ok()));
+    let before = state();
+
+    let upgrade = format!("sudo ./skep cluster upgrade op@{}", two.address);
+    let ended = one.op(&upgrade);
+    eprintln!("$ {upgrade}\n{}{}", ended.stderr, ended.stdout);
+    assert!(ended.ok().contains("the feature level is 5"));
+    assert_eq!(state(), before);
+    for guest in guests {
+        guest
+            .root("for unit in skep skep-shim; do cmp /proc/$(systemctl show -P MainPID $unit)/exe /home/op/skep; done")
+            .ok();
+        let count = guest.root("wc -l </run/load").ok();
+        guest.until(&format!("[ $(wc -l </run/load) -gt $(({count} + 20)) ]"));
+        let log = guest.root("systemctl stop load; cat /run/load").ok();
+        let errors = Vec::from_iter(log.lines().filter(|line| ![WELCOME, "failed"].contains(line)));
+        eprintln!("{}: {} answers, and {errors:?}", guest.name, log.matches(WELCOME).count());
+        // Each of the two shims may close the one connection that is open. None refuses a new one.
+        let is_closed = |error: &&str| error.starts_with("curl: (52)") || error.starts_with("curl: (56)");
+        assert!(errors.len() <= 2 && errors.iter().all(is_closed), "{errors:?}");
+    }
+    one.root("/home/op/old backup inspect /var/lib/skep-backups/*-1.skep").ok();
+    assert!(one.op(&upgrade).ok().contains("nothing to upgrade"));
+}
+
+fn start_guests(mirror: &Mirror) -> [Guest; 2] {
+    std::thread::scope(|scope| {
+        [1, 2].map(|number| scope.spawn(move || Guest::start(number, mirror))).map(|boot| boot.join().unwrap())
+    })
 }
 
 /// `SKEP_OLD_BIN`, or the binary that `scripts/compat` has built from that commit.
@@ -184,6 +232,7 @@ const NGINX_CONF: &str =
     "load_module /usr/lib/nginx/modules/ngx_stream_module.so; user nginx; pid /tmp/pid; error_log stderr; events {}
     http { access_log /dev/stdout; server { listen 80; location / { proxy_pass http://192.0.2.100:5000/v2/; } } }
     stream { server { listen 5432; proxy_pass db:5432; } }";
+const SHIM_AND_OPTIONS: &str = "systemctl show -P MainPID skep-shim; grep ^SKEP_OPTIONS= /etc/skep/options";
 const KILL_SHIM: &str = "pid() { systemctl show -P MainPID skep-shim; }; old=$(pid); kill -9 $old
     while [ $(pid) = $old ] || [ $(pid) = 0 ]; do sleep 1; done";
 /// That needrestart has restarted the name service shows that it has run.
