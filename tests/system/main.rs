@@ -46,6 +46,7 @@ mod routed_tasks;
 mod runtimes;
 mod shop;
 mod stores;
+mod traefik;
 mod traffic_keys;
 mod tutorial;
 mod up;
