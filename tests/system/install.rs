@@ -6,7 +6,7 @@ use crate::frame::{Host, Lan};
 use crate::needs;
 
 /// A host whose `/usr` and `/var/lib` are copies too, without an engine. Root's home is `/run/root`.
-fn machine(lan: &Lan, name: &str) -> Host {
+pub fn machine(lan: &Lan, name: &str) -> Host {
     let host = lan.host(name);
     host.sh("for dir in /usr /var/lib; do
             mkdir -p /run/.$dir/upper /run/.$dir/work
@@ -22,7 +22,7 @@ fn machine(lan: &Lan, name: &str) -> Host {
 }
 
 /// It notes its calls in `/run/calls`.
-fn program(host: &Host, name: &str, script: &str) {
+pub fn program(host: &Host, name: &str, script: &str) {
     host.write(&format!("/usr/local/bin/{name}"), format!("#!/bin/sh\necho \"{name} $*\" >>/run/calls\n{script}\n"));
     host.sh(&format!("chmod 755 /usr/local/bin/{name}")).ok();
 }
@@ -50,7 +50,10 @@ pub fn serve_ssh(host: &Host, client: &Host) {
         "mkdir /run/sshd; ssh-keygen -q -t ed25519 -N '' -f /run/host_key; sed -i 's/^root:[^:]*/root:*/' /etc/shadow",
     )
     .ok();
-    host.spawn("sshd", "/usr/sbin/sshd -De -f /dev/null -h /run/host_key -o StrictModes=no");
+    host.spawn(
+        "sshd",
+        "/usr/sbin/sshd -De -f /dev/null -h /run/host_key -o StrictModes=no -o 'Subsystem sftp internal-sftp'",
+    );
     client.sh(&format!("until ssh-keyscan -t ed25519 {} >/etc/ssh/ssh_known_hosts; [ -s /etc/ssh/ssh_known_hosts ]; do sleep 0.1; done", host.address)).ok();
 }
 

@@ -10,7 +10,7 @@
 //! | `load` | No request to the site may fail while the block runs. |
 //! | `exit N` | The block must exit with N. |
 //!
-//! `<!-- test: disconnect m3 -->` and `<!-- test: reconnect m3 -->` do what the page asks the reader to do by hand.
+//! `<!-- test: disconnect -->` and `<!-- test: reconnect -->` do what the page asks the reader to do by hand.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ pub enum Step {
         text: String,
     },
     Run(Block),
-    /// That of m3, to `up` or `down`.
+    /// That of the machine that the page loses, to `up` or `down`.
     SetLink(&'static str),
 }
 
@@ -67,8 +67,8 @@ pub fn parse(page: &str) -> Vec<Step> {
                     "skip" => next.is_skipped = true,
                     "repeat" => next.is_repeated = true,
                     "load" => next.has_load = true,
-                    "disconnect m3" => steps.push(Step::SetLink("down")),
-                    "reconnect m3" => steps.push(Step::SetLink("up")),
+                    "disconnect" => steps.push(Step::SetLink("down")),
+                    "reconnect" => steps.push(Step::SetLink("up")),
                     _ => next.code = word.strip_prefix("exit ").expect(line).parse().unwrap(),
                 }
             }

@@ -1,89 +1,137 @@
-//! `docs/tutorial.md`, run from its own text.
+//! `docs/tutorial.md`, run from its own text on a laptop with Docker and three machines without it.
 //!
-//! The hosts have no systemd or ssh. `skep install` and `skep node add` therefore become `skep run`; `guests` tests the real ones.
+//! The commands, ssh and the example project are the real ones. Scripts stand in for systemd and `apt-get`, and Pebble for
+//! Let's Encrypt. The base images are made of this machine's programs, so the Dockerfile's `pip` installs nothing.
+
+use std::time::Duration;
 
 use crate::command::Ended;
-use crate::frame::{Containers, IMAGE, Image, Load, Swarm, quote};
+use crate::frame::{Bucket, Host, Https, Image, Lan, Load, Pebble, REGISTRY, Receiver, Runtime, quote};
+use crate::install::{machine, program, serve_ssh};
 use crate::needs;
-use crate::page::{Block, Step, parse};
+use crate::page::{Step, parse};
 
 #[test]
 #[ignore = "slow"]
 fn every_command_prints_what_the_page_shows() {
-    let Some(swarm) = prepare() else { return };
-    let [m1, _, m3] = &swarm.hosts;
+    let has_programs = ["docker", "dockerd", "haproxy", "sshd"].into_iter().all(needs::tool);
+    let Some(mut lan) = has_programs.then(Lan::start).flatten() else { return };
+    lan.outside.patience = PATIENCE;
+    let Some(reader) = Reader::prepare(&lan) else { return };
+    let mut lost = None;
     for step in parse(PAGE) {
         match step {
-            Step::Save { name, text } => m1.write(&name, text),
-            Step::SetLink(state) => swarm.lan.set_link(m3, state),
+            Step::Save { .. } => {}
+            Step::SetLink(state) => lan.set_link(lost.get_or_insert_with(|| reader.database_machine()), state),
             Step::Run(block) if block.is_skipped => {}
-            Step::Run(block) if block.script.starts_with("./skep install") => install(&swarm, &block.script),
-            Step::Run(block) => run(&swarm, &block),
+            Step::Run(block) => {
+                let load = block.has_load.then(|| reader.load());
+                block.run(PATIENCE, |script| reader.run(script));
+                load.inspect(|load| load.check(&block.script));
+            }
         }
     }
-    for host in &swarm.hosts {
-        host.until_eq("own", || host.docker("ps -a --format '{{.Names}}'").ok());
+    for host in &reader.machines {
+        assert_eq!(host.sh("ls -A /var/lib/skep; ! pgrep -a 'postgres|python3|haproxy'").ok(), "");
     }
 }
 
 #[test]
-fn every_block_of_the_page_is_understood() {
-    let blocks = Vec::from_iter(parse(PAGE).into_iter().filter_map(|step| match step {
-        Step::Run(block) => Some(block),
-        _ => None,
-    }));
+fn every_block_of_the_page_is_understood_and_its_file_is_that_of_the_example() {
+    let (mut blocks, mut files) = (Vec::new(), Vec::new());
+    for step in parse(PAGE) {
+        match step {
+            Step::Run(block) => blocks.push(block),
+            Step::Save { text, .. } => files.push(text),
+            Step::SetLink(_) => {}
+        }
+    }
     assert_eq!(blocks.len(), PAGE.matches("```sh").count());
     assert_eq!(blocks.iter().filter(|block| block.output.is_some()).count(), PAGE.matches("```text").count());
     assert!(blocks.iter().any(|block| block.has_load && block.code != 0));
+    assert_eq!(files, [concat!("# compose.yaml\n", include_str!("../../docs/examples/notes/compose.yaml"))]);
 }
 
-/// Three machines with Docker, each with a container that is not skep's.
-fn prepare() -> Option<Swarm> {
-    let swarm = Swarm::prepare([Containers::Engine; 3]).filter(|_| needs::tool("openssl"))?;
-    Image::traefik()?.push(&swarm.lan, "library/traefik:v3.7");
-    Image::nginx()?.push(&swarm.lan, "library/nginx:alpine");
-    swarm.mirror_docker_hub();
-    swarm.start_engines();
-    for host in &swarm.hosts {
-        host.docker(&format!("run -d --name own {IMAGE} sleep 100000")).ok();
-    }
-    swarm.hosts[0].write(".curlrc", "max-time = 10\n");
-    Some(swarm)
+/// What the page's first step asks for.
+struct Reader<'a> {
+    machines: [Host; 3],
+    laptop: Host,
+    pebble: Pebble<'a>,
 }
 
-fn install(swarm: &Swarm, script: &str) {
-    let m1 = &swarm.hosts[0];
-    let flags = |index: usize| format!("--name m{} {}", index + 1, swarm.hosts[index].container_flags());
-    for line in script.lines() {
-        let expanded = as_reader(swarm, &format!("echo {line}")).ok();
-        match Vec::from_iter(expanded.split(' ')).as_slice() {
-            ["./skep", "install", own @ ..] => m1.start_node(&format!("{} {}", flags(0), own.join(" "))),
-            ["skep", "node", "add", "--role", role, targets @ ..] => {
-                for target in targets {
-                    let index =
-                        swarm.hosts.iter().position(|host| *target == format!("root@{}", host.address)).unwrap();
-                    swarm.hosts[index].join(m1, role, &flags(index));
-                }
-            }
-            _ => panic!("nothing stands in for `{line}`"),
+impl<'a> Reader<'a> {
+    fn prepare(lan: &'a Lan) -> Option<Self> {
+        let pebble = Pebble::start(lan, Duration::from_secs(86_400))?;
+        Bucket::start(lan)?;
+        Image::python()?.push(lan, "library/python:3.13-alpine");
+        let postgres = Image::postgres_in("/var/lib/postgresql/data")?;
+        postgres.write("/start", START_POSTGRES);
+        postgres.push(lan, "library/postgres:17");
+
+        let machines = ["m1", "m2", "m3"].map(|name| machine(lan, name));
+        let mut laptop = lan.host_with("laptop", Runtime::Runc);
+        laptop.patience = PATIENCE;
+        let settings =
+            serde_json::json!({"registry-mirrors": [format!("http://{REGISTRY}")], "insecure-registries": [REGISTRY]});
+        laptop.write("/etc/docker/daemon.json", settings.to_string());
+        laptop.start_engine();
+        let project = quote(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/examples/notes"));
+        laptop.sh(&format!("cp -r {project} {}/s3.env .; {SSH_KEY}", lan.outside.path().display())).ok();
+        for host in &machines {
+            host.write("/etc/docker/daemon.json", settings.to_string());
+            host.sh(NEW_MACHINE).ok();
+            program(host, "apt-get", APT_GET);
+            serve_ssh(host, &laptop);
+            laptop.sh("cat /etc/ssh/ssh_known_hosts >>/run/root/.ssh/known_hosts").ok();
         }
+        pebble.point(SITE, &machines.each_ref().map(|host| host.address));
+        Some(Self { machines, laptop, pebble })
     }
-}
 
-fn run(swarm: &Swarm, block: &Block) {
-    let site = format!("{}:80", swarm.hosts[1].address);
-    let load = block.has_load.then(|| Load::start(swarm.lan.outside.network(), &site));
-    block.run(swarm.hosts[0].patience, |script| as_reader(swarm, script));
-    if let Some(load) = load {
-        load.check(&block.script);
+    /// Runs a script in the reader's shell, with both streams in one as on a terminal.
+    fn run(&self, script: &str) -> Ended {
+        let [m1, m2, m3] = self.machines.each_ref().map(|host| host.address);
+        let (bucket, hook, root) = (Bucket::ADDRESS, Receiver::url("phone"), self.pebble.root_file());
+        let variables = format!("M1=root@{m1} M2=root@{m2} M3=root@{m3} SITE={SITE} EMAIL=op@{SITE} BUCKET={bucket}");
+        let script = script.replace("https enable", &format!("https enable {}", self.pebble.flags()));
+        self.laptop.sh(&format!(
+            "unset SKEP_DATA_DIR SKEP_ENGINE_SOCKET; cd notes; CURL_CA_BUNDLE={root} bash -eo pipefail -c {} 2>&1",
+            quote(&format!("{variables} HOOK={hook}\n{script}"))
+        ))
     }
-}
 
-/// Runs a script in the reader's shell on m1, with both streams in one as on a terminal.
-fn as_reader(swarm: &Swarm, script: &str) -> Ended {
-    let [m1, m2, m3] = swarm.hosts.each_ref().map(|host| host.address);
-    let script = quote(&script.replace("/var/lib/skep", "$SKEP_DATA_DIR"));
-    swarm.hosts[0].sh(&format!("M1={m1} M2={m2} M3={m3} bash -eo pipefail -c {script} 2>&1"))
+    fn load(&self) -> Load {
+        let client = Https::new(&self.laptop, self.machines[1].address, &self.pebble.root_file());
+        // A POST to any other path would add a note.
+        Load::posts(&client, &format!("{SITE}/health"))
+    }
+
+    fn database_machine(&self) -> &Host {
+        let volumes = self.run("skep --json volume ls").json();
+        self.machines.iter().find(|host| volumes[0]["node"] == host.name).unwrap()
+    }
 }
 
 const PAGE: &str = include_str!("../../docs/tutorial.md");
+const SITE: &str = "notes.test";
+const PATIENCE: Duration = Duration::from_secs(300);
+const SSH_KEY: &str = "sed -i 's|:/root:|:/run/root:|' /etc/passwd; ssh-keygen -q -t ed25519 -N '' -f /run/key
+    install -D -m 600 /run/key /run/root/.ssh/id_ed25519";
+/// The data directory is a mount, because containers cannot lie on the overlay of `/var/lib`.
+const NEW_MACHINE: &str =
+    "mkdir -p data /var/lib/skep /var/lib/dpkg/info /run/packages; mount --bind data /var/lib/skep
+    touch /var/lib/dpkg/info/dpkg.list; touch daemon.log /run/daemon.log; mount --bind daemon.log /run/daemon.log
+    for name in crun runc haproxy restic; do for path in /usr/*bin/$name /usr/local/*bin/$name; do
+        [ ! -e $path ] || mv $path /run/packages/
+    done; done";
+/// With cgroups of version 1, skep asks for runc. The host is made for crun.
+const APT_GET: &str = "for name; do case $name in
+        crun|runc) cp /run/packages/crun /usr/bin ;;
+        haproxy|restic) cp /run/packages/$name /usr/bin ;;
+    esac; done";
+/// It asks for the password, as the official image does.
+const START_POSTGRES: &str = "export PGDATA=/var/lib/postgresql/data
+    [ -e $PGDATA/PG_VERSION ] || {
+        initdb -N -E UTF8 --pwfile $POSTGRES_PASSWORD_FILE && echo 'host all all all scram-sha-256' >>$PGDATA/pg_hba.conf
+    }
+    exec postgres -i -k /tmp";

@@ -98,6 +98,24 @@ impl Image {
         Some(image)
     }
 
+    /// Has `python3` with psycopg, and a `pip` that installs nothing.
+    pub fn python() -> Option<Self> {
+        let (python, packages) = (Path::new("/usr/bin/python3"), Path::new("/usr/lib/python3/dist-packages"));
+        let image = needs::condition(packages.join("psycopg").exists(), "python3-psycopg").then(Self::busybox)??;
+        let ask = |code: &str| output(Command::new(python).args(["-c", &format!("import sysconfig; print({code})")]));
+        let library = PathBuf::from(ask("sysconfig.get_path('stdlib')").trim());
+        let libpq = Path::new("/usr/lib").join(ask("sysconfig.get_config_var('MULTIARCH')").trim()).join("libpq.so.5");
+        image.add_program(python);
+        let modules = fs::read_dir(library.join("lib-dynload")).unwrap().map(|entry| entry.unwrap().path());
+        let files = [library.clone(), libpq, packages.join("psycopg"), packages.join("typing_extensions.py")];
+        files.into_iter().chain(modules).for_each(|path| image.add(&path));
+        // The image has no ldconfig, with which ctypes would find these.
+        let finder = "import ctypes.util; ctypes.util.find_library = {'pq': 'libpq.so.5', 'c': 'libc.so.6'}.get";
+        image.write(library.join("sitecustomize.py").to_str().unwrap(), finder);
+        image.write_program("/bin/pip", "#!/bin/sh\n");
+        Some(image)
+    }
+
     /// Runs a [`WebApp`] on port 80.
     pub fn webapp() -> Option<Self> {
         let image = Self::of_programs(&[], json!({"Cmd": ["webapp"]}))?;
