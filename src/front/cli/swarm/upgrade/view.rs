@@ -132,7 +132,7 @@ pub fn tasks_on(
 fn activities(context: &mut CommandContext, cluster: &Cluster) -> Result<Vec<Failure>, Failure> {
     let mut found = Vec::new();
     if cluster.root_ca.rotation.is_some() {
-        found.push(activity("the root certificate is being replaced".to_owned(), "`skep ca` shows how far that is"));
+        found.push(activity("the root certificate is being replaced".to_owned(), "see `skep ca show`"));
     }
     if TunnelSettings::of(cluster).encryption == Encryption::Preparing {
         let hint = "if no command does that any more, repeat `skep cluster update --encrypt-traffic` with its value";
