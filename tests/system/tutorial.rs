@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::command::Ended;
-use crate::frame::{Bucket, Host, Https, Image, Lan, Load, Pebble, REGISTRY, Receiver, Runtime, quote};
+use crate::frame::{Bucket, Host, Https, IMAGE, Image, Lan, Load, Pebble, REGISTRY, Receiver, Runtime, quote};
 use crate::install::{machine, program, serve_ssh};
 use crate::needs;
 use crate::page::{Step, parse};
@@ -50,6 +50,15 @@ fn every_block_of_the_page_is_understood_and_its_file_is_that_of_the_example() {
     assert_eq!(blocks.iter().filter(|block| block.output.is_some()).count(), PAGE.matches("```text").count());
     assert!(blocks.iter().any(|block| block.has_load && block.code != 0));
     assert_eq!(files, [concat!("# compose.yaml\n", include_str!("../../docs/examples/notes/compose.yaml"))]);
+}
+
+#[test]
+fn a_reader_who_has_left_out_the_packages_is_told_to_install_crun() {
+    let Some(lan) = Lan::start() else { return };
+    let m = lan.host("m");
+    m.start_node("--containers none");
+    m.skep(&format!("service create -d --name web {IMAGE} sleep 1000")).ok();
+    m.until_says("service why web", "`skep install --install-packages` adds crun");
 }
 
 /// What the page's first step asks for.

@@ -9,6 +9,7 @@ use crate::base::types::labels::{self, DEVICES};
 use crate::base::types::object::{
     Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, PublishMode, Service, Task,
 };
+use crate::base::types::workload::DOCKER_EXECUTOR;
 use crate::base::types::workload::devices::Device;
 use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::https::{self, route};
@@ -299,6 +300,10 @@ impl Obstacle<'_> {
             Self::NotReady => format!("{is} not ready"),
             Self::Paused => format!("{is} paused"),
             Self::Drained => format!("{is} drained"),
+            Self::NoExecutor(DOCKER_EXECUTOR) => format!(
+                "{lacks} a runtime for containers (there, `skep install --install-packages` adds crun, and `skep doctor` \
+                 says more)"
+            ),
             Self::NoExecutor(name) => format!("{lacks} the {name} executor"),
             Self::ExecutorUnavailable(reason) => format!("cannot start tasks ({reason})"),
             Self::Outdated(label) => format!("{has} a skep too old for {label}"),

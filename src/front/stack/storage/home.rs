@@ -11,6 +11,7 @@ use crate::base::types::{Code, NodeId, Status};
 use crate::front::stack::ServiceDefinition;
 use crate::front::stack::node::Warnings;
 use crate::manager::constraint::{Constraint, has_platform};
+use crate::manager::scheduler::Obstacle;
 use crate::manager::volumes::names;
 use crate::manager::volumes::search::{Whereabouts, is_released, rival, stop_command, takes_tasks};
 
@@ -79,7 +80,7 @@ impl Situation<'_> {
         } else if let Some(path) = access.devices.iter().map(|it| it.source.as_str()).find(lacks) {
             Some(format!("lacks the device {path}"))
         } else if node.description.executor(task.executor()) == ExecutorState::Missing {
-            Some(format!("lacks the {} executor", task.executor()))
+            Some(Obstacle::NoExecutor(task.executor()).predicate(1, 0))
         } else {
             (!has_platform(task, node)).then(|| "has another platform".to_owned())
         }
