@@ -50,7 +50,7 @@ pub use self::recorder::{Inbox, Recorder};
 use self::ring::{Mark, Segments};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
+use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::event::{Event, Gap, GapReason, Position, Ring};
 use crate::base::types::{ClusterId, NodeId, Timestamp};
@@ -109,17 +109,20 @@ struct Saved {
 }
 
 impl History {
-    /// Starts the thread `history`, which runs until [`Self::close`].
-    pub fn start(data_dir: &Path, owner: Owner, recorder: Recorder, inbox: Inbox) -> io::Result<Arc<Self>> {
+    /// Starts the thread `history`, which runs until [`Self::close`]. Nothing is written once it has ended.
+    pub fn start(data_dir: &Path, owner: Owner, recorder: Recorder, inbox: Inbox) -> io::Result<(Arc<Self>, Thread)> {
         let history = Arc::new(Self::new(data_dir, owner, recorder));
         let this = history.clone();
-        thread::spawn("history", move || {
+        let thread = thread::spawn("history", move || {
             let mut budgets = Budgets::default();
-            while let Some(first) = inbox.next().filter(|_| !this.is_closed()) {
-                this.write(inbox.batch(first), &mut budgets);
+            while !this.is_closed() && inbox.wait() {
+                this.write(inbox.batch(), &mut budgets);
             }
+            this.write(inbox.batch(), &mut budgets);
+            this.state().store();
+            this.sync();
         })?;
-        Ok(history)
+        Ok((history, thread))
     }
 
     fn new(data_dir: &Path, owner: Owner, recorder: Recorder) -> Self {

@@ -57,7 +57,7 @@ impl Recorder {
     #[cfg(test)]
     pub fn for_test() -> (Self, impl Fn() -> Vec<Event>) {
         let (recorder, inbox) = Self::new(Gauge::default());
-        (recorder, move || std::iter::from_fn(|| inbox.try_next()).collect())
+        (recorder, move || inbox.batch().collect())
     }
 
     pub(super) fn wake(&self) {
@@ -83,18 +83,14 @@ impl Recorder {
 }
 
 impl Inbox {
-    /// Waits for an event. `None` after [`Recorder::wake`].
-    pub(super) fn next(&self) -> Option<Event> {
-        self.0.recv()?.map(|event| *event)
+    /// Waits for an event, or for [`Recorder::wake`]. False once all recorders are gone.
+    pub(super) fn wait(&self) -> bool {
+        self.0.wait()
     }
 
-    /// `first`, and events that are queued behind it.
-    pub(super) fn batch(&self, first: Event) -> impl Iterator<Item = Event> {
-        std::iter::once(first).chain(std::iter::from_fn(|| self.try_next())).take(QUEUE)
-    }
-
-    fn try_next(&self) -> Option<Event> {
-        self.0.try_recv()?.map(|event| *event)
+    /// The events that are queued.
+    pub(super) fn batch(&self) -> impl Iterator<Item = Event> {
+        std::iter::from_fn(|| self.0.try_recv()).take(QUEUE).flatten().map(|event| *event)
     }
 }
 

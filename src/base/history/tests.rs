@@ -41,11 +41,7 @@ impl Host {
 
     fn record(&mut self, event: Event) {
         self.history.recorder.record(event);
-        self.drain();
-    }
-
-    fn drain(&mut self) {
-        self.history.write(self.inbox.batch(self.inbox.next().unwrap()), &mut self.budgets);
+        self.history.write(self.inbox.batch(), &mut self.budgets);
     }
 
     fn say(&mut self, texts: &str) {
@@ -141,6 +137,21 @@ fn a_crash_at_any_byte_keeps_the_whole_lines_and_another_manager_gives_back_the_
         texts.sort();
         assert_eq!(texts, ["a", "b", "c"]);
     }
+}
+
+#[test]
+fn a_manager_that_stops_writes_its_last_events_and_then_nothing() {
+    let Host { dir, owner, history, inbox, .. } = Host::new(1);
+    let recorder = history.recorder.clone();
+    let (history, thread) = History::start(dir.path(), owner.clone(), recorder.clone(), inbox).unwrap();
+    recorder.record(Event::new(Kind::Node, "last"));
+    history.close();
+    assert!(thread.join(Duration::from_secs(30)));
+    let one = Host::start(dir, owner);
+    assert_eq!(one.all(), "last");
+    fs::remove_dir_all(one.file("")).unwrap();
+    history.observe(Timestamp(0), vec![manager(2, true)]);
+    assert!(!one.file("").exists());
 }
 
 #[test]

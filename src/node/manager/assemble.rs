@@ -275,7 +275,8 @@ impl<'a> Starter<'a> {
         let owner =
             history::Owner { swarm: self.identity.cluster_id, node: here, name: self.identity.hostname.clone() };
         let recorded = self.recorded.take().ok_or_else(|| internal("the history was started already"))?;
-        let history = History::start(dir.path(), owner, self.recorder.clone(), recorded).map_err(internal)?;
+        let (history, history_thread) =
+            History::start(dir.path(), owner, self.recorder.clone(), recorded).map_err(internal)?;
         let parts = streams::Parts {
             store: store.clone(),
             net: self.net.clone(),
@@ -403,6 +404,7 @@ impl<'a> Starter<'a> {
             leader_thread,
             controllers_thread,
             queries_thread,
+            history_thread,
         ];
         self.context.tasks.follow(Source::Local(self.context.sockets.path.clone()));
         // These two threads need no join: they end when the threads above drop their senders.

@@ -83,8 +83,9 @@ impl Server {
 
     fn observe_managers(&self) {
         let state = self.store.snapshot();
-        // A manager that has not received the swarm's state knows no others.
-        let Some(founded) = state.cluster().map(|cluster| cluster.meta.created_at) else { return };
+        // Until a new manager's store has reached its own joining, it shows the managers of the past.
+        let founded = state.member_of(self.here).and(state.cluster()).map(|cluster| cluster.meta.created_at);
+        let Some(founded) = founded else { return };
         let others = state.members().values().map(|member| member.node_id).filter(|node| *node != self.here);
         let manager = |node: NodeId| {
             let level = state.node(node).and_then(|node| node.description.feature_level());
