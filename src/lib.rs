@@ -93,7 +93,7 @@
 //! | `base/http` | blocking HTTP/1.1 for both ends of the Docker Engine API |
 //! | `base/template` | Go templates in specs, secrets and configs |
 //! | `base/image` | names and digests of images, logins to registries, the floor of free space |
-//! | `base/outbound` | the HTTP client for registries and certificate authorities: dialling, proxies, TLS |
+//! | `base/outbound` | the HTTP client for registries, certificate authorities and webhooks: dialling, proxies, TLS |
 //! | `base/history` | the history of events on a manager's disk: recording, copying, reading, and its gaps |
 //! | `consensus/wal` | the log and snapshot files; knows index and term, not contents |
 //! | `consensus/store` | tables, indexes, read snapshots, transactions, watch |
@@ -121,6 +121,7 @@
 //! | `manager/revisions` | the lease and the revisions of each stack |
 //! | `manager/control` | the service behind the command line: validation, changes, queries, redaction |
 //! | `manager/alerts` | opens an alert for each failure that lasts, and ends it |
+//! | `manager/notify` | sends alerts and heartbeats to their receivers, also without a leader |
 //! | `manager/ca` | the service that hands out the root certificate and signs nodes' requests |
 //! | `manager/roles` | the service that makes a node's role what was asked: promotion, demotion, removal |
 //! | `manager/dispatcher` | the service that nodes keep a session with: their role, their roots, the managers |

@@ -12,6 +12,7 @@ pub(crate) mod encryption;
 pub(crate) mod https;
 pub(crate) mod images;
 pub(crate) mod logbroker;
+pub(crate) mod notify;
 pub(crate) mod orchestrator;
 pub(crate) mod records;
 pub(crate) mod revisions;

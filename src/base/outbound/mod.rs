@@ -1,4 +1,4 @@
-//! The HTTP client for servers outside the swarm: image registries and certificate authorities.
+//! The HTTP client for servers outside the swarm: image registries, certificate authorities and the receivers of alerts.
 //!
 //! [`agent`] is ureq with skep's own look-up of names, which a static binary needs, and with its own dialling and TLS.
 //! The caller chooses the proxy of each request ([`proxy::Proxies`]), and bounds each body.

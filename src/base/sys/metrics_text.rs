@@ -63,6 +63,8 @@ const RENAMED: [Renamed; 6] = [
 ];
 
 const HELP: &[(&str, &str)] = &[
+    ("skep_alert_delivery_failures_total", "Requests of this manager to receivers of alerts that have failed."),
+    ("skep_alert_receiver_failing", "1 if the leader's last request to a receiver of alerts has failed."),
     ("skep_apply_batch_seconds", "Time to apply a batch of committed entries."),
     ("skep_apply_entries_total", "Log entries applied to the store."),
     ("skep_backup_age_seconds", "The age of the last good copy, or the time since the first one was due."),

@@ -21,6 +21,7 @@ pub mod limits;
 pub mod log;
 pub mod member;
 pub mod object;
+pub(crate) mod receiver;
 pub(crate) mod record;
 pub mod selector;
 pub(crate) mod session;

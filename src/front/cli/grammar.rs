@@ -12,6 +12,7 @@ use super::bench::args::BenchCommand;
 use super::groups::with_grouped_help;
 use super::label_help;
 use super::recovery::args::{BackupCommand, DebugCommand, RecoverArgs, SnapshotCommand, WalCommand};
+use super::swarm::alerts::AlertCommand;
 use super::swarm::ca::CaCommand;
 use super::swarm::cluster::ClusterCommand;
 use super::swarm::contexts::ContextCommand;
@@ -152,6 +153,9 @@ pub enum Command {
     /// Show or change the swarm's settings, or upgrade its nodes
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// List alerts, choose who is told of them, and silence them
+    #[command(subcommand)]
+    Alert(AlertCommand),
     /// Manage the users who reach the swarm over the network, and their keys
     #[command(subcommand)]
     User(UserCommand),

@@ -167,6 +167,7 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         Command::Watch(args) => connected(&|context| swarm::watch::watch(context, args)),
         Command::Cluster(command) => connected(&|context| swarm::cluster::cluster(context, command)),
         Command::Token(command) => connected(&|context| swarm::tokens::token(context, command)),
+        Command::Alert(command) => swarm::alerts::alert(common, command, output()),
         Command::User(command) => connected(&|context| swarm::users::user(context, command)),
         Command::Ca(command) => swarm::ca::run(common, command, output()),
         Command::Raft(command) => connected(&|context| swarm::raft::raft(context, command)),

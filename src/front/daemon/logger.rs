@@ -14,6 +14,7 @@ use crate::base::sys::time::wall_ms;
 use crate::base::types::Timestamp;
 use crate::front::command::escape::clean;
 use crate::front::command::journal;
+use crate::manager::notify;
 
 /// Installs it. A second call, and a program that has a logger already, keep the first one.
 pub fn install(level: log::LevelFilter) {
@@ -26,6 +27,10 @@ pub fn install(level: log::LevelFilter) {
         .format(|out, record| {
             let thread = std::thread::current();
             let name = thread.name().unwrap_or("-");
+            // At the levels debug and trace, the HTTP and TLS libraries would show the secret URL of a receiver.
+            if name == notify::THREAD_NAME && !record.target().starts_with("skep") {
+                return Ok(());
+            }
             // Others have a say in some messages: a line that they begin would pass for ours.
             let message = clean(&record.args().to_string());
             out.write_all(format_line(record.level(), name, &message).as_bytes())

@@ -13,8 +13,8 @@ use crate::manager::records;
 
 pub const NOTICE: &str = "the swarm is on standby after a restore, and starts no task; `skep backup resume` restores the \
      volumes and ends that";
-const DRILL_NOTICE: &str = "the swarm is a drill: it orders no certificate, takes no floating address and makes no \
-     backup; end it with `skep uninstall --purge`, or make it the real swarm with `skep backup resume`";
+const DRILL_NOTICE: &str = "the swarm is a drill: it orders no certificate, takes no floating address, sends no \
+     alert and makes no backup; end it with `skep uninstall --purge`, or make it the real swarm with `skep backup resume`";
 
 pub fn get(state: &State) -> Option<Standby> {
     records::may_exist(state).then(|| records::get(state, Standby::KEY))?

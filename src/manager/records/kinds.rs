@@ -4,6 +4,7 @@ use super::rules::{Entry, Limit, Rules, Series};
 use crate::base::types::Status;
 use crate::base::types::access::Permission;
 use crate::base::types::alert::{Alert, AlertSettings};
+use crate::base::types::receiver::{Delivery, Receiver, Silence};
 use crate::base::types::user::{Successions, User};
 use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
 use crate::base::types::workload::defaults::ServiceDefaults;
@@ -25,6 +26,9 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<BackupSettings>(),
     Entry::of::<BackupState>(),
     Entry::of::<Standby>(),
+    Entry::of::<Receiver>(),
+    Entry::of::<Delivery>(),
+    Entry::of::<Silence>(),
     Entry::of::<Certificate>(),
     Entry::of::<Order>(),
     Entry::of::<PrivateRoot>(),

@@ -7,6 +7,7 @@
 //! ports.json               facts about the ports, for `skep doctor`
 //! peers.json               the newest boot counter seen from each peer
 //! managers.json            the managers' addresses, for a node without a log
+//! outage.json              what a manager without a leader has told the receivers of alerts
 //! event-history/           a manager's history of events (`base::history`)
 //! pki/root.crt node.crt    the swarm's root and this node's chain (`node.crt.next` while it is replaced)
 //! pki/node.key             this node's private key and data keys (`keys`)
@@ -166,7 +167,8 @@ impl NodeFile {
 /// Entries that a data directory may hold and still count as empty. A stopping node may write some of them after the
 /// operator has moved the other files away. A task shim with its own systemd unit creates its folder before the daemon
 /// starts.
-const HARMLESS: [&str; 17] = [
+const HARMLESS: [&str; 18] = [
+    crate::manager::notify::OUTAGE_FILE,
     crate::base::history::HISTORY_DIR,
     crate::worker::backup::WORK_DIR,
     DEFAULTS_FILE,

@@ -38,6 +38,7 @@ use crate::manager::ca::{GarbageCollector, Skew};
 use crate::manager::dispatcher::attendance::VouchSchedule;
 use crate::manager::dispatcher::presence::{MonotonicPresence, Presence, SessionTable};
 use crate::manager::dispatcher::status::StatusInbox;
+use crate::manager::notify::Peers;
 use crate::manager::roles::Roles;
 use crate::manager::roles::level::{self, LevelRaiser, PeerLevels};
 use crate::manager::term::LeaderLoop;
@@ -255,17 +256,17 @@ impl<'a> Starter<'a> {
             leader::spawn(here, store.clone(), self.raft.clone(), services, &self.metrics).map_err(internal)?;
         let leader_notices = leader.notices();
         let statuses = StatusInbox::new(self.metrics.queue("statuses"));
-        let (surveys, backups) = (Surveys::default(), Link::default());
-        let (controllers, controllers_thread) = controllers::spawn(
-            here,
-            store.clone(),
-            self.raft.clone(),
-            statuses.clone(),
-            surveys.clone(),
-            backups.clone(),
-            &self.metrics,
-        )
-        .map_err(internal)?;
+        let (surveys, backups, outages) = (Surveys::default(), Link::default(), Peers::default());
+        let links = controllers::Links {
+            statuses: statuses.clone(),
+            surveys: surveys.clone(),
+            backups: backups.clone(),
+            outages: outages.clone(),
+            recorder: self.recorder.clone(),
+        };
+        let (controllers, controllers_thread) =
+            controllers::spawn(here, store.clone(), self.raft.clone(), links, dir.path(), &self.metrics)
+                .map_err(internal)?;
         let (queries, queries_thread) =
             queries::spawn(store.clone(), self.net.clone(), &self.metrics).map_err(internal)?;
         let mut workloads = Workloads::new(levels, statuses, controllers.clone(), self.context.tasks.clone());
@@ -287,6 +288,7 @@ impl<'a> Starter<'a> {
             backups,
             controllers: controllers.clone(),
             history,
+            outages,
             runs_tasks: self.context.tasks.runs_tasks(),
             inputs: self.stream_inputs.take().ok_or_else(|| internal("streams are served already"))?,
         };

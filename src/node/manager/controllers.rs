@@ -2,15 +2,19 @@
 //!
 //! It is separate from the `leader` thread, so that a burst of scheduling does not delay certificates, role changes or
 //! the tracking of which nodes are up.
+//!
+//! While this manager knows no leader, the thread sends the alert about that.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::leader::{self, CONTROLLER_TOKENS, LeaderHandle, Mailbox};
 use super::monitor::SchedulingObserver;
+use crate::base::history::Recorder;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::metrics::{Gauge, Histogram, Metrics};
 use crate::base::sys::thread::{self, Thread};
@@ -23,6 +27,8 @@ use crate::manager::backup::{self, Backups, Link};
 use crate::manager::controller::{Machine, Now, Proposal};
 use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
 use crate::manager::https::certificates::{Issuer, Threads};
+use crate::manager::notify::outage::View;
+use crate::manager::notify::{self, Notifier, OutageWatch, Peers};
 use crate::manager::orchestrator::{self, EventLog};
 use crate::manager::revisions;
 use crate::manager::volumes::Surveys;
@@ -35,16 +41,26 @@ const IDLE_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
 const FOR_EVER: Duration = Duration::from_secs(86_400);
 
+/// What the controllers share with other threads.
+pub struct Links {
+    pub statuses: StatusInbox,
+    pub surveys: Surveys,
+    pub backups: Link,
+    pub outages: Peers,
+    pub recorder: Recorder,
+}
+
 pub fn spawn(
     node_id: NodeId,
     store: Arc<Store>,
     raft: Handle,
-    statuses: StatusInbox,
-    surveys: Surveys,
-    backups: Link,
+    links: Links,
+    data_dir: &Path,
     metrics: &Metrics,
 ) -> io::Result<(LeaderHandle, Thread)> {
     let (handle, mailbox) = leader::mailbox(CONTROLLER_TOKENS, metrics.queue("controllers"));
+    let Links { statuses, surveys, backups, outages, recorder } = links;
+    let outage = OutageWatch::open(node_id, data_dir, alert_threads(&mailbox, outages, metrics), recorder.clone());
     let runner = Runner {
         node_id,
         store,
@@ -52,6 +68,10 @@ pub fn spawn(
         statuses,
         surveys,
         backups,
+        recorder,
+        outage,
+        has_leader: false,
+        outage_step_at: Instant::default(),
         mailbox,
         current: None,
         next_token: CONTROLLER_TOKENS.start,
@@ -69,6 +89,10 @@ struct Runner {
     statuses: StatusInbox,
     surveys: Surveys,
     backups: Link,
+    recorder: Recorder,
+    outage: OutageWatch,
+    has_leader: bool,
+    outage_step_at: Instant,
     mailbox: Mailbox,
     current: Option<(Term, Machine)>,
     next_token: u64,
@@ -79,7 +103,7 @@ struct Runner {
 
 impl Runner {
     fn run(mut self) {
-        let (mut deadline, mut idle_at) = (monotonic() + FOR_EVER, Instant::default());
+        let (mut deadline, mut idle_at) = (monotonic(), Instant::default());
         while self.mailbox.waiter.wait_until(deadline) {
             if let Some(leadership) = self.mailbox.leadership.take() {
                 self.follow(leadership);
@@ -88,7 +112,7 @@ impl Runner {
             let now = monotonic();
             let left_ms = self.current.as_ref().and_then(|(_, machine)| machine.next_step_in_ms(clocks()));
             let left = left_ms.map(|left_ms| Duration::from_millis(left_ms).min(LONGEST_WAIT));
-            deadline = now + left.unwrap_or(FOR_EVER);
+            deadline = (now + left.unwrap_or(FOR_EVER)).min(self.watch_outage(now));
             if !has_worked && self.current.is_some() && now.since(std::mem::replace(&mut idle_at, now)) < IDLE_PAUSE {
                 self.mailbox.armed.store(false, SeqCst);
                 deadline = deadline.min(now + IDLE_PAUSE);
@@ -96,7 +120,21 @@ impl Runner {
         }
     }
 
+    /// Returns when to call it again.
+    fn watch_outage(&mut self, now: Instant) -> Instant {
+        if self.has_leader && self.outage.is_idle() {
+            return now + FOR_EVER;
+        }
+        if now >= self.outage_step_at {
+            let view = View { has_leader: self.has_leader, reachable: &self.raft.report().reachable };
+            self.outage.step(clocks(), &self.store.snapshot(), view);
+            self.outage_step_at = now + OutageWatch::PERIOD;
+        }
+        self.outage_step_at
+    }
+
     fn follow(&mut self, leadership: Leadership) {
+        (self.has_leader, self.outage_step_at) = (leadership.leader.is_some(), Instant::default());
         let leads = leadership.serving && leadership.leader == Some(self.node_id);
         if leads && self.current.as_ref().is_some_and(|(term, _)| *term == leadership.term) {
             return;
@@ -118,6 +156,8 @@ impl Runner {
             let (wake, jobs) = (self.mailbox.waiter.weak_notifier(), self.metrics.gauge("skep_backup_jobs"));
             let threads = backup::Threads::new(self.backups.clone(), wake, jobs);
             controllers.push(Box::new(Backups::new(self.node_id, Box::new(threads))));
+            let threads = alert_threads(&self.mailbox, Peers::default(), &self.metrics);
+            controllers.push(Box::new(Notifier::new(self.node_id, Box::new(threads), self.recorder.clone())));
             let machine = Machine::new(leadership.term, self.next_token, OsEntropy.next_u128(), controllers);
             self.current = Some((leadership.term, machine));
         }
@@ -148,6 +188,11 @@ impl Runner {
         }
         has_proposed || !outcomes.is_empty()
     }
+}
+
+fn alert_threads(mailbox: &Mailbox, peers: Peers, metrics: &Metrics) -> notify::Threads {
+    let (wake, failures) = (mailbox.waiter.weak_notifier(), metrics.counter("skep_alert_delivery_failures_total"));
+    notify::Threads::new(wake, || SettingsDirs::from_environment().proxies(), peers, failures)
 }
 
 fn clocks() -> Now {

@@ -120,6 +120,11 @@ pub enum Request {
     /// The summary of a manager's history. Answered with the `Json` of the other's. Then the requester, and after it the
     /// server, sends the `Data` of the events that the other lacks, and `End`. Sent only at feature level 5.
     CopyEvents(String),
+    /// Whether a receiver has heard that the managers have no leader. Answered with `Done` if so, and else with `NotHere`.
+    /// Sent only at feature level 5.
+    OutageTold {
+        receiver: ObjectId,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -86,7 +86,7 @@ pub struct ResumeArgs {
     /// Let this volume start empty although it has been saved; may be repeated
     #[arg(long, value_name = "VOLUME")]
     pub without: Vec<String>,
-    /// Start the tasks, but order no certificate, take no floating address and make no backup
+    /// Start the tasks, but order no certificate, take no floating address, send no alert and make no backup
     #[arg(long)]
     pub drill: bool,
     /// Show the plan, and change nothing

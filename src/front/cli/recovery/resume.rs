@@ -57,10 +57,10 @@ pub fn run(context: &mut CommandContext, args: &ResumeArgs) -> Result<(), Failur
     let progress = Progress::new(context.out.json);
     if args.drill {
         change(context, |standby| standby.is_drill = true)?;
-        progress.note("the drill's tasks start; certificates, the floating address and backups stay off");
+        progress.note("the drill's tasks start; certificates, the floating address, backups and alerts stay off");
     } else {
         context.client.remove_record::<Standby>(Standby::KEY, None, context.timeout)?;
-        progress.note("the standby has ended");
+        progress.note("the standby has ended; alerts and heartbeats, which it held, are sent from now on");
         remind_of_dns(context, &swarm.standby)?;
     }
     await_services(context, &swarm, &plan)?;
@@ -172,9 +172,11 @@ fn show(context: &mut CommandContext, plan: &Plan, copies: &Copies) -> Result<()
 fn question(plan: &Plan, copies: &Copies, args: &ResumeArgs) -> String {
     let mut text = match args.drill {
         true => "This starts all tasks, with the real secrets. They can send mail and call other systems.".to_owned(),
-        false => "This starts all tasks, and takes over certificates, the floating address and backups. If the former \
-             swarm still runs, use --drill."
-            .to_owned(),
+        false => {
+            "This starts all tasks, and takes over certificates, the floating address, backups and alerts. If the \
+             former swarm still runs, use --drill."
+                .to_owned()
+        }
     };
     let empty = plan.lost.iter().flat_map(|lost| &lost.volumes).filter(|name| !copies.contains_key(*name));
     let empty = Vec::from_iter(empty.map(|name| clean(name)));

@@ -8,6 +8,7 @@
 //! | `watch` | `skep watch` |
 //! | `tokens` | `skep token` |
 //! | `users` | `skep user` |
+//! | `alerts` | `skep alert` |
 //! | `add` | `skep node add` |
 //! | `nodes` | `skep node` and `skep members` |
 //! | `unlock` | `skep unlock` and `skep unlock-key` |
@@ -20,6 +21,7 @@
 //! | `resources` | `skep config`, `secret`, `extension` and `resource` |
 
 pub mod add;
+pub mod alerts;
 pub mod ca;
 pub mod cluster;
 pub mod contexts;

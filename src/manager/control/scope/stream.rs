@@ -31,6 +31,7 @@ impl Scope {
             Request::Entry { action: EntryAction::Traffic, .. }
             | Request::Collect
             | Request::CopyEvents(_)
+            | Request::OutageTold { .. }
             | Request::Backup { .. }
             | Request::DialBack { .. }
             | Request::Replicate { .. } => Err(self.for_admins("this request")),

@@ -1,12 +1,14 @@
-//! The gauges of nodes, services and tasks in Prometheus text format.
+//! The gauges of nodes, services, tasks and the receivers of alerts in Prometheus text format.
 
 use super::census::Census;
 use super::overview::health;
 use crate::base::sys::metrics_text::write_gauges;
 use crate::base::types::object::{NodeState, TaskState};
+use crate::base::types::receiver::Delivery;
 use crate::base::types::workload::overview::Health;
 use crate::consensus::store::State;
 use crate::manager::orchestrator::progress;
+use crate::manager::records;
 
 /// Renders the gauges. Scans every task.
 pub(crate) fn gauges(state: &State, now_ms: u64) -> String {
@@ -33,6 +35,8 @@ pub(crate) fn gauges(state: &State, now_ms: u64) -> String {
         let samples = services.iter().map(|(labels, values)| (labels.clone(), values[position].into()));
         write_gauges(&mut text, family, &Vec::from_iter(samples));
     }
+    let is_failing = |it: Delivery| (format!("{{receiver={:?}}}", it.receiver), it.failure.is_some().into());
+    write_gauges(&mut text, "skep_alert_receiver_failing", &Vec::from_iter(records::list(state).map(is_failing)));
     text
 }
 

@@ -15,8 +15,10 @@ use crate::base::codec::{DecodeError, envelope};
 use crate::base::types::access::Permission::{
     self, Administer, Attach, Deploy, Exec, Manager, Node, Observe, Operate, Pull, Push, Read, ReadKeys, View,
 };
+use crate::base::types::alert::AlertSettings;
 use crate::base::types::api::{Admin, Call, LeaveRequest, Query, QueryKind, WatchRequest, Write, WriteRequest};
 use crate::base::types::object::Sensitive;
+use crate::base::types::receiver::{Receiver, Silence};
 use crate::base::types::record::{Edit, Record as _, RecordRead, RecordWrite};
 use crate::base::types::user::User;
 use crate::base::types::workload::backup::order::{self, Job};
@@ -75,6 +77,7 @@ pub fn of_stream(request: &Request) -> Operation {
         Request::Backup { order, .. } => ("a job on backups", backup_job(order)),
         Request::Events(_) => ("reading events", (Observe, None)),
         Request::CopyEvents(_) => ("copying events", (Manager, None)),
+        Request::OutageTold { .. } => ("asking who has sent an alert", (Manager, None)),
     };
     Operation { name: name.into(), permission, action }
 }
@@ -243,6 +246,20 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         }
         WorkloadWrite::Record(RecordWrite { kind, key, edit: Edit::Update { .. }, .. }) if kind == Order::KIND => {
             named(write_permission(&kind), "retries", "the order for", key)
+        }
+        WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == Receiver::KIND => {
+            let verb = match edit {
+                Edit::Put(_) => "adds",
+                Edit::Update { .. } => "tests",
+                Edit::Remove => "removes",
+            };
+            named(write_permission(&kind), verb, "alert receiver", key)
+        }
+        WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == Silence::KIND => {
+            named(write_permission(&kind), if edit == Edit::Remove { "ends" } else { "begins" }, "alert silence", key)
+        }
+        WorkloadWrite::Record(RecordWrite { kind, .. }) if kind == AlertSettings::KIND => {
+            does(write_permission(&kind), "updates", "the settings of alerts")
         }
         WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == User::KIND => {
             (write_permission(&kind), Some(user_action(key, &edit)))

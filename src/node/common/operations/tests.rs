@@ -144,6 +144,7 @@ fn every_stream_admits_exactly_its_callers() {
         (entry(EntryAction::Traffic), VIEWERS, ""),
         (of_stream(&Request::Events(String::new())), ADMINS, ""),
         (of_stream(&Request::CopyEvents(String::new())), "manager", ""),
+        (of_stream(&Request::OutageTold { receiver: Default::default() }), "manager", ""),
         (of_stream(&Request::Collect), ADMINS, "deletes unused blobs"),
         (of_stream(&Request::Push { blobs: Vec::new() }), "daemon account", "pushes an image"),
         (of_stream(&Request::Replicate { blobs: Vec::new() }), "manager", ""),

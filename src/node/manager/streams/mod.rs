@@ -14,6 +14,7 @@
 //! | `surveys` | asks nodes for the scheduler which volumes they have |
 //! | `backups` | carries the leader's jobs on backups to the nodes |
 //! | `events` | reads the history of events, and copies it between managers |
+//! | `outages` | asks the other managers who has sent the alert about a lost majority |
 //! | `images` | receives, replicates and serves blobs |
 //! | `upkeep` | the thread `blobs`: catches up, and deletes |
 //! | `scrapes` | adds the tasks' usage to `/metrics` |
@@ -21,6 +22,7 @@
 mod backups;
 mod events;
 mod images;
+mod outages;
 mod rendezvous;
 mod route_metrics;
 mod scrapes;
@@ -56,6 +58,7 @@ use crate::consensus::store::Store;
 use crate::manager::backup;
 use crate::manager::control::scope::{self, Scope};
 use crate::manager::images::blobs::Blobs;
+use crate::manager::notify::Peers;
 use crate::manager::volumes::Surveys;
 use crate::node::common::description::non_member_hello;
 use crate::node::common::operations;
@@ -78,6 +81,7 @@ struct Server {
     rendezvous: Rendezvous,
     blobs: Blobs,
     history: Arc<History>,
+    outages: Peers,
     /// The data directory, if this node has no task manager to run its jobs on backups.
     own_jobs_dir: Option<PathBuf>,
     /// Makes the thread `blobs` look now. `true` has it delete the blobs that wait for a name.
@@ -103,6 +107,7 @@ pub struct Parts {
     pub backups: backup::Link,
     pub controllers: LeaderHandle,
     pub history: Arc<History>,
+    pub outages: Peers,
     pub runs_tasks: bool,
     pub inputs: Inputs,
 }
@@ -132,8 +137,20 @@ struct Admitted {
 
 /// The threads end after `net` has.
 pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()> {
-    let Parts { store, net, own, users, rendezvous, surveys, backups, controllers, history, runs_tasks, inputs } =
-        parts;
+    let Parts {
+        store,
+        net,
+        own,
+        users,
+        rendezvous,
+        surveys,
+        backups,
+        controllers,
+        history,
+        outages,
+        runs_tasks,
+        inputs,
+    } = parts;
     let Inputs { credentials, handovers, scrapes } = inputs;
     let (upkeep, orders) = bounded(4, Gauge::default());
     let server = Arc::new_cyclic(|this| Server {
@@ -146,6 +163,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         rendezvous,
         blobs: Blobs::open(data_dir),
         history,
+        outages,
         own_jobs_dir: (!runs_tasks).then(|| data_dir.to_owned()),
         upkeep,
         threads: Mutex::default(),
@@ -162,6 +180,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
     let controllers = Arc::new(controllers);
     surveys::serve(&server, &surveys, Arc::downgrade(&controllers));
     backups::serve(&server, &backups);
+    outages::serve(&server);
     let (for_upkeep, missing) = (server.clone(), metrics.gauge("skep_image_blobs_missing"));
     thread::spawn_background("blobs", move || for_upkeep.keep_blobs(&orders, &missing))?;
     let for_history = server.clone();
@@ -254,6 +273,7 @@ impl Server {
             Request::Collect => self.collect(stream, by),
             Request::Events(json) => self.send_events(stream, &json, by.principal),
             Request::CopyEvents(summary) => self.serve_exchange(stream, from, &summary),
+            Request::OutageTold { receiver } => self.answer_outage(stream, receiver),
         }
     }
 

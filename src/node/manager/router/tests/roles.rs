@@ -14,6 +14,7 @@ use crate::base::types::object::{
     Annotations, ConfigSpec, ContainerSpec, ContainerStatus, Mount, MountKind, NetworkSpec, Runtime, SecretSpec,
     ServiceSpec, Task, TaskSpec, TaskState, TaskStatus,
 };
+use crate::base::types::receiver;
 use crate::base::types::record::{Edit, Keys, Record, RecordRead, RecordWrite};
 use crate::base::types::user::{User, UserRole};
 use crate::base::types::workload::backup::BackupSettings;
@@ -447,6 +448,9 @@ fn a_deployer_reads_only_its_stacks_objects() {
             (WorkloadRead::Overview, [OK, STACK, OK]),
             (WorkloadRead::BackupStatus { skip: 0 }, [ROLE, NO_ADMIN, OK]),
             (all_records::<BackupSettings>(), [OK, NO_ADMIN, OK]),
+            (all_records::<receiver::Receiver>(), [OK, NO_ADMIN, OK]),
+            (all_records::<receiver::Delivery>(), [OK, NO_ADMIN, OK]),
+            (all_records::<receiver::Silence>(), [OK, NO_ADMIN, OK]),
         ],
     );
     check(
@@ -589,6 +593,7 @@ fn a_stream_reaches_only_the_stacks_own_tasks_volumes_and_blobs() {
             (events(r#"{"stack": "shop_x"}"#), [OK, STACK, OK]),
             (events(r#"{"kinds": ["task", "access"]}"#), ["is for admins, and eve is a viewer", NO_ADMIN, OK]),
             (Request::CopyEvents(String::new()), NODES),
+            (Request::OutageTold { receiver: OWN_TASK }, NODES),
             (Request::Backup { node: FIRST, order: Sensitive::default() }, ADMINS),
             (Request::DialBack { ticket: 1 }, NODES),
             (Request::Replicate { blobs: Vec::new() }, NODES),

@@ -1,0 +1,171 @@
+//! `skep alert ls`.
+
+use serde_json::{Value, json};
+
+use super::receivers::{STANDBY, is_on_standby};
+use super::{all, silence};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::alert::{self, Alert, AlertSettings};
+use crate::base::types::api::{Answer, QueryKind};
+use crate::base::types::duration::{ago, short_duration};
+use crate::base::types::receiver::{Delivery, Format, Receiver, Silence};
+use crate::base::types::record::Record;
+use crate::base::types::{Code, Timestamp};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended, Exit, Failure};
+use crate::front::command::output::{table, warn};
+use crate::manager::notify::outage;
+
+struct Listing {
+    now: Timestamp,
+    after_ms: u64,
+    alerts: Vec<Alert>,
+    silences: Vec<Silence>,
+    /// `None` for a user who may not see them.
+    receivers: Option<Vec<(Receiver, Delivery)>>,
+    /// Nothing pings a heartbeat.
+    is_paused: bool,
+}
+
+pub fn run(context: &mut CommandContext) -> Ended {
+    let listing = match read(context) {
+        // The leader was lost a moment ago.
+        Err(failure) if failure.exit == Exit::Unavailable && !context.stale => {
+            context.stale = true;
+            read(context)?
+        }
+        listing => listing?,
+    };
+    match context.out.json {
+        true => context.out.document(&listing.json())?,
+        false => context.out.text(&listing.text())?,
+    };
+    context.out.flush().and(DONE)
+}
+
+fn read(context: &mut CommandContext) -> Result<Listing, Failure> {
+    let status = context.client.query(QueryKind::Status, true, context.timeout)?;
+    let leaderless = if let Answer::Status(it) = status { Some(it).filter(|it| it.leader.is_none()) } else { None };
+    context.stale |= leaderless.is_some();
+    let (mut alerts, now) = (all::<Alert>(context)?, Timestamp(wall_ms()));
+    let after_ms = if_allowed::<AlertSettings>(context)?.into_iter().flatten().next().unwrap_or_default().after_ms;
+    if let Some(status) = &leaderless {
+        warn(context.out.json, "this manager has no leader, so the list may be out of date");
+        alerts
+            .extend((status.leaderless_ms >= after_ms).then(|| outage::alert(&status.name, status.leaderless_ms, now)));
+    }
+    let is_standby = is_on_standby(context);
+    if is_standby {
+        warn(context.out.json, STANDBY);
+    }
+    let deliveries = if_allowed::<Delivery>(context)?.unwrap_or_default();
+    let with_delivery = |receiver: Receiver| {
+        let delivery = deliveries.iter().find(|it| it.receiver_id == receiver.id).cloned().unwrap_or_default();
+        (receiver, delivery)
+    };
+    Ok(Listing {
+        now,
+        after_ms,
+        alerts: alert::open(alerts),
+        silences: if_allowed::<Silence>(context)?.into_iter().flatten().filter(|it| now < it.until).collect(),
+        receivers: if_allowed::<Receiver>(context)?.map(|all| all.into_iter().map(with_delivery).collect()),
+        is_paused: is_standby || leaderless.is_some(),
+    })
+}
+
+/// A deployer sees only the alerts of its stacks.
+fn if_allowed<R: Record>(context: &mut CommandContext) -> Result<Option<Vec<R>>, Failure> {
+    match all(context) {
+        Err(failure) if failure.code == Code::PermissionDenied.name() => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+impl Listing {
+    fn json(&self) -> Value {
+        let alert = |alert: &Alert| {
+            let mut row = json!(alert);
+            row["silenced"] = self.is_silenced(alert).into();
+            row
+        };
+        let receiver = |(receiver, delivery): &(Receiver, Delivery)| {
+            json!({
+                "name": receiver.name,
+                "type": receiver.format,
+                "last_success": delivery.last_success,
+                "failure": delivery.failure,
+                "waiting": waiting(delivery),
+            })
+        };
+        json!({
+            "alerts": Value::from_iter(self.alerts.iter().map(alert)),
+            "silences": Value::from_iter(self.silences.iter().map(silence::row)),
+            "receivers": Value::from_iter(self.receivers.iter().flatten().map(receiver)),
+            "after_ms": self.after_ms,
+        })
+    }
+
+    fn text(&self) -> String {
+        let mut parts = Vec::from_iter(self.alerts.iter().map(|alert| self.paragraph(alert)));
+        if parts.is_empty() {
+            parts.push(format!("No alert is open. A failure is reported after {}.\n", short_duration(self.after_ms)));
+        }
+        if !self.silences.is_empty() {
+            let row = |it: &Silence| json!({ "scope": it.scope.to_string(), "left": seconds(it.until.0 - self.now.0) });
+            let rows = Vec::from_iter(self.silences.iter().map(row));
+            parts.push(table(&[("SILENCED", "scope"), ("ENDS IN", "left")], &rows));
+        }
+        parts.extend(self.receivers.as_deref().map(|receivers| match receivers {
+            [] => "Nobody is told of alerts: `skep alert add NAME URL` adds a receiver.\n".to_owned(),
+            _ => table(&COLUMNS, &Vec::from_iter(receivers.iter().map(|(it, delivery)| self.row(it, delivery)))),
+        }));
+        parts.join("\n")
+    }
+
+    fn paragraph(&self, alert: &Alert) -> String {
+        let lasted = seconds(self.now.0.saturating_sub(alert.since.0));
+        let silenced = if self.is_silenced(alert) { ", silenced" } else { "" };
+        let mut text = format!("{} for {lasted}{silenced}: {}\n", alert.kind.name(), clean(&alert.summary));
+        for (label, line) in [("detail", &alert.detail), ("hint", &alert.hint)] {
+            text.extend((!line.is_empty()).then(|| format!("  {label}: {}\n", clean(line))));
+        }
+        text
+    }
+
+    fn row(&self, receiver: &Receiver, delivery: &Delivery) -> Value {
+        let success = delivery.last_success.map(|time| match receiver.format {
+            Format::Heartbeat if self.is_paused || delivery.failure.is_some() => "-".to_owned(),
+            Format::Heartbeat => format!("each minute since {}", ago(time, self.now)),
+            _ => ago(time, self.now),
+        });
+        let failure = delivery.failure.as_ref().map(|it| format!("since {}: {}", ago(it.since, self.now), it.reason));
+        json!({
+            "name": receiver.name,
+            "type": receiver.format,
+            "success": success.unwrap_or_else(|| "never".to_owned()),
+            "waiting": waiting(delivery),
+            "failure": failure,
+        })
+    }
+
+    fn is_silenced(&self, alert: &Alert) -> bool {
+        self.silences.iter().any(|silence| silence.holds(alert, self.now))
+    }
+}
+
+fn waiting(delivery: &Delivery) -> usize {
+    delivery.entries.iter().filter(|entry| entry.is_owed()).count()
+}
+
+fn seconds(ms: u64) -> String {
+    short_duration(ms / 1000 * 1000)
+}
+
+const COLUMNS: [(&str, &str); 5] = [
+    ("RECEIVER", "name"),
+    ("TYPE", "type"),
+    ("LAST SUCCESS", "success"),
+    ("WAITING", "waiting"),
+    ("FAILING", "failure"),
+];

@@ -1,0 +1,106 @@
+//! `skep alert`: the open alerts, who is told of them, and silences.
+
+mod list;
+mod receivers;
+mod silence;
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use serde_json::{Value, json};
+
+use self::receivers::AddArgs;
+use self::silence::ScopeArgs;
+use crate::base::types::alert::AlertSettings;
+use crate::base::types::record::Record;
+use crate::front::command::args::Common;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::Output;
+use crate::front::command::parse;
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum AlertCommand {
+    /// Send alerts to a webhook, or a heartbeat to a monitor
+    Add(AddArgs),
+    /// List the open alerts, the silences and the receivers; works without a leader
+    #[command(visible_alias = "list")]
+    Ls,
+    /// Have the leader send a test message; exits 1 if a receiver does not take it
+    Test {
+        /// The receiver [default: all]
+        name: Option<String>,
+    },
+    /// Remove receivers
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// As `ls` shows them
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+    },
+    /// Hold back messages for a time; what is still open at its end is sent then
+    Silence {
+        /// Like 30m or 2h, and at most 30d
+        #[arg(value_parser = parse::duration)]
+        duration: Duration,
+        #[command(flatten)]
+        scope: ScopeArgs,
+    },
+    /// End the silence that was made with the same flag
+    Unsilence {
+        #[command(flatten)]
+        scope: ScopeArgs,
+        /// End every silence
+        #[arg(long, conflicts_with_all = ["node", "stack", "service", "kind"])]
+        all: bool,
+    },
+    /// Change when alerts open
+    Update {
+        /// How long a failure must last, from 1s to 24h; a new swarm has 5m
+        #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+        after: Duration,
+    },
+}
+
+pub fn alert(common: &Common, command: &AlertCommand, out: Output) -> Ended {
+    let open = || CommandContext::open(common, out);
+    match command {
+        AlertCommand::Add(args) => {
+            let added = args.read().and_then(|receiver| receivers::add(&mut open()?, &receiver));
+            added.map_err(cannot("add the receiver"))
+        }
+        AlertCommand::Ls => list::run(&mut open()?),
+        AlertCommand::Test { name } => receivers::test(&mut open()?, name.as_deref()),
+        AlertCommand::Rm { names } => receivers::remove(&mut open()?, names),
+        AlertCommand::Silence { duration, scope } => {
+            silence::begin(&mut open()?, *duration, scope).map_err(cannot("silence alerts"))
+        }
+        AlertCommand::Unsilence { scope, all } => {
+            silence::end(&mut open()?, scope, *all).map_err(cannot("end the silence"))
+        }
+        AlertCommand::Update { after } => update(&mut open()?, *after).map_err(cannot("update the alerts")),
+    }
+}
+
+fn update(context: &mut CommandContext, after: Duration) -> Ended {
+    let after_ms = after.as_millis() as u64;
+    context.client.put_record(&AlertSettings { after_ms }, None, context.timeout)?;
+    let line = format!("a failure is reported after {}", humantime::format_duration(after));
+    answer(context, &json!({ "after_ms": after_ms }), &[line])
+}
+
+fn answer(context: &mut CommandContext, document: &Value, lines: &[String]) -> Ended {
+    match context.out.json {
+        true => _ = context.out.document(document)?,
+        false => lines.iter().try_for_each(|line| context.out.line(line).map(drop))?,
+    }
+    context.out.flush().and(DONE)
+}
+
+fn cannot(action: &'static str) -> impl FnOnce(Failure) -> Failure {
+    move |failure| failure.while_attempting(|| format!("cannot {action}"))
+}
+
+fn all<R: Record>(context: &mut CommandContext) -> Result<Vec<R>, Failure> {
+    Ok(context.client.records::<R>("", context.stale, context.timeout)?.into_iter().map(|it| it.value).collect())
+}

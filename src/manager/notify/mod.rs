@@ -1,0 +1,41 @@
+//! Sends alerts to their receivers: the leader those of `manager::alerts`, and any manager its own lack of a leader.
+//!
+//! What an operator may rely on:
+//!
+//! - A receiver hears of an alert once, and then once of its end. A message is repeated only if its outcome is not known: the
+//!   answer was lost, or the leader changed before it had stored it.
+//! - A receiver has one request under way, on a thread of its own that nobody joins. It delays nothing else.
+//! - No text that leaves this folder has any part of a URL, or of a receiver's answer.
+//! - A swarm on standby sends nothing.
+//!
+//! Not here: what is an alert.
+//!
+//! A part may import only from parts above it.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `endpoint` | takes a URL apart, and guesses its format |
+//! | `rules` | who reads and writes receivers, deliveries and silences |
+//! | `message` | the words of a message, and its body in each format |
+//! | `jobs` | what the machines ask of their runner |
+//! | `outbox` | what one receiver is owed, and when to try |
+//! | `machine` | the leader's controller |
+//! | `outage` | the machine of a manager without a leader |
+//! | `send` | one HTTP request |
+//! | `run` | the threads of requests, and the file in which an outage outlasts a restart |
+
+pub mod endpoint;
+mod jobs;
+mod machine;
+mod message;
+pub mod outage;
+mod outbox;
+pub mod rules;
+mod run;
+mod send;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+pub use machine::Notifier;
+pub use run::{OUTAGE_FILE, OutageWatch, Peers, THREAD_NAME, Threads};

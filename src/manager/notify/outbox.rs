@@ -1,0 +1,222 @@
+//! What one receiver is owed, and when to try. The leader and a manager without a leader both use it.
+
+use super::jobs::Outcome;
+use super::message::Message;
+use crate::base::history::Recorder;
+use crate::base::types::alert::Alert;
+use crate::base::types::event::{Event, Kind, Level};
+use crate::base::types::receiver::{Delivery, DeliveryFailure, Entry, Format, Receiver, Silence};
+use crate::base::types::{NodeId, ObjectId, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::{alerts, records};
+
+pub struct Outbox {
+    /// Ahead of what is stored.
+    pub delivery: Delivery,
+    sending: Option<Sending>,
+    /// Since when something is owed. This and the next are in steady time.
+    owed_since_ms: Option<u64>,
+    not_before_ms: u64,
+    /// Attempts in a row that have failed.
+    failures: u32,
+}
+
+/// What all outboxes decide by, at one moment.
+pub struct Situation {
+    /// Steady time.
+    pub now_ms: u64,
+    pub now: Timestamp,
+    pub after_ms: u64,
+    pub silences: Vec<Silence>,
+    pub manager: String,
+    swarm_id: String,
+}
+
+pub enum Next {
+    Send(Message),
+    /// Until this steady time, or else until something changes.
+    Wait(Option<u64>),
+}
+
+#[derive(Default)]
+struct Sending {
+    /// Each alert of the message, and whether the message has its end.
+    alerts: Vec<(ObjectId, bool)>,
+    dropped: u64,
+    test: Option<u64>,
+    is_heartbeat: bool,
+}
+
+impl Situation {
+    pub fn new(state: &State, here: NodeId, now_ms: u64, now: Timestamp) -> Self {
+        Self {
+            now_ms,
+            now,
+            after_ms: alerts::settings(state).after_ms,
+            silences: records::list(state).collect(),
+            manager: state.node(here).map_or_else(|| here.to_string(), |node| node.description.hostname.clone()),
+            swarm_id: state.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default(),
+        }
+    }
+
+    fn holds(&self, alert: &Alert) -> bool {
+        self.silences.iter().any(|silence| silence.holds(alert, self.now))
+    }
+}
+
+impl Outbox {
+    pub const fn new(delivery: Delivery) -> Self {
+        Self { delivery, sending: None, owed_since_ms: None, not_before_ms: 0, failures: 0 }
+    }
+
+    pub const fn is_sending(&self) -> bool {
+        self.sending.is_some()
+    }
+
+    /// Brings the entries up to date with the `open` alerts. `ended` finds an alert that is no longer open, if it is kept.
+    pub fn follow(&mut self, at: &Situation, open: &[Alert], ended: impl Fn(ObjectId) -> Option<Alert>) {
+        let Self { delivery: Delivery { entries, dropped, .. }, sending, .. } = self;
+        let is_under_way = |id| sending.iter().flat_map(|it| &it.alerts).any(|(other, _)| *other == id);
+        entries.retain_mut(|Entry { alert, is_announced }| {
+            let may_be_known = *is_announced || is_under_way(alert.id);
+            match open.iter().find(|it| it.id == alert.id) {
+                Some(_) if may_be_known => {}
+                // It comes back if it outlasts the silence.
+                Some(present) if at.holds(present) => return false,
+                Some(present) => *alert = bounded(present),
+                None if alert.is_open() => {
+                    let last = ended(alert.id).unwrap_or_default();
+                    (alert.ended, alert.is_moot) = (last.ended.or(Some(at.now)), last.is_moot);
+                }
+                None => {}
+            }
+            true
+        });
+        for alert in open.iter().filter(|alert| !at.holds(alert)) {
+            if entries.iter().all(|entry| entry.alert.id != alert.id) {
+                entries.push(Entry { alert: bounded(alert), is_announced: false });
+            }
+        }
+        let missed_at = |it: &Entry| it.alert.ended.filter(|_| !it.is_announced && !is_under_way(it.alert.id));
+        let mut missed = entries.iter().filter_map(&missed_at).count();
+        entries.retain(|entry| {
+            let is_dropped = missed_at(entry).is_some_and(|it| missed > MAX_MISSED || it.0 + MISSED_MS < at.now.0);
+            missed -= usize::from(is_dropped);
+            *dropped += u64::from(is_dropped);
+            !is_dropped
+        });
+    }
+
+    /// The caller starts a job for the message, and passes its outcome to [`Self::ended`].
+    pub fn next(&mut self, at: &Situation, receiver: &Receiver) -> Next {
+        if self.is_sending() {
+            return Next::Wait(None);
+        }
+        let mut message = Message {
+            swarm: receiver.swarm_name.clone().unwrap_or_else(|| format!("{:.8}", at.swarm_id)),
+            swarm_id: at.swarm_id.clone(),
+            manager: at.manager.clone(),
+            now: at.now,
+            ..Message::default()
+        };
+        let mut sending = Sending { is_heartbeat: receiver.format == Format::Heartbeat, ..Sending::default() };
+        if receiver.tests > self.delivery.tested {
+            (message.is_test, sending.test) = (true, Some(receiver.tests));
+        } else if sending.is_heartbeat {
+            if at.now_ms < self.not_before_ms {
+                return Next::Wait(Some(self.not_before_ms));
+            }
+            self.not_before_ms = at.now_ms + HEARTBEAT_MS;
+        } else {
+            let owed = Vec::from_iter(self.delivery.entries.iter().filter(|it| it.is_owed() && !at.holds(&it.alert)));
+            if owed.is_empty() {
+                self.owed_since_ms = None;
+                return Next::Wait(None);
+            }
+            // The wait gathers alerts that open together, and keeps within Slack's limit of a message a second.
+            let gathered_ms = *self.owed_since_ms.get_or_insert(at.now_ms) + (at.after_ms / 10).clamp(1000, 10_000);
+            let due_ms = gathered_ms.max(self.not_before_ms);
+            if at.now_ms < due_ms {
+                return Next::Wait(Some(due_ms));
+            }
+            sending.alerts = owed.iter().map(|it| (it.alert.id, !it.alert.is_open())).collect();
+            message.entries = owed.into_iter().cloned().collect();
+            (message.dropped, sending.dropped) = (self.delivery.dropped, self.delivery.dropped);
+        }
+        self.sending = Some(sending);
+        Next::Send(message)
+    }
+
+    pub fn ended(&mut self, at: &Situation, outcome: Outcome, history: &Recorder) {
+        let Some(sending) = self.sending.take() else { return };
+        if let Some(test) = sending.test {
+            let failure = if let Outcome::Failed { reason, .. } = &outcome { Some(reason.clone()) } else { None };
+            (self.delivery.tested, self.delivery.test_failure) = (test, failure);
+        }
+        match outcome {
+            Outcome::Sent => self.succeeded(at, &sending, history),
+            Outcome::SentByPeer => {
+                self.delivery.entries.retain(|entry| entry.is_announced);
+                self.owed_since_ms = None;
+            }
+            Outcome::Failed { reason, retry_after_ms } => {
+                let pause_ms = (FIRST_PAUSE_MS << self.failures.min(10)).min(LONGEST_PAUSE_MS);
+                let pause_ms = if sending.is_heartbeat { 0 } else { pause_ms };
+                let pause_ms = pause_ms.max(retry_after_ms.unwrap_or(0).min(LONGEST_RETRY_AFTER_MS));
+                self.not_before_ms = self.not_before_ms.max(at.now_ms + pause_ms);
+                self.failures = self.failures.saturating_add(1);
+                self.failed(at, reason, history);
+            }
+        }
+    }
+
+    fn succeeded(&mut self, at: &Situation, sending: &Sending, history: &Recorder) {
+        let delivery = &mut self.delivery;
+        let has_failed = delivery.failure.take().is_some();
+        if has_failed {
+            let text = format!("receiver {} works again", delivery.receiver);
+            info!("{text}");
+            history.record(Event::new(Kind::Alert, text));
+        }
+        if has_failed || !sending.is_heartbeat || delivery.last_success.is_none() {
+            delivery.last_success = Some(at.now);
+        }
+        delivery.dropped -= sending.dropped;
+        delivery.entries.retain(|entry| !sending.alerts.contains(&(entry.alert.id, true)));
+        for entry in delivery.entries.iter_mut().filter(|entry| sending.alerts.contains(&(entry.alert.id, false))) {
+            entry.is_announced = true;
+            entry.alert.detail.clear();
+        }
+        if !sending.is_heartbeat {
+            (self.owed_since_ms, self.not_before_ms, self.failures) = (None, 0, 0);
+        }
+    }
+
+    fn failed(&mut self, at: &Situation, reason: String, history: &Recorder) {
+        let since = self.delivery.failure.as_ref().map(|failure| failure.since);
+        if since.is_none() {
+            let text = format!("cannot deliver to receiver {}: {reason}", self.delivery.receiver);
+            warn!("{text}");
+            history.record(Event { level: Level::Warning, ..Event::new(Kind::Alert, text) });
+        }
+        self.delivery.failure = Some(DeliveryFailure { since: since.unwrap_or(at.now), reason });
+    }
+}
+
+/// A copy whose texts are short, and have one line each.
+fn bounded(alert: &Alert) -> Alert {
+    let line = |text: &str, limit_bytes: usize| {
+        let end = (0..=limit_bytes.min(text.len())).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
+        text[..end].replace(char::is_control, " ") + if end < text.len() { "…" } else { "" }
+    };
+    let (summary, hint, detail) = (line(&alert.summary, 500), line(&alert.hint, 600), line(&alert.detail, 300));
+    Alert { summary, hint, detail, ..alert.clone() }
+}
+
+const HEARTBEAT_MS: u64 = 60_000;
+const FIRST_PAUSE_MS: u64 = 2000;
+const LONGEST_PAUSE_MS: u64 = 5 * 60_000;
+const LONGEST_RETRY_AFTER_MS: u64 = 3_600_000;
+/// Of the alerts that began and ended while a receiver was down, it gets so many, and for so long.
+const MAX_MISSED: usize = 50;
+const MISSED_MS: u64 = 24 * 3_600_000;

@@ -1,0 +1,124 @@
+//! Who may read and write receivers, deliveries and silences.
+
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+
+use super::endpoint::Endpoint;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::access::Permission;
+use crate::base::types::alert::LEVEL;
+use crate::base::types::object::Sensitive;
+use crate::base::types::receiver::{Delivery, Format, Receiver, Silence};
+use crate::base::types::{Code, Status};
+use crate::consensus::store::State;
+use crate::manager::records::{Limit, Rules};
+
+pub const MAX_ROOTS_BYTES: usize = 32 << 10;
+
+impl Rules for Receiver {
+    const NOUN: &'static str = "receiver";
+    const LEVEL: u32 = LEVEL;
+    const LIMIT: Limit = Limit { count: MAX_RECEIVERS, bytes: 64 << 10, hint: "`skep alert rm` removes one" };
+    const READ: Permission = Permission::Observe;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { name, id, format, url: _, roots: _, swarm_name, tests } = self;
+        // A server's own certificate would name the host.
+        Self { name, id, format, url: Sensitive::default(), roots: None, swarm_name, tests }
+    }
+
+    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        new.map_or(Ok(()), check_receiver)
+    }
+}
+
+impl Rules for Delivery {
+    const NOUN: &'static str = "delivery record";
+    const LEVEL: u32 = LEVEL;
+    const LIMIT: Limit = Limit { count: MAX_RECEIVERS, bytes: 512 << 10, hint: "`skep alert rm` removes a receiver" };
+    const READ: Permission = Permission::Observe;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(mut self) -> Self {
+        let Self {
+            receiver: _,
+            receiver_id: _,
+            entries,
+            dropped: _,
+            last_success: _,
+            failure: _,
+            tested: _,
+            test_failure: _,
+        } = &mut self;
+        entries.iter_mut().for_each(|entry| entry.alert.detail.clear());
+        self
+    }
+}
+
+impl Rules for Silence {
+    const NOUN: &'static str = "silence";
+    const LEVEL: u32 = LEVEL;
+    const LIMIT: Limit = Limit { count: 100, bytes: 1 << 10, hint: "`skep alert unsilence` ends one" };
+    const READ: Permission = Permission::Observe;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { scope: _, until: _ } = &self;
+        self
+    }
+
+    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        let hint = "compare the clocks of this machine and the leader";
+        match new.map(|silence| silence.until.0.saturating_sub(wall_ms())) {
+            Some(0) => Err(invalid("it would be over already", hint)),
+            Some(left_ms) if left_ms > Self::LONGEST_MS + CLOCK_TOLERANCE_MS => {
+                Err(invalid("a silence lasts at most 30 days", hint))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Does not quote `name`, which may be a URL in the wrong place.
+pub fn check_name(name: &str) -> Result<(), Status> {
+    match is_name(name, "._-") {
+        true => Ok(()),
+        false => Err(invalid("a receiver's name has up to 63 letters, digits, `.`, `_` and `-`", "")),
+    }
+}
+
+pub fn check_receiver(receiver: &Receiver) -> Result<(), Status> {
+    check_name(&receiver.name)?;
+    let endpoint = Endpoint::parse(&receiver.url)?;
+    if receiver.format == Format::Ntfy && endpoint.uri.path() == "/" {
+        return Err(invalid("the URL names no topic", "write it like https://ntfy.sh/TOPIC"));
+    }
+    if receiver.swarm_name.as_ref().is_some_and(|name| !is_name(name, "._- ")) {
+        return Err(invalid("--swarm-name has up to 63 letters, digits, spaces, `.`, `_` and `-`", ""));
+    }
+    let Some(pem) = &receiver.roots else { return Ok(()) };
+    let hint = "give a PEM file with only the root certificate of the receiver";
+    let roots = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>().unwrap_or_default();
+    match RootCertStore::empty().add_parsable_certificates(roots) {
+        _ if endpoint.is_plain() => Err(invalid("--ca has no effect on an http:// URL", "use https://")),
+        _ if pem.contains("PRIVATE KEY") => Err(invalid("--ca: the file holds a private key", hint)),
+        (1.., 0) => Ok(()),
+        _ => Err(invalid("--ca: the file holds no certificate, or a damaged one", hint)),
+    }
+}
+
+fn is_name(name: &str, more: &str) -> bool {
+    name.len() <= 63
+        && name.starts_with(|it: char| it.is_ascii_alphanumeric())
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || more.contains(it))
+}
+
+fn invalid(message: &str, hint: &str) -> Status {
+    Status::new(Code::InvalidArgument, message).with_hint(hint)
+}
+
+const MAX_RECEIVERS: usize = 16;
+/// The client computes the end of a silence.
+const CLOCK_TOLERANCE_MS: u64 = 3_600_000;

@@ -1,0 +1,144 @@
+//! Runs each request on a thread of its own, and keeps on disk what a manager without a leader has sent.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use super::jobs::{Job, Outcome, Runner};
+use super::outage::{Outage, View};
+use super::send::send;
+use crate::base::history::Recorder;
+use crate::base::outbound::proxy::Proxies;
+use crate::base::sys::files::{self, RealDisk};
+use crate::base::sys::metrics::Counter;
+use crate::base::sys::mutex::lock;
+use crate::base::sys::thread;
+use crate::base::types::receiver::Delivery;
+use crate::base::types::{NodeId, ObjectId};
+use crate::consensus::store::State;
+use crate::manager::controller::Now;
+
+/// In the data directory, until the receivers have heard that there is a leader again. It holds no URL.
+pub const OUTAGE_FILE: &str = "outage.json";
+/// Of the thread of a request.
+pub const THREAD_NAME: &str = "alert";
+
+/// The runner of one machine. A job that outlasts it ends at its time-out, and its outcome is dropped.
+pub struct Threads(Arc<Shared>);
+
+/// What managers tell each other while they have no leader. Clones share it.
+#[derive(Clone, Default)]
+pub struct Peers(Arc<PeersState>);
+
+/// An [`Outage`] with its file.
+pub struct OutageWatch {
+    machine: Outage,
+    peers: Peers,
+    path: PathBuf,
+    saved: Vec<Delivery>,
+}
+
+struct Shared {
+    /// At most one for each receiver.
+    ended: Mutex<Vec<(ObjectId, Outcome)>>,
+    wake: Box<dyn Fn() + Send + Sync>,
+    /// Reads the machine's present settings.
+    proxies: fn() -> Proxies,
+    peers: Peers,
+    failures: Counter,
+}
+
+#[derive(Default)]
+struct PeersState {
+    told: Mutex<BTreeSet<ObjectId>>,
+    ask: OnceLock<Box<dyn Fn(ObjectId) -> bool + Send + Sync>>,
+}
+
+impl Threads {
+    /// `wake` is called when a job has ended. It must not keep the controllers' thread alive.
+    pub fn new(
+        wake: impl Fn() + Send + Sync + 'static,
+        proxies: fn() -> Proxies,
+        peers: Peers,
+        failures: Counter,
+    ) -> Self {
+        Self(Arc::new(Shared { ended: Mutex::default(), wake: Box::new(wake), proxies, peers, failures }))
+    }
+}
+
+impl Runner for Threads {
+    fn start(&mut self, job: Job) {
+        let (shared, id) = (self.0.clone(), job.receiver.id);
+        let run = move || {
+            let is_told = job.asks_peers && shared.peers.0.ask.get().is_some_and(|ask| ask(id));
+            shared.end(id, if is_told { Outcome::SentByPeer } else { send(&job, &(shared.proxies)(), TIMEOUT) });
+        };
+        if let Err(error) = thread::spawn(THREAD_NAME, run) {
+            self.0.end(id, Outcome::failed(format!("the manager cannot start a thread: {error}")));
+        }
+    }
+
+    fn take_ended(&mut self) -> Vec<(ObjectId, Outcome)> {
+        std::mem::take(&mut lock(&self.0.ended))
+    }
+
+    fn has_ended(&self) -> bool {
+        !lock(&self.0.ended).is_empty()
+    }
+}
+
+impl Shared {
+    fn end(&self, id: ObjectId, outcome: Outcome) {
+        self.failures.add(u64::from(matches!(outcome, Outcome::Failed { .. })));
+        lock(&self.ended).push((id, outcome));
+        (self.wake)();
+    }
+}
+
+impl Peers {
+    /// `ask` blocks until it knows whether a manager that can be reached says [`Self::has_told`] of a receiver.
+    pub fn serve_with(&self, ask: impl Fn(ObjectId) -> bool + Send + Sync + 'static) {
+        self.0.ask.get_or_init(|| Box::new(ask));
+    }
+
+    /// Whether this manager knows that the receiver has heard of the present lack of a leader.
+    pub fn has_told(&self, receiver: ObjectId) -> bool {
+        lock(&self.0.told).contains(&receiver)
+    }
+}
+
+impl OutageWatch {
+    /// The pause between steps, unless it is idle and there is a leader.
+    pub const PERIOD: Duration = Duration::from_secs(1);
+
+    pub fn open(here: NodeId, data_dir: &Path, threads: Threads, history: Recorder) -> Self {
+        let (path, peers) = (data_dir.join(OUTAGE_FILE), threads.0.peers.clone());
+        let json = files::read(&RealDisk, &path).unwrap_or_default();
+        let saved: Vec<Delivery> = serde_json::from_slice(&json).unwrap_or_default();
+        Self { machine: Outage::new(here, Box::new(threads), history, saved.clone()), peers, path, saved }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.machine.is_idle()
+    }
+
+    pub fn step(&mut self, now: Now, state: &State, view: View<'_>) {
+        self.machine.step(now, state, view);
+        *lock(&self.peers.0.told) = self.machine.told();
+        let to_save = self.machine.to_save();
+        if to_save == self.saved {
+            return;
+        }
+        let written = match to_save.is_empty() {
+            true => std::fs::remove_file(&self.path),
+            false => files::replace(&RealDisk, &self.path, serde_json::json!(to_save).to_string().as_bytes()),
+        };
+        if let Err(error) = written {
+            warn!("cannot update {}, so a restart may repeat an alert or lose its end: {error}", self.path.display());
+        }
+        self.saved = to_save;
+    }
+}
+
+const TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,0 +1,104 @@
+//! One request to a receiver. Its outcome quotes neither the URL nor the answer.
+
+use std::io::Read as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use ureq::http::{Request, Response};
+use ureq::{AsSendBody as _, Body, Error, SendBody};
+
+use super::endpoint::Endpoint;
+use super::jobs::{Job, Outcome};
+use crate::base::outbound::proxy::Proxies;
+use crate::base::outbound::{self, tls};
+use crate::base::types::receiver::Format;
+
+/// Returns within `timeout`, however slowly or endlessly the receiver answers.
+pub fn send(job: &Job, proxies: &Proxies, timeout: Duration) -> Outcome {
+    request(job, proxies, timeout).map_or_else(Outcome::failed, |response| judge(job.receiver.format, response))
+}
+
+fn request(
+    Job { receiver, message, .. }: &Job,
+    proxies: &Proxies,
+    timeout: Duration,
+) -> Result<Response<Body>, String> {
+    let endpoint = Endpoint::parse(&receiver.url).map_err(|status| status.message)?;
+    let proxy = proxies.choose(endpoint.uri.authority().map_or("", |it| it.as_str()), endpoint.is_plain())?;
+    let roots = CertificateDer::pem_slice_iter(receiver.roots.as_deref().unwrap_or_default().as_bytes());
+    let trust = Arc::new(tls::trusting(Some(roots.flatten().collect())).with_no_client_auth());
+    let agent = outbound::agent(trust, timeout);
+    let mut url = endpoint.uri.to_string();
+    if receiver.format == Format::Discord && !endpoint.uri.query().is_some_and(|it| it.contains("wait=")) {
+        // Otherwise Discord confirms a message that it then fails to save.
+        url += if url.contains('?') { "&wait=true" } else { "?wait=true" };
+    }
+    let body = message.body(receiver.format);
+    let mut request = if body.is_some() { Request::post(url) } else { Request::get(url) };
+    let login = endpoint.authorization.map(|value| ("Authorization", value));
+    for (name, value) in body.iter().flat_map(|body| &body.headers).chain(&login) {
+        request = request.header(*name, value);
+    }
+    let mut text = body.map(|body| body.text);
+    let payload = match &mut text {
+        Some(text) => text.as_body(),
+        None => SendBody::none(),
+    };
+    let request = request.body(payload).map_err(|_| "the request cannot be made".to_owned())?;
+    let request = agent.configure_request(request).proxy(proxy.clone()).timeout_global(Some(timeout)).build();
+    agent.run(request).map_err(|error| match error {
+        Error::Io(_) | Error::Rustls(_) | Error::HostNotFound | Error::Timeout(_) => {
+            outbound::cannot_reach("the receiver", proxy.as_ref(), &error, of_tls)
+        }
+        Error::ConnectProxyFailed(_) => "the proxy does not connect to the receiver".to_owned(),
+        _ => "the receiver's answer is not valid HTTP".to_owned(),
+    })
+}
+
+/// The words of rustls would name the host.
+fn of_tls(error: &rustls::Error) -> String {
+    use rustls::CertificateError::{Expired, ExpiredContext, NotValidForName, NotValidForNameContext};
+    match error {
+        rustls::Error::InvalidCertificate(Expired | ExpiredContext { .. }) => "its certificate has expired",
+        rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => {
+            "its certificate is for another name"
+        }
+        rustls::Error::InvalidCertificate(_) => {
+            "its certificate is not trusted; for a private root, add it again with --ca"
+        }
+        _ => "the TLS handshake failed",
+    }
+    .to_owned()
+}
+
+fn judge(format: Format, mut response: Response<Body>) -> Outcome {
+    let status = response.status();
+    if status.is_success() {
+        let mut start = Vec::new();
+        if format == Format::Heartbeat {
+            // The status stands if the body breaks off.
+            let _ = response.body_mut().as_reader().take(32).read_to_end(&mut start);
+        }
+        // Healthchecks answers 200 to a ping that it ignores.
+        return match start.trim_ascii() {
+            b"OK (not found)" => Outcome::failed("the receiver has no such check"),
+            b"OK (rate limited)" => Outcome::failed("the receiver limits the rate of pings"),
+            _ => Outcome::Sent,
+        };
+    }
+    let meaning = match status.as_u16() {
+        300..400 => "; skep follows no redirect",
+        400 | 405 | 415 | 422 => "; it may need another --type",
+        401 | 403 => "; check the login or token in the URL",
+        404 | 410 => "; the URL is wrong or was revoked",
+        _ => "",
+    };
+    let reason = format!("{} {}", status.as_u16(), status.canonical_reason().unwrap_or_default());
+    let seconds = response.headers().get("Retry-After").and_then(|it| it.to_str().ok()?.parse::<f64>().ok());
+    Outcome::Failed {
+        reason: format!("the receiver answered {}{meaning}", reason.trim_end()),
+        retry_after_ms: seconds.map(|seconds| (seconds * 1000.0).ceil() as u64),
+    }
+}

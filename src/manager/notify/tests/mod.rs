@@ -1,0 +1,182 @@
+//! The leader's controller on a virtual clock.
+
+mod http;
+mod outages;
+mod swarm;
+
+use self::swarm::*;
+use super::jobs::Outcome;
+use crate::base::history::Recorder;
+use crate::base::types::Timestamp;
+use crate::base::types::alert::Alert;
+use crate::base::types::receiver::{Format, Receiver, Scope, Silence};
+use crate::base::types::record::Record as _;
+use crate::base::types::workload::backup::Standby;
+use crate::manager::records;
+
+#[test]
+fn alerts_that_open_together_are_one_message_and_each_end_follows_once() {
+    let swarm = &mut Swarm::new();
+    let first = swarm.open("n1");
+    swarm.check(3 * SECOND, &[]);
+    let second = swarm.open("n2");
+    swarm.check(MINUTE, &["+n1 +n2"]);
+    swarm.put(&Alert { summary: "in other words".to_owned(), ..first.clone() });
+    let writes = swarm.writes;
+    swarm.check(HOUR, &[]);
+    swarm.change_leader();
+    swarm.check(HOUR, &[]);
+    assert_eq!(swarm.writes, writes);
+    swarm.end(first);
+    swarm.open("n1");
+    swarm.check(MINUTE, &["-n1 +n1"]);
+    swarm.remove::<Alert>(&second.key());
+    swarm.change_leader();
+    swarm.check(HOUR, &["-n2"]);
+}
+
+#[test]
+fn a_later_receiver_gets_what_is_open_and_a_name_that_is_used_again_starts_afresh() {
+    let swarm = &mut Swarm::new();
+    let (over, _) = (swarm.open("n1"), swarm.open("n2"));
+    swarm.check(MINUTE, &["+n1 +n2"]);
+    swarm.end(over);
+    swarm.add("chat", Format::Slack);
+    swarm.check(MINUTE, &["+n2"]);
+    swarm.remove::<Receiver>("chat");
+    swarm.check(MINUTE, &[]);
+    assert_eq!(swarm.delivery("chat"), None);
+}
+
+#[test]
+fn a_receiver_that_was_down_learns_what_it_missed_in_order() {
+    let (swarm, (history, events)) = (&mut Swarm::new(), Recorder::for_test());
+    swarm.history = history;
+    swarm.change_leader();
+    let known = swarm.open("n1");
+    swarm.check(MINUTE, &["+n1"]);
+    swarm.network.set_down("chat");
+    swarm.end(known);
+    let missed = swarm.open("n2");
+    swarm.run(MINUTE);
+    swarm.remove::<Alert>(&missed.key());
+    swarm.open("n3");
+    swarm.run(MINUTE);
+    let writes = swarm.writes;
+    swarm.check(10 * HOUR, &[]);
+    assert!(swarm.network.get().attempts < 135 && swarm.writes == writes);
+    assert_eq!(swarm.delivery("chat").unwrap().failure.unwrap().reason, "it is down");
+    swarm.change_leader();
+    swarm.run(HOUR);
+    swarm.network.get().answers.clear();
+    swarm.check(5 * MINUTE + SECOND, &["-n1 +-n2 +n3"]);
+    assert_eq!(swarm.delivery("chat").unwrap().failure, None);
+    let texts = Vec::from_iter(events().into_iter().map(|event| event.text));
+    assert_eq!(texts, ["cannot deliver to receiver chat: it is down", "receiver chat works again"]);
+}
+
+#[test]
+fn what_is_missed_is_bounded_and_the_rest_is_counted() {
+    let swarm = &mut Swarm::new();
+    swarm.network.set_down("chat");
+    for _ in 0..60 {
+        let alert = swarm.open("n1");
+        swarm.run(SECOND);
+        swarm.end(alert);
+    }
+    swarm.run(SECOND);
+    assert_eq!(swarm.delivery("chat").map(|it| (it.entries.len(), it.dropped)), Some((50, 10)));
+    swarm.open("n2");
+    swarm.run(25 * HOUR);
+    swarm.network.get().answers.clear();
+    swarm.check(HOUR, &["+n2 dropped=60"]);
+    assert_eq!(swarm.delivery("chat").unwrap().dropped, 0);
+}
+
+#[test]
+fn a_slow_receiver_delays_no_other_and_gets_the_end_after_the_beginning() {
+    let swarm = &mut Swarm::new();
+    swarm.add("slow", Format::Json);
+    swarm.network.get().answers.insert("slow", (19 * SECOND, Outcome::Sent));
+    let alert = swarm.open("n1");
+    swarm.check(11 * SECOND, &["+n1"]);
+    swarm.end(alert);
+    swarm.check(11 * SECOND, &["-n1"]);
+    swarm.run(MINUTE);
+    assert_eq!(swarm.network.heard("slow"), ["+n1", "-n1"]);
+}
+
+#[test]
+fn retry_after_is_obeyed_and_a_test_does_not_wait_for_it() {
+    let swarm = &mut Swarm::new();
+    let limited = Outcome::Failed { reason: "429".to_owned(), retry_after_ms: Some(20 * MINUTE) };
+    swarm.network.get().answers.insert("chat", (0, limited));
+    swarm.open("n1");
+    swarm.run(19 * MINUTE);
+    assert_eq!(swarm.network.get().attempts, 1);
+    let test = |swarm: &mut Swarm, tests| {
+        swarm.put(&Receiver { tests, ..records::get(&swarm.state(), "chat").unwrap() });
+        swarm.run(SECOND);
+        swarm.delivery("chat").map(|it| (it.tested, it.test_failure)).unwrap()
+    };
+    assert_eq!(test(swarm, 1), (1, Some("429".to_owned())));
+    swarm.network.get().answers.clear();
+    assert_eq!(test(swarm, 2), (2, None));
+    swarm.check(MINUTE, &["test", "+n1"]);
+}
+
+#[test]
+fn a_leader_that_cannot_write_repeats_nothing() {
+    let swarm = &mut Swarm::new();
+    swarm.open("n1");
+    swarm.refuses_writes = true;
+    swarm.check(5 * MINUTE, &["+n1"]);
+    swarm.refuses_writes = false;
+    swarm.run(MINUTE);
+    swarm.change_leader();
+    swarm.check(MINUTE, &[]);
+}
+
+#[test]
+fn a_silence_holds_its_messages_and_what_outlasts_it_is_sent() {
+    let swarm = &mut Swarm::new();
+    let known = swarm.open("n1");
+    swarm.check(MINUTE, &["+n1"]);
+    let until = Timestamp(swarm.wall().0 + HOUR);
+    for node in ["n1", "n2", "n3"] {
+        swarm.put(&Silence { scope: Scope::Node(node.to_owned()), until });
+    }
+    swarm.end(known);
+    let (passing, _, _) = (swarm.open("n2"), swarm.open("n3"), swarm.open("n4"));
+    swarm.check(MINUTE, &["+n4"]);
+    swarm.end(passing);
+    swarm.change_leader();
+    swarm.check(58 * MINUTE, &[]);
+    swarm.check(2 * MINUTE, &["-n1 +n3"]);
+    assert_eq!(records::list::<Silence>(&swarm.state()).count(), 0);
+}
+
+#[test]
+fn a_heartbeat_is_pinged_each_minute_without_a_write_and_despite_a_silence() {
+    let swarm = &mut Swarm::new();
+    swarm.add("pulse", Format::Heartbeat);
+    swarm.put(&Silence { scope: Scope::All, until: Timestamp(swarm.wall().0 + 2 * HOUR) });
+    swarm.open("n1");
+    swarm.check(SECOND, &[]);
+    let writes = swarm.writes;
+    swarm.run(HOUR);
+    assert_eq!((swarm.network.heard("pulse"), swarm.writes), (vec![String::new(); 61], writes));
+}
+
+#[test]
+fn a_swarm_on_standby_sends_nothing() {
+    let swarm = &mut Swarm::new();
+    swarm.put(&Standby { is_drill: true, ..Standby::default() });
+    swarm.add("pulse", Format::Heartbeat);
+    swarm.open("n1");
+    swarm.run(HOUR);
+    assert_eq!(swarm.network.get().attempts, 0);
+    swarm.remove::<Standby>(Standby::KEY);
+    swarm.check(30 * SECOND, &["+n1"]);
+    assert_eq!(swarm.network.heard("pulse").len(), 1);
+}

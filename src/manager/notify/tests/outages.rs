@@ -1,0 +1,120 @@
+//! Managers without a leader on a virtual clock.
+
+use super::super::outage::{Outage, View};
+use super::swarm::*;
+use crate::base::history::Recorder;
+use crate::base::types::receiver::{Format, Scope, Silence};
+use crate::base::types::workload::backup::Standby;
+use crate::base::types::{NodeId, Timestamp};
+use crate::manager::controller::Now;
+
+/// Two managers of five, with one store.
+struct Minority {
+    swarm: Swarm,
+    managers: [(Outage, Network); 2],
+    /// Those that run. They reach each other.
+    running: Vec<NodeId>,
+    has_leader: bool,
+    now_ms: u64,
+}
+
+impl Minority {
+    fn new() -> Self {
+        let mut swarm = Swarm::new();
+        swarm.add("pulse", Format::Heartbeat);
+        let managers = [0, 1].map(|id| {
+            let network = Network::default();
+            (Outage::new(NodeId(id), Box::new(network.clone()), Recorder::default(), Vec::new()), network)
+        });
+        Self { now_ms: swarm.wall().0, swarm, managers, running: vec![NodeId(0), NodeId(1)], has_leader: false }
+    }
+
+    fn restart(&mut self, id: usize) {
+        let (outage, network) = &mut self.managers[id];
+        network.forget_jobs();
+        *outage = Outage::new(NodeId(id as u128), Box::new(network.clone()), Recorder::default(), outage.to_save());
+    }
+
+    /// Runs for `span_ms`, and compares the signs of what each manager has delivered.
+    #[track_caller]
+    fn check(&mut self, span_ms: u64, expected: [&str; 2]) {
+        let state = self.swarm.state();
+        for _ in 0..span_ms / SECOND {
+            self.now_ms += SECOND;
+            let told = Vec::from_iter(self.running.iter().flat_map(|id| self.managers[id.0 as usize].0.told()));
+            for id in &self.running {
+                let (outage, network) = &mut self.managers[id.0 as usize];
+                network.get().now_ms = self.now_ms;
+                network.get().told_by_peers = told.iter().copied().collect();
+                let view = View { has_leader: self.has_leader, reachable: &self.running };
+                outage.step(Now { wall_ms: self.now_ms, monotonic_ms: self.now_ms }, &state, view);
+            }
+        }
+        let signs = |network: &Network| network.heard("chat").concat().replace(char::is_alphanumeric, "");
+        assert_eq!(self.managers.each_ref().map(|(_, network)| signs(network)), expected);
+        assert!(self.managers.iter().all(|(_, network)| network.heard("pulse").is_empty()));
+    }
+}
+
+#[test]
+fn one_manager_reports_the_outage_and_its_end_across_restarts() {
+    let it = &mut Minority::new();
+    it.check(4 * MINUTE, ["", ""]);
+    it.has_leader = true;
+    it.check(SECOND, ["", ""]);
+    it.has_leader = false;
+    it.check(4 * MINUTE, ["", ""]);
+    it.check(10 * MINUTE, ["+", ""]);
+    it.restart(0);
+    it.restart(1);
+    it.check(10 * MINUTE, ["", ""]);
+    it.restart(0);
+    it.has_leader = true;
+    it.check(MINUTE, ["-", ""]);
+    assert!(it.managers.iter().all(|(outage, _)| outage.is_idle() && outage.to_save().is_empty()));
+}
+
+#[test]
+fn a_manager_that_returns_or_is_left_behind_repeats_nothing() {
+    let it = &mut Minority::new();
+    it.running = vec![NodeId(1)];
+    it.check(6 * MINUTE, ["", "+"]);
+    it.running = vec![NodeId(0), NodeId(1)];
+    it.check(10 * MINUTE, ["", ""]);
+    it.running = vec![NodeId(0)];
+    it.check(10 * MINUTE, ["", ""]);
+    (it.running, it.has_leader) = (vec![NodeId(0), NodeId(1)], true);
+    it.check(MINUTE, ["", "-"]);
+}
+
+#[test]
+fn the_next_manager_sends_if_the_first_cannot() {
+    let it = &mut Minority::new();
+    it.managers[0].1.set_down("chat");
+    it.check(10 * MINUTE, ["", "+"]);
+    it.managers[0].1.get().answers.clear();
+    it.has_leader = true;
+    it.check(10 * MINUTE, ["", "-"]);
+}
+
+#[test]
+fn an_outage_that_nobody_could_report_is_reported_once_afterwards() {
+    let it = &mut Minority::new();
+    it.managers.iter().for_each(|(_, network)| network.set_down("chat"));
+    it.check(10 * MINUTE, ["", ""]);
+    it.has_leader = true;
+    it.check(SECOND, ["", ""]);
+    it.managers.iter().for_each(|(_, network)| network.get().answers.clear());
+    it.check(10 * MINUTE, ["+-", ""]);
+}
+
+#[test]
+fn a_silence_and_a_standby_hold_the_alert() {
+    let it = &mut Minority::new();
+    it.swarm.put(&Silence { scope: Scope::All, until: Timestamp(it.now_ms + 10 * MINUTE) });
+    it.check(9 * MINUTE, ["", ""]);
+    it.check(5 * MINUTE, ["+", ""]);
+    let it = &mut Minority::new();
+    it.swarm.put(&Standby::default());
+    it.check(10 * MINUTE, ["", ""]);
+}
