@@ -18,6 +18,7 @@ use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead, WorkloadW
 use crate::base::types::*;
 use crate::consensus::apply::{self, Applier};
 use crate::consensus::store::{State, Store};
+use crate::manager::alerts::Alerts;
 use crate::manager::control::workload;
 use crate::manager::controller::{Machine, Now};
 use crate::manager::dispatcher::assignments::Assignments;
@@ -40,6 +41,8 @@ pub struct World {
     pub clock_error_ms: i64,
     /// A fault for the tests of the checkers: the leader reads its wall clock in place of the monotonic one.
     pub lacks_monotonic_clock: bool,
+    /// The next leaders open alerts. Their writes come minutes after a swarm has settled.
+    pub has_alerts: bool,
     /// What the leaders have logged about workloads.
     pub log: Arc<Mutex<Vec<String>>>,
     pub random: SeededEntropy,
@@ -74,6 +77,7 @@ impl World {
             now_ms: 1_800_000_000_000,
             clock_error_ms: 0,
             lacks_monotonic_clock: false,
+            has_alerts: false,
             log: Arc::default(),
             random: SeededEntropy::new(seed),
             trouble: 0,
@@ -176,6 +180,9 @@ impl World {
         self.statuses = StatusInbox::default();
         let mut all = controllers(self.surveys.clone());
         all.push(Box::new(revisions::Leases::default()));
+        if self.has_alerts {
+            all.push(Box::new(Alerts::default()));
+        }
         all.push(Box::new(StatusWriter::new(self.statuses.clone())));
         let log = self.log.clone();
         all.push(Box::new(EventLog::new(Box::new(move |_, line| log.lock().unwrap().push(line)))));

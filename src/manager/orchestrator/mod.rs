@@ -20,6 +20,7 @@
 //! | `enforcer` | what happens to tasks whose node has shrunk or is gone for good |
 //! | `reaper` | which ended tasks are deleted |
 //! | `progress` | how far a service is, for readers |
+//! | `health` | the same for single slots, with times, for alerts |
 //! | `events` | what the leader logs |
 //!
 //! Invariants: a slot has one wanted task, or two during start-first; a task is told to start only when every unwanted task of
@@ -44,6 +45,7 @@ pub mod audit;
 mod enforcer;
 mod events;
 mod global;
+pub mod health;
 mod index;
 mod jobs;
 pub mod one_off;

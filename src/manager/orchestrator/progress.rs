@@ -129,7 +129,7 @@ pub fn crash_loops<'a>(now_ms: u64, state: &'a State, service: &'a Service) -> V
 }
 
 /// Whether the slot is one of those that the service should fill.
-fn is_counted(view: &View<'_>, slot: &Slot<'_>) -> bool {
+pub(super) fn is_counted(view: &View<'_>, slot: &Slot<'_>) -> bool {
     match (view.service.spec.mode, slot.key) {
         _ if view.settings.is_stopped => false,
         (ServiceMode::ReplicatedJob { total_completions, .. }, SlotKey::Number(number)) => number < total_completions,
@@ -141,7 +141,7 @@ fn is_counted(view: &View<'_>, slot: &Slot<'_>) -> bool {
     }
 }
 
-fn holdup<'a>(view: &View<'_>, slot: &Slot<'a>) -> Option<(&'a Task, Holdup)> {
+pub(super) fn holdup<'a>(view: &View<'_>, slot: &Slot<'a>) -> Option<(&'a Task, Holdup)> {
     if view.service.spec.mode.is_job() {
         return match jobs::phase(view, slot) {
             Phase::Active(entry) if entry.task.status.state != TaskState::Running => {
@@ -280,7 +280,7 @@ fn trouble(slot: &Slot<'_>, task: &Task, holdup: Holdup) -> String {
     }
 }
 
-fn update_convergence<'s, 'a: 's>(
+pub(super) fn update_convergence<'s, 'a: 's>(
     view: &View<'_>,
     slots: impl Iterator<Item = &'s Slot<'a>>,
     obstacle: String,
@@ -302,4 +302,4 @@ const SLOW_START_MS: u64 = 3000;
 /// More than the default grace period.
 const SLOW_STOP_MS: u64 = 12_000;
 /// A slot whose task has served for so long after a restart is well again.
-const CRASH_LOOP_MS: u64 = 10 * 60_000;
+pub(super) const CRASH_LOOP_MS: u64 = 10 * 60_000;

@@ -27,12 +27,18 @@ pub use feed::Feed;
 pub use rules::{Limit, NodeFilter, Rules};
 pub use write::{Writer, check_level, check_room, put, put_admitted, remove, require_absent};
 
+use crate::base::types::object::Meta;
 use crate::base::types::record::{self, Record, StoredRecord};
 use crate::base::types::{Kind, ObjectId, Selector};
 use crate::consensus::store::State;
 
 pub fn get<R: Record>(state: &State, key: &str) -> Option<R> {
     by_key::<R>(state, key)?.decode()
+}
+
+/// When the stored record with the key of this one was created and changed.
+pub fn meta<R: Record>(state: &State, record: &R) -> Option<Meta> {
+    by_key::<R>(state, &record.key()).map(StoredRecord::meta)
 }
 
 /// All records of a kind, in order of id.

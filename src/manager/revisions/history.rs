@@ -11,8 +11,8 @@ use crate::base::types::object::{Service, ServiceSpec};
 use crate::base::types::record::{self, Record as _};
 use crate::base::types::workload::Convergence;
 use crate::base::types::workload::revision::{
-    DeployOutcome, KeptSpec, MAX_REVISIONS, RevisionSpec, ServiceAction, ServiceChange, StackHistory, StackLease,
-    StackRevision, comparable, route_secrets,
+    DeployOutcome, KeptSpec, MAX_REVISIONS, Purpose, RevisionSpec, ServiceAction, ServiceChange, StackHistory,
+    StackLease, StackRevision, comparable, route_secrets,
 };
 use crate::base::types::{Kind, Operation};
 use crate::consensus::store::State;
@@ -23,6 +23,15 @@ use crate::manager::records::{self, Rules as _};
 /// Adds a revision if the stack's services differ from the newest one. It never fails: a stack whose history does not fit a
 /// record has none.
 pub(super) fn record(state: &State, lease: &StackLease, outcome: DeployOutcome) -> Vec<Operation> {
+    record_as(state, lease, outcome, false)
+}
+
+/// As [`record`], for a deploy that has failed and goes on as a rollback.
+pub(super) fn record_before_rollback(state: &State, lease: &StackLease) -> Vec<Operation> {
+    record_as(state, lease, DeployOutcome::Failed, true)
+}
+
+fn record_as(state: &State, lease: &StackLease, outcome: DeployOutcome, rolls_back: bool) -> Vec<Operation> {
     let stack = &lease.stack;
     let stored =
         records::get(state, stack).unwrap_or_else(|| StackHistory { stack: stack.clone(), ..Default::default() });
@@ -52,6 +61,12 @@ pub(super) fn record(state: &State, lease: &StackLease, outcome: DeployOutcome) 
             return forget(state, stack);
         }
     }
+    history.rolled_back_at = match (lease.purpose, outcome) {
+        _ if rolls_back => Some(lease.began),
+        (Purpose::Deploy, DeployOutcome::Succeeded | DeployOutcome::Detached)
+        | (Purpose::Rollback(_), DeployOutcome::Found) => None,
+        _ => stored.rolled_back_at,
+    };
     let mut operations = store_specs(state, &history, &present);
     if history != stored {
         let kept = BTreeSet::from_iter(spec_keys(&history));

@@ -50,7 +50,7 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
             let next = StackLease { renewals: own.renewals + 1, ..fresh(Purpose::Rollback(Some(to))) };
             let mut operations = records::put_admitted(state, &next);
             if own.purpose == Purpose::Deploy {
-                operations.extend(history::record(state, &own, DeployOutcome::Failed));
+                operations.extend(history::record_before_rollback(state, &own));
             }
             Ok(operations)
         }

@@ -26,7 +26,7 @@ impl Rules for StackHistory {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { stack, revisions, specs } = self;
+        let Self { stack, revisions, specs, rolled_back_at } = self;
         let redacted = |KeptSpec { service, first, last, digest: _, image, data }| KeptSpec {
             service,
             first,
@@ -35,7 +35,7 @@ impl Rules for StackHistory {
             image,
             data,
         };
-        Self { stack, revisions, specs: specs.into_iter().map(redacted).collect() }
+        Self { stack, revisions, specs: specs.into_iter().map(redacted).collect(), rolled_back_at }
     }
 }
 

@@ -23,6 +23,7 @@ use crate::base::types::{NodeId, Term};
 use crate::consensus::raft::run::Handle;
 use crate::consensus::raft::{self, Leadership};
 use crate::consensus::store::Store;
+use crate::manager::alerts::Alerts;
 use crate::manager::backup::{self, Backups, Link};
 use crate::manager::controller::{Machine, Now, Proposal};
 use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
@@ -156,6 +157,7 @@ impl Runner {
             let (wake, jobs) = (self.mailbox.waiter.weak_notifier(), self.metrics.gauge("skep_backup_jobs"));
             let threads = backup::Threads::new(self.backups.clone(), wake, jobs);
             controllers.push(Box::new(Backups::new(self.node_id, Box::new(threads))));
+            controllers.push(Box::new(Alerts::default()));
             let threads = alert_threads(&self.mailbox, Peers::default(), &self.metrics);
             controllers.push(Box::new(Notifier::new(self.node_id, Box::new(threads), self.recorder.clone())));
             let machine = Machine::new(leadership.term, self.next_token, OsEntropy.next_u128(), controllers);

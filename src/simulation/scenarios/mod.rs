@@ -8,6 +8,7 @@ use crate::base::types::workload::Convergence;
 use crate::base::types::workload::wire::WorkloadWrite;
 
 mod addresses;
+mod alerts;
 mod clocks;
 mod compose;
 mod control;

@@ -77,6 +77,10 @@ pub struct StackHistory {
     /// Oldest first.
     pub revisions: Vec<StackRevision>,
     pub specs: Vec<KeptSpec>,
+    /// The beginning of a deploy that has rolled itself back, until one succeeds or somebody asks for a rollback. The revisions
+    /// cannot tell, because a deploy that changes nothing adds none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rolled_back_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

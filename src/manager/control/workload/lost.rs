@@ -7,13 +7,32 @@ use crate::base::types::workload::backup::BackupState;
 use crate::base::types::workload::backup::repository::Part;
 use crate::base::types::workload::volumes::transfer::Intent;
 use crate::base::types::workload::volumes::{Claim, vanished};
-use crate::base::types::{NodeId, Selector};
+use crate::base::types::{NodeId, Selector, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::{backup, records, volumes};
 
+/// The command that restores lost data.
+pub(crate) struct Remedy {
+    /// When to run it, and the command.
+    text: String,
+    copy_time: Timestamp,
+}
+
+impl Remedy {
+    /// For a text that is read later.
+    pub fn dated(&self) -> String {
+        format!("{} brings back its copy of {:.16} UTC", self.text, self.copy_time.to_string().replace('T', " "))
+    }
+}
+
+pub(super) fn advice(state: &State, now_ms: u64, task: &Task) -> Option<String> {
+    let Remedy { text, copy_time } = remedy(state, task)?;
+    Some(format!("{text} brings back its copy of {} ago", short_duration(now_ms.saturating_sub(copy_time.0))))
+}
+
 /// For a task that does not run: the command that restores its data, if that is lost and has a copy. One command is enough,
 /// because it brings the tied volumes along.
-pub(super) fn advice(state: &State, now_ms: u64, task: &Task) -> Option<String> {
+pub(crate) fn remedy(state: &State, task: &Task) -> Option<Remedy> {
     if backup::is_on_standby(state) {
         return None;
     }
@@ -28,8 +47,7 @@ pub(super) fn advice(state: &State, now_ms: u64, task: &Task) -> Option<String> 
             Some(_) => return None,
         };
         let node = node.and_then(|id| reference(state, id)).unwrap_or_else(|| "NODE".to_owned());
-        let age = short_duration(now_ms.saturating_sub(copy.time.0));
-        Some(format!("{case}: `skep volume restore {name} --node {node}` brings back its copy of {age} ago"))
+        Some(Remedy { text: format!("{case}: `skep volume restore {name} --node {node}`"), copy_time: copy.time })
     })
 }
 
@@ -64,7 +82,7 @@ fn other_node(state: &State, claim: &Claim) -> Option<NodeId> {
 }
 
 /// A machine that was set up anew may have the name of the lost one.
-fn reference(state: &State, id: NodeId) -> Option<String> {
+pub(crate) fn reference(state: &State, id: NodeId) -> Option<String> {
     let hostname = &state.node(id)?.description.hostname;
     let is_unique = state.nodes().all(|node| node.id == id || node.description.hostname != *hostname);
     Some(if is_unique { hostname.clone() } else { id.to_string() })

@@ -12,7 +12,7 @@ mod explain;
 mod gauges;
 pub(crate) mod leave;
 pub(crate) mod login;
-mod lost;
+pub(crate) mod lost;
 mod networks;
 mod one_off;
 mod overview;

@@ -17,7 +17,7 @@ use super::{backends, users};
 use crate::base::types::object::{Node, NodeState, Service};
 use crate::base::types::record::{Record as _, StoredRecord};
 use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::certificate::{Certificate, Order};
+use crate::base::types::workload::https::certificate::{Certificate, Order, Source};
 use crate::base::types::workload::https::entry::{BackendFault, EntryReport};
 use crate::base::types::workload::https::route::{self, HttpRoute, Scheme, Target};
 use crate::base::types::workload::https::status::{
@@ -51,6 +51,19 @@ pub struct Backing {
     pub has_costly_hash: bool,
 }
 
+/// The certificate of a host that has a route.
+pub struct HostCertificate<'a> {
+    pub host: String,
+    pub service: &'a Service,
+    /// Its name, if it is the user's own.
+    pub own: Option<String>,
+    /// `None` if the host has none.
+    pub not_after: Option<Timestamp>,
+    pub problem: Option<Problem>,
+    /// The last change of what a problem may follow from.
+    pub stored: Timestamp,
+}
+
 pub struct Judge<'a> {
     facts: Facts<'a>,
     pub status: HttpsStatus,
@@ -73,6 +86,14 @@ impl<'a> Facts<'a> {
             ..Self::default()
         }
     }
+
+    fn of_routes(state: &'a State, now_ms: u64) -> Self {
+        Self {
+            orders: records::list::<Order>(state).map(|order| (order.host.clone(), order)).collect(),
+            certificates: records::list(state).collect(),
+            ..Self::of_entry_nodes(state, now_ms)
+        }
+    }
 }
 
 pub fn status(state: &State, now_ms: u64) -> HttpsStatus {
@@ -87,13 +108,7 @@ pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteSt
         if routes.is_empty() {
             return Vec::new();
         }
-        let judge = judge.get_or_insert_with(|| {
-            Judge::new(Facts {
-                orders: records::list::<Order>(state).map(|order| (order.host.clone(), order)).collect(),
-                certificates: records::list(state).collect(),
-                ..Facts::of_entry_nodes(state, now_ms)
-            })
-        });
+        let judge = judge.get_or_insert_with(|| Judge::new(Facts::of_routes(state, now_ms)));
         let backends = backends::of(state, service, &routes);
         let backing = |route: &HttpRoute| {
             let ready = route.port().and_then(|port| backends.get(&port)).map_or(&[][..], Vec::as_slice);
@@ -108,6 +123,33 @@ pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteSt
         };
         routes.iter().map(|route| judge.route(service, route, backing(route))).collect()
     }
+}
+
+/// What [`routes`] says of certificates, in order of host, without a look at any task. Empty while HTTPS is off.
+pub fn certificates(state: &State, now_ms: u64) -> Vec<HostCertificate<'_>> {
+    if records::of_kind(state, HttpsSettings::KIND).next().is_none() {
+        return Vec::new();
+    }
+    let judge = Judge::new(Facts::of_routes(state, now_ms));
+    let mut hosts = BTreeMap::new();
+    for service in state.services() {
+        hosts.extend(route::of(&service.spec.annotations.labels).into_iter().map(|route| (route.host, service)));
+    }
+    let facts = &judge.facts;
+    let mut all = Vec::new();
+    for (host, service) in hosts {
+        let served = Certificate::best_for(&facts.certificates, &host, facts.now);
+        let order = facts.orders.get(&host).and_then(|order| records::meta(state, order));
+        all.push(HostCertificate {
+            service,
+            own: served.filter(|it| it.source == Source::Own).map(|it| it.name.clone()),
+            not_after: served.map(|it| it.not_after),
+            problem: certificates::problem(&judge, &host, served),
+            stored: order.map_or(service.meta.updated_at, |meta| meta.created_at).max(facts.settings_written_at),
+            host,
+        });
+    }
+    all
 }
 
 impl<'a> Judge<'a> {

@@ -1,0 +1,324 @@
+//! The verdicts on services and jobs. A change of a task costs a look at its slot, and at those that were in trouble.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::round::{Failure, Round, Verdict, draft};
+use crate::base::types::alert::{Alert, AlertKind, AlertSettings, Subject};
+use crate::base::types::labels::STOPPED;
+use crate::base::types::object::{Node, Service, ServiceMode, Task, UpdateState};
+use crate::base::types::workload::Convergence;
+use crate::base::types::workload::revision::StackLease;
+use crate::base::types::workload::volumes::{Claim, STACK_LABEL};
+use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use crate::base::types::{NodeId, ObjectId, Selector};
+use crate::consensus::store::State;
+use crate::manager::control::workload::{self, causes, lost};
+use crate::manager::controller::Changed;
+use crate::manager::orchestrator::health::{self, Lack, SlotHealth, SlotId};
+use crate::manager::orchestrator::progress;
+use crate::manager::records;
+
+/// The services that have changed, are in trouble, or have an open alert.
+#[derive(Debug, Default)]
+pub(super) struct Services(BTreeMap<ObjectId, Tracked>);
+
+/// What the verdicts on other subjects must know.
+#[derive(Default)]
+pub(super) struct Effects<'a> {
+    /// The services that each lost node holds up, each with a task that waits.
+    pub held_up: BTreeMap<NodeId, BTreeMap<&'a str, ObjectId>>,
+    /// The names of the services that are not well.
+    pub troubled: BTreeSet<&'a str>,
+}
+
+#[derive(Debug)]
+struct Tracked {
+    /// The slots that have changed or were in trouble. `None` stands for all.
+    suspects: Option<BTreeSet<SlotId>>,
+    /// When `facts` are out of date.
+    stale_ms: Option<u64>,
+    /// A large service gets no look at all its slots before this time.
+    rests_until_ms: u64,
+    facts: Facts,
+}
+
+/// The sum of the slots. Its times are those of [`Lack`].
+#[derive(Debug, Default)]
+struct Facts {
+    /// Nothing is wrong, or under way.
+    is_well: bool,
+    changed_ms: u64,
+    /// With a task that waits for the node, and whether its data is there.
+    lost_nodes: BTreeMap<NodeId, (bool, ObjectId)>,
+    /// Of the slot that is first to lack its task for too long: when it does, since when it lacks it, and the task.
+    missing: Option<(u64, u64, ObjectId)>,
+    unhealthy_ms: Option<u64>,
+    failed_run_ms: Option<u64>,
+    /// When the crash loop began, and its last crash.
+    crashes: Option<(u64, u64)>,
+    has_failed_update: bool,
+}
+
+impl Services {
+    pub fn rebuild(&mut self, state: &State) {
+        self.0.clear();
+        state.services().for_each(|service| self.mark(service.id).suspects = None);
+    }
+
+    pub fn changed(&mut self, state: &State, change: Changed<'_>) {
+        match change {
+            Changed::Task { old, new } => new.or(old).into_iter().for_each(|task| self.mark_slot(task)),
+            Changed::Service { new: Some(service), .. } => self.mark(service.id).suspects = None,
+            Changed::Node { old, new } if old.map(Node::takes_traffic) != new.map(Node::takes_traffic) => {
+                let on_node = new.or(old).into_iter().flat_map(|node| state.tasks(Selector::Node(node.id.into())));
+                on_node.for_each(|task| self.mark_slot(task));
+                self.mark_if(|_| true);
+            }
+            Changed::Record { old, new } if new.or(old).is_some_and(|it| it.is::<AlertSettings>()) => {
+                self.mark_if(|_| true);
+            }
+            // A hold has ended, or the data has another node.
+            Changed::Record { old, new } if new.or(old).is_some_and(|it| it.is::<Claim>()) => {
+                self.mark_if(|facts| facts.missing.is_none());
+            }
+            _ => {}
+        }
+    }
+
+    pub fn judge<'a>(&mut self, round: &mut Round<'a>) -> Effects<'a> {
+        let (state, mut effects, mut without_data) = (round.state, Effects::default(), BTreeSet::new());
+        self.0.retain(|id, tracked| {
+            let Some(service) = state.service(*id).filter(|it| !is_switched_off(it)) else { return false };
+            tracked.refresh(round, service);
+            let (facts, name) = (&tracked.facts, service.spec.annotations.name.as_str());
+            for (node, (has_its_data, task)) in &facts.lost_nodes {
+                effects.held_up.entry(*node).or_default().insert(name, *task);
+                without_data.extend(stack_of(service).filter(|_| *has_its_data));
+            }
+            effects.troubled.extend((!facts.is_well).then_some(name));
+            !facts.is_well || tracked.stale_ms.is_some() || round.open.contains_key(&key(*id))
+        });
+        for (service, tracked) in self.0.iter().filter_map(|(id, tracked)| Some((state.service(*id)?, tracked))) {
+            let lacks_data = stack_of(service).is_some_and(|stack| without_data.contains(stack));
+            let verdict = tracked.facts.verdict(round, service, lacks_data);
+            round.verdicts.insert(key(service.id), verdict);
+        }
+        effects
+    }
+
+    fn mark(&mut self, service: ObjectId) -> &mut Tracked {
+        let fresh =
+            || Tracked { suspects: Some(BTreeSet::new()), stale_ms: None, rests_until_ms: 0, facts: Facts::default() };
+        let tracked = self.0.entry(service).or_insert_with(fresh);
+        tracked.stale_ms = Some(0);
+        tracked
+    }
+
+    fn mark_slot(&mut self, task: &Task) {
+        if let Some(service) = task.service_id {
+            suspect(&mut self.mark(service).suspects, SlotId::of(task));
+        }
+    }
+
+    fn mark_if(&mut self, is_affected: impl Fn(&Facts) -> bool) {
+        self.0.values_mut().filter(|it| is_affected(&it.facts)).for_each(|it| it.stale_ms = Some(0));
+    }
+}
+
+impl Tracked {
+    fn refresh(&mut self, round: &mut Round<'_>, service: &Service) {
+        let rests_until_ms = if self.suspects.is_none() { self.rests_until_ms } else { 0 };
+        if !self.stale_ms.is_some_and(|at_ms| round.has_come(at_ms.max(rests_until_ms))) {
+            return;
+        }
+        let (now_ms, after_ms, wait_ms) = (round.clock.now_ms(), round.after_ms, round.wait_ms());
+        let (only, mut slots) = (self.suspects.replace(BTreeSet::new()), 0);
+        (self.facts, self.stale_ms) = (Facts { is_well: true, ..Facts::default() }, None);
+        let update = health::survey((round.clock, round.state), service, only.as_ref(), |mut slot| {
+            slots += 1;
+            self.facts.changed_ms = self.facts.changed_ms.max(slot.changed_ms);
+            // A task that has served for long enough has overcome the crash before it.
+            let over_ms = slot.crash.and_then(|it| Some(it.serves_since_ms?.saturating_add(it.proof_ms.max(after_ms))));
+            match over_ms {
+                Some(at_ms) if at_ms <= now_ms => {
+                    (slot.crash, self.facts.changed_ms) = (None, self.facts.changed_ms.max(at_ms));
+                }
+                Some(at_ms) => keep_least(&mut self.stale_ms, at_ms),
+                None => {}
+            }
+            if slot.lack.is_some() || slot.crash.is_some() {
+                suspect(&mut self.suspects, slot.id);
+                self.facts.add(slot, wait_ms);
+            }
+        });
+        #[cfg(test)]
+        READS.set(READS.get() + slots);
+        self.facts.is_well &= update == Convergence::Converged;
+        self.facts.has_failed_update = matches!(update, Convergence::Failed { .. });
+        if only.is_none() {
+            self.rests_until_ms = now_ms + slots / SLOTS_PER_MS;
+        }
+        self.stale_ms.into_iter().for_each(|at_ms| _ = round.has_come(at_ms));
+    }
+}
+
+impl Facts {
+    fn add(&mut self, slot: SlotHealth, wait_ms: u64) {
+        self.is_well = false;
+        match slot.lack {
+            None | Some(Lack::Busy) => {}
+            Some(Lack::Node { node, has_its_data }) => {
+                let known = self.lost_nodes.entry(node).or_default();
+                *known = (*known).max((has_its_data, slot.task));
+                return;
+            }
+            Some(Lack::Task { since_ms, patience_ms }) => {
+                keep_least(&mut self.missing, (since_ms.saturating_add(patience_ms.max(wait_ms)), since_ms, slot.task));
+            }
+            Some(Lack::Health { since_ms }) => keep_least(&mut self.unhealthy_ms, since_ms),
+            // The history of a frequent job is shorter than the wait.
+            Some(Lack::Success { since_ms, is_chronic }) => {
+                keep_least(&mut self.failed_run_ms, since_ms.saturating_sub(if is_chronic { wait_ms } else { 0 }));
+            }
+        }
+        if let Some((began_ms, at_ms)) = slot.crash.and_then(|it| Some((it.loop_began_ms?, it.at_ms))) {
+            let (first_ms, last_ms) = self.crashes.unwrap_or((began_ms, at_ms));
+            self.crashes = Some((first_ms.min(began_ms), last_ms.max(at_ms)));
+        }
+    }
+
+    /// `lacks_data`: a lost node has the data of a service in its stack. Programs fail without their database.
+    fn verdict<'a>(&self, round: &mut Round<'a>, service: &'a Service, lacks_data: bool) -> Verdict<'a> {
+        use AlertKind::{CrashLoop, JobFailed, ReplicasMissing, UpdateFailed};
+        if self.is_well {
+            return Verdict::Well(self.changed_ms);
+        }
+        let (id, is_job, mut lasting) = (service.id, service.spec.mode.is_job(), Vec::new());
+        let update_ms = self.has_failed_update.then_some(service.meta.updated_at.0);
+        let of_program = [(ReplicasMissing, self.unhealthy_ms), (JobFailed, self.failed_run_ms)];
+        for (kind, stored_ms) in of_program.into_iter().filter(|_| !lacks_data).chain([(UpdateFailed, update_ms)]) {
+            let since_ms = stored_ms.map(|stored_ms| round.since(format!("{} {id}", kind.name()), stored_ms));
+            lasting.extend(since_ms.filter(|since_ms| round.has_lasted(*since_ms)).map(|since_ms| (kind, since_ms)));
+        }
+        // The command that deploys the stack may yet roll it back, and the stack then gets the alert.
+        let is_deployed = || stack_of(service).is_some_and(|it| records::get::<StackLease>(round.state, it).is_some());
+        lasting.retain(|(kind, _)| *kind != UpdateFailed || !is_deployed());
+        let of_crashes = if is_job { JobFailed } else { CrashLoop };
+        if let Some((began_ms, last_ms)) = self.crashes.filter(|_| !lacks_data) {
+            let since_ms = round.since(format!("crashes {id}"), began_ms);
+            lasting.extend((last_ms >= since_ms + round.wait_ms()).then_some((of_crashes, since_ms)));
+        }
+        if let Some((due_ms, since_ms, _)) = self.missing
+            && round.has_come(due_ms)
+        {
+            lasting.push((if self.crashes.is_some() { of_crashes } else { ReplicasMissing }, since_ms));
+        }
+        let (kinds, times) = (lasting.iter().map(|it| it.0), lasting.iter().map(|it| it.1));
+        let Some((kind, since_ms)) = kinds.max().zip(times.min()) else { return Verdict::Unclear };
+        let (state, now_ms, task) = (round.state, round.clock.wall_ms(), self.missing.map(|it| it.2));
+        let complete =
+            move |alert: &mut Alert, is_thorough| explain(alert, (state, now_ms), service, task, is_thorough);
+        Verdict::Failing(Box::new(Failure {
+            since_ms,
+            draft: outline(kind, service),
+            complete: Some(Box::new(complete)),
+        }))
+    }
+}
+
+fn outline(kind: AlertKind, service: &Service) -> Alert {
+    let (name, stack) = (&service.spec.annotations.name, stack_of(service));
+    let why = format!("`skep service why {name}` says why");
+    let with_logs = format!("{why}, and `skep service logs {name}` shows its output");
+    let deploy = if stack.is_some() { "`skep up`".to_owned() } else { format!("`skep service update {name}`") };
+    let (summary, hint) = match (kind, service.update_status.as_ref().map(|status| status.state)) {
+        (AlertKind::UpdateFailed, Some(UpdateState::RollbackCompleted)) => (
+            format!("the update of service {name} has failed, and was rolled back"),
+            format!("{why}; the next {deploy} that succeeds ends this alert, also one that changes nothing"),
+        ),
+        (AlertKind::UpdateFailed, Some(UpdateState::RollbackPaused)) => (
+            format!("the rollback of service {name} has failed, and is paused"),
+            format!("{why}; correct that, and run {deploy}"),
+        ),
+        (AlertKind::UpdateFailed, _) => (
+            format!("the update of service {name} has failed, and is paused"),
+            format!("{why}; correct that and run {deploy}, or go back with `skep service rollback {name}`"),
+        ),
+        (AlertKind::JobFailed, _) => (
+            format!("job {name} has failed"),
+            format!("{with_logs}; `skep service update --force {name}` runs it again"),
+        ),
+        (AlertKind::CrashLoop, _) => (format!("service {name} keeps crashing"), with_logs),
+        _ if service.spec.mode.is_job() => (format!("job {name} cannot run"), why),
+        _ => (format!("service {name} lacks tasks"), why),
+    };
+    let subject = Subject { service: Some(name.clone()), stack: stack.map(str::to_owned), ..Subject::default() };
+    draft(kind, subject, summary, hint)
+}
+
+/// Adds the words of `service why`: those for anybody to the summary, and the others as the detail.
+fn explain(
+    alert: &mut Alert,
+    (state, now_ms): (&State, u64),
+    service: &Service,
+    task: Option<ObjectId>,
+    is_thorough: bool,
+) {
+    if let Some(remedy) = task.and_then(|id| lost::remedy(state, state.task(id)?)) {
+        alert.hint = format!("{}; {}", remedy.dated(), alert.hint);
+    }
+    if !is_thorough {
+        return;
+    }
+    if alert.kind == AlertKind::ReplicasMissing && !service.spec.mode.is_job() {
+        let counts = progress::summary(now_ms, state, service);
+        alert.summary += &format!(" ({} of {} run)", counts.running, counts.desired);
+    }
+    let cause = causes::reasons(state, now_ms, service).into_iter().find(|reason| reason.count > 0);
+    if let Some(cause) = cause.filter(|_| alert.kind != AlertKind::UpdateFailed) {
+        let tasks = if cause.count == 1 { "1 task".to_owned() } else { format!("each of {} tasks", cause.count) };
+        alert.summary += &format!("; {tasks}: {}", cause.text);
+    }
+    if let Ok(WorkloadAnswer::Reasons(all)) =
+        workload::read(state, now_ms, &WorkloadRead::Reasons(service.id.to_string()))
+    {
+        alert.detail = Vec::from_iter(all.into_iter().take(DETAILS).map(|(_, reason)| reason.text)).join("; ");
+    }
+}
+
+/// Whether somebody has asked for no tasks.
+pub(super) fn is_switched_off(service: &Service) -> bool {
+    STOPPED.of(&service.spec.annotations.labels) || service.spec.mode == ServiceMode::Replicated { replicas: 0 }
+}
+
+pub(super) fn stack_of(service: &Service) -> Option<&str> {
+    service.spec.annotations.labels.get(STACK_LABEL).map(String::as_str)
+}
+
+fn key(service: ObjectId) -> String {
+    format!("service/{service}")
+}
+
+fn suspect(suspects: &mut Option<BTreeSet<SlotId>>, slot: SlotId) {
+    suspects.take_if(|slots| slots.insert(slot) && slots.len() > MAX_SUSPECTS);
+}
+
+fn keep_least<T: Copy + Ord>(least: &mut Option<T>, value: T) {
+    *least = Some(least.map_or(value, |known| known.min(value)));
+}
+
+const MAX_SUSPECTS: usize = 256;
+/// Keeps the looks at all slots of a busy service near a hundredth of the controllers' time.
+const SLOTS_PER_MS: u64 = 5;
+const DETAILS: usize = 3;
+
+#[cfg(test)]
+thread_local! {
+    static READS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
+/// How many slots the rounds on this thread have looked at since the last call.
+#[cfg(test)]
+pub fn take_reads() -> u64 {
+    READS.take()
+}

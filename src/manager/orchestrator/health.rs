@@ -1,0 +1,240 @@
+//! What `progress` says of single slots, with the times and the nodes from which alerts are decided.
+//!
+//! All times are steady, and follow from stored ones, so that a new leader finds the same.
+
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+
+use super::jobs::{self, Phase};
+use super::progress::{self, CRASH_LOOP_MS, Holdup};
+use super::restart::ended_by_itself;
+use super::view::{Entry, Slot, SlotKey, View};
+use crate::base::types::labels::DRAIN;
+use crate::base::types::object::{Service, Task, TaskState};
+use crate::base::types::workload::Convergence;
+use crate::base::types::workload::details::TaskCause;
+use crate::base::types::{NodeId, ObjectId, Selector};
+use crate::consensus::store::State;
+use crate::manager::controller::Clock;
+use crate::manager::volumes;
+
+/// Names a slot within its service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SlotId(SlotKey);
+
+#[derive(Clone, Copy, Debug)]
+pub struct SlotHealth {
+    pub id: SlotId,
+    /// The newest.
+    pub task: ObjectId,
+    /// When that task entered its state.
+    pub changed_ms: u64,
+    pub lack: Option<Lack>,
+    pub crash: Option<Crash>,
+}
+
+/// Why a slot does not do its work.
+#[derive(Clone, Copy, Debug)]
+pub enum Lack {
+    /// Its volume is held, or the outcome of its job is open. That may take any time.
+    Busy,
+    /// It needs a node that is down or shut down.
+    Node { node: NodeId, has_its_data: bool },
+    /// No task serves. An ordinary start or stop can explain `patience_ms` of that.
+    Task { since_ms: u64, patience_ms: u64 },
+    /// Its task runs, and has failed its health check since this time at the latest.
+    Health { since_ms: u64 },
+    /// The last run of the job that has ended has failed. Several runs in a row have if `is_chronic`.
+    Success { since_ms: u64, is_chronic: bool },
+}
+
+/// The last time that a task of the slot has ended by itself and was restarted.
+#[derive(Clone, Copy, Debug)]
+pub struct Crash {
+    pub at_ms: u64,
+    /// About when the series began. `None` if this is no series.
+    pub loop_began_ms: Option<u64>,
+    /// A successor that serves for less has not shown that it does better.
+    pub proof_ms: u64,
+    /// `None` unless the successor serves.
+    pub serves_since_ms: Option<u64>,
+}
+
+impl SlotId {
+    pub fn of(task: &Task) -> Self {
+        Self(task.node_id.filter(|_| task.is_global()).map_or(SlotKey::Number(task.slot), SlotKey::Node))
+    }
+}
+
+/// Calls `each` for the slots that the service should fill, of those in `only` or else of all. Returns how far its update is.
+pub fn survey(
+    (clock, state): (&Clock, &State),
+    service: &Service,
+    only: Option<&BTreeSet<SlotId>>,
+    mut each: impl FnMut(SlotHealth),
+) -> Convergence {
+    let survey = Survey { view: View::at(clock, state, service), only_suited: OnceCell::new() };
+    let view = &survey.view;
+    let slot = |&SlotId(key): &SlotId| match key {
+        SlotKey::Number(number) => view.slot(number),
+        SlotKey::Node(node) => {
+            Slot::of(key, state.tasks(Selector::Node(node.into())).filter(|task| task.service_id == Some(service.id)))
+        }
+    };
+    let slots = only.map_or_else(|| Vec::from_iter(view.slots().into_values()), |ids| ids.iter().map(slot).collect());
+    for slot in slots.iter().filter(|slot| progress::is_counted(view, slot)) {
+        let Some(newest) = slot.newest() else { continue };
+        let (id, task, changed_ms) = (SlotId(slot.key), newest.task.id, survey.entered_ms(newest.task));
+        let holdup = progress::holdup(view, slot);
+        let is_over = matches!(holdup, Some((_, Holdup::Failed(_))))
+            || newest.task.status.state.is_terminal() && holdup.is_none();
+        let crash = if is_over { None } else { survey.crash(slot, newest) };
+        each(SlotHealth { id, task, changed_ms, lack: survey.lack(slot, holdup), crash });
+    }
+    progress::update_convergence(view, std::iter::empty(), String::new())
+}
+
+struct Survey<'a> {
+    view: View<'a>,
+    /// A node that suits the service, if all such nodes are away.
+    only_suited: OnceCell<Option<NodeId>>,
+}
+
+impl Survey<'_> {
+    fn lack(&self, slot: &Slot<'_>, holdup: Option<(&Task, Holdup)>) -> Option<Lack> {
+        let view = &self.view;
+        let is_served = slot.wanted().any(|entry| entry.task.is_serving() && !view.is_unreachable(entry.task));
+        let entry =
+            holdup.filter(|_| !is_served).and_then(|(task, _)| slot.entries.iter().find(|it| it.task.id == task.id));
+        let lack = entry.map(|entry| self.lack_of_task(slot, entry));
+        if !view.service.spec.mode.is_job() || matches!(lack, Some(Lack::Node { .. })) {
+            return lack;
+        }
+        let iteration = view.service.job_status.map(|job| job.iteration);
+        let earlier_run = slot.entries.iter().rfind(|entry| entry.task.job_iteration != iteration);
+        match jobs::phase(view, slot) {
+            Phase::Completed | Phase::Skipped => None,
+            Phase::Failed(entry, _) => Some(self.failed_runs(slot, entry)),
+            // The next run of a frequent schedule begins as soon as one has failed.
+            Phase::Unstarted | Phase::Active(_) => match earlier_run {
+                Some(entry) if has_failed(entry) => Some(self.failed_runs(slot, entry)),
+                Some(entry) if entry.task.status.state == TaskState::Complete => lack,
+                _ => lack.or(Some(Lack::Busy)),
+            },
+        }
+    }
+
+    fn lack_of_task(&self, slot: &Slot<'_>, entry: &Entry<'_>) -> Lack {
+        let (view, task) = (&self.view, entry.task);
+        let claims = volumes::claims(view.state, task);
+        if claims.iter().any(|claim| claim.hold.is_some()) {
+            return Lack::Busy;
+        }
+        let last_node = slot.entries.iter().rev().find_map(|earlier| earlier.task.node_id);
+        let needed = task.node_id.or(claims.first().map(|claim| claim.node)).or(last_node);
+        let node = needed.filter(|_| !ended_by_itself(entry)).and_then(|id| view.state.node(id));
+        let away = node.filter(|node| !node.takes_traffic()).map(|node| node.id);
+        if let Some(node) = away.or_else(|| task.node_id.is_none().then(|| self.only_suited())?) {
+            return Lack::Node { node, has_its_data: claims.iter().any(|claim| claim.node == node) };
+        }
+        if task.status.state == TaskState::Running {
+            return Lack::Health { since_ms: view.clock.updated_ms(task) };
+        }
+        let since_ms = match task.cause() {
+            // Each report of its progress is an update.
+            Some(TaskCause::Pulling) => view.clock.updated_ms(task),
+            _ if is_periodic(slot, entry) => {
+                view.clock.created_ms(task).saturating_add(entry.record.delay_ms).max(self.entered_ms(task))
+            }
+            _ => self.entered_ms(task),
+        };
+        // The wait begins again when the node is back.
+        let since_ms = since_ms.max(node.map_or(0, |node| view.clock.node_updated_ms(node)));
+        Lack::Task { since_ms, patience_ms: self.patience_ms(slot, task) }
+    }
+
+    fn patience_ms(&self, slot: &Slot<'_>, task: &Task) -> u64 {
+        let step_ms = self.view.settings.update_deadline_ms.min(LONGEST_STEP_MS);
+        if let Some(Entry { task: old, .. }) = slot.entries.iter().find(|it| self.view.is_stopping(it.task)) {
+            let grace_ms = old.spec.container().and_then(|it| it.stop_grace_period_ms).unwrap_or(0);
+            return step_ms
+                .saturating_add(grace_ms)
+                .saturating_add(DRAIN.of(&old.service_annotations.labels).unwrap_or(0));
+        }
+        let is_refused = task.status.state <= TaskState::Assigned && !task.status.error.is_empty();
+        let is_starting = task.desired_state == TaskState::Running && !task.status.state.is_terminal() && !is_refused;
+        if is_starting { step_ms.saturating_add(start_period_ms(task)) } else { 0 }
+    }
+
+    fn failed_runs(&self, slot: &Slot<'_>, last: &Entry<'_>) -> Lack {
+        let earlier = Vec::from_iter(slot.entries.iter().filter(|it| it.record.sequence < last.record.sequence));
+        let failed = earlier.iter().rev().take_while(|it| has_failed(it));
+        let (count, first) = (failed.clone().count(), failed.last().map_or(last.task, |it| it.task));
+        Lack::Success { since_ms: self.entered_ms(first), is_chronic: count >= 2 && count == earlier.len() }
+    }
+
+    fn crash(&self, slot: &Slot<'_>, newest: &Entry<'_>) -> Option<Crash> {
+        let (clock, restarts) = (&self.view.clock, newest.record.restarts.count);
+        if restarts == 0 || is_periodic(slot, newest) {
+            return None;
+        }
+        let earlier = Vec::from_iter(slot.entries.iter().filter(|it| it.record.sequence < newest.record.sequence));
+        let last = earlier.last();
+        if last.is_some_and(|it| !ended_by_itself(it)) {
+            return None;
+        }
+        let cycle_ms = |entry: &Entry<'_>| self.entered_ms(entry.task).saturating_sub(clock.created_ms(entry.task));
+        let life_ms = |entry: &Entry<'_>| cycle_ms(entry).saturating_sub(entry.record.delay_ms);
+        let longest_ms = CRASH_LOOP_MS.saturating_add(start_period_ms(newest.task));
+        let was_short = |entry: &Entry<'_>| {
+            let never_served = entry.task.status.state == TaskState::Rejected || entry.task.job_iteration.is_some();
+            ended_by_itself(entry) && (never_served || life_ms(entry) < longest_ms)
+        };
+        let series = Vec::from_iter(earlier.iter().rev().take_while(|it| was_short(it)));
+        let at_ms = last.map_or_else(|| clock.created_ms(newest.task), |it| self.entered_ms(it.task));
+        let began_ms = match series.len() == earlier.len() {
+            // The history has lost the beginning.
+            true => {
+                let cycle_ms = last.map_or(newest.record.delay_ms, |it| cycle_ms(it));
+                Some(at_ms.saturating_sub(cycle_ms.saturating_mul(restarts - 1)))
+            }
+            false => series.last().map(|first| self.entered_ms(first.task)),
+        };
+        Some(Crash {
+            at_ms,
+            loop_began_ms: began_ms.filter(|_| restarts >= LOOP_RESTARTS),
+            proof_ms: series.first().map_or(0, |it| life_ms(it).saturating_mul(2).min(longest_ms)),
+            serves_since_ms: newest.task.is_serving().then(|| self.entered_ms(newest.task)),
+        })
+    }
+
+    fn only_suited(&self) -> Option<NodeId> {
+        *self.only_suited.get_or_init(|| {
+            let suited = Vec::from_iter(self.view.state.nodes().filter(|node| self.view.suits(node)));
+            suited.first().filter(|_| suited.iter().all(|node| !node.takes_traffic())).map(|node| node.id)
+        })
+    }
+
+    fn entered_ms(&self, task: &Task) -> u64 {
+        self.view.clock.entered_ms(task).max(self.view.clock.created_ms(task))
+    }
+}
+
+fn has_failed(entry: &Entry<'_>) -> bool {
+    ended_by_itself(entry) && entry.task.status.state != TaskState::Complete
+}
+
+/// Whether a long restart delay serves as the schedule of a program that exits with 0.
+fn is_periodic(slot: &Slot<'_>, entry: &Entry<'_>) -> bool {
+    let last = slot.entries.iter().rfind(|it| it.record.sequence < entry.record.sequence);
+    entry.record.delay_ms >= PERIODIC_MS && last.is_some_and(|it| it.task.status.state == TaskState::Complete)
+}
+
+fn start_period_ms(task: &Task) -> u64 {
+    task.spec.container().and_then(|it| it.healthcheck.as_ref()).map_or(0, |check| check.start_period_ms)
+}
+
+/// Bounds an update deadline of `never`.
+const LONGEST_STEP_MS: u64 = 3_600_000;
+const LOOP_RESTARTS: u64 = 3;
+const PERIODIC_MS: u64 = 60_000;

@@ -1,0 +1,131 @@
+//! A lost node is one alert, and a reboot is none.
+
+use super::*;
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault};
+use crate::base::types::workload::disk::{Disk, DiskReport};
+use crate::base::types::{NodeId, Role, Timestamp};
+
+/// n1 has the database, a task that fits nowhere else, and a task of each other service.
+fn site() -> World {
+    let bound = Spec::replicated("bound", 1).constraint("node.hostname==n1");
+    let large = Spec::replicated("large", 2).memory(3 * GIB);
+    let patient = Spec::replicated("patient", 2).label("skep.disconnect.wait", "24h");
+    let (web, agent) = (Spec::replicated("web", 2), Spec::new("agent", ServiceMode::Global));
+    let world = swarm(2, &[pinned("db").label(STACK_LABEL, "shop"), bound, large, patient, web, agent]);
+    assert_eq!(world.spread("db"), [1, 0]);
+    world
+}
+
+#[test]
+fn a_lost_node_is_one_alert_that_names_what_it_holds_up_also_while_it_comes_back() {
+    let mut world = site();
+    let last_good = Some(Listed { time: Timestamp(world.wall_ms()), ..Listed::default() });
+    let known = BackupState { part: Part::of_claim("data"), last_good, ..BackupState::default() };
+    put(&mut world, &BackupSettings::default());
+    put(&mut world, &BackupState { blocked: Some(Fault::new(Cause::NoRestic, "")), ..known.clone() });
+    put(&mut world, &DiskReport { node: NodeId(1), full: vec![Disk::default()] });
+    world.cut(1);
+    // It cannot do without the database.
+    world.create(&Spec::replicated("app", 1).runs(CRASH).label(STACK_LABEL, "shop").constraint("node.hostname==n2"));
+    check(&mut world, 5 * MINUTE, &[]);
+    let alert = check(&mut world, 30 * MINUTE, &[(NodeDown, OPEN)]).remove(0);
+    assert_eq!(alert.summary, "node n1 is down; it holds up bound, db, large and patient");
+    assert!(alert.hint.contains("`skep volume restore data --node n2` brings back its copy of 2027-"), "{alert:?}");
+
+    // The engine is late.
+    let engine = |state: Result<(), String>| {
+        move |node: &mut Node| {
+            node.description.update_facts(|it| it.executors.values_mut().for_each(|it| it.clone_from(&state)))
+        }
+    };
+    world.change_node(1, engine(Err("starting".to_owned())));
+    world.reboot(1);
+    world.reconnect(1);
+    world.run(2 * MINUTE);
+    world.change_node(1, engine(Ok(())));
+    put(&mut world, &known);
+    remove::<DiskReport>(&mut world, &NodeId(1).to_string());
+    remove_service(&mut world, "app");
+    assert!(!check(&mut world, 30 * MINUTE, &[(NodeDown, ENDED)])[0].is_moot);
+}
+
+#[test]
+fn a_reboot_opens_none_and_a_shutdown_that_lasts_opens_one() {
+    for (away_ms, expected) in [(4 * MINUTE, &[][..]), (10 * MINUTE, &[(NodeDown, ENDED)])] {
+        let mut world = site();
+        world.shut_down(1);
+        world.run(5000);
+        world.cut(1);
+        world.run(away_ms);
+        world.boot(1);
+        world.reconnect(1);
+        let all = check(&mut world, 20 * MINUTE, expected);
+        assert!(all.iter().all(|it| it.summary.starts_with("node n1 was shut down, and has not come back")), "{all:?}");
+    }
+}
+
+#[test]
+fn a_swarm_that_was_off_for_a_night_opens_none() {
+    let slow = Spec::replicated("a", 1).runs(Program::Healthy { after_ms: 2 * MINUTE });
+    let mut world = swarm(1, &[slow, pinned("db")]);
+    world.run(3 * MINUTE);
+    world.shut_down(1);
+    world.run(5000);
+    world.change_leader(2 * HOUR);
+    world.run(2 * HOUR + 5000);
+    world.boot(1);
+    check(&mut world, 20 * MINUTE, &[]);
+}
+
+#[test]
+fn a_node_that_comes_and_goes_is_one_alert() {
+    let mut world = site();
+    for _ in 0..4 {
+        world.cut(1);
+        world.run(7 * MINUTE);
+        world.reconnect(1);
+        check(&mut world, 3 * MINUTE, &[(NodeDown, OPEN)]);
+    }
+    check(&mut world, 3 * MINUTE, &[(NodeDown, ENDED)]);
+}
+
+#[test]
+fn the_removal_of_a_node_ends_its_alert_and_its_database_gets_one() {
+    let mut world = swarm(2, &[pinned("db")]);
+    world.cut(1);
+    let hint = check(&mut world, 7 * MINUTE, &[(NodeDown, OPEN)]).remove(0).hint;
+    assert!(hint.contains("volume data is on that node, and has no backup; `skep node rm n1`"), "{hint}");
+    world.remove_node(1);
+    world.run(2 * MINUTE);
+    let mut all = all(&world);
+    all.sort_by_key(|alert| alert.kind);
+    assert_eq!(
+        Vec::from_iter(all.iter().map(|it| (it.kind, it.is_open(), it.is_moot))),
+        [(NodeDown, ENDED, true), (ReplicasMissing, OPEN, false)]
+    );
+}
+
+#[test]
+fn a_drained_node_may_be_down_unless_it_is_a_manager() {
+    for (role, expected) in [(Role::Worker, &[][..]), (Role::Manager, &[(NodeDown, OPEN)])] {
+        let mut world = swarm(2, &[Spec::replicated("a", 4), Spec::new("agent", ServiceMode::Global)]);
+        world.change_node(2, |node| (node.role, node.spec.availability) = (role, Availability::Drain));
+        check(&mut world, 10 * MINUTE, &[]);
+        world.cut(2);
+        check(&mut world, 10 * MINUTE, expected);
+    }
+}
+
+#[test]
+fn a_full_disk_is_one_alert_which_the_loss_of_its_node_does_not_end() {
+    let mut world = swarm(2, &[]);
+    put(&mut world, &DiskReport { node: NodeId(2), full: vec![Disk::default()] });
+    check(&mut world, 4 * MINUTE, &[]);
+    check(&mut world, 2 * MINUTE, &[(AlertKind::DiskFull, OPEN)]);
+    world.cut(2);
+    check(&mut world, 20 * MINUTE, &[(AlertKind::DiskFull, OPEN), (NodeDown, OPEN)]);
+    world.reconnect(2);
+    remove::<DiskReport>(&mut world, &NodeId(2).to_string());
+    check(&mut world, 6 * MINUTE, &[(AlertKind::DiskFull, ENDED), (NodeDown, ENDED)]);
+}

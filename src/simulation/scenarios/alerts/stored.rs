@@ -1,0 +1,114 @@
+//! Backups and certificates. The tests write what their controllers would.
+
+use super::*;
+use crate::base::types::Timestamp;
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause, Fault};
+use crate::base::types::workload::https::HttpsSettings;
+use crate::base::types::workload::https::certificate::{Certificate, Order, OrderCause, OrderFailure, Source};
+use AlertKind::Backup;
+
+/// Backups are hourly, and both parts have a good copy.
+fn saved() -> World {
+    let mut world = swarm(1, &[pinned("db")]);
+    put(&mut world, &BackupSettings { schedule: Some("0 * * * *".to_owned()), ..BackupSettings::default() });
+    [Part::swarm(), Part::of_claim("data")].into_iter().for_each(|part| save(&mut world, part, |_, _| {}));
+    world
+}
+
+fn save(world: &mut World, part: Part, change: impl FnOnce(&mut BackupState, &dyn Fn(Cause) -> Option<Attempt>)) {
+    let now = Timestamp(world.wall_ms());
+    let mut state =
+        BackupState { part, last_good: Some(Listed { time: now, ..Listed::default() }), ..Default::default() };
+    change(&mut state, &|cause| {
+        Some(Attempt { ended: now, fault: Some(Fault::new(cause, "QUOTE")), ..Attempt::default() })
+    });
+    put(world, &state);
+}
+
+#[test]
+fn a_failed_backup_or_check_is_an_alert_until_one_succeeds() {
+    for (is_check, summary) in [(false, "the backup of volume data"), (true, "the check of the backups of volume data")]
+    {
+        let mut world = saved();
+        save(&mut world, Part::of_claim("data"), |state, failed| match is_check {
+            true => state.last_check = failed(Cause::Damaged),
+            false => state.last_save = failed(Cause::DumpFailed),
+        });
+        check(&mut world, 4 * MINUTE, &[]);
+        let alert = check(&mut world, 2 * MINUTE, &[(Backup, OPEN)]).remove(0);
+        assert_eq!(alert.summary, format!("{summary} has failed"));
+        assert!(alert.detail.contains("QUOTE") && !alert.hint.contains("QUOTE"), "{alert:?}");
+        save(&mut world, Part::of_claim("data"), |_, _| {});
+        check(&mut world, MINUTE, &[(Backup, ENDED)]);
+    }
+}
+
+#[test]
+fn a_repository_that_fails_all_backups_is_one_alert() {
+    let mut world = saved();
+    for part in [Part::swarm(), Part::of_claim("data")] {
+        save(&mut world, part, |state, failed| state.last_save = failed(Cause::Unreachable));
+    }
+    check(&mut world, 3 * HOUR, &[(Backup, OPEN)]);
+    remove::<BackupSettings>(&mut world, BackupSettings::KEY);
+    assert!(check(&mut world, MINUTE, &[(Backup, ENDED)])[0].is_moot);
+}
+
+#[test]
+fn an_interrupted_backup_is_an_alert_only_once_the_copy_is_overdue() {
+    let mut world = saved();
+    remove::<BackupState>(&mut world, Part::swarm().as_str());
+    save(&mut world, Part::of_claim("data"), |state, failed| state.last_save = failed(Cause::Interrupted));
+    check(&mut world, 70 * MINUTE, &[]);
+    assert_eq!(check(&mut world, 70 * MINUTE, &[(Backup, OPEN)])[0].summary, "the backup of volume data is overdue");
+}
+
+/// Two hosts have routes.
+fn routed() -> World {
+    let mut world = swarm(1, &[]);
+    put(&mut world, &HttpsSettings { email: Some("op@example.com".to_owned()), ..HttpsSettings::default() });
+    ["a", "b"]
+        .into_iter()
+        .for_each(|it| world.create(&Spec::replicated(it, 1).label("skep.route", &format!("{it}.example.com:80"))));
+    world
+}
+
+/// It is valid for 90 days.
+fn issue(world: &mut World, host: &str, source: Source, left_ms: u64) {
+    let not_after = Timestamp(world.wall_ms() + left_ms);
+    let (name, hosts, not_before) = (host.to_owned(), vec![host.to_owned()], Timestamp(not_after.0 - 90 * 24 * HOUR));
+    put(world, &Certificate { name, hosts, source, not_before, not_after, ..Certificate::default() });
+}
+
+#[test]
+fn a_certificate_that_is_not_issued_or_not_renewed_is_an_alert() {
+    for (left_ms, summary) in [(None, "a.example.com has no certificate"), (Some(29 * 24 * HOUR), "its renewal fails")]
+    {
+        let mut world = routed();
+        issue(&mut world, "b.example.com", Source::Acme, 80 * 24 * HOUR);
+        left_ms.into_iter().for_each(|left_ms| issue(&mut world, "a.example.com", Source::Acme, left_ms));
+        check(&mut world, 10 * MINUTE, &[]);
+        let failure = Some(OrderFailure { cause: OrderCause::NoAddress, detail: "QUOTE".to_owned(), at: Timestamp(0) });
+        put(&mut world, &Order { host: "a.example.com".to_owned(), failure, ..Order::default() });
+        let alert = check(&mut world, 6 * MINUTE, &[(AlertKind::Certificate, OPEN)]).remove(0);
+        assert!(
+            alert.summary.ends_with(summary) && alert.hint.contains("`skep cert retry a.example.com`"),
+            "{alert:?}"
+        );
+        assert!(alert.detail.contains("QUOTE") && !alert.hint.contains("QUOTE"), "{alert:?}");
+        issue(&mut world, "a.example.com", Source::Acme, 89 * 24 * HOUR);
+        remove::<Order>(&mut world, "a.example.com");
+        assert!(!check(&mut world, MINUTE, &[(AlertKind::Certificate, ENDED)])[0].is_moot);
+    }
+}
+
+#[test]
+fn an_own_certificate_that_nears_its_end_is_one_alert_for_all_its_hosts() {
+    let mut world = routed();
+    issue(&mut world, "*.example.com", Source::Own, 21 * 24 * HOUR + 30 * MINUTE);
+    check(&mut world, 25 * MINUTE, &[]);
+    check(&mut world, HOUR, &[(AlertKind::Certificate, OPEN)]);
+    issue(&mut world, "*.example.com", Source::Own, 89 * 24 * HOUR);
+    check(&mut world, MINUTE, &[(AlertKind::Certificate, ENDED)]);
+}
