@@ -6,6 +6,7 @@
 use std::fmt::Debug;
 
 use super::*;
+use crate::base::types::alert::{Alert, Subject};
 use crate::base::types::api::{
     Admin, Filter, LeaveRequest, QueryKind, RaftState, WatchItem, WatchRequest, Write, WriteRequest,
 };
@@ -529,6 +530,19 @@ fn a_list_has_no_other_stack_for_a_deployer_and_no_value_for_a_viewer() {
     assert!(tells(&images, &digest('2')) && !tells(&images, &digest('4')));
     let users = world.read(viewer, all_records::<User>()).unwrap();
     assert!(tells(&users, "eve") && !tells(&users, "ann"));
+}
+
+#[test]
+fn a_viewer_gets_alerts_without_details_and_a_deployer_those_of_its_stacks() {
+    let mut world = World::new();
+    for (id, stack, detail) in [(1, "shop", "its own"), (2, "shop_x", VALUE)] {
+        let subject = Subject { stack: Some(stack.to_owned()), ..Subject::default() };
+        let alert = Alert { id: ObjectId(id), subject, detail: detail.to_owned(), ..Alert::default() };
+        world.apply(records::put(&world.state(), &alert).unwrap());
+    }
+    let answers = principals().map(|by| world.read(by, all_records::<Alert>()).unwrap());
+    let told = answers.map(|answer| ["its own", "shop_x", VALUE].map(|text| tells(&answer, text)));
+    assert_eq!(told, [[false, true, false], [true, false, false], [true, true, true]]);
 }
 
 #[test]
