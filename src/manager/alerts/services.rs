@@ -200,9 +200,6 @@ impl Facts {
             let since_ms = stored_ms.map(|stored_ms| round.since(format!("{} {id}", kind.name()), stored_ms));
             lasting.extend(since_ms.filter(|since_ms| round.has_lasted(*since_ms)).map(|since_ms| (kind, since_ms)));
         }
-        // The command that deploys the stack may yet roll it back, and the stack then gets the alert.
-        let is_deployed = || stack_of(service).is_some_and(|it| records::get::<StackLease>(round.state, it).is_some());
-        lasting.retain(|(kind, _)| *kind != UpdateFailed || !is_deployed());
         let of_crashes = if is_job { JobFailed } else { CrashLoop };
         if let Some((began_ms, last_ms)) = self.crashes.filter(|_| !lacks_data) {
             let since_ms = round.since(format!("crashes {id}"), began_ms);
@@ -212,6 +209,11 @@ impl Facts {
             && round.has_come(due_ms)
         {
             lasting.push((if self.crashes.is_some() { of_crashes } else { ReplicasMissing }, since_ms));
+        }
+        // The command that has changed the service may yet roll its stack back, and the stack then gets the alert.
+        let lease = stack_of(service).and_then(|stack| records::get::<StackLease>(round.state, stack));
+        if lease.is_some_and(|lease| lease.began <= service.meta.updated_at) {
+            return Verdict::Unclear;
         }
         let (kinds, times) = (lasting.iter().map(|it| it.0), lasting.iter().map(|it| it.1));
         let Some((kind, since_ms)) = kinds.max().zip(times.min()) else { return Verdict::Unclear };

@@ -141,7 +141,10 @@ fn a_deploy_that_rolls_back_is_one_alert_until_the_good_file_is_deployed_again()
     let mut world = swarm(1, std::slice::from_ref(&spec));
     deploy(&mut world, begin);
     world.update(&spec.clone().runs(CRASH));
-    world.run(5000);
+    for _ in 0..100 {
+        world.run(5000);
+        deploy(&mut world, LeaseAction::Renew);
+    }
     deploy(&mut world, LeaseAction::RollBack(1));
     world.update(&spec);
     deploy(&mut world, succeed);
