@@ -21,6 +21,7 @@
 //! | `outbox` | what one receiver is owed, and when to try |
 //! | `machine` | the leader's controller |
 //! | `outage` | the machine of a manager without a leader |
+//! | `shown` | the open alerts for `status`, `doctor` and the page |
 //! | `send` | one HTTP request |
 //! | `run` | the threads of requests, and the file in which an outage outlasts a restart |
 
@@ -33,9 +34,11 @@ mod outbox;
 pub mod rules;
 mod run;
 mod send;
+mod shown;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
 
 pub use machine::Notifier;
 pub use run::{OUTAGE_FILE, OutageWatch, Peers, THREAD_NAME, Threads};
+pub use shown::open_alerts;

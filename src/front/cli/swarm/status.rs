@@ -1,23 +1,31 @@
-//! `skep status`: what a manager or a worker says of itself.
+//! `skep status`: what a manager or a worker says of itself, and the open alerts that a manager knows.
 
 use serde_json::{Value, json};
 
+use crate::base::sys::time::wall_ms;
+use crate::base::types::alert::Alert;
 use crate::base::types::api::{Answer, CertificateReport, QueryKind, RaftState, StatusReport};
 use crate::base::types::duration::short_duration;
 use crate::front::command::context::{CommandContext, unexpected};
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{Ended, Exit};
 use crate::front::command::output::{micros, table, word};
+use crate::manager::notify::open_alerts;
 
 /// `skep status`.
 pub fn status(context: &mut CommandContext) -> Ended {
     let Answer::Status(report) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
+    // A worker has no alerts, nor has a manager that is locked, is joining or is too old.
+    let alerts = (report.voters > 0).then(|| open_alerts(&mut context.client, &report, context.timeout).ok()).flatten();
     if context.out.json {
         let mut document = json!(report);
         document["tolerates_now"] = json!(tolerates_now(report.voters, report.reachable));
+        if let Some(alerts) = &alerts {
+            document["alerts"] = json!(alerts);
+        }
         context.out.document(&document)?;
     } else {
-        context.out.text(&status_text(&report))?;
+        context.out.text(&(status_text(&report) + &alerts_text(&alerts.unwrap_or_default(), wall_ms())))?;
     }
     Ok(status_exit(&report.state))
 }
@@ -96,6 +104,22 @@ fn status_text(report: &StatusReport) -> String {
     text
 }
 
+/// They come last, where a terminal still shows them.
+fn alerts_text(alerts: &[Alert], now_ms: u64) -> String {
+    let mut text = if alerts.is_empty() { String::new() } else { "\n".to_owned() };
+    for Alert { summary, hint, since, .. } in alerts.iter().take(NAMED_ALERTS) {
+        let age = short_duration(now_ms.saturating_sub(since.0));
+        text.push_str(&format!("alert     for {age}: {}\n          hint: {}\n", clean(summary), clean(hint)));
+    }
+    if alerts.len() > NAMED_ALERTS {
+        text.push_str(&format!(
+            "alert     {} more are open; `skep status --json` has all\n",
+            alerts.len() - NAMED_ALERTS
+        ));
+    }
+    text
+}
+
 /// How many more voters may fail before the majority is lost. The report's `tolerates` assumes that all are up.
 const fn tolerates_now(voters: u32, reachable: u32) -> u32 {
     reachable.saturating_sub(voters / 2 + 1)
@@ -141,9 +165,19 @@ fn certificate_text(certificate: &CertificateReport) -> String {
     format!("{} certificate until {expires_at}, renewed about {renews_at}", role.name())
 }
 
+const NAMED_ALERTS: usize = 10;
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_alerts_are_cut_short_and_none_add_nothing() {
+        let alert = Alert { summary: "a\x1b[2J".to_owned(), hint: "b".to_owned(), ..Alert::default() };
+        let text = alerts_text(&vec![alert; 12], 0);
+        assert!(text.matches("hint: b").count() == 10 && text.contains("2 more") && !text.contains('\x1b'), "{text}");
+        assert_eq!(alerts_text(&[], 0), "");
+    }
 
     #[test]
     fn voters_that_are_down_count_against_the_failures_that_are_tolerated() {
