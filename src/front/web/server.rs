@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::cache::{Cache, Document};
+use super::glance::{read_alerts, read_stacks};
 use super::ring::Sampler;
 use super::routes::RouteSampler;
 use crate::base::http::Response;
@@ -34,7 +35,11 @@ pub(crate) fn start(socket: &Path) -> io::Result<Pages> {
     });
     let mut traffic = RouteSampler::default();
     let routes = source(socket.to_owned(), move |client| traffic.sample(client, OVERVIEW_TIMEOUT, USAGE_LIFETIME));
+    let alerts = source(socket.to_owned(), |client| read_alerts(client, OVERVIEW_TIMEOUT));
+    let stacks = source(socket.to_owned(), |client| read_stacks(client, OVERVIEW_TIMEOUT));
     let site = Arc::new(Site {
+        alerts: Cache::new(|cost| (cost * REST_FACTOR).clamp(SWARM_LIFETIME, OVERVIEW_TIMEOUT), alerts),
+        stacks: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), stacks),
         routes: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), routes),
         usage: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), usage),
         raft: Cache::new(|_| RAFT_LIFETIME, raft),
@@ -61,6 +66,8 @@ struct Site {
     swarm: Cache,
     usage: Cache,
     routes: Cache,
+    alerts: Cache,
+    stacks: Cache,
 }
 
 impl Site {
@@ -73,6 +80,8 @@ impl Site {
             ("/ui/swarm.json", _) => (JSON, self.swarm.get()),
             ("/ui/usage.json", _) => (JSON, self.usage.get()),
             ("/ui/routes.json", _) => (JSON, self.routes.get()),
+            ("/ui/alerts.json", _) => (JSON, self.alerts.get()),
+            ("/ui/stacks.json", _) => (JSON, self.stacks.get()),
             _ => (TEXT, fixed(404, "not found\n")),
         };
         let deadline = monotonic() + SEND_TIMEOUT;
@@ -134,7 +143,7 @@ const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Path, content type and contents.
-pub(super) const FILES: [(&str, &str, &str); 9] = [
+pub(super) const FILES: [(&str, &str, &str); 10] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/ui/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/ui/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
@@ -143,6 +152,7 @@ pub(super) const FILES: [(&str, &str, &str); 9] = [
     ("/ui/ring.js", SCRIPT, include_str!("page/ring.js")),
     ("/ui/timeline.js", SCRIPT, include_str!("page/timeline.js")),
     ("/ui/swarm.js", SCRIPT, include_str!("page/swarm.js")),
+    ("/ui/glance.js", SCRIPT, include_str!("page/glance.js")),
     ("/ui/routes.js", SCRIPT, include_str!("page/routes.js")),
 ];
 

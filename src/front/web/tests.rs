@@ -2,11 +2,15 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use super::cache::{Cache, Document};
+use super::glance;
 use super::ring::with_names;
 use super::routes::{Rates, rates};
 use super::server::FILES;
+use crate::base::types::alert::Alert;
 use crate::base::types::api::MemberReport;
+use crate::base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
 use crate::base::types::workload::https::entry::{RouteTraffic, Traffic};
+use crate::base::types::workload::https::status::RouteStatus;
 use crate::base::types::{MemberRole, NodeId, RaftId};
 
 fn document(number: u8) -> Document {
@@ -80,6 +84,31 @@ fn rates_sum_the_entry_nodes_and_survive_a_new_shim_and_a_new_node() {
     let check = |address| rates(address, &before, &now, Duration::from_secs(2));
     assert_eq!(check("a.lan"), Rates { requests: 10.0, errors: 1.0, mean_ms: Some(10.0), p95_ms: Some(100) });
     assert_eq!(check("b.lan"), Rates { requests: 0.0, errors: 0.0, mean_ms: None, p95_ms: None });
+}
+
+#[test]
+fn the_page_has_no_detail_of_an_alert_and_no_path_or_error_of_a_backup() {
+    let alert = Alert { summary: "web fails".to_owned(), detail: "hidden".to_owned(), ..Alert::default() };
+    let problem = Problem { kind: ProblemKind::Failed, cause: None, text: "hidden".to_owned(), hint: None };
+    let (name, services) = ("/srv/hidden".to_owned(), ["db".to_owned()].into());
+    let failed = PartStatus { name, services, problems: vec![problem], ..PartStatus::default() };
+    let parts = vec![PartStatus { name: "swarm".to_owned(), ..PartStatus::default() }, failed];
+    let backups = glance::backups(&BackupStatus { settings: Some(Default::default()), parts, ..Default::default() });
+    assert_eq!(
+        backups["rows"][0],
+        serde_json::json!({ "name": "a directory of db", "age_ms": null, "problem": "failed" })
+    );
+    let shown = format!("{backups} {}", glance::alerts(&[alert], 0));
+    assert!(shown.contains("web fails") && !shown.contains("hidden"), "{shown}");
+}
+
+#[test]
+fn a_wildcard_is_no_link() {
+    let check = |host: &str| {
+        let route = RouteStatus { address: host.to_owned(), url: format!("https://{host}"), ..RouteStatus::default() };
+        glance::link(&route)["url"].as_str().map(str::to_owned)
+    };
+    assert_eq!((check("a.lan"), check("*.a.lan")), (Some("https://a.lan".to_owned()), None));
 }
 
 #[test]

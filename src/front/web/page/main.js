@@ -1,6 +1,7 @@
 // Polls the node that served the page, and says when it has no leader or is gone.
 
-import { byId, clock, duration, setText } from "./dom.js";
+import { byId, clock, duration, plural, setText } from "./dom.js";
+import { showAlerts, showStacks } from "./glance.js";
 import { nameOf } from "./ring.js";
 import { showRoutes } from "./routes.js";
 import { showSwarm, showTotals, showUsage } from "./swarm.js";
@@ -16,6 +17,8 @@ const SWARM_TIMEOUT_MS = 35_000;
 const ring = { latest: null, error: null, failures: 0 };
 const swarm = { latest: null, error: null, failures: 0 };
 const usage = { latest: null, error: null, failures: 0 };
+const alerts = { latest: null, error: null, failures: 0 };
+const stacks = { latest: null, error: null, failures: 0 };
 const routes = { latest: null, error: null, failures: 0 };
 
 /** Rejects with a sentence for the banner. */
@@ -70,12 +73,15 @@ function condition() {
   }
   if (frame.alarms.length > 0) return ["bad", "Alarm", frame.alarms.join("; ")];
   if (swarm.error) return ["warning", "Out of date", `Services and nodes cannot be read: ${swarm.error}.`];
+  if (alerts.error) return ["warning", "Out of date", `Alerts cannot be read: ${alerts.error}.`];
+  if (alerts.latest?.length > 0) return ["bad", plural(alerts.latest.length, "alert"), ""];
   return reachable < voters.length ? ["warning", "Managers missing", ""] : ["good", "Live", ""];
 }
 
 function showStatus() {
   if (usage.error && usage.latest) showUsage((usage.latest = null));
   if (routes.error && routes.latest) showRoutes((routes.latest = null));
+  if (stacks.error && stacks.latest) showStacks((stacks.latest = null));
   const [style, words, banner] = condition() ?? ["", "Connecting", ""];
   byId("status").className = `pill ${style}`;
   setText(byId("status"), words);
@@ -93,5 +99,7 @@ function showStatus() {
 
 poll(ring, "ui/raft.json", RING_PAUSE_MS, RING_TIMEOUT_MS, record);
 poll(swarm, "ui/swarm.json", SWARM_PAUSE_MS, SWARM_TIMEOUT_MS, showSwarm);
+poll(alerts, "ui/alerts.json", USAGE_PAUSE_MS, SWARM_TIMEOUT_MS, showAlerts);
+poll(stacks, "ui/stacks.json", USAGE_PAUSE_MS, SWARM_TIMEOUT_MS, showStacks);
 poll(usage, "ui/usage.json", USAGE_PAUSE_MS, SWARM_TIMEOUT_MS, showUsage);
 poll(routes, "ui/routes.json", USAGE_PAUSE_MS, SWARM_TIMEOUT_MS, showRoutes);
