@@ -21,6 +21,7 @@ mod contexts;
 mod databases;
 mod deploys;
 mod disclosure;
+mod doctor;
 mod draining;
 mod engines;
 mod explaining;

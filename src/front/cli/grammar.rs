@@ -75,7 +75,7 @@ impl Cli {
         }
         cli.common.is_dir_given = given("data_dir", ValueSource::CommandLine);
         cli.common.is_about_this_machine = cli.command.is_about_this_machine();
-        let looks_beside = matches!(cli.command, Command::Doctor | Command::Debug(_));
+        let looks_beside = matches!(cli.command, Command::Doctor { all: false } | Command::Debug(_));
         if looks_beside && given("socket", ValueSource::CommandLine) && given("data_dir", ValueSource::EnvVariable) {
             // These commands then examine the directory that holds the socket.
             cli.common.data_dir = None;
@@ -184,7 +184,11 @@ pub enum Command {
     Recover(RecoverArgs),
     /// Check a running or stopped node and suggest fixes; exits 4 if a check fails,
     /// and 5 if data is damaged
-    Doctor,
+    Doctor {
+        /// Check every node of the swarm, through a manager
+        #[arg(long)]
+        all: bool,
+    },
     /// Collect diagnostics
     #[command(subcommand)]
     Debug(DebugCommand),
@@ -239,7 +243,7 @@ impl Command {
                 | Self::Uninstall(_)
                 | Self::Run(_)
                 | Self::Recover(_)
-                | Self::Doctor
+                | Self::Doctor { all: false }
                 | Self::Debug(_)
                 | Self::Bench(_)
                 | Self::Cluster(ClusterCommand::Upgrade(_))

@@ -158,7 +158,8 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         Command::Recover(args) => offline(&|out| recovery::recover::run(common, args, out)),
         Command::Wal(command) => offline(&|out| recovery::wal::run(out, command)),
         Command::Snapshot(command) => offline(&|out| recovery::snapshot::run(common, out, command)),
-        Command::Doctor => offline(&|out| recovery::doctor::run(common, out)),
+        Command::Doctor { all: false } => offline(&|out| recovery::doctor::run(common, out)),
+        Command::Doctor { all: true } => connected(&recovery::doctor::all::run),
         Command::Debug(DebugCommand::Bundle(args)) => offline(&|out| recovery::bundle::run(common, args, out)),
 
         Command::Status => connected(&swarm::status::status),

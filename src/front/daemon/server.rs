@@ -158,6 +158,7 @@ impl ServerOptions {
     fn into_executors(self, processes: ProcessExecutor, api_socket: &Path) -> (Options, Containers) {
         let mut node = self.node;
         node.streams.docker_socket = Some(api_socket.to_owned());
+        node.streams.doctor.program = Some(self.program);
         let discovery = self.engine_socket.map_or_else(Discovery::usual, |socket| Discovery::at(vec![socket]));
         let discovery = discovery.skipping(api_socket.to_owned());
         if self.containers != Some(ContainerKind::Engine) && self.always_seeks_engine {

@@ -24,7 +24,7 @@ use crate::transport::client::{Client, ClientError};
 use crate::worker::agent::{Link, SharedIdentity};
 use crate::worker::executor::{Detach, NodeInfo};
 use crate::worker::linux::procfs::boot_id;
-use crate::worker::tasks::{Connector, TaskManager};
+use crate::worker::tasks::{Connector, Doctor, TaskManager};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -36,6 +36,7 @@ pub struct TaskHost {
     /// `None` on a node without executors.
     manager: Option<Arc<TaskManager>>,
     uplink: Uplink,
+    pub doctor: Doctor,
     /// Keeps the thread `disks` running.
     disks: Arc<Mutex<Option<Sender<()>>>>,
 }
@@ -61,11 +62,18 @@ struct Uplink {
 impl TaskHost {
     pub fn start(
         config: &Config,
-        options: Options,
+        mut options: Options,
         is_worker: bool,
         own: &SharedIdentity,
         metrics: &Metrics,
     ) -> std::io::Result<Self> {
+        let doctor = Doctor {
+            program: options.streams.doctor.program.take(),
+            data_dir: std::path::absolute(&config.data_dir)?,
+            socket: std::path::absolute(config.control_socket())?,
+            executors: options.executors.iter().map(Arc::downgrade).collect(),
+        };
+        options.streams.doctor = doctor.clone();
         let addresses = Addresses::of(config, &options, own.identity().node_id, is_worker);
         let mut description = NodeDescription {
             generic_resources: options.generic_resources,
@@ -108,7 +116,7 @@ impl TaskHost {
         let manager = (!options.executors.is_empty()).then(start).transpose()?.map(Arc::new);
         let reporter = uplink.clone();
         let disks = disks::spawn(id, config.data_dir.clone(), move || reporter.connect())?;
-        Ok(Self { description, manager, uplink, disks: Arc::new(Mutex::new(Some(disks))) })
+        Ok(Self { description, manager, uplink, doctor, disks: Arc::new(Mutex::new(Some(disks))) })
     }
 
     /// The node's description as it is now.

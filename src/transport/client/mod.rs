@@ -48,6 +48,7 @@ mod backup;
 mod backup_status;
 mod connection;
 mod departure;
+mod doctor;
 mod error;
 mod events;
 mod https;

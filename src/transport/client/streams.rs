@@ -185,4 +185,4 @@ pub(crate) fn of_manager(status: Status) -> Status {
 }
 
 /// A quarter of the streams that a manager serves.
-const ASKED_AT_ONCE: usize = 64;
+pub(super) const ASKED_AT_ONCE: usize = 64;

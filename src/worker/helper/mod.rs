@@ -11,6 +11,7 @@
 //! | part | charter |
 //! |---|---|
 //! | `connect` | connects to a port of a task |
+//! | `doctor` | runs `skep doctor` |
 //! | `exec` | runs a program whose input and output are a stream |
 //! | `process` | starts that program beside a process task |
 //! | `engine` | has an engine run it |
@@ -18,6 +19,7 @@
 
 mod attach;
 mod connect;
+pub mod doctor;
 mod engine;
 mod exec;
 mod process;
@@ -34,7 +36,7 @@ use crate::base::types::workload::stream::{ExecSpec, Message};
 use crate::base::types::{Code, ObjectId, Status};
 use crate::transport::stream::Stream;
 use crate::worker::linux::spawn;
-use crate::worker::oci::bundle::{ERROR, IMAGES_DIR};
+use crate::worker::oci::bundle::{ERROR, IMAGES_DIR, OWN_BINARY};
 use crate::worker::oci::job::{DISK_FULL, Job, receive, send};
 use crate::worker::oci::paths::cannot;
 use crate::worker::oci::volumes::Volumes;
@@ -124,6 +126,10 @@ fn answer() -> io::Result<()> {
         Job::Backup(setup, order) => {
             backup::serve(&order, &Stream::new(connection, None, early), Path::new(".."), &setup);
             Ok(())
+        }
+        Job::Doctor { data_dir, socket } => {
+            send(&connection, &())?;
+            send(&connection, &doctor::run(Path::new(OWN_BINARY), &data_dir, &socket))
         }
         Job::DeleteDiscardedVolumes => send(&connection, &Volumes::of(Path::new("..")).delete_discarded()),
     }

@@ -51,6 +51,11 @@ pub enum Job {
     Transfer(StoreSetup, Box<Action>),
     /// Not answered in JSON: the connection goes on as a stream.
     Backup(StoreSetup, Box<Order>),
+    /// Answered with `null` at once, and then with the JSON of `skep doctor` as a string.
+    Doctor {
+        data_dir: PathBuf,
+        socket: PathBuf,
+    },
 }
 
 pub fn send(mut connection: &UnixStream, message: &impl Serialize) -> io::Result<()> {

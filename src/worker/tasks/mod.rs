@@ -20,6 +20,7 @@
 
 mod announced;
 mod devices;
+mod doctor;
 mod entry;
 mod followers;
 mod https_view;
@@ -38,6 +39,7 @@ mod tunnel;
 mod tunnel_view;
 mod volumes;
 
+pub use doctor::Doctor;
 #[cfg(test)]
 pub use https_view::EntryView;
 pub use lease::LeaseRequest;

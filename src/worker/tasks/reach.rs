@@ -5,7 +5,7 @@ use std::io::{self, BufReader, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
@@ -20,6 +20,7 @@ use crate::base::types::workload::survey::{Adoption, Query, Survey};
 use crate::base::types::workload::volumes::transfer::Action;
 use crate::transport::stream::Stream;
 use crate::worker::executor::access::Helpers;
+use crate::worker::helper;
 use crate::worker::oci::job::{self, Job};
 use crate::worker::restic;
 
@@ -71,6 +72,15 @@ pub fn transfer(helpers: &Helpers, action: Box<Action>) -> Result<Stream, String
 pub fn backup(helpers: &Helpers, mut order: Order) -> Result<Stream, String> {
     order.access.iter_mut().for_each(|access| restic::with_proxies(&mut access.location));
     Ok(Stream::new(open(helpers, &Job::Backup(helpers.stores(), Box::new(order)), None)?, None, Vec::new()))
+}
+
+/// `None` if no helper takes the job, as when the shim hangs.
+pub fn doctor(helpers: &Helpers, data_dir: &Path, socket: &Path) -> Option<Result<String, String>> {
+    let job = Job::Doctor { data_dir: data_dir.to_owned(), socket: socket.to_owned() };
+    let mut reader = BufReader::new(open(helpers, &job, Some(TIMEOUT / 2)).ok()?);
+    job::receive::<()>(&mut reader).ok()?;
+    reader.get_ref().set_read_timeout(Some(helper::doctor::PATIENCE + TIMEOUT / 2)).ok()?;
+    Some(job::receive(&mut reader).unwrap_or_else(|error| Err(silent(&error))))
 }
 
 pub fn connect(helpers: &Helpers, task: ObjectId, port: u16) -> Result<TcpStream, String> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use super::doctor::Doctor;
 use super::volumes::NodeVolumes;
 use super::{local_api, reach};
 use crate::base::http::Query;
@@ -37,6 +38,7 @@ pub struct StreamOptions {
     pub refuses_exec: bool,
     /// The node's own Docker API, which describes its containers.
     pub docker_socket: Option<PathBuf>,
+    pub doctor: Doctor,
 }
 
 /// Dropping it ends all streams.
@@ -146,6 +148,9 @@ fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, da
     let refused = |why: String| Status::new(Code::FailedPrecondition, why);
     if helpers.is_none() && matches!(request, Request::Volumes { action: VolumeAction::Survey(_), .. }) {
         return stream.send(&Message::Json(serde_json::json!(Survey::default()).to_string()));
+    }
+    if let Request::Doctor { .. } = request {
+        return stream.send(&Message::Json(options.doctor.examine()?));
     }
     if let Request::Backup { order, .. } = &request {
         let order = Order::from_json(order).ok_or_else(unexpected)?;

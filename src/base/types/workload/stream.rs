@@ -15,6 +15,7 @@ use crate::base::types::{NodeId, ObjectId, Status};
 
 /// The feature level from which a node knows streams and pushed images.
 pub const LEVEL: u32 = 4;
+pub const DOCTOR_LEVEL: u32 = 5;
 /// The most data in one message.
 pub const CHUNK_BYTES: usize = 128 << 10;
 pub const MAX_ACCESS_LINES: u32 = 10_000;
@@ -124,6 +125,10 @@ pub enum Request {
     /// Sent only at feature level 5.
     OutageTold {
         receiver: ObjectId,
+    },
+    /// Answered with the `Json` of `skep doctor` on that node. Sent only at [`DOCTOR_LEVEL`].
+    Doctor {
+        node: NodeId,
     },
 }
 

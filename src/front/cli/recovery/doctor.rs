@@ -2,9 +2,11 @@
 //!
 //! [`facts`] collects data from the control socket, the process and the data directory, which it only reads. It needs
 //! no leader, no majority and not even a running manager. [`checks`] evaluates only those facts. To add a check, add a
-//! row to its table.
+//! row to its table. [`all`] has every node run this command.
 
 mod addresses;
+mod alerts;
+pub mod all;
 mod backups;
 mod checks;
 pub mod facts;
@@ -43,6 +45,7 @@ pub fn rows(findings: &[Finding]) -> Value {
             "level": finding.severity.name(),
             "what": finding.text,
             "todo": finding.hint,
+            "scope": finding.scope,
         })
     };
     findings.iter().map(row).collect()
@@ -50,24 +53,25 @@ pub fn rows(findings: &[Finding]) -> Value {
 
 /// Formats each finding as `ok|warn|FAIL  check  text  — hint`.
 pub fn lines(findings: &[Finding]) -> Vec<String> {
-    let line = |finding: &Finding| {
-        let level = match finding.severity {
-            Severity::Ok => "ok",
-            Severity::Warn => "warn",
-            Severity::Fail | Severity::Damage => "FAIL",
-        };
-        let mut line = format!("{level:<5} {:<12} {}", finding.check, clean(&finding.text));
-        if !finding.hint.is_empty() {
-            line.push_str(&format!("  — {}", clean(&finding.hint)));
-        }
-        line
-    };
     findings.iter().map(line).collect()
 }
 
+fn line(finding: &Finding) -> String {
+    let level = match finding.severity {
+        Severity::Ok => "ok",
+        Severity::Warn => "warn",
+        Severity::Fail | Severity::Damage => "FAIL",
+    };
+    let mut line = format!("{level:<5} {:<12} {}", finding.check, clean(&finding.text));
+    if !finding.hint.is_empty() {
+        line.push_str(&format!("  — {}", clean(&finding.hint)));
+    }
+    line
+}
+
 /// Returns the exit code: 5 if data is damaged, 4 for any other failure, and otherwise 0, even with warnings.
-pub fn exit(findings: &[Finding]) -> Exit {
-    match findings.iter().map(|finding| finding.severity).max() {
+pub fn exit<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Exit {
+    match findings.into_iter().map(|finding| finding.severity).max() {
         Some(Severity::Damage) => Exit::Damaged,
         Some(Severity::Fail) => Exit::Unavailable,
         _ => Exit::Done,

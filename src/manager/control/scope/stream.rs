@@ -30,6 +30,7 @@ impl Scope {
             Request::Usage { .. } | Request::Push { .. } => Ok(()),
             Request::Entry { action: EntryAction::Traffic, .. }
             | Request::Collect
+            | Request::Doctor { .. }
             | Request::CopyEvents(_)
             | Request::OutageTold { .. }
             | Request::Backup { .. }

@@ -69,6 +69,7 @@ use crate::transport::net::{Credentials, Handover, NetHandle, PageRequest};
 use crate::transport::stream::Stream;
 use crate::worker::agent::SharedIdentity;
 use crate::worker::linux::budget::{Claim, Pool};
+use crate::worker::tasks::Doctor;
 
 /// What the threads of all streams share.
 struct Server {
@@ -84,6 +85,7 @@ struct Server {
     outages: Peers,
     /// The data directory, if this node has no task manager to run its jobs on backups.
     own_jobs_dir: Option<PathBuf>,
+    doctor: Doctor,
     /// Makes the thread `blobs` look now. `true` has it delete the blobs that wait for a name.
     upkeep: Sender<bool>,
     /// The threads of streams that each node has opened; those of the control socket under this node.
@@ -109,6 +111,7 @@ pub struct Parts {
     pub history: Arc<History>,
     pub outages: Peers,
     pub runs_tasks: bool,
+    pub doctor: Doctor,
     pub inputs: Inputs,
 }
 
@@ -149,6 +152,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         history,
         outages,
         runs_tasks,
+        doctor,
         inputs,
     } = parts;
     let Inputs { credentials, handovers, scrapes } = inputs;
@@ -165,6 +169,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         history,
         outages,
         own_jobs_dir: (!runs_tasks).then(|| data_dir.to_owned()),
+        doctor,
         upkeep,
         threads: Mutex::default(),
         users,
@@ -250,9 +255,12 @@ impl Server {
         match request {
             Request::DialBack { .. } => Err(by.deny("the ticket is not this node's, was used, or has expired")),
             Request::Blob { digest, offset } => self.send_blob(stream, &digest, offset, &by),
-            Request::Task { node, .. } | Request::Volumes { node, .. } | Request::Entry { node, .. } => {
-                self.reach_node(stream, node, &request, by)
-            }
+            // Not by way of its task manager, which a manager may lack, and which has no stream without a leader.
+            Request::Doctor { node } if node == self.here => stream.send(&Message::Json(self.doctor.examine()?)),
+            Request::Task { node, .. }
+            | Request::Volumes { node, .. }
+            | Request::Entry { node, .. }
+            | Request::Doctor { node } => self.reach_node(stream, node, &request, by),
             Request::Backup { node, order } => {
                 let order = self.store.view(|state| backup::with_access(state, &order))?;
                 self.reach_node(stream, node, &Request::Backup { node, order }, by)

@@ -10,7 +10,7 @@ use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::access::Principal;
 use crate::base::types::object::NodeState;
-use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskUsage};
+use crate::base::types::workload::stream::{DOCTOR_LEVEL, LEVEL, Message, Request, TaskUsage};
 use crate::base::types::workload::wire::Assignment;
 use crate::base::types::workload::{backup, https};
 use crate::base::types::{Code, NodeId, Status};
@@ -35,7 +35,9 @@ impl Server {
                 return Err(Status::new(Code::Unimplemented, format!("{node_name}: its version of skep is too old"))
                     .with_hint("upgrade that node"));
             }
-            if let Some(why) = self.obstacle(node).or_else(|| self.entry_obstacle(node, request)) {
+            // Without a leader, a manager that the store shows as down may be back.
+            let obstacle = self.obstacle(node).filter(|_| !matches!(request, Request::Doctor { .. }));
+            if let Some(why) = obstacle.or_else(|| self.entry_obstacle(node, request)) {
                 return Err(Status::new(Code::FailedPrecondition, format!("{node_name}: {why}")));
             }
             match self.open_once_connected(stream, node, request, &by).map_err(|it| naming(&node_name, it))? {
@@ -69,7 +71,8 @@ impl Server {
         request: &Request,
         by: &Admitted,
     ) -> Result<Option<(Stream, Message)>, Status> {
-        let waits = by.relays() && matches!(request, Request::Task { .. } | Request::Volumes { .. });
+        let waits =
+            by.relays() && matches!(request, Request::Task { .. } | Request::Volumes { .. } | Request::Doctor { .. });
         let deadline = monotonic() + RECONNECT_WAIT;
         loop {
             match self.open(Some(client), node, request, by)? {
@@ -114,7 +117,7 @@ impl Server {
         }
         drop(ticket);
         // The node may have left this manager without closing its connection.
-        for peer in asked.peers.iter().filter(|_| relays) {
+        for peer in asked.peers.iter().filter(|peer| relays && !self.is_too_old_for(peer.0, request)) {
             let Ok(stream) = self.request(peer, &opening(peer.0)) else { continue };
             match stream.receive().map_err(|it| naming(&format!("manager {}", self.name(peer.0)), it))? {
                 Message::NotHere => {}
@@ -149,6 +152,7 @@ impl Server {
             Request::Volumes { action, .. } => action.level(),
             Request::Entry { .. } => https::LEVEL,
             Request::Backup { .. } => backup::LEVEL,
+            Request::Doctor { .. } => DOCTOR_LEVEL,
             _ => LEVEL,
         };
         let level = self.store.view(|state| state.node(node)?.description.feature_level());

@@ -1,8 +1,13 @@
 //! The checks. They read no clock and no files: all input comes from [`Facts`].
 
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
+
 use super::facts::{Facts, ManagerFacts};
 use crate::base::types::api::StatusReport;
 
+mod alerts;
 mod backups;
 mod containers;
 mod daemon;
@@ -14,7 +19,8 @@ mod raft;
 mod tunnel;
 
 /// The severity of a finding, in ascending order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// The check passed.
     Ok,
@@ -38,15 +44,28 @@ impl Severity {
     }
 }
 
-/// What one check found.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// What a finding is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Scope {
+    Node,
+    /// Every manager finds the same, unless they are cut off from each other.
+    Swarm,
+}
+
+/// What one check found. It is read from the JSON of another node's `skep doctor`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Finding {
     /// The check's name: stable, for scripts.
-    pub check: &'static str,
+    pub check: Cow<'static, str>,
+    pub scope: Scope,
+    #[serde(rename = "level")]
     pub severity: Severity,
     /// What the check observed.
+    #[serde(rename = "what")]
     pub text: String,
     /// The suggested fix, or empty.
+    #[serde(rename = "todo")]
     pub hint: String,
 }
 
@@ -57,50 +76,61 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in output order.
-const CHECKS: [(&str, Check); 37] = [
-    ("daemon", daemon::daemon),
-    ("stopped", daemon::stopped),
-    ("version", daemon::version),
-    ("state", daemon::state),
-    ("warnings", daemon::warnings),
-    ("own-address", daemon::own_address),
-    ("executor", daemon::executor),
-    ("engine", containers::engine),
-    ("memory", containers::memory),
-    ("traffic", daemon::traffic),
-    ("paths", paths::nodes),
-    ("forwarding", paths::forwarding),
-    ("tunnel", tunnel::tunnel),
-    ("ports", ports::published),
-    ("https", https::https),
-    ("backups", backups::backups),
-    ("task-ports", ports::task_ports),
-    ("subnets", ports::subnets),
-    ("addresses", ports::node_addresses),
-    ("voters", raft::voters),
-    ("quorum", raft::quorum),
-    ("members", raft::members),
-    ("lag", raft::lag),
-    ("clock", raft::clock),
-    ("elections", raft::elections),
-    ("alarm", raft::alarm),
-    ("certificate", daemon::certificate),
-    ("disk-space", disk::disk_space),
-    ("disk-sync", disk::disk_sync),
-    ("disk-stall", disk::disk_stall),
-    ("log-size", disk::log_size),
-    ("log", disk::log),
-    ("queues", daemon::queues),
-    ("directory", disk::directory),
-    ("permissions", disk::permissions),
-    ("open-files", daemon::open_files),
-    ("token", daemon::token),
+const CHECKS: [(&str, Scope, Check); 42] = [
+    ("daemon", Scope::Node, daemon::daemon),
+    ("stopped", Scope::Node, daemon::stopped),
+    ("version", Scope::Node, daemon::version),
+    ("state", Scope::Node, daemon::state),
+    ("warnings", Scope::Node, daemon::warnings),
+    ("own-address", Scope::Node, daemon::own_address),
+    ("executor", Scope::Node, daemon::executor),
+    ("engine", Scope::Node, containers::engine),
+    ("memory", Scope::Node, containers::memory),
+    ("traffic", Scope::Node, daemon::traffic),
+    ("paths", Scope::Node, paths::nodes),
+    ("forwarding", Scope::Node, paths::forwarding),
+    ("tunnel", Scope::Node, tunnel::own),
+    ("tunnel", Scope::Swarm, tunnel::others),
+    ("ports", Scope::Node, ports::published),
+    ("https", Scope::Node, https::own),
+    ("https", Scope::Swarm, https::others),
+    ("backups", Scope::Node, backups::restic),
+    ("backups", Scope::Swarm, backups::copies),
+    ("alerts", Scope::Swarm, alerts::open),
+    ("receivers", Scope::Swarm, alerts::receivers),
+    ("task-ports", Scope::Node, ports::task_ports),
+    ("subnets", Scope::Swarm, ports::subnets),
+    ("addresses", Scope::Swarm, ports::node_addresses),
+    ("voters", Scope::Swarm, raft::voters),
+    ("quorum", Scope::Swarm, raft::quorum),
+    ("members", Scope::Swarm, raft::members),
+    ("lag", Scope::Node, raft::lag),
+    ("clock", Scope::Node, raft::clock),
+    ("elections", Scope::Node, raft::elections),
+    ("alarm", Scope::Swarm, raft::alarm),
+    ("certificate", Scope::Node, daemon::certificate),
+    ("disk-space", Scope::Node, disk::disk_space),
+    ("disk-sync", Scope::Node, disk::disk_sync),
+    ("disk-stall", Scope::Node, disk::disk_stall),
+    ("log-size", Scope::Node, disk::log_size),
+    ("log", Scope::Node, disk::log),
+    ("queues", Scope::Node, daemon::queues),
+    ("directory", Scope::Node, disk::directory),
+    ("permissions", Scope::Node, disk::permissions),
+    ("open-files", Scope::Node, daemon::open_files),
+    ("token", Scope::Node, daemon::token),
 ];
 
 /// Runs every check.
 pub fn examine(facts: &Facts) -> Vec<Finding> {
-    let run = |(check, run): (&'static str, Check)| {
-        let finding = move |(severity, text, hint)| Finding { check, severity, text, hint: for_machine(facts, hint) };
+    let run = |(check, scope, run): (&'static str, Scope, Check)| {
+        let finding = move |(severity, text, hint)| Finding {
+            check: check.into(),
+            scope,
+            severity,
+            text,
+            hint: for_machine(facts, hint),
+        };
         run(facts).into_iter().map(finding)
     };
     CHECKS.into_iter().flat_map(run).collect()

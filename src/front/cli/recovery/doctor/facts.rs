@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::addresses::AddressFacts;
+use super::alerts::AlertFacts;
 use super::backups::BackupFacts;
 use super::https::HttpsFacts;
 use super::runtimes::{self, Flaw};
@@ -52,6 +53,8 @@ pub struct Facts {
     pub addresses: AddressFacts,
     pub https: HttpsFacts,
     pub backups: BackupFacts,
+    /// `None` unless a manager answers that knows alerts.
+    pub alerts: Option<AlertFacts>,
 }
 
 /// The answers of a running manager.
@@ -207,6 +210,7 @@ pub fn collect(common: &Common) -> Result<Facts, Failure> {
         ),
         https: HttpsFacts::collect(&dir.path, running.then_some(socket.as_path()), common.timeout),
         backups: BackupFacts::collect(&dir.path, running.then_some(socket.as_path()), common.timeout),
+        alerts: manager.as_deref().ok().and_then(|manager| AlertFacts::collect(&socket, manager, common.timeout)),
         socket,
         token: token(pid),
         process: pid.and_then(process),

@@ -4,11 +4,15 @@ use super::{Facts, Found, ok, warn};
 use crate::base::types::duration::short_duration;
 use crate::base::types::workload::backup::status::BackupStatus;
 
-pub(super) fn backups(facts: &Facts) -> Vec<Found> {
+pub(super) fn restic(facts: &Facts) -> Vec<Found> {
     let restic = facts.backups.restic_fault.iter();
     let restic = restic
         .flat_map(|it| warn(format!("this node makes no backup: {}", it.message), it.hint.as_deref().unwrap_or("")));
-    restic.chain(facts.backups.status.iter().flat_map(of_swarm)).collect()
+    restic.collect()
+}
+
+pub(super) fn copies(facts: &Facts) -> Vec<Found> {
+    facts.backups.status.iter().flat_map(of_swarm).collect()
 }
 
 fn of_swarm(status: &BackupStatus) -> Vec<Found> {

@@ -3,18 +3,21 @@
 use super::{Facts, Found, Severity, ok, warn};
 use crate::base::types::workload::https::status::{self, Problem};
 
-pub(super) fn https(facts: &Facts) -> Vec<Found> {
+pub(super) fn own(facts: &Facts) -> Vec<Found> {
     let of_own = |problem: &Problem| {
         let severity = if problem.severity == status::Severity::Error { Severity::Fail } else { Severity::Warn };
         (severity, problem.text.clone(), problem.hint.clone())
     };
-    let mut found = match facts.https.own.as_deref() {
+    match facts.https.own.as_deref() {
         None => Vec::new(),
         Some([]) => ok("this entry node serves ports 80 and 443"),
         Some(problems) => problems.iter().map(of_own).collect(),
-    };
+    }
+}
+
+pub(super) fn others(facts: &Facts) -> Vec<Found> {
     let others = &facts.https.others;
-    found.extend(others.iter().take(NAMED).flat_map(|problem| warn(&problem.text, &problem.hint)));
+    let mut found = Vec::from_iter(others.iter().take(NAMED).flat_map(|problem| warn(&problem.text, &problem.hint)));
     if others.len() > NAMED {
         found.extend(warn(format!("there are {} more problems", others.len() - NAMED), "see `skep https status`"));
     }

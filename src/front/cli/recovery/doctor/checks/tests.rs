@@ -4,11 +4,13 @@ use std::path::PathBuf;
 
 use super::*;
 use crate::base::pki::Identity;
+use crate::base::types::alert::Alert;
 use crate::base::types::api::{
     Diagnosis, DiskLevel, DiskSpace, LinkReport, MemberReport, QueueReport, RaftEvent, RaftReport, RaftState,
 };
+use crate::base::types::receiver::DeliveryFailure;
 use crate::base::types::workload::disk::{Content, Disk, Space};
-use crate::base::types::{ClusterId, Index, MemberRole, NodeId, RaftId, Revision, Role, Term};
+use crate::base::types::{ClusterId, Index, MemberRole, NodeId, RaftId, Revision, Role, Term, Timestamp};
 use crate::front::cli::recovery::doctor::facts::{DirFacts, NoReport, ProcessFacts};
 use crate::front::cli::recovery::doctor::{exit, lines, rows};
 use crate::front::command::exit::Exit;
@@ -140,6 +142,7 @@ fn healthy() -> Facts {
         addresses: Default::default(),
         https: Default::default(),
         backups: Default::default(),
+        alerts: Some(Default::default()),
         worker: None,
     }
 }
@@ -219,8 +222,20 @@ fn an_unavailable_executor_is_a_warning_with_the_reason() {
 }
 
 #[test]
-fn every_check_has_a_name_of_its_own() {
-    let mut names: Vec<_> = CHECKS.iter().map(|(name, _)| *name).collect();
+fn an_open_alert_and_a_failing_receiver_are_warnings_that_survive_the_json() {
+    let inject_fault = |facts: &mut Facts| {
+        let (alerts, since) = (facts.alerts.as_mut().unwrap(), Timestamp(NOW - HOUR_MS));
+        alerts.open.push(Alert { summary: "n2 is down".into(), hint: "start it".into(), since, ..Alert::default() });
+        alerts.failures.push(("ops".to_owned(), DeliveryFailure { since, reason: "status 500".to_owned() }));
+    };
+    check(inject_fault, "alerts", Severity::Warn, &["for 1h", "n2 is down — start it"]);
+    let findings = check(inject_fault, "receivers", Severity::Warn, &["status 500", "`skep alert test ops`"]);
+    assert_eq!(serde_json::from_value::<Vec<Finding>>(rows(&findings)).unwrap(), findings);
+}
+
+#[test]
+fn every_check_has_a_name_of_its_own_within_its_scope() {
+    let mut names: Vec<_> = CHECKS.iter().map(|(name, scope, _)| (*name, *scope)).collect();
     names.sort_unstable();
     names.dedup();
     assert_eq!(names.len(), CHECKS.len());

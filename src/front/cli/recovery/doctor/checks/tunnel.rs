@@ -5,15 +5,18 @@ use crate::base::types::duration::short_duration;
 use crate::base::types::workload::tunnel::Encryption;
 use crate::worker::network::state::{PeerStatus, TunnelStatus};
 
-pub(super) fn tunnel(facts: &Facts) -> Vec<Found> {
-    let own = match &facts.addresses.tunnel {
+pub(super) fn own(facts: &Facts) -> Vec<Found> {
+    match &facts.addresses.tunnel {
         None => Vec::new(),
         Some(Ok(status)) => of_node(status, facts.now_ms),
         Some(Err(error)) => {
             warn(format!("the tunnel's state is unknown, because no shim answers: {error}"), "start the node")
         }
-    };
-    own.into_iter().chain(facts.addresses.tunnel_faults.iter().flat_map(|(text, hint)| warn(text, hint))).collect()
+    }
+}
+
+pub(super) fn others(facts: &Facts) -> Vec<Found> {
+    facts.addresses.tunnel_faults.iter().flat_map(|(text, hint)| warn(text, hint)).collect()
 }
 
 fn of_node(status: &TunnelStatus, now_ms: u64) -> Vec<Found> {

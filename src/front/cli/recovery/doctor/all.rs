@@ -1,0 +1,255 @@
+//! `skep doctor --all`: has every node run `skep doctor`, and merges what they find.
+//!
+//! Each manager judges the whole swarm. One of them speaks for it, and the others add only what that one does not see.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::checks::{Finding, Scope, Severity};
+use super::{exit, line, rows};
+use crate::base::types::api::{Answer, Filter, QueryKind};
+use crate::base::types::object::{Node, NodeState};
+use crate::base::types::workload::stream::DOCTOR_LEVEL;
+use crate::base::types::{Code, Kind, Object, Role, Status};
+use crate::front::command::context::{CommandContext, unexpected};
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{Ended, Failure};
+
+/// What one node has found, or the finding that it has not answered.
+#[derive(Debug)]
+struct Report {
+    node: String,
+    findings: Vec<Finding>,
+}
+
+/// What the manager that was asked knows of the way to a node.
+#[derive(Clone, Copy, Debug, Default)]
+struct Way {
+    is_down: bool,
+    is_worker: bool,
+    has_executors: bool,
+    has_leader: bool,
+    has_old_manager: bool,
+}
+
+pub fn run(context: &mut CommandContext) -> Ended {
+    let (client, timeout) = (&mut context.client, context.timeout);
+    let Answer::Status(status) = client.query(QueryKind::Status, true, timeout)? else { return Err(unexpected()) };
+    let attempted = || "cannot ask the nodes".to_owned();
+    if status.voters == 0 || client.hello().feature_level < DOCTOR_LEVEL {
+        let why = if status.voters == 0 { "this node is no running manager" } else { "this manager's skep is too old" };
+        let hint = "use a manager of this version; `skep doctor` without --all checks this machine's node";
+        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(hint).while_attempting(attempted));
+    }
+    let as_node = |object| if let Object::Node(node) = object { Some(*node) } else { None };
+    let mut nodes =
+        Vec::from_iter(client.list_as(Kind::Node, &Filter::default(), true, timeout, as_node)?.into_iter().flatten());
+    // The first that answers speaks for the swarm.
+    nodes.sort_by_key(|node| (Some(node.id) != status.leader, node.id != status.node_id));
+    let has_old_manager = nodes.iter().any(|node| node.role == Role::Manager && is_old(node));
+    let way = |node: &Node| Way {
+        is_down: node.status.state == NodeState::Down,
+        is_worker: node.role == Role::Worker,
+        has_executors: node.description.instance().is_some(),
+        has_leader: status.leader.is_some(),
+        has_old_manager,
+    };
+    let asked = Vec::from_iter(nodes.iter().filter(|node| !is_old(node)).map(|node| node.id));
+    let mut answers = client.dialer().doctor::<Vec<Finding>>(asked, PATIENCE, context.is_limited.then_some(timeout));
+    if let Some(Err(denial)) = answers.get(&status.node_id)
+        && denial.code == Code::PermissionDenied
+    {
+        return Err(Failure::from(denial.clone()).while_attempting(attempted));
+    }
+    let report = |node: &Node| {
+        let findings = match answers.remove(&node.id) {
+            Some(Ok(findings)) => findings,
+            other => vec![silence(way(node), other.and_then(Result::err))],
+        };
+        Report { node: name(node, &nodes), findings }
+    };
+    let mut reports = Vec::from_iter(nodes.iter().map(report));
+    let swarm = take_swarm(&mut reports);
+    reports.sort_by(|one, other| one.node.cmp(&other.node));
+    if context.out.json {
+        let of_nodes = reports.iter().map(|report| (Some(&report.node), &report.findings));
+        let mut all = Vec::new();
+        for (node, findings) in [(None, &swarm)].into_iter().chain(of_nodes) {
+            all.extend(rows(findings).as_array().into_iter().flatten().cloned().map(|mut row| {
+                row["node"] = json!(node);
+                row
+            }));
+        }
+        context.out.document(&json!(all))?;
+    } else {
+        context.out.text(&text(&swarm, &reports))?;
+    }
+    Ok(exit(swarm.iter().chain(reports.iter().flat_map(|report| &report.findings))))
+}
+
+fn is_old(node: &Node) -> bool {
+    node.description.feature_level() < Some(DOCTOR_LEVEL)
+}
+
+/// The id, if the hostname does not tell the node from the others.
+fn name(node: &Node, all: &[Node]) -> String {
+    let name = &node.description.hostname;
+    let is_shared = all.iter().any(|other| other.id != node.id && other.description.hostname == *name);
+    if name.is_empty() || is_shared { node.id.to_string() } else { name.clone() }
+}
+
+/// Why there is no answer. `error` is `None` for a node that is too old to be asked.
+fn silence(way: Way, error: Option<Status>) -> Finding {
+    const THERE: &str = "run `skep doctor` on that machine";
+    let Way { is_down, is_worker, has_executors, has_leader, has_old_manager } = way;
+    let (severity, text, hint) = match error {
+        _ if is_down => (
+            Severity::Fail,
+            "the node is down".to_owned(),
+            format!("start it, or {THERE}; if it is gone for good, remove it with `skep node rm --force NODE`"),
+        ),
+        None => (Severity::Warn, "not asked: its skep is too old".to_owned(), format!("upgrade it, or {THERE}")),
+        Some(error) if error.code == Code::Unimplemented => {
+            (Severity::Warn, format!("not asked: {}", error.message), THERE.to_owned())
+        }
+        Some(error) if error.code != Code::Unavailable => {
+            (Severity::Fail, format!("no result: {}", error.message), THERE.to_owned())
+        }
+        Some(_) if is_worker && !has_leader => (
+            Severity::Warn,
+            "not asked: without a leader, no worker is connected to a manager".to_owned(),
+            format!("bring a majority of the managers back, or {THERE}"),
+        ),
+        Some(_) if is_worker && !has_executors => {
+            (Severity::Warn, "not asked: a worker without executors takes no requests".to_owned(), THERE.to_owned())
+        }
+        Some(_) if is_worker && has_old_manager => (
+            Severity::Warn,
+            "not asked: it is connected to no manager of this version".to_owned(),
+            format!("upgrade the managers, or {THERE}"),
+        ),
+        Some(_) => (
+            Severity::Fail,
+            "the node does not answer".to_owned(),
+            format!("check that it runs and reaches the managers; {THERE}"),
+        ),
+    };
+    Finding { check: "daemon".into(), scope: Scope::Node, severity, text, hint }
+}
+
+/// Takes the findings about the swarm out of the first report that has any. Another manager keeps those that are graver, because
+/// it may reach other managers. What a node says of itself is not repeated for the swarm.
+fn take_swarm(reports: &mut [Report]) -> Vec<Finding> {
+    let is_shared = |finding: &Finding| finding.scope == Scope::Swarm;
+    let all = reports.iter().flat_map(|report| &report.findings);
+    let own =
+        BTreeSet::from_iter(all.filter(|it| !is_shared(it) && it.severity > Severity::Ok).map(|it| it.text.clone()));
+    let mut swarm = Vec::new();
+    for Report { findings, .. } in reports {
+        findings.retain(|it| !is_shared(it) || !own.contains(&it.text));
+        if swarm.is_empty() {
+            (swarm, *findings) = std::mem::take(findings).into_iter().partition(is_shared);
+        }
+        let is_known =
+            |it: &Finding| swarm.iter().any(|known| known.check == it.check && known.severity >= it.severity);
+        findings.retain(|it| !is_shared(it) || it.severity > Severity::Ok && !is_known(it));
+    }
+    swarm
+}
+
+/// A line for the swarm and for each node that is well. Then the problems, each once below all the nodes that have it.
+fn text(swarm: &[Finding], reports: &[Report]) -> String {
+    let of_swarm = (!swarm.is_empty()).then(|| ("the swarm".to_owned(), swarm));
+    let of_nodes = reports.iter().map(|report| (clean(&report.node), report.findings.as_slice()));
+    let (mut text, mut problems) = (String::new(), BTreeMap::<String, (usize, Vec<String>)>::new());
+    for (name, findings) in of_swarm.into_iter().chain(of_nodes) {
+        if findings.iter().all(|finding| finding.severity == Severity::Ok) {
+            text.push_str(&format!("ok    {name:<12} all {} checks pass\n", findings.len()));
+        }
+        for finding in findings.iter().filter(|finding| finding.severity > Severity::Ok) {
+            let position = problems.len();
+            let (_, names) = problems.entry(line(finding)).or_insert((position, Vec::new()));
+            names.extend((names.last() != Some(&name)).then(|| name.clone()));
+        }
+    }
+    let mut problems = Vec::from_iter(problems);
+    problems.sort_by_key(|(_, (position, _))| *position);
+    let mut sections: Vec<(Vec<String>, String)> = Vec::new();
+    for (line, (_, names)) in problems {
+        match sections.iter_mut().find(|(known, _)| *known == names) {
+            Some((_, lines)) => lines.push_str(&format!("\n{line}")),
+            None => sections.push((names, line)),
+        }
+    }
+    for (names, lines) in sections {
+        let gap = if text.is_empty() { "" } else { "\n" };
+        text.push_str(&format!("{gap}{}:\n{lines}\n", names.join(", ")));
+    }
+    text
+}
+
+/// For one node: longer than it gives its checks.
+const PATIENCE: Duration = Duration::from_secs(35);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finding(check: &'static str, scope: Scope, severity: Severity, text: &str) -> Finding {
+        Finding { check: check.into(), scope, severity, text: text.to_owned(), hint: String::new() }
+    }
+
+    /// The text for the nodes `n1`, `n2` and so on, each of which has a daemon that answers.
+    fn check(found: Vec<Vec<Finding>>) -> String {
+        let report = |(index, mut findings): (usize, Vec<Finding>)| {
+            findings.push(finding("daemon", Scope::Node, Severity::Ok, "it answers"));
+            Report { node: format!("n{}", index + 1), findings }
+        };
+        let mut reports = Vec::from_iter(found.into_iter().enumerate().map(report));
+        let swarm = take_swarm(&mut reports);
+        text(&swarm, &reports).split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn a_finding_about_the_swarm_is_shown_once_although_the_managers_word_it_differently() {
+        let old = |text| vec![finding("backups", Scope::Swarm, Severity::Warn, text)];
+        assert_eq!(
+            check(vec![old("61s"), old("62s")]),
+            "ok n1 all 1 checks pass ok n2 all 1 checks pass the swarm: warn backups 61s"
+        );
+    }
+
+    #[test]
+    fn a_manager_that_sees_worse_than_the_leader_is_heard() {
+        let members = |severity, text| vec![finding("members", Scope::Swarm, severity, text)];
+        let text = check(vec![members(Severity::Ok, "all"), members(Severity::Warn, "not n3")]);
+        assert!(text.starts_with("ok the swarm") && text.ends_with("n2: warn members not n3"), "{text}");
+    }
+
+    #[test]
+    fn a_problem_is_shown_once_below_all_nodes_that_have_it() {
+        let path = || finding("paths", Scope::Node, Severity::Warn, "n9 is silent");
+        let proxy = |scope, severity| finding("https", scope, severity, "n2 lacks haproxy");
+        let found =
+            vec![vec![path(), proxy(Scope::Swarm, Severity::Warn)], vec![path(), proxy(Scope::Node, Severity::Fail)]];
+        assert_eq!(check(found), "n1, n2: warn paths n9 is silent n2: FAIL https n2 lacks haproxy");
+    }
+
+    #[test]
+    fn a_node_fails_only_if_it_should_have_answered() {
+        let check = |state: NodeState, code: Option<Code>, has_leader| {
+            let is_down = state == NodeState::Down;
+            let way = Way { is_down, is_worker: true, has_executors: true, has_leader, ..Way::default() };
+            let Finding { severity, text, .. } = silence(way, code.map(|code| Status::new(code, "late")));
+            format!("{} {text}", severity.name())
+        };
+        assert_eq!(check(NodeState::Down, None, true), "fail the node is down");
+        assert_eq!(check(NodeState::Ready, None, true), "warn not asked: its skep is too old");
+        assert_eq!(check(NodeState::Ready, Some(Code::DeadlineExceeded), true), "fail no result: late");
+        assert!(
+            check(NodeState::Ready, Some(Code::Unavailable), false).starts_with("warn not asked: without a leader")
+        );
+    }
+}
