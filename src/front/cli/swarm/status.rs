@@ -112,10 +112,7 @@ fn alerts_text(alerts: &[Alert], now_ms: u64) -> String {
         text.push_str(&format!("alert     for {age}: {}\n          hint: {}\n", clean(summary), clean(hint)));
     }
     if alerts.len() > NAMED_ALERTS {
-        text.push_str(&format!(
-            "alert     {} more are open; `skep status --json` has all\n",
-            alerts.len() - NAMED_ALERTS
-        ));
+        text.push_str(&format!("alert     {} more are open; `skep alert ls` lists all\n", alerts.len() - NAMED_ALERTS));
     }
     text
 }

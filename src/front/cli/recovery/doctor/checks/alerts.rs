@@ -10,7 +10,7 @@ pub(super) fn open(facts: &Facts) -> Vec<Found> {
     let mut found =
         Vec::from_iter(named.flat_map(|it| warn(format!("for {}: {}", age(facts, it.since), it.summary), &it.hint)));
     if open.len() > NAMED {
-        found.extend(warn(format!("{} more alerts are open", open.len() - NAMED), "`skep status --json` has all"));
+        found.extend(warn(format!("{} more alerts are open", open.len() - NAMED), "`skep alert ls` lists all"));
     }
     if found.is_empty() { ok("none is open") } else { found }
 }
