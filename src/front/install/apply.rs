@@ -449,7 +449,7 @@ fn next_steps(address: &str, docker_socket: &str) -> String {
     format!(
         "
 To add a machine over ssh, run here:
-    skep node add USER@HOST
+    skep node add --install-packages USER@HOST
 Or save the output of `skep token show --role worker` on that machine, and run there:
     skep install --join {address} --token-file FILE
 If other machines reach this one at another address:
@@ -458,8 +458,10 @@ To encrypt the traffic of tasks between machines, install wireguard-tools on eac
     skep cluster update --encrypt-traffic
 To serve sites over HTTPS:
     skep https enable --email ADDRESS
-To back up the swarm and its volumes, install restic on each machine, and run:
+To back up the swarm and its volumes, with restic from `skep install --backup` on each machine:
     skep backup enable REPOSITORY --key-file FILE
+To get a message when something fails:
+    skep alert add NAME URL
 To use the docker command with this swarm:
     export DOCKER_HOST=unix://{docker_socket}
 "

@@ -92,7 +92,8 @@ impl Restic {
 fn probe() -> Result<(PathBuf, Version), Fault> {
     let program = programs::find("restic").map_err(|_| {
         Fault::new(Cause::NoRestic, "restic is not installed").with_hint(format!(
-            "install the package restic (0.14 or later), or put the program from {RELEASES} into /usr/local/bin"
+            "`skep install --backup` on that node installs the package restic (0.14 or later); or put the program from \
+             {RELEASES} into /usr/local/bin"
         ))
     })?;
     let output = programs::run("restic", &["version"], "").map_err(|why| Fault::new(Cause::NoRestic, why))?;
