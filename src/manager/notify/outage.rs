@@ -99,7 +99,7 @@ impl Outage {
         let has_turn = leaderless_ms.is_none_or(|ms| ms >= at.after_ms + rank * TURN_MS);
         for receiver in receivers {
             // Tests are the leader's.
-            self.deliver(&at, Receiver { tests: 0, ..receiver }, has_turn);
+            self.deliver(&at, state, Receiver { tests: 0, ..receiver }, has_turn);
         }
         self.outboxes.retain(|_, outbox| outbox.is_sending() || !outbox.delivery.entries.is_empty());
     }
@@ -134,19 +134,28 @@ impl Outage {
         }
     }
 
-    fn deliver(&mut self, at: &Situation, receiver: Receiver, has_turn: bool) {
+    fn deliver(&mut self, at: &Situation, state: &State, receiver: Receiver, has_turn: bool) {
         let outbox = self.outboxes.entry(receiver.id).or_insert_with(|| Outbox::new(Delivery::new(&receiver)));
         let open = if self.told_by_peers.contains(&receiver.id) { &[] } else { self.open.as_slice() };
         outbox.follow(at, open, |_| None);
-        if self.is_substitute && !outbox.is_sending() {
+        if !outbox.is_sending() {
             // Only the first manager tells afterwards of an outage that the receiver has missed.
-            outbox.delivery.entries.retain(|entry| entry.is_announced || entry.alert.is_open());
+            let is_news = |missed: &Alert| !self.is_substitute && !is_reported_as_down(state, missed);
+            outbox.delivery.entries.retain(|it| it.is_announced || it.alert.is_open() || is_news(&it.alert));
         }
         if has_turn && let Next::Send(message) = outbox.next(at, &receiver) {
             let asks_peers = message.entries.iter().any(|entry| entry.alert.is_open());
             self.runner.start(Job { receiver, message, asks_peers });
         }
     }
+}
+
+/// Whether the swarm went on without the manager, so that its leader has reported the same failure.
+fn is_reported_as_down(state: &State, outage: &Alert) -> bool {
+    records::list::<Alert>(state).any(|it| {
+        (it.kind, &it.subject.node) == (AlertKind::NodeDown, &outage.subject.node)
+            && it.ended.is_none_or(|ended| ended > outage.since)
+    })
 }
 
 /// Longer than a request can take.

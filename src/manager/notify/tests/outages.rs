@@ -109,6 +109,18 @@ fn an_outage_that_nobody_could_report_is_reported_once_afterwards() {
 }
 
 #[test]
+fn a_manager_that_was_cut_off_adds_nothing_to_the_leaders_alert_when_it_returns() {
+    let it = &mut Minority::new();
+    it.running = vec![NodeId(0)];
+    it.managers[0].1.set_down("chat");
+    it.check(10 * MINUTE, ["", ""]);
+    it.swarm.open(&NodeId(0).to_string());
+    it.has_leader = true;
+    it.managers[0].1.get().answers.clear();
+    it.check(10 * MINUTE, ["", ""]);
+}
+
+#[test]
 fn a_silence_and_a_standby_hold_the_alert() {
     let it = &mut Minority::new();
     it.swarm.put(&Silence { scope: Scope::All, until: Timestamp(it.now_ms + 10 * MINUTE) });
