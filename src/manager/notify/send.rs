@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use ureq::http::{Request, Response};
-use ureq::{AsSendBody as _, Body, Error, SendBody};
+use ureq::{Agent, AsSendBody, Body, Error, Proxy};
 
 use super::endpoint::Endpoint;
 use super::jobs::{Job, Outcome};
@@ -41,20 +41,26 @@ fn request(
     for (name, value) in body.iter().flat_map(|body| &body.headers).chain(&login) {
         request = request.header(*name, value);
     }
-    let mut text = body.map(|body| body.text);
-    let payload = match &mut text {
-        Some(text) => text.as_body(),
-        None => SendBody::none(),
+    let response = match body {
+        Some(body) => run(&agent, request.body(body.text), proxy.clone(), timeout),
+        None => run(&agent, request.body(()), proxy.clone(), timeout),
     };
-    let request = request.body(payload).map_err(|_| "the request cannot be made".to_owned())?;
-    let request = agent.configure_request(request).proxy(proxy.clone()).timeout_global(Some(timeout)).build();
-    agent.run(request).map_err(|error| match error {
+    response.map_err(|error| match error {
         Error::Io(_) | Error::Rustls(_) | Error::HostNotFound | Error::Timeout(_) => {
             outbound::cannot_reach("the receiver", proxy.as_ref(), &error, of_tls)
         }
         Error::ConnectProxyFailed(_) => "the proxy does not connect to the receiver".to_owned(),
         _ => "the receiver's answer is not valid HTTP".to_owned(),
     })
+}
+
+fn run(
+    agent: &Agent,
+    request: Result<Request<impl AsSendBody>, ureq::http::Error>,
+    proxy: Option<Proxy>,
+    timeout: Duration,
+) -> Result<Response<Body>, Error> {
+    agent.run(agent.configure_request(request?).proxy(proxy).timeout_global(Some(timeout)).build())
 }
 
 /// The words of rustls would name the host.
