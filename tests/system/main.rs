@@ -29,6 +29,7 @@ mod floating_ip;
 mod flushed_firewall;
 mod freezing;
 mod guests;
+mod history;
 mod https;
 mod install;
 mod isolation;
