@@ -63,11 +63,19 @@ impl Segments {
     pub fn load(dir: &Path, ring: Ring, evicted: Mark) -> Self {
         let (segments, runs) = Default::default();
         let mut this = Self { dir: dir.to_owned(), ring, segments, runs, evicted, next_number: 1 };
-        numbers(dir, ring).into_iter().for_each(|number| this.load_segment(number));
+        let mut ends_damaged = false;
+        for number in numbers(dir, ring) {
+            ends_damaged = this.load_segment(number);
+        }
+        if ends_damaged {
+            // New lines go to a file that can be written.
+            this.begin_segment();
+        }
         this
     }
 
-    fn load_segment(&mut self, number: u64) {
+    /// Returns whether its end is damaged.
+    fn load_segment(&mut self, number: u64) -> bool {
         let (path, mut bytes) = (path(&self.dir, self.ring, number), Vec::new());
         let file = File::options().read(true).write(true).open(&path);
         let read = file.and_then(|file| (&file).take(2 * SEGMENT_BYTES as u64).read_to_end(&mut bytes).map(|_| file));
@@ -94,9 +102,8 @@ impl Segments {
             let modified = fs::metadata(&path).and_then(|it| it.modified()).ok();
             let modified = modified.and_then(|it| it.duration_since(std::time::UNIX_EPOCH).ok()).unwrap_or_default();
             self.add_gap(damaged(self.ring, previous, Timestamp(modified.as_millis() as u64)));
-            // New lines go to a file that can be written.
-            self.begin_segment();
         }
+        is_damaged
     }
 
     pub fn lacks(&self, event: &Event) -> bool {

@@ -272,6 +272,23 @@ fn a_damaged_line_is_a_gap_here_and_where_it_was_not_copied() {
 }
 
 #[test]
+fn a_segment_with_a_damaged_end_takes_no_room_from_later_ones() {
+    let mut one = Host::new(1);
+    one.fill_tasks();
+    let files = |host: &Host| {
+        let mut paths = Vec::from_iter(fs::read_dir(host.file("")).unwrap().map(|it| it.unwrap().path()));
+        paths.sort();
+        paths
+    };
+    let before = files(&one);
+    // After `state.json` comes the oldest segment.
+    fs::OpenOptions::new().append(true).open(&before[1]).unwrap().write_all(b"?\n").unwrap();
+    let mut one = one.restart();
+    one.history.write(std::iter::empty(), &mut one.budgets);
+    assert_eq!(files(&one), before);
+}
+
+#[test]
 fn a_full_queue_drops_tasks_before_actions_and_counts_them() {
     let mut one = Host::new(1);
     (0..600).for_each(|_| one.history.recorder.record(Event::new(Kind::Task, "")));
