@@ -132,12 +132,16 @@ fn judge_stack(round: &mut Round<'_>, history: &StackHistory, effects: &Effects<
 
 fn judge_backups(round: &mut Round<'_>, effects: &Effects<'_>) {
     let (state, status) = (round.state, backup::judge::status(round.state, round.clock.wall_ms()));
-    let busy_nodes =
-        BTreeSet::from_iter(status.parts.iter().filter_map(|it| Some(it.state.as_ref()?.running.as_ref()?.node)));
+    // An overdue copy may be under way, or wait for another on its node. A job that hangs must not hide it.
+    let recent_job = |part: &PartStatus| {
+        let running = part.state.as_ref()?.running.as_ref()?;
+        (running.began.0.abs_diff(status.now.0) < EXCUSED_JOB_MS).then_some(running.node)
+    };
+    let busy_nodes = BTreeSet::from_iter(status.parts.iter().filter_map(recent_job));
     let mut of_repository = Verdict::Well(0);
     for part in status.parts.iter().filter(|part| part.gap.is_none() || !part.problems.is_empty()) {
         let (key, node) = (format!("backup/{}", part.part), part.node.and_then(|id| state.node(id)));
-        let is_running = part.state.as_ref().is_some_and(|it| it.running.is_some());
+        let is_running = recent_job(part).is_some();
         // A dump needs a task. The service has the alert, or was meant to stop.
         let lacks_task = || {
             let is_off = |name: &str| {
@@ -278,4 +282,5 @@ const REPOSITORY_KEY: &str = "repository";
 const NAMED_VOLUMES: usize = 5;
 const AGING_FACTOR: u64 = 12;
 const LONGEST_AGING_MS: u64 = 3_600_000;
+const EXCUSED_JOB_MS: u64 = 3_600_000;
 const LONGEST_ORDER_MS: u64 = 30 * 60_000;

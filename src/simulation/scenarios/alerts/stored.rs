@@ -3,7 +3,7 @@
 use super::*;
 use crate::base::types::Timestamp;
 use crate::base::types::workload::backup::repository::{Listed, Part};
-use crate::base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause, Fault};
+use crate::base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause, Fault, Running};
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{Certificate, Order, OrderCause, OrderFailure, Source};
 use AlertKind::Backup;
@@ -62,6 +62,17 @@ fn an_interrupted_backup_is_an_alert_only_once_the_copy_is_overdue() {
     save(&mut world, Part::of_claim("data"), |state, failed| state.last_save = failed(Cause::Interrupted));
     check(&mut world, 70 * MINUTE, &[]);
     assert_eq!(check(&mut world, 70 * MINUTE, &[(Backup, OPEN)])[0].summary, "the backup of volume data is overdue");
+}
+
+#[test]
+fn a_job_that_hangs_excuses_an_overdue_copy_for_an_hour() {
+    let mut world = saved();
+    remove::<BackupState>(&mut world, Part::swarm().as_str());
+    let running = Some(Running { began: Timestamp(world.wall_ms()), ..Running::default() });
+    let last_good = Some(Listed { time: Timestamp(world.wall_ms() - 9 * HOUR), ..Listed::default() });
+    save(&mut world, Part::of_claim("data"), |state, _| (state.running, state.last_good) = (running, last_good));
+    check(&mut world, 55 * MINUTE, &[]);
+    check(&mut world, 75 * MINUTE, &[(Backup, OPEN)]);
 }
 
 /// Two hosts have routes.
