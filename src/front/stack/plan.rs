@@ -22,7 +22,7 @@ use crate::base::types::workload::image;
 use crate::base::types::{Code, Kind, ObjectId, Status};
 use crate::manager::allocator::networks::check_isolation;
 use crate::manager::control::workload::login;
-use crate::manager::revisions::changed_fields;
+use crate::manager::settings::changed_fields;
 use crate::manager::settings::{TaskTemplate, routes};
 
 /// What the swarm has, of all stacks and none.

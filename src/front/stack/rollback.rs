@@ -18,7 +18,7 @@ use crate::base::types::workload::revision::{RevisionSpec, StackHistory, compara
 use crate::base::types::workload::volumes::system;
 use crate::base::types::workload::{Convergence, ServiceSummary, TaskFilter, image, pushed};
 use crate::base::types::{Code, Kind, Object, ObjectId, Status};
-use crate::manager::revisions::changed_fields;
+use crate::manager::settings::changed_fields;
 use crate::manager::settings::{self, TaskTemplate};
 use crate::transport::client::ClientError;
 

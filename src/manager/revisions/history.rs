@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
-
 use super::services;
 use crate::base::codec::{digest128, envelope};
 use crate::base::image::login::holds_login;
@@ -19,6 +17,7 @@ use crate::consensus::store::State;
 use crate::manager::allocator::networks;
 use crate::manager::orchestrator::progress;
 use crate::manager::records::{self, Rules as _};
+use crate::manager::settings::changed_fields;
 
 /// Adds a revision if the stack's services differ from the newest one. It never fails: a stack whose history does not fit a
 /// record has none.
@@ -81,22 +80,6 @@ pub(super) fn forget(state: &State, stack: &str) -> Vec<Operation> {
     let history = records::get::<StackHistory>(state, stack).unwrap_or_default();
     let specs = spec_keys(&history).filter_map(|key| records::remove::<RevisionSpec>(state, &key));
     specs.chain(records::remove::<StackHistory>(state, stack)).collect()
-}
-
-/// By the names that `skep service inspect` shows.
-pub fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
-    let (old, new) = (json!(old), json!(new));
-    let mut changed = Vec::new();
-    for (pointer, prefix) in CHANGE_GROUPS {
-        let Some(Value::Object(fields)) = new.pointer(pointer) else { continue };
-        for (key, value) in fields {
-            let path = format!("{pointer}/{key}");
-            if !CHANGE_GROUPS.iter().any(|(group, _)| group.starts_with(&path)) && old.pointer(&path) != Some(value) {
-                changed.push(format!("{prefix}{key}"));
-            }
-        }
-    }
-    changed
 }
 
 /// Gives the next revision the present specs, and returns how they differ from those of the newest.
@@ -209,6 +192,3 @@ fn newest(history: &StackHistory) -> u64 {
 /// Failed revisions, and rollbacks to a revision that is still kept. Beyond this many they go first, so that a series of failed
 /// deploys leaves the earlier versions.
 const MAX_DETOURS: usize = 4;
-/// The objects in a spec whose fields are compared one by one, each with the prefix of its field names.
-const CHANGE_GROUPS: [(&str, &str); 4] =
-    [("", ""), ("/annotations", "service_"), ("/task", ""), ("/task/runtime/container", "")];

@@ -13,7 +13,6 @@ mod history;
 mod leases;
 mod rules;
 
-pub use history::changed_fields;
 pub use leases::Leases;
 
 use crate::base::types::access::Principal;

@@ -3,6 +3,7 @@
 //! [`limits`] bounds its size, and [`warnings`] lists what a valid spec says without effect.
 
 pub mod backup;
+mod changes;
 pub mod limits;
 pub mod proxy_protocol;
 pub mod routes;
@@ -13,6 +14,7 @@ use std::fmt;
 
 use jiff::tz::TimeZone;
 
+pub use self::changes::changed_fields;
 use crate::base::types::labels::schedule::Schedule;
 use crate::base::types::labels::{
     self, DISCONNECT_WAIT, Label, RUN_AT_CREATION, SCHEDULE, STOPPED, TIME_ZONE, UPDATE_DEADLINE, duration,
