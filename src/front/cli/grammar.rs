@@ -30,6 +30,7 @@ use super::workload::network::NetworkCommand;
 use super::workload::reach::exec::ExecArgs;
 use super::workload::reach::forward::ForwardArgs;
 use super::workload::reach::top::TopArgs;
+use super::workload::service::events::EventsArgs;
 use super::workload::service::{ServiceCommand, TaskCommand};
 use super::workload::stack::{StackCommand, UpArgs};
 use super::workload::volume::VolumeCommand;
@@ -98,6 +99,8 @@ pub enum Command {
     Status,
     /// List the managers
     Members(FormatArg),
+    /// Show the history: who did what, and what happened to nodes, services and tasks
+    Events(EventsArgs),
     /// Print changes as they are committed
     Watch(WatchArgs),
     /// Manage services

@@ -165,6 +165,7 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         Command::Status => connected(&swarm::status::status),
         Command::Members(format) => connected(&|context| swarm::nodes::members(context, format)),
         Command::Node(command) => connected(&|context| swarm::nodes::node(context, command)),
+        Command::Events(args) => connected(&|context| workload::service::events::events(context, args)),
         Command::Watch(args) => connected(&|context| swarm::watch::watch(context, args)),
         Command::Cluster(command) => connected(&|context| swarm::cluster::cluster(context, command)),
         Command::Token(command) => connected(&|context| swarm::tokens::token(context, command)),

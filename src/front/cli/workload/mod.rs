@@ -4,7 +4,7 @@
 //!
 //! | part | charter |
 //! |---|---|
-//! | `service` | `skep service` and `skep task` |
+//! | `service` | `skep service`, `skep task` and `skep events` |
 //! | `network` | `skep network` |
 //! | `image` | `skep image` |
 //! | `stack` | `skep stack` and `skep up` |

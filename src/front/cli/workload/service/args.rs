@@ -268,7 +268,7 @@ fn scale_target(text: &str) -> Result<(String, u64), String> {
     target.ok_or_else(|| "expected SERVICE=N, such as web=5".to_owned())
 }
 
-fn tail(text: &str) -> Result<Tail, String> {
+pub(super) fn tail(text: &str) -> Result<Tail, String> {
     match text {
         "all" | "-1" => Ok(Tail(None)),
         _ => text.parse().map(|lines| Tail(Some(lines))).map_err(|_| "expected a number of lines, or all".to_owned()),

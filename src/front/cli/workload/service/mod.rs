@@ -8,6 +8,7 @@ mod change;
 pub mod data;
 pub mod drain;
 mod error;
+pub mod events;
 mod failures;
 pub mod logs;
 pub mod pinned;

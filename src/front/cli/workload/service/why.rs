@@ -1,4 +1,5 @@
-//! `skep service why` and `skep task why`: the manager's explanation, and the last output of the tasks that it names.
+//! `skep service why` and `skep task why`: the manager's explanation, the last output of the tasks that it names,
+//! and a service's last events.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -6,8 +7,9 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{cannot, logs};
+use super::{cannot, events, logs};
 use crate::base::types::ObjectId;
+use crate::base::types::event::Event;
 use crate::base::types::object::TaskState;
 use crate::base::types::workload::{Explanation, Reason, TaskFilter, TaskSummary};
 use crate::front::command::context::CommandContext;
@@ -29,7 +31,8 @@ pub fn service(context: &mut CommandContext, service: &str) -> Result<(), Failur
     let slots = explanation.reasons.iter().filter_map(|reason| reason.tasks.first()).filter(|slot| seen.insert(*slot));
     let outputs =
         slots.take(MAX_SLOTS).filter_map(|slot| output_of_slot(context, service, slot)).take(MAX_OUTPUTS).collect();
-    show(context, &explanation, outputs)
+    let last = events::last_of(context, service);
+    show(context, &explanation, outputs, Some(&last))
 }
 
 pub fn task(context: &mut CommandContext, task: &str) -> Result<(), Failure> {
@@ -41,7 +44,7 @@ pub fn task(context: &mut CommandContext, task: &str) -> Result<(), Failure> {
             Some(service) => output_of_slot(context, &service.to_string(), &found.name),
             None => output_of(context, found),
         });
-    show(context, &explanation, Vec::from_iter(output))
+    show(context, &explanation, Vec::from_iter(output), None)
 }
 
 /// A reason with the tasks that it applies to.
@@ -72,10 +75,18 @@ fn output_of(context: &CommandContext, summary: TaskSummary) -> Option<LastOutpu
     (!log.is_empty()).then_some(LastOutput { task: summary.task.id, name: summary.name, log })
 }
 
-fn show(context: &mut CommandContext, explanation: &Explanation, outputs: Vec<LastOutput>) -> Result<(), Failure> {
+fn show(
+    context: &mut CommandContext,
+    explanation: &Explanation,
+    outputs: Vec<LastOutput>,
+    last: Option<&[Event]>,
+) -> Result<(), Failure> {
     if context.out.json {
         let mut document = json!(explanation);
         document["output"] = json!(outputs);
+        if let Some(last) = last {
+            document["events"] = last.iter().map(events::document).collect();
+        }
         context.out.document(&document)?;
         return context.out.flush().map(drop);
     }
@@ -86,6 +97,10 @@ fn show(context: &mut CommandContext, explanation: &Explanation, outputs: Vec<La
     for LastOutput { task, name, log } in outputs {
         context.out.line(&clean(&format!("last output of {name} (task {task}):")))?;
         log.iter().try_for_each(|line| context.out.line(&format!("  | {line}")).map(drop))?;
+    }
+    if let Some(last @ [_, ..]) = last {
+        context.out.line("last events:")?;
+        last.iter().try_for_each(|event| context.out.line(&format!("  {}", events::line(event))).map(drop))?;
     }
     context.out.flush().map(drop)
 }
