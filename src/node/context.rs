@@ -10,6 +10,7 @@ use crate::node::common::task_host::TaskHost;
 use crate::node::datadir::DataDir;
 use crate::node::datadir::keys::Keys;
 use crate::node::own_address::OwnAddress;
+use crate::transport::access::witness::WitnessSlot;
 use crate::transport::net::Site;
 use crate::worker::agent::SharedIdentity;
 
@@ -20,6 +21,7 @@ pub struct NodeContext {
     pub dir: Arc<DataDir>,
     pub sockets: Sockets,
     pub site: Site,
+    pub witness: WitnessSlot,
     pub metrics: Metrics,
     pub own: SharedIdentity,
     /// The keys as read at startup. The current certificate is in `own`.

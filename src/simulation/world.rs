@@ -9,6 +9,7 @@ use raft::eraftpb::Entry;
 use super::check::Checker;
 use super::node::{EXECUTORS, SimNode};
 use super::spec::{GIB, Spec};
+use crate::base::history::Recorder;
 use crate::base::sys::entropy::{Entropy as _, SeededEntropy};
 use crate::base::types::access::Principal;
 use crate::base::types::log::Command;
@@ -45,6 +46,8 @@ pub struct World {
     pub has_alerts: bool,
     /// What the leaders have logged about workloads.
     pub log: Arc<Mutex<Vec<String>>>,
+    /// What the next leader records its events with.
+    pub recorder: Recorder,
     pub random: SeededEntropy,
     /// How many proposals in a hundred are declined, and how many outcomes are lost.
     pub trouble: u64,
@@ -79,6 +82,7 @@ impl World {
             lacks_monotonic_clock: false,
             has_alerts: false,
             log: Arc::default(),
+            recorder: Recorder::default(),
             random: SeededEntropy::new(seed),
             trouble: 0,
             nodes: Vec::new(),
@@ -185,7 +189,10 @@ impl World {
         }
         all.push(Box::new(StatusWriter::new(self.statuses.clone())));
         let log = self.log.clone();
-        all.push(Box::new(EventLog::new(Box::new(move |_, line| log.lock().unwrap().push(line)))));
+        all.push(Box::new(EventLog::new(
+            Box::new(move |_, line| log.lock().unwrap().push(line)),
+            self.recorder.clone(),
+        )));
         self.controllers = Machine::new(self.term, self.controllers.next_token(), self.random.next_u128(), all);
         self.leaderless_until_ms = self.now_ms + outage_ms;
         // A new leader grants every node the full time again.

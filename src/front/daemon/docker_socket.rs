@@ -33,7 +33,7 @@ impl DockerSocket {
     pub fn start_node(
         &mut self,
         config: Config,
-        tasks: node::Options,
+        mut tasks: node::Options,
         containers: Containers,
         while_waiting: Option<&mut dyn FnMut(&str)>,
     ) -> Result<Node, StartError> {
@@ -48,6 +48,7 @@ impl DockerSocket {
             (SOCKET_FILE, self.path.clone()),
         ];
         let api = docker_api::Options::new(control_socket, group.is_some(), containers);
+        tasks.witness = Some(api.witness.clone());
         let mut pending = Some(api.refusing_exec(tasks.streams.refuses_exec));
         if let Some(api) = pending.take_if(|_| is_outside) {
             self.listen(group.as_deref(), api)?;

@@ -8,9 +8,11 @@ use super::error::Result;
 use super::routes::Route;
 use crate::base::sys::credentials;
 use crate::base::types::access::{LocalCaller, Permission, Principal};
+use crate::base::types::event::Kind;
 use crate::base::types::workload::docker_socket::Relayed;
 use crate::base::types::{Code, Status};
 use crate::transport::access::audit::{self, Action};
+use crate::transport::access::witness::{Subject, WitnessSlot};
 use crate::transport::access::{Operation, authorize, peer_of};
 use crate::transport::client::ClientError;
 
@@ -21,7 +23,7 @@ pub fn check_peer(socket: &UnixStream, options: &Options) -> Result<()> {
     }
     let owner = rustix::process::geteuid().as_raw();
     let denial = Status::new(Code::PermissionDenied, format!("this socket is for root and user {owner}"));
-    deny(Principal::local(peer_of(socket)), denial)
+    deny(&options.witness, Principal::local(peer_of(socket)), denial)
 }
 
 /// The process at the other end, or the task for which the shim has connected. A member of the socket's group cannot pose as
@@ -45,14 +47,22 @@ pub const fn read_only(caller: LocalCaller) -> LocalCaller {
 
 /// Authorizes a request. Without a route it is the engine's. `path` is decoded, and has no version and no query, which may
 /// hold values.
-pub fn admit(principal: Principal, route: Option<Route>, method: &str, path: &str) -> Result<audit::Entry> {
+pub fn admit(
+    witness: &WitnessSlot,
+    principal: Principal,
+    route: Option<Route>,
+    method: &str,
+    path: &str,
+) -> Result<audit::Entry> {
     let operation = Operation {
         name: format!("{method:.20} {path:.200}").escape_debug().to_string().into(),
         permission: route.map_or(Permission::Operate, |(permission, _)| permission),
         action: action(method, path),
     };
-    authorize(principal, &operation).or_else(|denial| deny(principal, denial))?;
-    Ok(audit::Entry::begin(module_path!(), principal, operation.action))
+    authorize(principal, &operation).or_else(|denial| deny(witness, principal, denial))?;
+    // The other routes make calls or open streams, and the history has those.
+    let is_own = operation.permission == Permission::Operate && !path.starts_with("/swarm");
+    Ok(audit::Entry::begin(module_path!(), principal, operation.action).seen_by(witness.get().filter(|_| is_own)))
 }
 
 fn action(method: &str, path: &str) -> Option<Action> {
@@ -63,10 +73,12 @@ fn action(method: &str, path: &str) -> Option<Action> {
         ("POST", "resize" | "wait") => false,
         _ => true,
     };
-    is_logged.then(|| Action::new("asks", "the Docker API").named(format!("{method:.20} {path}")))
+    let subject = || Subject::of(if path.ends_with("/exec") { Kind::Exec } else { Kind::Other });
+    is_logged.then(|| Action::new("asks", "the Docker API").named(format!("{method:.20} {path}")).about(subject()))
 }
 
-fn deny(principal: Principal, denial: Status) -> Result<()> {
+fn deny(witness: &WitnessSlot, principal: Principal, denial: Status) -> Result<()> {
+    witness.denied(principal, None, "", &denial);
     audit::denied(principal, "", &denial);
     Err(ClientError::Refused(denial).into())
 }
@@ -85,7 +97,9 @@ mod tests {
     fn refusal(is_read_only: bool, line: &str) -> Option<u16> {
         let (method, path) = line.split_once(' ').unwrap();
         let principal = Principal::local(LocalCaller::Task { task: None, is_read_only });
-        admit(principal, routes::find(method, path).map(|(route, _)| route), method, path).err().map(|it| it.status)
+        admit(&WitnessSlot::default(), principal, routes::find(method, path).map(|(route, _)| route), method, path)
+            .err()
+            .map(|it| it.status)
     }
 
     #[test]

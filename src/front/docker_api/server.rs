@@ -23,6 +23,7 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::access::{LocalCaller, Principal};
 use crate::base::types::workload::docker_socket::{LOCAL_ONLY_HEADER, READ_ONLY_MARK};
 use crate::transport::access::audit;
+use crate::transport::access::witness::WitnessSlot;
 use crate::transport::client::Client;
 use crate::worker::container::ContainerHandle;
 use crate::worker::docker::Discovery;
@@ -56,6 +57,7 @@ pub(crate) struct Options {
     refuses_exec: bool,
     /// These are the options of a read-only connection.
     pub is_read_only: bool,
+    pub witness: WitnessSlot,
 }
 
 /// What answers for the node's containers.
@@ -80,6 +82,7 @@ impl Options {
             execs: Execs::default(),
             refuses_exec: false,
             is_read_only: false,
+            witness: WitnessSlot::default(),
         }
     }
 
@@ -97,7 +100,11 @@ impl Options {
     }
 
     fn read_only(&self) -> Self {
-        Self { is_read_only: true, ..Self::new(self.control_socket.clone(), self.admits_group, Containers::None) }
+        Self {
+            is_read_only: true,
+            witness: self.witness.clone(),
+            ..Self::new(self.control_socket.clone(), self.admits_group, Containers::None)
+        }
     }
 }
 
@@ -232,7 +239,7 @@ impl Connection {
         let own = own.or_else(|| self.options.execs.route(method, &path));
         let own = own.or_else(|| self.options.builtin.as_ref().and_then(|_| builtin::find(method, &path)));
         let own = own.or_else(|| routes::find(method, &path));
-        let mut entry = access::admit(principal, own.map(|(route, _)| route), method, &path)?;
+        let mut entry = access::admit(&self.options.witness, principal, own.map(|(route, _)| route), method, &path)?;
         let mut failed = |error: ApiError| {
             entry.end_with(error.status);
             error

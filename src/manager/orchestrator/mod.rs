@@ -21,7 +21,7 @@
 //! | `reaper` | which ended tasks are deleted |
 //! | `progress` | how far a service is, for readers |
 //! | `health` | the same for single slots, with times, for alerts |
-//! | `events` | what the leader logs |
+//! | `events` | what the leader logs, and records in the history |
 //!
 //! Invariants: a slot has one wanted task, or two during start-first; a task is told to start only when every unwanted task of
 //! its slot has ended or is on a lost node; only the orchestrator and the enforcer set the desired states in a slot, and no controller

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::exposure::TaskPortClients;
 use crate::base::types::object::GenericResource;
+use crate::transport::access::witness::WitnessSlot;
 use crate::transport::net::Site;
 use crate::worker::executor::Executor;
 use crate::worker::tasks::StreamOptions;
@@ -30,6 +31,8 @@ pub struct Options {
     pub(crate) streams: StreamOptions,
     /// The status page, and the host names of the HTTP listener.
     pub(crate) site: Site,
+    /// The one that the node's Docker API has. The default has none, because clones of it may start several nodes.
+    pub(crate) witness: Option<WitnessSlot>,
     /// The advertise address was detected rather than configured. A worker then lets the managers choose its address.
     pub(crate) is_advertise_guessed: bool,
 }

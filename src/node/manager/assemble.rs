@@ -56,6 +56,7 @@ use crate::node::datadir::open::{Opened, lineage, open_log, segment_bytes};
 use crate::node::datadir::{NodeFile, Phase};
 use crate::node::datadir::{keys, managers};
 use crate::node::join;
+use crate::transport::access::witness::Witness;
 use crate::transport::net::{self, NetHandle, NetInbox};
 use crate::worker::agent::run::{self as agent_run, Agent};
 
@@ -121,6 +122,7 @@ impl<'a> Starter<'a> {
         net_inbox.site.clone_from(&context.site);
         let (streams, handovers) = bounded(STREAM_QUEUE, metrics.queue("streams"));
         let scrapes = context.sockets.http.as_ref().map(|_| bounded(SCRAPE_QUEUE, Gauge::default())).unzip();
+        net_inbox.witness.clone_from(&context.witness);
         net_inbox.operations = operations::of_call;
         (net_inbox.streams, net_inbox.scrapes) = (Some(streams), scrapes.0);
         let stream_inputs = Some(streams::Inputs { credentials: credentials.clone(), handovers, scrapes: scrapes.1 });
@@ -263,6 +265,7 @@ impl<'a> Starter<'a> {
             backups: backups.clone(),
             outages: outages.clone(),
             recorder: self.recorder.clone(),
+            hostname: self.identity.hostname.clone(),
         };
         let (controllers, controllers_thread) =
             controllers::spawn(here, store.clone(), self.raft.clone(), links, dir.path(), &self.metrics)
@@ -278,6 +281,8 @@ impl<'a> Starter<'a> {
         let recorded = self.recorded.take().ok_or_else(|| internal("the history was started already"))?;
         let (history, history_thread) =
             History::start(dir.path(), owner, self.recorder.clone(), recorded).map_err(internal)?;
+        let witness = Witness::new(here, store.clone(), self.recorder.clone(), operations::describe);
+        self.context.witness.set(&witness);
         let parts = streams::Parts {
             store: store.clone(),
             net: self.net.clone(),
@@ -288,6 +293,7 @@ impl<'a> Starter<'a> {
             backups,
             controllers: controllers.clone(),
             history,
+            witness,
             outages,
             runs_tasks: self.context.tasks.runs_tasks(),
             doctor: self.context.tasks.doctor.clone(),

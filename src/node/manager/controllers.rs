@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use super::elections::Elections;
 use super::leader::{self, CONTROLLER_TOKENS, LeaderHandle, Mailbox};
 use super::monitor::SchedulingObserver;
 use crate::base::history::Recorder;
@@ -49,6 +50,7 @@ pub struct Links {
     pub backups: Link,
     pub outages: Peers,
     pub recorder: Recorder,
+    pub hostname: String,
 }
 
 pub fn spawn(
@@ -60,9 +62,10 @@ pub fn spawn(
     metrics: &Metrics,
 ) -> io::Result<(LeaderHandle, Thread)> {
     let (handle, mailbox) = leader::mailbox(CONTROLLER_TOKENS, metrics.queue("controllers"));
-    let Links { statuses, surveys, backups, outages, recorder } = links;
+    let Links { statuses, surveys, backups, outages, recorder, hostname } = links;
     let outage = OutageWatch::open(node_id, data_dir, alert_threads(&mailbox, outages, metrics), recorder.clone());
     let runner = Runner {
+        elections: Elections::start(monotonic(), node_id, hostname, store.clone(), recorder.clone()),
         node_id,
         store,
         raft,
@@ -94,6 +97,7 @@ struct Runner {
     outage: OutageWatch,
     has_leader: bool,
     outage_step_at: Instant,
+    elections: Elections,
     mailbox: Mailbox,
     current: Option<(Term, Machine)>,
     next_token: u64,
@@ -107,6 +111,7 @@ impl Runner {
         let (mut deadline, mut idle_at) = (monotonic(), Instant::default());
         while self.mailbox.waiter.wait_until(deadline) {
             if let Some(leadership) = self.mailbox.leadership.take() {
+                self.elections.follow(monotonic(), leadership);
                 self.follow(leadership);
             }
             let has_worked = self.step();
@@ -114,6 +119,7 @@ impl Runner {
             let left_ms = self.current.as_ref().and_then(|(_, machine)| machine.next_step_in_ms(clocks()));
             let left = left_ms.map(|left_ms| Duration::from_millis(left_ms).min(LONGEST_WAIT));
             deadline = (now + left.unwrap_or(FOR_EVER)).min(self.watch_outage(now));
+            deadline = deadline.min(self.elections.tick(now).unwrap_or(deadline));
             if !has_worked && self.current.is_some() && now.since(std::mem::replace(&mut idle_at, now)) < IDLE_PAUSE {
                 self.mailbox.armed.store(false, SeqCst);
                 deadline = deadline.min(now + IDLE_PAUSE);
@@ -150,7 +156,7 @@ impl Runner {
             controllers.push(Box::new(revisions::Leases::default()));
             controllers.push(Box::new(StatusWriter::new(self.statuses.clone())));
             controllers.push(Box::new(SchedulingObserver::new(&self.metrics)));
-            controllers.push(Box::new(EventLog::to_log()));
+            controllers.push(Box::new(EventLog::to_log(self.recorder.clone())));
             let (wake, jobs) = (self.mailbox.waiter.weak_notifier(), self.metrics.gauge("skep_certificate_jobs"));
             let threads = Threads::new(wake, || SettingsDirs::from_environment().proxies(), jobs);
             controllers.push(Box::new(Issuer::new(Box::new(threads))));

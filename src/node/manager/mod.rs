@@ -11,6 +11,7 @@
 //! | `monitor` | computes the metrics of services and tasks, off the `net` thread |
 //! | `streams` | exec, forwarded ports, usage and blobs, on threads of their own |
 //! | `event_sink` | passes events from raft, log and apply to the other threads |
+//! | `elections` | tells the history who leads |
 //! | `leader`, `controllers` | run the leader's loops for one term |
 //! | `snapshots`, `pace` | write, send and fetch snapshots, at a limited rate |
 //! | `key_manager` | rotates the data key and follows autolock |
@@ -22,6 +23,7 @@
 mod addresses;
 pub mod assemble;
 mod controllers;
+mod elections;
 mod event_sink;
 pub mod greeting;
 mod handler;

@@ -1,6 +1,8 @@
-//! What the leader logs.
+//! What the leader logs, and what it records in the history.
 
 use super::*;
+use crate::base::history::Recorder;
+use crate::base::types::event::Event;
 
 /// Checks the beginning and the end of each line since the last call. Settling changes the leader, which must repeat none.
 #[track_caller]
@@ -9,6 +11,79 @@ fn check(world: &mut World, expected: &[(&str, &str)]) {
     let lines = std::mem::take(&mut *world.log.lock().unwrap());
     let fits = |(line, (begin, end)): (&String, &(&str, &str))| line.starts_with(begin) && line.ends_with(end);
     assert!(lines.len() == expected.len() && lines.iter().zip(expected).all(fits), "{lines:#?}");
+}
+
+/// Returns a function that gives the events since its last call.
+fn record(world: &mut World) -> impl Fn() -> Vec<Event> + use<> {
+    let (recorder, events) = Recorder::for_test();
+    world.recorder = recorder;
+    world.change_leader(0);
+    world.run(1000);
+    events
+}
+
+fn texts(events: &[Event]) -> Vec<String> {
+    events.iter().map(|event| format!("{} [{}]", event.text, event.outcome)).collect()
+}
+
+#[test]
+fn a_crash_loop_is_a_few_events_that_count_every_failure_and_quote_no_error() {
+    let mut world = settled(2, &Spec::replicated("a", 1));
+    let events = record(&mut world);
+    world.create(&Spec::replicated("b", 3).runs(Program::Missing).restart(RestartCondition::Any, 5000, 40));
+    world.run(1_200_000);
+    let events = events();
+    assert!(events.len() <= 5 && events[0].text.ends_with("could not start"), "{:#?}", texts(&events));
+    assert!(events.iter().all(|it| it.service == "b" && it.outcome == "not started" && !it.text.contains("broken")));
+    assert_eq!(events.iter().map(|event| event.count.max(1)).sum::<u64>(), 3 * 41);
+}
+
+#[test]
+fn an_update_names_its_fields_and_its_end_once() {
+    let spec = Spec::replicated("a", 2).updates(UpdateOrder::StartFirst, 0, FailureAction::Rollback);
+    let mut world = settled(2, &spec);
+    let events = record(&mut world);
+    world.update(&spec.env("A=hunter2"));
+    world.run(60_000);
+    world.change_leader(0);
+    world.run(1000);
+    world.scale("a", 3);
+    world.run(60_000);
+    let expected = [
+        "service a changes: env []",
+        "the update of service a has ended [completed]",
+        "service a changes: replicas 2 -> 3 []",
+    ];
+    assert_eq!(texts(&events()), expected);
+}
+
+#[test]
+fn a_job_that_completes_is_one_event() {
+    let mut world = settled(2, &Spec::replicated("a", 1));
+    let events = record(&mut world);
+    world.create(&Spec::job("j", 9, 2).runs(Program::Exit { code: 0, after_ms: 1000 }));
+    world.run(60_000);
+    let texts = texts(&events());
+    assert!(
+        matches!(&texts[..], [one] if one.starts_with("job j has ended") && one.ends_with("[completed]")),
+        "{texts:?}"
+    );
+}
+
+#[test]
+fn a_node_is_told_of_when_it_changes_and_not_again_by_the_next_leader() {
+    let mut world = settled(2, &Spec::replicated("a", 0));
+    let events = record(&mut world);
+    world.change_node(1, |node| node.description.engine_version = "1.0".to_owned());
+    world.run(1000);
+    events();
+    world.change_node(1, |node| node.description.engine_version = "2.0".to_owned());
+    world.run(1000);
+    world.change_leader(0);
+    world.run(1000);
+    world.remove_node(1);
+    world.run(1000);
+    assert_eq!(texts(&events()), ["node n1 now runs skep 2.0, after 1.0 []", "node n1 was removed []"]);
 }
 
 #[test]

@@ -7,24 +7,29 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use super::witness::{Ending, Pending, Subject, Witness};
 use crate::base::sys::mutex::lock;
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::access::{LocalCaller, Principal};
+use crate::base::types::event::Kind;
 use crate::base::types::workload::stream::ExecSpec;
 use crate::base::types::{Code, Status};
 
 /// What a request does, in the words of the log.
 #[derive(Debug, Default)]
 pub struct Action {
-    verb: &'static str,
-    noun: &'static str,
+    pub(super) verb: &'static str,
+    pub(super) noun: &'static str,
     name: Option<String>,
     detail: String,
+    /// Follows `detail` in the log alone.
+    aside: String,
     logged: Logged,
+    subject: Option<Box<Subject>>,
 }
 
 /// Which requests for an action get a line.
@@ -67,13 +72,34 @@ impl Action {
     pub fn logged(self, logged: Logged) -> Self {
         Self { logged, ..self }
     }
+
+    /// As [`Self::with`], for words that the history takes from the subject instead.
+    pub fn aside(mut self, words: impl fmt::Display) -> Self {
+        self.aside += &format!(" {words}");
+        self
+    }
+
+    /// The first subject stays.
+    pub fn about(mut self, subject: Subject) -> Self {
+        self.subject.get_or_insert_with(|| Box::new(subject));
+        self
+    }
+
+    pub fn subject(&self) -> &Subject {
+        static SWARM: Subject = Subject::of(Kind::Swarm);
+        self.subject.as_deref().unwrap_or(&SWARM)
+    }
+
+    /// Without the aside. `name` replaces the caller's word for the object.
+    pub fn words(&self, name: Option<&str>) -> String {
+        let name = name.or(self.name.as_deref()).map(|name| format!(" {}", quoted(name))).unwrap_or_default();
+        format!("{}{}{}{name}{}", self.verb, if self.noun.is_empty() { "" } else { " " }, self.noun, self.detail)
+    }
 }
 
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}{}", self.verb, if self.noun.is_empty() { "" } else { " " }, self.noun)?;
-        self.name.iter().try_for_each(|name| write!(f, " {}", quoted(name)))?;
-        f.write_str(&self.detail)
+        write!(f, "{}{}", self.words(None), self.aside)
     }
 }
 
@@ -83,6 +109,9 @@ pub struct Entry {
     module: &'static str,
     principal: Principal,
     action: Option<Action>,
+    pending: Option<Box<Pending>>,
+    /// Of a user's request without an action, which the handler may still deny.
+    witness: Option<Arc<Witness>>,
 }
 
 impl Entry {
@@ -90,7 +119,17 @@ impl Entry {
     pub fn begin(module: &'static str, principal: Principal, action: Option<Action>) -> Self {
         let is_account =
             matches!(principal, Principal::Local { caller: LocalCaller::Account { .. }, .. } | Principal::User(_));
-        Self { module, principal, action: action.filter(|it| is_account || it.logged != Logged::ForAccounts) }
+        let action = action.filter(|it| is_account || it.logged != Logged::ForAccounts);
+        Self { module, principal, action, pending: None, witness: None }
+    }
+
+    /// Has the request recorded in the history too. A manager to which it was passed on gives no witness.
+    pub fn seen_by(mut self, witness: Option<Arc<Witness>>) -> Self {
+        match &self.action {
+            Some(action) => self.pending = witness.map(|witness| Box::new(witness.begin(self.principal, action))),
+            None => self.witness = witness.filter(|_| matches!(self.principal, Principal::User(_))),
+        }
+        self
     }
 
     pub const fn principal(&self) -> Principal {
@@ -104,13 +143,22 @@ impl Entry {
         if let Some(action) = self.action.as_mut().filter(|_| is_retried) {
             action.logged = Logged::OnChange;
         }
+        if let (Some(witness), Err(denial @ Status { code: Code::PermissionDenied, .. })) =
+            (self.witness.take(), &result)
+        {
+            witness.denied(self.principal, None, "", denial);
+        }
         self.end_with(result.map_or_else(|status| status.code.name(), |_| "ok"));
     }
 
     /// Only the first outcome is logged.
     pub fn end_with(&mut self, outcome: impl fmt::Display) {
-        if let Some(action) = self.action.take() {
-            write(self.module, self.principal, &action, &outcome);
+        let Some(action) = self.action.take() else { return };
+        write(self.module, self.principal, &action, &outcome);
+        if let Some(pending) = self.pending.take() {
+            let outcome = &outcome.to_string();
+            let is_good = outcome == "ok" || outcome.parse().is_ok_and(|http_status: u16| http_status < 400);
+            pending.end(Ending { outcome, is_good, is_repeated: action.logged == Logged::OnChange });
         }
     }
 }
@@ -210,7 +258,7 @@ impl Window {
     }
 }
 
-/// A uid has a name only on its own node. No name service is asked, because one may block.
+/// A uid has a name only on its own node.
 fn who(principal: Principal) -> String {
     if let Principal::User(user) = principal {
         return format!("{principal} ({})", user.role);
@@ -218,11 +266,14 @@ fn who(principal: Principal) -> String {
     let Principal::Local { node: None, caller: LocalCaller::Account { uid: Some(uid) } } = principal else {
         return principal.to_string();
     };
-    let (accounts, uid) = (std::fs::read_to_string("/etc/passwd").unwrap_or_default(), uid.to_string());
-    match accounts.lines().find(|line| line.split(':').nth(2) == Some(&uid)).and_then(|line| line.split_once(':')) {
-        Some((name, _)) => format!("user {name} ({principal})"),
-        None => principal.to_string(),
-    }
+    account_name(uid).map_or_else(|| principal.to_string(), |name| format!("user {name} ({principal})"))
+}
+
+/// No name service is asked, because one may block.
+pub(super) fn account_name(uid: u32) -> Option<String> {
+    let (accounts, uid) = (std::fs::read_to_string("/etc/passwd").ok()?, uid.to_string());
+    let line = accounts.lines().find(|line| line.split(':').nth(2) == Some(&uid))?;
+    Some(line.split_once(':')?.0.to_owned())
 }
 
 static WINDOW: Mutex<Option<Window>> = Mutex::new(None);

@@ -2,7 +2,7 @@
 //!
 //! A request enters a node as a call (`net`), as a stream (`node::manager::streams`) or through the Docker API. Each
 //! entrance finds the request's [`Principal`], describes the decoded request as an [`Operation`], and asks [`authorize`].
-//! It then writes the denial or the outcome to the [`audit`] log.
+//! It then writes the denial or the outcome to the [`audit`] log, and on a manager to the history ([`witness`]).
 //!
 //! A principal comes from a certificate, or from the kernel for a Unix socket. Only a manager and the daemon's own process
 //! may name another principal ([`delegate`]). The node that receives the request then authorizes it again.
@@ -14,6 +14,7 @@
 //! Invariants: a principal has only the permissions that `granted` lists for it, and no [`Operation`] lacks a permission.
 
 pub mod audit;
+pub mod witness;
 
 use std::borrow::Cow;
 use std::os::fd::AsFd;

@@ -261,6 +261,7 @@ impl<H: Handler> Net<H> {
         let principal = Principal::local(access::peer_of(&socket));
         if let Some(denial) = refusal.as_ref().filter(|status| status.code == Code::PermissionDenied) {
             audit::denied(principal, "", denial);
+            self.inbox.witness.denied(principal, None, "", denial);
         }
         let link = Link::new(Socket::Unix(socket), None);
         let mut connection = Connection::new(link, Stage::Open, Class::Local, None);

@@ -280,6 +280,7 @@ pub struct NetInbox<C> {
     pub(crate) site: super::Site,
     /// Decodes a call, and says what it needs. The default knows no service, and looks only at the call's number.
     pub(crate) operations: fn(Call, &[u8]) -> Result<Operation, Status>,
+    pub(crate) witness: crate::transport::access::witness::WitnessSlot,
     /// The queue of the thread that completes `/metrics` with what takes too long for this one.
     pub(crate) scrapes: Option<super::Pages>,
     /// The queue of the thread that serves streams, if the node has one.
@@ -305,6 +306,7 @@ pub fn channel<C>(capacity: usize, metrics: &Metrics) -> io::Result<(NetHandle<C
         poll,
         site: super::Site::default(),
         operations: |call, _| Ok(super::routes::operation(call)),
+        witness: Default::default(),
         scrapes: None,
         streams: None,
         completions: completions_in,

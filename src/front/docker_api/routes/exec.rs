@@ -19,8 +19,10 @@ use crate::base::sys::mutex::lock;
 use crate::base::sys::thread;
 use crate::base::types::Status;
 use crate::base::types::access::Permission;
+use crate::base::types::event;
 use crate::base::types::workload::stream::{ExecSpec, Message, TaskAction, WindowSize, exit_code_of_failed_start};
 use crate::transport::access::audit::{self, Action};
+use crate::transport::access::witness::{Subject, Target};
 use crate::transport::client::of_manager;
 use crate::transport::stream::Stream;
 use crate::worker::tasks::reach;
@@ -87,10 +89,11 @@ impl Execs {
 pub fn create_builtin(call: &mut Call<'_>) -> Result<Reply> {
     let (view, container) = builtin::running_container(call)?;
     let (plan, helpers, principal) = (container.plan, view.helpers(), call.principal);
-    let container_id = plan.container_id.clone();
+    let (container_id, witness) = (plan.container_id.clone(), call.options.witness.clone());
     let open = move |spec: ExecSpec| {
-        let action = Action::exec(&spec).with(format_args!("task {}", plan.name));
-        let mut entry = audit::Entry::begin(module_path!(), principal, Some(action));
+        let action = Action::exec(&spec).aside(format_args!("task {}", plan.name));
+        let action = action.about(Subject::at(event::Kind::Exec, Target::Task(plan.task)));
+        let mut entry = audit::Entry::begin(module_path!(), principal, Some(action)).seen_by(witness.get());
         let started = reach::exec(&helpers, plan.task, spec).and_then(await_start);
         entry.end_with(if started.is_ok() { "ok" } else { "not started" });
         started

@@ -5,12 +5,14 @@
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
+mod subjects;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
 
 use serde::de::DeserializeOwned;
 
+pub use self::subjects::describe;
 use crate::base::codec::{DecodeError, envelope};
 use crate::base::types::access::Permission::{
     self, Administer, Attach, Deploy, Exec, Manager, Node, Observe, Operate, Pull, Push, Read, ReadKeys, View,
@@ -33,10 +35,11 @@ use crate::base::types::workload::volumes::transfer::{self, Step};
 use crate::base::types::workload::wire::{
     AttachmentAction, NodeCall, NodeReport, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
-use crate::base::types::{Code, Kind, Role, Status};
+use crate::base::types::{Code, Kind, Role, Status, event};
 use crate::manager::records::requests::{read_permission, write_permission};
 use crate::transport::access::Operation;
 use crate::transport::access::audit::{Action, Logged, quoted};
+use crate::transport::access::witness::Subject;
 use crate::transport::net::routes;
 
 type Rule = (Permission, Option<Action>);
@@ -47,6 +50,7 @@ pub fn of_call(call: Call, body: &[u8]) -> Result<Operation, Status> {
         Status::new(Code::InvalidArgument, format!("the request cannot be read: {error}"))
             .with_hint("use the same version of skep as the manager")
     })?;
+    let action = action.map(|action| action.about(subjects::of_call(call)));
     Ok(Operation { name: routes::name(call).into(), permission, action })
 }
 
@@ -80,7 +84,7 @@ pub fn of_stream(request: &Request) -> Operation {
         Request::CopyEvents(_) => ("copying events", (Manager, None)),
         Request::OutageTold { .. } => ("asking who has sent an alert", (Manager, None)),
     };
-    Operation { name: name.into(), permission, action }
+    Operation { name: name.into(), permission, action: action.map(|it| it.about(subjects::of_stream(request))) }
 }
 
 fn backup_job(order: &Sensitive) -> Rule {
@@ -96,13 +100,15 @@ fn rule_of_call(call: Call, body: &[u8]) -> Result<Rule, DecodeError> {
     Ok(match call {
         Call::Query if is_v2 => workload_query(&envelope::decode_v2(body)?),
         Call::Query => query(&decode::<Query>(body)?.what),
-        Call::Write if is_v2 => workload_write(envelope::decode_v2::<WorkloadWriteRequest>(body)?.write),
-        Call::Write => write(decode::<WriteRequest>(body)?.write),
-        Call::Report if is_v2 => report(envelope::decode_v2(body)?),
+        Call::Write if is_v2 => {
+            about(envelope::decode_v2::<WorkloadWriteRequest>(body)?.write, subjects::of_workload_write, workload_write)
+        }
+        Call::Write => about(decode::<WriteRequest>(body)?.write, subjects::of_write, write),
+        Call::Report if is_v2 => about(envelope::decode_v2(body)?, subjects::of_report, report),
         Call::Session if is_v2 => node_call(&envelope::decode_v2(body)?),
         Call::Report | Call::Session => (Node, None),
         Call::Watch => watch(&decode(body)?),
-        Call::Admin => admin(&decode(body)?),
+        Call::Admin => about(decode(body)?, subjects::of_admin, |order| admin(&order)),
         Call::Leave => (least, Some(Action::new("removes", "manager").with(decode::<LeaveRequest>(body)?.node_id))),
         Call::Backup => does(least, "takes", "a backup"),
         Call::Unlock => does(least, "unlocks", "this manager"),
@@ -163,7 +169,9 @@ fn workload_query(query: &WorkloadQuery) -> Rule {
             (permission, (permission == ReadKeys).then(|| Action::new("reads", "records").with(of_kind(kind))))
         }
         // The answer confirms a guess of the secret's data.
-        WorkloadRead::SecretEquals { secret, .. } => (Deploy, Some(Action::new("compares", "secret").with(secret))),
+        WorkloadRead::SecretEquals { secret, .. } => {
+            (Deploy, Some(Action::new("compares", "secret").with(secret).about(subjects::routine(event::Kind::Secret))))
+        }
     }
 }
 
@@ -202,7 +210,7 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::UpdateService { service, spec, .. } => {
             // Clients name the service by its id here. The leader refuses a spec with another service's name.
             let action = Action::new("updates", "service").named(spec.annotations.name);
-            (Deploy, Some(action.with(format_args!("({})", quoted(&service)))))
+            (Deploy, Some(action.aside(format_args!("({})", quoted(&service)))))
         }
         WorkloadWrite::ScaleService { service, .. } => object("scales", Kind::Service, service),
         WorkloadWrite::RollbackService { service } | WorkloadWrite::RollbackVersion { service, .. } => {
@@ -220,7 +228,7 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::ReleaseVolume { name, .. } => object("releases", Kind::Volume, name),
         WorkloadWrite::OneOff { service, step: one_off::Step::Create(overrides) } => {
             let action = Action::exec(&overrides.with_entrypoint(&[]));
-            (Exec, Some(action.with(format_args!("a new task of service {}", quoted(&service)))))
+            (Exec, Some(action.aside(format_args!("a new task of service {}", quoted(&service)))))
         }
         WorkloadWrite::OneOff { step: one_off::Step::Renew(_) | one_off::Step::Remove(_), .. } => (Exec, None),
         WorkloadWrite::Transfer { step, .. } => transfer_step(step),
@@ -306,7 +314,11 @@ fn transfer_action(action: &transfer::Action) -> Rule {
 fn deploy_step(stack: String, step: &str) -> Rule {
     match serde_json::from_str::<DeployStep>(step).map(|step| step.action) {
         Ok(LeaseAction::RollBack(_)) => named(Deploy, "rolls back", "stack", stack),
-        Ok(LeaseAction::Begin(_) | LeaseAction::Renew | LeaseAction::Finish(_)) | Err(_) => (Deploy, None),
+        Ok(LeaseAction::Begin(purpose)) => {
+            (Deploy, Some(Action::new("begins", purpose.activity()).with(format_args!("stack {}", quoted(&stack)))))
+        }
+        Ok(LeaseAction::Finish(_)) => named(Deploy, "finishes with", "stack", stack),
+        Ok(LeaseAction::Renew) | Err(_) => (Deploy, None),
     }
 }
 
@@ -316,7 +328,7 @@ fn transfer_step(step: Step) -> Rule {
         Step::Hold { claims, .. } => of("stops the tasks of", claims.into_keys().collect()),
         Step::Commit { rebound, to, .. } => {
             let (permission, action) = of("binds", rebound.into_keys().collect());
-            (permission, action.map(|action| action.with(format_args!("to node {to}"))))
+            (permission, action.map(|action| action.aside(format_args!("to node {to}"))))
         }
         Step::Abort { names } => of("resumes the tasks of", names.into_iter().collect()),
         Step::Retired { name, .. } => named(Administer, "forgets", "an outdated copy of", name),
@@ -375,6 +387,13 @@ const fn to_read(kind: Kind) -> Permission {
         Kind::Secret | Kind::Config => Observe,
         Kind::Extension | Kind::Resource | Kind::Volume | Kind::Token => Read,
     }
+}
+
+/// The rule of a request, with its subject in the history.
+fn about<T>(request: T, subject: fn(&T) -> Subject, rule: fn(T) -> Rule) -> Rule {
+    let subject = subject(&request);
+    let (permission, action) = rule(request);
+    (permission, action.map(|action| action.about(subject)))
 }
 
 /// A write of one object.

@@ -17,8 +17,8 @@ use crate::transport::access::audit;
 use crate::transport::stream::{Stream, naming, relay, unexpected};
 
 impl Server {
-    pub(super) fn receive_push(&self, stream: &Stream, blobs: &[Blob], by: Admitted) -> Result<(), Status> {
-        let mut entry = audit::Entry::begin(module_path!(), by.principal, by.action);
+    pub(super) fn receive_push(&self, stream: &Stream, blobs: &[Blob], mut by: Admitted) -> Result<(), Status> {
+        let mut entry = self.begin_entry(module_path!(), &mut by);
         let result = self.receive_blobs(stream, blobs, &mut entry);
         entry.end(result.as_ref());
         result
@@ -133,10 +133,10 @@ impl Server {
         stream.send(&Message::End)
     }
 
-    pub(super) fn collect(&self, stream: &Stream, by: Admitted) -> Result<(), Status> {
+    pub(super) fn collect(&self, stream: &Stream, mut by: Admitted) -> Result<(), Status> {
         let relays = by.relays();
         self.wake_upkeep(true);
-        audit::Entry::begin(module_path!(), by.principal, by.action).end(Ok(()));
+        self.begin_entry(module_path!(), &mut by).end(Ok(()));
         for peer in self.ask(Vec::new())?.peers.iter().filter(|_| relays) {
             let opening = self.opening(peer.0, by.principal, Request::Collect);
             // A manager that misses this deletes the blobs within the hour.

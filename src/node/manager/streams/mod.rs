@@ -63,6 +63,7 @@ use crate::manager::volumes::Surveys;
 use crate::node::common::description::non_member_hello;
 use crate::node::common::operations;
 use crate::transport::access::audit::{self, Action};
+use crate::transport::access::witness::Witness;
 use crate::transport::access::{authorize, delegate};
 use crate::transport::client::Dialer;
 use crate::transport::net::{Credentials, Handover, NetHandle, PageRequest};
@@ -82,6 +83,8 @@ struct Server {
     rendezvous: Rendezvous,
     blobs: Blobs,
     history: Arc<History>,
+    /// The node has a witness for as long as this one lasts.
+    witness: Arc<Witness>,
     outages: Peers,
     /// The data directory, if this node has no task manager to run its jobs on backups.
     own_jobs_dir: Option<PathBuf>,
@@ -109,6 +112,7 @@ pub struct Parts {
     pub backups: backup::Link,
     pub controllers: LeaderHandle,
     pub history: Arc<History>,
+    pub witness: Arc<Witness>,
     pub outages: Peers,
     pub runs_tasks: bool,
     pub doctor: Doctor,
@@ -151,6 +155,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         controllers,
         history,
         outages,
+        witness,
         runs_tasks,
         doctor,
         inputs,
@@ -168,6 +173,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         blobs: Blobs::open(data_dir),
         history,
         outages,
+        witness,
         own_jobs_dir: (!runs_tasks).then(|| data_dir.to_owned()),
         doctor,
         upkeep,
@@ -236,6 +242,11 @@ impl Server {
             self.check_user(stream, sender).and_then(|()| admit(&request, requester, sender, stated)).and_then(|by| {
                 if by.principal == sender { Ok(by) } else { self.check_user(stream, by.principal).map(|()| by) }
             });
+        if let Err(status @ Status { code: Code::PermissionDenied | Code::Unauthenticated, .. }) = &admitted
+            && !matches!(requester, Requester::Manager(_))
+        {
+            self.witness.denied(sender, operations::of_stream(&request).action.as_ref(), "", status);
+        }
         if let (Request::DialBack { ticket }, Ok(_)) = (&request, &admitted)
             && self.rendezvous.deliver(*ticket, node, stream)
         {
@@ -250,7 +261,13 @@ impl Server {
         // Another manager has done this already, and its store may be ahead.
         if by.relays() && Scope::limits(by.principal) {
             let state = self.store.snapshot();
-            scope::narrow(&state, by.principal, |scope| scope.narrow_stream(&state, &mut request))?;
+            scope::narrow(&state, by.principal, |scope| scope.narrow_stream(&state, &mut request)).inspect_err(
+                |status| {
+                    if status.code == Code::PermissionDenied {
+                        self.witness.denied(by.principal, by.action.as_ref(), "", status);
+                    }
+                },
+            )?;
         }
         match request {
             Request::DialBack { .. } => Err(by.deny("the ticket is not this node's, was used, or has expired")),
@@ -299,6 +316,11 @@ impl Server {
             };
             Err(why.to_owned())
         });
+    }
+
+    /// The history has the request only from the manager that the caller has asked.
+    fn begin_entry(&self, module: &'static str, by: &mut Admitted) -> audit::Entry {
+        audit::Entry::begin(module, by.principal, by.action.take()).seen_by(by.relays().then(|| self.witness.clone()))
     }
 
     fn claim_session(&self) -> Result<Claim, Status> {

@@ -15,7 +15,7 @@ use crate::base::types::workload::wire::Assignment;
 use crate::base::types::workload::{backup, https};
 use crate::base::types::{Code, NodeId, Status};
 use crate::manager::https::entry_nodes;
-use crate::transport::access::audit::{self, Action};
+use crate::transport::access::audit::Action;
 use crate::transport::stream::{Stream, naming, relay, unexpected};
 
 impl Server {
@@ -27,8 +27,8 @@ impl Server {
         mut by: Admitted,
     ) -> Result<(), Status> {
         let node_name = format!("node {}", self.name(node));
-        let action = by.action.take().map(|action| self.with_place(action, request, &node_name));
-        let mut entry = audit::Entry::begin(module_path!(), by.principal, action);
+        by.action = by.action.take().map(|action| self.with_place(action, request, &node_name));
+        let mut entry = self.begin_entry(module_path!(), &mut by);
         let mut reach = || {
             let _session = self.claim_session()?;
             if self.is_too_old_for(node, request) {
@@ -162,9 +162,9 @@ impl Server {
     fn with_place(&self, mut action: Action, request: &Request, node_name: &str) -> Action {
         if let Request::Task { task, .. } = request {
             let name = self.store.view(|state| state.task(*task).map(|task| task.full_name()));
-            action = action.with(format_args!("task {}", name.unwrap_or_else(|| task.to_string())));
+            action = action.aside(format_args!("task {}", name.unwrap_or_else(|| task.to_string())));
         }
-        action.with(format_args!("on {}", node_name.escape_debug()))
+        action.aside(format_args!("on {}", node_name.escape_debug()))
     }
 
     /// Calls `each` for the nodes that answer, and for those that were asked here and do not.

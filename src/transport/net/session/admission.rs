@@ -1,14 +1,20 @@
 //! Finds the principal of a call, and has the call authorized before the handler sees it.
 
+use std::sync::Arc;
+
 use super::*;
 use crate::base::types::access::Principal;
+use crate::base::types::event;
 use crate::transport::access::audit::{self, Action};
+use crate::transport::access::witness::Witness;
 use crate::transport::access::{authorize, delegate};
 
 /// An authorized call.
 pub(super) struct Admitted<'a> {
     pub principal: Principal,
     pub action: Option<Action>,
+    /// `None` if the manager that has passed the call on records it.
+    pub witness: Option<Arc<Witness>>,
     /// The call's own envelope, without a principal.
     pub body: &'a [u8],
 }
@@ -22,7 +28,13 @@ impl<H: Handler> Net<H> {
         request: &request::Request<'a>,
     ) -> Result<Admitted<'a>, Status> {
         let sender = connection.principal(by);
-        let deny = |principal, status: &Status| audit::denied(principal, &connection.addr, status);
+        let is_recorded = request.forwarded.is_some() && by.is_manager() && connection.feature_level >= event::LEVEL;
+        let witness = if is_recorded { None } else { self.inbox.witness.get() };
+        let deny_action = |principal: Principal, action: Option<&Action>, status: &Status| {
+            audit::denied(principal, &connection.addr, status);
+            witness.iter().for_each(|witness| witness.denied(principal, action, &connection.addr, status));
+        };
+        let deny = |principal, status: &Status| deny_action(principal, None, status);
         // Most denials need only the call's number, so that nothing of a stranger's request is decoded.
         let caller = self.check_caller(sender, by, request).inspect_err(|status| deny(sender, status))?;
         let (stated, body) = envelope::split_principal(request.body)
@@ -39,14 +51,15 @@ impl<H: Handler> Net<H> {
         let operation = (self.inbox.operations)(request.call, body)?;
         // Naming a principal never adds a permission.
         for principal in [caller, principal] {
-            authorize(principal, &operation).inspect_err(|status| deny(principal, status))?;
+            authorize(principal, &operation)
+                .inspect_err(|status| deny_action(principal, operation.action.as_ref(), status))?;
         }
         let addr = request.forwarded.as_ref().map_or(&connection.addr, |forwarded| &forwarded.addr);
         let action = match operation.action {
             Some(action) if principal.is_stranger() => Some(action.with(format_args!("from {}", addr.escape_debug()))),
             action => action,
         };
-        Ok(Admitted { principal, action, body })
+        Ok(Admitted { principal, action, witness, body })
     }
 
     /// Returns the sender, or the original caller of a forwarded call, if it may make any call with this number.
@@ -84,6 +97,7 @@ impl<H: Handler> Net<H> {
             Ok(principal) => connection.principal = Some(principal),
             Err(status) => {
                 audit::denied(sender, "", &status);
+                self.inbox.witness.denied(sender, None, "", &status);
                 self.fail(id, &status);
             }
         }

@@ -54,7 +54,7 @@ impl<H: Handler> Net<H> {
             return self.refuse_request(stream, &status);
         }
         let Some(connection) = self.connections.get(id) else { return };
-        let Admitted { principal, action, body: inner } = match self.admit_call(connection, &by, &request) {
+        let Admitted { principal, action, witness, body: inner } = match self.admit_call(connection, &by, &request) {
             Ok(admitted) => admitted,
             Err(status) => return self.refuse_request(stream, &status),
         };
@@ -73,7 +73,7 @@ impl<H: Handler> Net<H> {
             self.set_deadline(id, None);
         }
         if let Some(open) = self.connections.get_mut(id).and_then(|it| it.incoming.get_mut(&header.stream)) {
-            open.entry = Some(audit::Entry::begin(module_path!(), principal, action));
+            open.entry = Some(audit::Entry::begin(module_path!(), principal, action).seen_by(witness));
         }
         self.handler.request_by(self.now, incoming, principal, &mut self.out);
     }

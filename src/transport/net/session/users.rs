@@ -18,6 +18,7 @@ impl<H: Handler> Net<H> {
         let user = self.handler.identify_user(&Claim::of(certificate)?);
         if let Err(status @ Status { code: Code::Unauthenticated, .. }) = &user {
             audit::denied(Principal::Anonymous, &connection.addr, status);
+            self.inbox.witness.denied(Principal::Anonymous, None, &connection.addr, status);
         }
         Some(user)
     }

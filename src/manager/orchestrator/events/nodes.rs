@@ -1,0 +1,129 @@
+//! What happens to nodes.
+
+use std::collections::BTreeMap;
+
+use super::report::Report;
+use crate::base::types::event::{Event, Kind, Level};
+use crate::base::types::object::{Availability, Node, NodeState, Task};
+use crate::base::types::{NodeId, Role, Selector};
+use crate::consensus::store::State;
+use crate::manager::controller::{Batch, Dirty};
+use crate::manager::scheduler::holds_resources;
+
+#[derive(Default)]
+pub(super) struct Nodes {
+    /// The nodes that have joined. A comparison with this also finds the changes whose events were missed.
+    seen: BTreeMap<NodeId, Seen>,
+    /// The drained nodes, and whether their drain has finished.
+    drains: BTreeMap<NodeId, bool>,
+    dirty_drains: Dirty<NodeId>,
+}
+
+struct Seen {
+    name: String,
+    is_down: bool,
+    is_shutting_down: bool,
+    role: Role,
+    version: String,
+}
+
+impl Nodes {
+    pub fn rebuild(&mut self, state: &State, report: &mut Report) {
+        let gone = Vec::from_iter(self.seen.keys().copied().filter(|id| state.node(*id).is_none()));
+        gone.into_iter().for_each(|id| self.removed(id, report));
+        self.drains.retain(|id, _| state.node(*id).is_some());
+        state.nodes().for_each(|node| self.changed(state, node, report));
+    }
+
+    pub fn changed(&mut self, state: &State, node: &Node, report: &mut Report) {
+        self.compare(node, report);
+        let name = &node.description.hostname;
+        if node.spec.availability != Availability::Drain {
+            if self.drains.remove(&node.id) == Some(false) {
+                tell(report, node, format!("the drain of node {name} was cancelled"));
+            }
+            return;
+        }
+        if !self.drains.contains_key(&node.id) {
+            let count = remaining(state, node).count();
+            let tasks = if count == 1 { "task" } else { "tasks" };
+            tell(report, node, format!("draining node {name}, which has {count} {tasks}"));
+            self.drains.insert(node.id, count == 0 && !report.has_begun);
+        }
+        self.dirty_drains.mark(node.id);
+    }
+
+    pub fn removed(&mut self, id: NodeId, report: &mut Report) {
+        self.drains.remove(&id);
+        if let Some(Seen { name, .. }) = self.seen.remove(&id) {
+            report.record(Level::Info, event(id, &name, format!("node {name} was removed")));
+        }
+    }
+
+    pub fn task_changed(&mut self, task: &Task) {
+        self.dirty_drains.extend(task.node_id.filter(|node| self.drains.get(node) == Some(&false)));
+    }
+
+    pub fn reconcile(&mut self, now_ms: u64, state: &State, batch: &mut Batch, report: &mut Report) {
+        self.dirty_drains.drain(now_ms, batch, |id, _| {
+            let (node, is_finished) = state.node(id).zip(self.drains.get_mut(&id))?;
+            if !*is_finished && remaining(state, node).next().is_none() {
+                *is_finished = true;
+                tell(report, node, format!("node {} is drained", node.description.hostname));
+            }
+            None
+        });
+    }
+
+    pub fn next_deadline(&self) -> Option<u64> {
+        self.dirty_drains.next_deadline()
+    }
+
+    fn compare(&mut self, node: &Node, report: &mut Report) {
+        let (name, version) = (&node.description.hostname, &node.description.engine_version);
+        // A node has a certificate before it has a session and a name.
+        if name.is_empty() || node.status.state == NodeState::Unknown {
+            return;
+        }
+        let (is_down, is_shutting_down) = (node.status.state == NodeState::Down, node.description.is_shutting_down());
+        let now = Seen { name: name.clone(), is_down, is_shutting_down, role: node.role, version: version.clone() };
+        let mut say = |level, what: String| report.record(level, event(node.id, name, format!("node {name} {what}")));
+        let Some(before) = self.seen.insert(node.id, now) else {
+            return say(Level::Info, format!("has joined as a {}, with skep {version}", node.role.name()));
+        };
+        if before.name != *name {
+            say(Level::Info, format!("was named {} before", before.name));
+        }
+        match (is_down, before.is_down) {
+            (true, false) if is_shutting_down => say(Level::Info, "is down, after a shutdown".to_owned()),
+            (true, false) => say(Level::Error, "is down".to_owned()),
+            (false, true) => say(Level::Info, "is back".to_owned()),
+            _ if is_shutting_down && !before.is_shutting_down => say(Level::Info, "is shutting down".to_owned()),
+            _ if before.is_shutting_down && !is_shutting_down => say(Level::Info, "is back".to_owned()),
+            _ => {}
+        }
+        if before.role != node.role {
+            say(Level::Info, format!("is now a {}", node.role.name()));
+        }
+        if before.version != *version && !before.version.is_empty() {
+            say(Level::Info, format!("now runs skep {version}, after {}", before.version));
+        }
+    }
+}
+
+/// Tells both the log and the history.
+fn tell(report: &mut Report, node: &Node, text: String) {
+    report.log(log::Level::Info, text.clone());
+    report.record(Level::Info, event(node.id, &node.description.hostname, text));
+}
+
+fn event(id: NodeId, name: &str, text: String) -> Event {
+    Event { node: name.to_owned(), node_id: Some(id), ..Event::new(Kind::Node, text) }
+}
+
+/// The tasks that a drain waits for. A node that is down cannot report that its tasks have stopped.
+fn remaining<'a>(state: &'a State, node: &Node) -> impl Iterator<Item = &'a Task> + use<'a> {
+    let is_down = node.status.state == NodeState::Down;
+    let tasks = state.tasks(Selector::Node(node.id.into()));
+    tasks.filter(move |task| task.service_id.is_some() && holds_resources(task) && (task.is_wanted() || !is_down))
+}

@@ -1,0 +1,147 @@
+//! What records tell: certificates, backups, alerts, and deploys whose command has vanished.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::report::Report;
+use crate::base::types::ObjectId;
+use crate::base::types::alert::Alert;
+use crate::base::types::duration::short_duration;
+use crate::base::types::event::{Event, Kind, Level};
+use crate::base::types::record::{Record, StoredRecord};
+use crate::base::types::workload::backup::BackupState;
+use crate::base::types::workload::https::certificate::{Certificate, Order, Source};
+use crate::base::types::workload::revision::{LEASE_MS, StackLease};
+use crate::consensus::store::State;
+use crate::manager::{records, volumes};
+
+#[derive(Default)]
+pub(super) struct Records {
+    /// Whether each alert is open. A comparison with this also finds the changes whose events were missed.
+    alerts: BTreeMap<ObjectId, bool>,
+    /// When the lease of each stack was last renewed.
+    leases: BTreeMap<String, u64>,
+    renewed: BTreeSet<String>,
+    ended: Vec<StackLease>,
+}
+
+impl Records {
+    pub fn rebuild(&mut self, state: &State, report: &mut Report) {
+        let alerts = Vec::from_iter(records::list::<Alert>(state));
+        self.alerts.retain(|id, _| alerts.iter().any(|alert| alert.id == *id));
+        alerts.into_iter().for_each(|alert| self.alert_changed(alert, report));
+        self.leases.clear();
+        self.renewed.extend(records::list::<StackLease>(state).map(|lease| lease.stack));
+    }
+
+    pub fn changed(
+        &mut self,
+        state: &State,
+        old: Option<StoredRecord<'_>>,
+        new: Option<StoredRecord<'_>>,
+        report: &mut Report,
+    ) {
+        if let Some(alert) = typed::<Alert>(new) {
+            self.alert_changed(alert, report);
+        } else if let Some(lease) = typed::<StackLease>(new) {
+            self.renewed.insert(lease.stack);
+        } else if let Some(certificate) = typed::<Certificate>(new) {
+            certificate_changed(typed(old), &certificate, report);
+        } else if let Some(order) = typed::<Order>(new) {
+            order_changed(&typed(old).unwrap_or_default(), &order, report);
+        } else if let Some(backups) = typed::<BackupState>(new) {
+            backups_changed(state, &typed(old).unwrap_or_default(), &backups, report);
+        } else if let Some(alert) = typed::<Alert>(old) {
+            self.alerts.remove(&alert.id);
+        } else {
+            self.ended.extend(typed::<StackLease>(old));
+        }
+    }
+
+    pub fn is_dirty(&self) -> bool {
+        !self.renewed.is_empty() || !self.ended.is_empty()
+    }
+
+    /// A command that gives its lease back says itself how it has ended.
+    pub fn reconcile(&mut self, now_ms: u64, report: &mut Report) {
+        for StackLease { stack, author, purpose, .. } in self.ended.drain(..) {
+            let renewed_ms = self.leases.remove(&stack).filter(|_| !self.renewed.contains(&stack));
+            if renewed_ms.is_some_and(|renewed_ms| renewed_ms + LEASE_MS <= now_ms) {
+                let text = format!("the command of {author} has vanished while {} stack {stack}", purpose.activity());
+                let event = Event { stack, outcome: "interrupted".to_owned(), ..Event::new(Kind::Stack, text) };
+                report.record(Level::Warning, event);
+            }
+        }
+        self.leases.extend(std::mem::take(&mut self.renewed).into_iter().map(|stack| (stack, now_ms)));
+    }
+
+    fn alert_changed(&mut self, alert: Alert, report: &mut Report) {
+        let was_open = self.alerts.insert(alert.id, alert.is_open());
+        let mut record = |level, outcome: &str, text| {
+            let [stack, service, node] = [&alert.subject.stack, &alert.subject.service, &alert.subject.node]
+                .map(|name| name.clone().unwrap_or_default());
+            let outcome = outcome.to_owned();
+            report.record(level, Event { stack, service, node, outcome, ..Event::new(Kind::Alert, text) });
+        };
+        if was_open.is_none() {
+            record(Level::Error, "opened", alert.summary.clone());
+        }
+        if let Some(ended) = alert.ended.filter(|_| was_open != Some(false)) {
+            let span = short_duration(ended.0.saturating_sub(alert.since.0));
+            record(Level::Info, "ended", format!("over after {span}: {}", alert.summary));
+        }
+    }
+}
+
+/// A user's own certificate has the event of the action that adds it.
+fn certificate_changed(old: Option<Certificate>, new: &Certificate, report: &mut Report) {
+    if new.source != Source::Own && old.as_ref().is_none_or(|old| old.chain != new.chain) {
+        let (hosts, until) = (new.hosts.join(", "), new.not_after.to_string());
+        let text = format!("{hosts} has a new certificate, valid until {until:.10}");
+        let outcome = if old.is_some() { "renewed" } else { "issued" }.to_owned();
+        report.record(Level::Info, Event { outcome, ..Event::new(Kind::Certificate, text) });
+    }
+}
+
+/// The leader's own checks repeat often, and count only when their cause changes.
+fn order_changed(old: &Order, new: &Order, report: &mut Report) {
+    let Some(failure) = &new.failure else { return };
+    if new.failures > old.failures || old.failure.as_ref().is_none_or(|old| old.cause != failure.cause) {
+        let event = Event::new(Kind::Certificate, format!("cannot get a certificate for {}", new.host));
+        report.record(Level::Warning, Event { outcome: words(failure.cause), ..event });
+    }
+}
+
+fn backups_changed(state: &State, old: &BackupState, new: &BackupState, report: &mut Report) {
+    for (work, before, after) in
+        [("backup", &old.last_save, &new.last_save), ("check", &old.last_check, &new.last_check)]
+    {
+        let Some(attempt) = after.as_ref().filter(|after| before.as_ref().is_none_or(|it| it.ended != after.ended))
+        else {
+            continue;
+        };
+        let name = new.last_good.as_ref().map(|copy| copy.name.as_str()).or(new.part.as_str().strip_prefix("volume-"));
+        let claim = name.and_then(|name| volumes::find(state, name));
+        let span = short_duration(attempt.ended.0.saturating_sub(attempt.began.0));
+        let (level, verb, outcome) = match &attempt.fault {
+            Some(fault) => (Level::Error, "failed", words(fault.cause)),
+            None => (Level::Info, "ended", "ok".to_owned()),
+        };
+        let mut event = Event::new(Kind::Backup, format!("the {work} of {} has {verb} after {span}", new.part));
+        if let Some(claim) = claim {
+            (event.stack, event.node, event.node_id) =
+                (claim.stack.unwrap_or_default(), claim.hostname, Some(claim.node));
+        }
+        report.record(level, Event { outcome, ..event });
+    }
+}
+
+fn typed<R: Record>(record: Option<StoredRecord<'_>>) -> Option<R> {
+    record.filter(|record| record.is::<R>())?.decode()
+}
+
+/// The stored name of a cause.
+fn words(cause: impl Serialize) -> String {
+    serde_json::json!(cause).as_str().unwrap_or_default().replace('_', " ")
+}
