@@ -24,6 +24,7 @@ mod disclosure;
 mod doctor;
 mod draining;
 mod engines;
+mod events;
 mod explaining;
 mod floating_ip;
 mod flushed_firewall;
