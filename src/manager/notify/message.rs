@@ -34,13 +34,13 @@ impl Message {
             Format::Heartbeat => return None,
             Format::Ntfy => return Some(self.for_ntfy()),
             Format::Slack => json!({
-                "text": self.text(SLACK_BYTES, for_slack),
+                "text": self.text(CHAT_BYTES, for_slack),
                 "mrkdwn": false,
                 "unfurl_links": false,
                 "unfurl_media": false,
             }),
             Format::Discord => json!({
-                "content": self.text(DISCORD_BYTES, for_discord),
+                "content": self.text(CHAT_BYTES, for_discord),
                 "allowed_mentions": { "parse": [] },
                 "flags": DISCORD_SUPPRESS_EMBEDS,
             }),
@@ -50,7 +50,7 @@ impl Message {
                 "manager": self.manager,
                 "test": self.is_test,
                 "title": self.title(),
-                "text": self.text(SLACK_BYTES, str::to_owned),
+                "text": self.text(TEXT_BYTES, str::to_owned),
                 "dropped": self.dropped,
                 "alerts": Value::from_iter(self.entries.iter().flat_map(items)),
             }),
@@ -66,7 +66,7 @@ impl Message {
             ("X-Priority", priority.to_owned()),
             ("X-Tags", tag.to_owned()),
         ];
-        Body { headers, text: self.paragraphs(NTFY_BYTES, str::to_owned) }
+        Body { headers, text: self.paragraphs(TEXT_BYTES, str::to_owned) }
     }
 
     fn open_count(&self) -> usize {
@@ -222,12 +222,10 @@ fn duration(ms: u64) -> String {
     }
 }
 
-/// Slack splits a text of more than 4,000 characters, and Discord refuses one of more than 2,000. No character is shorter
-/// than a byte.
-const SLACK_BYTES: usize = 4000;
-const DISCORD_BYTES: usize = 2000;
+/// Discord refuses more than 2,000 characters, also in Slack's body. No character is shorter than a byte.
+const CHAT_BYTES: usize = 2000;
 /// From 4,096 bytes ntfy makes an attachment of a message.
-const NTFY_BYTES: usize = 4000;
+const TEXT_BYTES: usize = 4000;
 /// For the line that counts the alerts without room.
 const REST_BYTES: usize = 60;
 const DISCORD_SUPPRESS_EMBEDS: u32 = 1 << 2;

@@ -102,7 +102,9 @@ fn judge(format: Format, mut response: Response<Body>) -> Outcome {
         _ => "",
     };
     let reason = format!("{} {}", status.as_u16(), status.canonical_reason().unwrap_or_default());
-    let seconds = response.headers().get("Retry-After").and_then(|it| it.to_str().ok()?.parse::<f64>().ok());
+    // A Discord URL without a version of the API has stated `Retry-After` in milliseconds.
+    let pause = ["X-RateLimit-Reset-After", "Retry-After"].into_iter().find_map(|name| response.headers().get(name));
+    let seconds = pause.and_then(|it| it.to_str().ok()?.parse::<f64>().ok());
     Outcome::Failed {
         reason: format!("the receiver answered {}{meaning}", reason.trim_end()),
         retry_after_ms: seconds.map(|seconds| (seconds * 1000.0).ceil() as u64),

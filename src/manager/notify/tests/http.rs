@@ -140,7 +140,7 @@ fn many_alerts_fit_each_limit_and_the_open_ones_come_first() {
     let mut entries = vec![entry("node n1 is down", "", Some(1000)); 50];
     entries.extend(vec![entry(&"é&_".repeat(20), &"@".repeat(300), None); 101]);
     for (format, field, limit) in
-        [(Format::Slack, "/text", 4000), (Format::Discord, "/content", 2000), (Format::Ntfy, "", 4000)]
+        [(Format::Slack, "/text", 2000), (Format::Discord, "/content", 2000), (Format::Ntfy, "", 4000)]
     {
         let body = body(format, entries.clone());
         let text = body.pointer(field).and_then(Value::as_str).unwrap();
@@ -168,6 +168,7 @@ fn a_failure_is_told_without_the_answer_s_words() {
         ("HTTP/1.1 404 HIDE-ME\r\nContent-Length: 8\r\n\r\n/HIDE-ME", "404 Not Found", None),
         ("HTTP/1.1 302 Found\r\nLocation: /HIDE-ME\r\nContent-Length: 0\r\n\r\n", "no redirect", None),
         ("HTTP/1.1 429 No\r\nRetry-After: 1.5\r\nContent-Length: 0\r\n\r\n", "429", Some(1500)),
+        ("HTTP/1.1 429 No\r\nRetry-After: 1900\r\nX-RateLimit-Reset-After: 1.9\r\n\r\n", "429", Some(1900)),
         ("HTTP/1.1 200 OK\r\nContent-Length: 14\r\n\r\nOK (not found)", "no such check", None),
         ("GET /HIDE-ME\r\n\r\n", "not valid HTTP", None),
         ("", "cut", None),
