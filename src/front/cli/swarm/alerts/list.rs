@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::receivers::{STANDBY, is_on_standby};
 use super::{all, silence};
 use crate::base::sys::time::wall_ms;
-use crate::base::types::alert::{self, Alert, AlertSettings};
+use crate::base::types::alert::{Alert, AlertSettings};
 use crate::base::types::api::{Answer, QueryKind};
 use crate::base::types::duration::{ago, short_duration};
 use crate::base::types::receiver::{Delivery, Format, Receiver, Silence};
@@ -15,7 +15,7 @@ use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{DONE, Ended, Exit, Failure};
 use crate::front::command::output::{table, warn};
-use crate::manager::notify::outage;
+use crate::manager::notify::open_alerts;
 
 struct Listing {
     now: Timestamp,
@@ -45,16 +45,15 @@ pub fn run(context: &mut CommandContext) -> Ended {
 }
 
 fn read(context: &mut CommandContext) -> Result<Listing, Failure> {
-    let status = context.client.query(QueryKind::Status, true, context.timeout)?;
-    let leaderless = if let Answer::Status(it) = status { Some(it).filter(|it| it.leader.is_none()) } else { None };
-    context.stale |= leaderless.is_some();
-    let (mut alerts, now) = (all::<Alert>(context)?, Timestamp(wall_ms()));
-    let after_ms = if_allowed::<AlertSettings>(context)?.into_iter().flatten().next().unwrap_or_default().after_ms;
-    if let Some(status) = &leaderless {
+    let Answer::Status(status) = context.client.query(QueryKind::Status, true, context.timeout)? else {
+        return Err(Failure::internal("the node did not answer with its status"));
+    };
+    let (alerts, now) = (open_alerts(&mut context.client, &status, context.timeout)?, Timestamp(wall_ms()));
+    if status.leader.is_none() {
         warn(context.out.json, "this manager has no leader, so the list may be out of date");
-        alerts
-            .extend((status.leaderless_ms >= after_ms).then(|| outage::alert(&status.name, status.leaderless_ms, now)));
+        context.stale = true;
     }
+    let after_ms = if_allowed::<AlertSettings>(context)?.into_iter().flatten().next().unwrap_or_default().after_ms;
     let is_standby = is_on_standby(context);
     if is_standby {
         warn(context.out.json, STANDBY);
@@ -67,10 +66,10 @@ fn read(context: &mut CommandContext) -> Result<Listing, Failure> {
     Ok(Listing {
         now,
         after_ms,
-        alerts: alert::open(alerts),
+        alerts,
         silences: if_allowed::<Silence>(context)?.into_iter().flatten().filter(|it| now < it.until).collect(),
         receivers: if_allowed::<Receiver>(context)?.map(|all| all.into_iter().map(with_delivery).collect()),
-        is_paused: is_standby || leaderless.is_some(),
+        is_paused: is_standby || status.leader.is_none(),
     })
 }
 
