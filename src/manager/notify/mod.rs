@@ -1,4 +1,4 @@
-//! Sends alerts to their receivers: the leader those of `manager::alerts`, and any manager its own lack of a leader.
+//! Sends alerts to their receivers: the leader those of `manager::alerts`, and any manager those that cannot be stored.
 //!
 //! What an operator may rely on:
 //!
@@ -20,7 +20,7 @@
 //! | `jobs` | what the machines ask of their runner |
 //! | `outbox` | what one receiver is owed, and when to try |
 //! | `machine` | the leader's controller |
-//! | `outage` | the machine of a manager without a leader |
+//! | `outage` | the machine of a manager without a leader, or of a leader without room |
 //! | `shown` | the open alerts for `status`, `doctor` and the page |
 //! | `send` | one HTTP request |
 //! | `run` | the threads of requests, and the file in which an outage outlasts a restart |

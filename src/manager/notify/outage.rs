@@ -1,4 +1,4 @@
-//! The alert of a manager that has no leader. Nothing can be stored then, so each manager keeps its own outboxes.
+//! The alerts that cannot be stored: a manager has no leader, or the leader no room. Each manager keeps its own outboxes.
 //!
 //! Managers that reach each other take turns, by their ids. Before each attempt a manager asks the others whether they have
 //! told the receiver. So one of them sends, also if the first has no route to the receiver, or returns later. Whoever has sent
@@ -23,7 +23,7 @@ pub struct Outage {
     runner: Box<dyn Runner>,
     history: Recorder,
     /// On the monotonic clock. A restart begins it anew.
-    leaderless_since_ms: Option<u64>,
+    trouble_since_ms: Option<(Trouble, u64)>,
     open: Option<Alert>,
     /// Another manager came before this one when the alert opened.
     is_substitute: bool,
@@ -33,11 +33,18 @@ pub struct Outage {
     told_by_peers: BTreeSet<ObjectId>,
 }
 
-/// What a manager sees of the others.
+/// What a manager sees of itself and the others.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
-    pub has_leader: bool,
+    pub trouble: Option<Trouble>,
     pub reachable: &'a [NodeId],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trouble {
+    NoLeader,
+    /// This manager leads, and changes are refused for lack of disk space.
+    NoRoom,
 }
 
 /// The alert of the manager `hostname`. It cannot know whether the others are down, or go on without it.
@@ -58,6 +65,17 @@ pub fn alert(hostname: &str, leaderless_ms: u64, now: Timestamp) -> Alert {
     }
 }
 
+fn alert_of_no_room(hostname: &str, lasted_ms: u64, now: Timestamp) -> Alert {
+    let like = alert(hostname, lasted_ms, now);
+    Alert {
+        key: format!("room/{hostname}"),
+        kind: AlertKind::DiskFull,
+        summary: format!("leader {hostname} can store no change and no other alert, because a manager's disk is full"),
+        hint: format!("`skep status` on {hostname} names the disk; free space there"),
+        ..like
+    }
+}
+
 impl Outage {
     /// `saved` is the last result of [`Self::to_save`] before a restart.
     pub fn new(here: NodeId, runner: Box<dyn Runner>, history: Recorder, saved: Vec<Delivery>) -> Self {
@@ -66,7 +84,7 @@ impl Outage {
             here,
             runner,
             history,
-            leaderless_since_ms: None,
+            trouble_since_ms: None,
             open,
             is_substitute: false,
             outboxes: saved.into_iter().map(|delivery| (delivery.receiver_id, Outbox::new(delivery))).collect(),
@@ -74,18 +92,19 @@ impl Outage {
         }
     }
 
-    /// Whether it has nothing to do while there is a leader.
+    /// Whether it has nothing to do while there is no trouble.
     pub fn is_idle(&self) -> bool {
-        self.leaderless_since_ms.is_none() && self.open.is_none() && self.outboxes.is_empty()
+        self.trouble_since_ms.is_none() && self.open.is_none() && self.outboxes.is_empty()
     }
 
-    /// Unless it is idle and there is a leader, this is called each second.
+    /// Unless it is idle and there is no trouble, this is called each second.
     pub fn step(&mut self, now: Now, state: &State, view: View<'_>) {
         let at = Situation::new(state, self.here, now.monotonic_ms, Timestamp(now.wall_ms));
         let rank = view.reachable.iter().filter(|other| **other < self.here).count() as u64;
-        self.leaderless_since_ms = (!view.has_leader).then(|| self.leaderless_since_ms.unwrap_or(at.now_ms));
-        let leaderless_ms = self.leaderless_since_ms.map(|since_ms| at.now_ms - since_ms);
-        self.judge(&at, leaderless_ms, rank);
+        let since_ms = self.trouble_since_ms.filter(|it| Some(it.0) == view.trouble).map_or(at.now_ms, |it| it.1);
+        self.trouble_since_ms = view.trouble.map(|trouble| (trouble, since_ms));
+        let (lasted_ms, has_leader) = (at.now_ms - since_ms, view.trouble != Some(Trouble::NoLeader));
+        self.judge(&at, view.trouble, lasted_ms, rank);
         for (id, outcome) in self.runner.take_ended() {
             self.told_by_peers.extend((outcome == Outcome::SentByPeer && self.open.is_some()).then_some(id));
             if let Some(outbox) = self.outboxes.get_mut(&id) {
@@ -95,8 +114,8 @@ impl Outage {
         let is_used = |it: &Receiver| it.format != Format::Heartbeat && standby::get(state).is_none();
         let receivers = Vec::from_iter(records::list::<Receiver>(state).filter(is_used));
         // After a restart the store may lack its last changes until there is a leader.
-        self.outboxes.retain(|id, _| !view.has_leader || receivers.iter().any(|it| it.id == *id));
-        let has_turn = leaderless_ms.is_none_or(|ms| ms >= at.after_ms + rank * TURN_MS);
+        self.outboxes.retain(|id, _| !has_leader || receivers.iter().any(|it| it.id == *id));
+        let has_turn = has_leader || lasted_ms >= at.after_ms + rank * TURN_MS;
         for receiver in receivers {
             // Tests are the leader's.
             self.deliver(&at, state, Receiver { tests: 0, ..receiver }, has_turn);
@@ -110,27 +129,33 @@ impl Outage {
         self.outboxes.values().map(|outbox| &outbox.delivery).filter(has_news).cloned().collect()
     }
 
-    /// The receivers that have heard of the open alert, from any manager.
+    /// The receivers that have heard of the present lack of a leader, from any manager.
     pub fn told(&self) -> BTreeSet<ObjectId> {
-        let is_told = |outbox: &Outbox| outbox.delivery.entries.iter().any(|entry| !entry.is_owed());
+        let is_told = |outbox: &Outbox| outbox.delivery.entries.iter().any(|it| !it.is_owed() && is_shared(&it.alert));
         let own = self.outboxes.iter().filter(|(_, outbox)| is_told(outbox)).map(|(id, _)| id);
         own.chain(&self.told_by_peers).copied().collect()
     }
 
-    fn judge(&mut self, at: &Situation, leaderless_ms: Option<u64>, rank: u64) {
+    /// `lasted_ms` is how long there has been this trouble.
+    fn judge(&mut self, at: &Situation, trouble: Option<Trouble>, lasted_ms: u64, rank: u64) {
         let event = |text: String| Event { node: at.manager.clone(), ..Event::new(Kind::Alert, text) };
-        match leaderless_ms {
-            Some(ms) if ms >= at.after_ms && self.open.is_none() => {
-                let opened = alert(&at.manager, ms, at.now);
-                self.history.record(Event { level: Level::Error, ..event(opened.summary.clone()) });
-                (self.open, self.is_substitute) = (Some(opened), rank > 0);
-            }
-            None if self.open.is_some() => {
-                self.history.record(event(format!("manager {} has a leader again", at.manager)));
-                self.open = None;
-                self.told_by_peers.clear();
-            }
-            _ => {}
+        let due = trouble.filter(|_| lasted_ms >= at.after_ms);
+        let is_over = |open: &mut Alert| match open.kind {
+            AlertKind::MajorityLost => trouble != Some(Trouble::NoLeader),
+            // It outlasts a restart and an election.
+            _ => trouble.is_none() || due == Some(Trouble::NoLeader),
+        };
+        if let Some(ended) = self.open.take_if(is_over) {
+            self.history.record(event(format!("ended: {}", ended.summary)));
+            self.told_by_peers.clear();
+        }
+        if let (Some(trouble), None) = (due, &self.open) {
+            let opened = match trouble {
+                Trouble::NoLeader => alert(&at.manager, lasted_ms, at.now),
+                Trouble::NoRoom => alert_of_no_room(&at.manager, lasted_ms, at.now),
+            };
+            self.history.record(Event { level: Level::Error, ..event(opened.summary.clone()) });
+            (self.open, self.is_substitute) = (Some(opened), trouble == Trouble::NoLeader && rank > 0);
         }
     }
 
@@ -144,10 +169,15 @@ impl Outage {
             outbox.delivery.entries.retain(|it| it.is_announced || it.alert.is_open() || is_news(&it.alert));
         }
         if has_turn && let Next::Send(message) = outbox.next(at, &receiver) {
-            let asks_peers = message.entries.iter().any(|entry| entry.alert.is_open());
+            let asks_peers = message.entries.iter().any(|entry| is_shared(&entry.alert));
             self.runner.start(Job { receiver, message, asks_peers });
         }
     }
+}
+
+/// Whether other managers may have the same to say.
+fn is_shared(alert: &Alert) -> bool {
+    alert.is_open() && alert.kind == AlertKind::MajorityLost
 }
 
 /// Whether the swarm went on without the manager, so that its leader has reported the same failure.

@@ -109,7 +109,7 @@ impl Peers {
 }
 
 impl OutageWatch {
-    /// The pause between steps, unless it is idle and there is a leader.
+    /// The pause between steps, unless it is idle and there is no trouble.
     pub const PERIOD: Duration = Duration::from_secs(1);
 
     pub fn open(here: NodeId, data_dir: &Path, threads: Threads, history: Recorder) -> Self {
@@ -131,6 +131,7 @@ impl OutageWatch {
             return;
         }
         let written = match to_save.is_empty() {
+            true if !self.path.exists() => Ok(()),
             true => std::fs::remove_file(&self.path),
             false => files::replace(&RealDisk, &self.path, serde_json::json!(to_save).to_string().as_bytes()),
         };

@@ -3,7 +3,7 @@
 //! It is separate from the `leader` thread, so that a burst of scheduling does not delay certificates, role changes or
 //! the tracking of which nodes are up.
 //!
-//! While this manager knows no leader, the thread sends the alert about that.
+//! While this manager knows no leader, or leads and can store nothing, the thread sends the alert about that.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +20,10 @@ use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::metrics::{Gauge, Histogram, Metrics};
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::{NodeId, Term};
+use crate::base::types::api::DiskLevel;
+use crate::base::types::receiver::Receiver;
+use crate::base::types::record::Record as _;
+use crate::base::types::{Code, NodeId, Term};
 use crate::consensus::raft::run::Handle;
 use crate::consensus::raft::{self, Leadership};
 use crate::consensus::store::Store;
@@ -29,11 +32,12 @@ use crate::manager::backup::{self, Backups, Link};
 use crate::manager::controller::{Machine, Now, Proposal};
 use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
 use crate::manager::https::certificates::{Issuer, Threads};
-use crate::manager::notify::outage::View;
+use crate::manager::notify::outage::{Trouble, View};
 use crate::manager::notify::{self, Notifier, OutageWatch, Peers};
 use crate::manager::orchestrator::{self, EventLog};
-use crate::manager::revisions;
+use crate::manager::term::Ended;
 use crate::manager::volumes::Surveys;
+use crate::manager::{records, revisions};
 use crate::worker::image::SettingsDirs;
 
 /// If the controllers find no work twice within this time, store changes do not wake the thread for this long.
@@ -74,7 +78,8 @@ pub fn spawn(
         backups,
         recorder,
         outage,
-        has_leader: false,
+        leader: None,
+        refused_at: None,
         outage_step_at: Instant::default(),
         mailbox,
         current: None,
@@ -95,7 +100,9 @@ struct Runner {
     backups: Link,
     recorder: Recorder,
     outage: OutageWatch,
-    has_leader: bool,
+    leader: Option<NodeId>,
+    /// When a change was last declined for lack of room, unless one was committed since.
+    refused_at: Option<Instant>,
     outage_step_at: Instant,
     elections: Elections,
     mailbox: Mailbox,
@@ -129,19 +136,31 @@ impl Runner {
 
     /// Returns when to call it again.
     fn watch_outage(&mut self, now: Instant) -> Instant {
-        if self.has_leader && self.outage.is_idle() {
-            return now + FOR_EVER;
+        if now < self.outage_step_at {
+            return self.outage_step_at;
         }
-        if now >= self.outage_step_at {
-            let view = View { has_leader: self.has_leader, reachable: &self.raft.report().reachable };
-            self.outage.step(clocks(), &self.store.snapshot(), view);
-            self.outage_step_at = now + OutageWatch::PERIOD;
+        self.outage_step_at = now + OutageWatch::PERIOD;
+        let (report, leads) = (self.raft.report(), self.leader == Some(self.node_id));
+        // Only a refusal shows that the full disks of followers block the majority. The controllers try again each second.
+        let is_refused = self.refused_at.is_some_and(|at| now.since(at) < LONGEST_WAIT);
+        let trouble = match self.leader {
+            None => Some(Trouble::NoLeader),
+            Some(_) if leads && (is_refused || !report.serving || report.disk.level != DiskLevel::Ok) => {
+                Some(Trouble::NoRoom)
+            }
+            Some(_) => None,
+        };
+        if trouble.is_none() && self.outage.is_idle() {
+            // Nothing wakes this thread when the disk fills.
+            let watches = leads && self.store.view(|state| records::of_kind(state, Receiver::KIND).next().is_some());
+            return now + if watches { LONGEST_WAIT } else { FOR_EVER };
         }
+        self.outage.step(clocks(), &self.store.snapshot(), View { trouble, reachable: &report.reachable });
         self.outage_step_at
     }
 
     fn follow(&mut self, leadership: Leadership) {
-        (self.has_leader, self.outage_step_at) = (leadership.leader.is_some(), Instant::default());
+        (self.leader, self.outage_step_at) = (leadership.leader, Instant::default());
         let leads = leadership.serving && leadership.leader == Some(self.node_id);
         if leads && self.current.as_ref().is_some_and(|(term, _)| *term == leadership.term) {
             return;
@@ -174,6 +193,15 @@ impl Runner {
     /// Runs the controllers once. Returns whether they received a proposal's outcome or proposed a change.
     fn step(&mut self) -> bool {
         let outcomes: Vec<_> = std::iter::from_fn(|| self.mailbox.outcomes.try_recv()).collect();
+        for (_, ended) in &outcomes {
+            match ended {
+                Ended::Declined(status) if status.code == Code::ResourceExhausted => {
+                    self.refused_at = Some(monotonic())
+                }
+                Ended::Committed(_) => self.refused_at = None,
+                _ => {}
+            }
+        }
         // Set `armed` before reading the store, so that any later change wakes the thread.
         self.mailbox.armed.store(self.current.is_some(), SeqCst);
         let Some((_, machine)) = &mut self.current else { return false };

@@ -1,6 +1,6 @@
 //! Managers without a leader on a virtual clock.
 
-use super::super::outage::{Outage, View};
+use super::super::outage::{Outage, Trouble, View};
 use super::swarm::*;
 use crate::base::history::Recorder;
 use crate::base::types::receiver::{Format, Scope, Silence};
@@ -15,6 +15,8 @@ struct Minority {
     /// Those that run. They reach each other.
     running: Vec<NodeId>,
     has_leader: bool,
+    /// Manager 1 leads, and has no room.
+    is_full: bool,
     now_ms: u64,
 }
 
@@ -26,7 +28,14 @@ impl Minority {
             let network = Network::default();
             (Outage::new(NodeId(id), Box::new(network.clone()), Recorder::default(), Vec::new()), network)
         });
-        Self { now_ms: swarm.wall().0, swarm, managers, running: vec![NodeId(0), NodeId(1)], has_leader: false }
+        Self {
+            now_ms: swarm.wall().0,
+            swarm,
+            managers,
+            running: vec![NodeId(0), NodeId(1)],
+            has_leader: false,
+            is_full: false,
+        }
     }
 
     fn restart(&mut self, id: usize) {
@@ -46,7 +55,9 @@ impl Minority {
                 let (outage, network) = &mut self.managers[id.0 as usize];
                 network.get().now_ms = self.now_ms;
                 network.get().told_by_peers = told.iter().copied().collect();
-                let view = View { has_leader: self.has_leader, reachable: &self.running };
+                let no_room = (self.is_full && id.0 == 1).then_some(Trouble::NoRoom);
+                let trouble = if self.has_leader { no_room } else { Some(Trouble::NoLeader) };
+                let view = View { trouble, reachable: &self.running };
                 outage.step(Now { wall_ms: self.now_ms, monotonic_ms: self.now_ms }, &state, view);
             }
         }
@@ -118,6 +129,21 @@ fn a_manager_that_was_cut_off_adds_nothing_to_the_leaders_alert_when_it_returns(
     it.has_leader = true;
     it.managers[0].1.get().answers.clear();
     it.check(10 * MINUTE, ["", ""]);
+}
+
+#[test]
+fn a_leader_that_can_store_nothing_says_so_once_across_a_restart() {
+    let it = &mut Minority::new();
+    (it.has_leader, it.is_full) = (true, true);
+    it.check(4 * MINUTE, ["", ""]);
+    it.check(2 * MINUTE, ["", "+"]);
+    it.restart(1);
+    it.has_leader = false;
+    it.check(5 * SECOND, ["", ""]);
+    it.has_leader = true;
+    it.check(10 * MINUTE, ["", ""]);
+    it.is_full = false;
+    it.check(MINUTE, ["", "-"]);
 }
 
 #[test]
