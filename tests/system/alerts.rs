@@ -115,7 +115,7 @@ fn a_full_disk_a_failing_backup_and_a_certificate_that_does_not_renew_are_report
     pager.expect(&["open backup data"]);
     h2.skep("exec db.1 mv /data/gone /data/rows; skep backup now data").ok();
     pager.expect(&["ended backup data"]);
-    h2.skep("backup disable").ok();
+    h2.skep("backup disable --yes").ok();
 
     let addresses = swarm.hosts.each_ref().map(|host| host.address);
     pebble.point("shop.test", &addresses);
