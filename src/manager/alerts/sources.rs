@@ -234,8 +234,33 @@ fn backup_hint(problem: &Problem, argument: &str) -> String {
         ProblemKind::CheckFailed => format!("`skep backup check{argument}`"),
         _ => format!("`skep backup now{argument}`"),
     };
-    let advice = problem.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
-    format!("{advice}`skep backup ls` says why, and {again} tries again")
+    // The problem's own hint continues its text, which only the detail has.
+    let advice = problem.cause.and_then(in_own_words).map(|cause| match &problem.hint {
+        Some(hint) => format!("{cause}: {hint}; "),
+        None => format!("{cause}; "),
+    });
+    format!("{}`skep backup ls` says more, and {again} tries again", advice.unwrap_or_default())
+}
+
+const fn in_own_words(cause: backups::Cause) -> Option<&'static str> {
+    use backups::Cause::*;
+    Some(match cause {
+        NoRestic => "restic is missing or too old",
+        Unreachable => "the repository does not answer, or refuses the credentials",
+        NoRepository => "the repository is missing",
+        WrongKey => "the key does not open the repository",
+        Locked => "the repository is locked",
+        TimedOut => "it takes too long",
+        OutOfMemory => "restic runs out of memory",
+        DiskFull => "a disk is full",
+        Incomplete => "some files or a file system inside it cannot be saved",
+        Vanished => "the volume is gone or empty",
+        PauseTooLong => "its tasks would be paused for too long",
+        Writer => "a task that writes to it cannot be paused",
+        DumpFailed => "the dump command fails",
+        Damaged => "the repository is damaged",
+        Busy | Interrupted | NodeDown | Held | AwaitsLoad | Other => return None,
+    })
 }
 
 fn judge_certificate(
