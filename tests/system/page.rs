@@ -8,6 +8,7 @@
 //! | `skip` | The block cannot run here. |
 //! | `repeat` | The block only reads, and is repeated until its output matches. |
 //! | `load` | No request to the site may fail while the block runs. |
+//! | `message` | By the block's end, the receiver of alerts gets one more message about a node. |
 //! | `exit N` | The block must exit with N. |
 //!
 //! `<!-- test: disconnect -->` and `<!-- test: reconnect -->` do what the page asks the reader to do by hand.
@@ -36,6 +37,7 @@ pub struct Block {
     pub is_skipped: bool,
     pub is_repeated: bool,
     pub has_load: bool,
+    pub has_message: bool,
 }
 
 impl Block {
@@ -67,6 +69,7 @@ pub fn parse(page: &str) -> Vec<Step> {
                     "skip" => next.is_skipped = true,
                     "repeat" => next.is_repeated = true,
                     "load" => next.has_load = true,
+                    "message" => next.has_message = true,
                     "disconnect" => steps.push(Step::SetLink("down")),
                     "reconnect" => steps.push(Step::SetLink("up")),
                     _ => next.code = word.strip_prefix("exit ").expect(line).parse().unwrap(),

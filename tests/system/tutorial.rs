@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use serde_json::{Value, json};
+
 use crate::command::Ended;
 use crate::frame::{Bucket, Host, Https, IMAGE, Image, Lan, Load, Pebble, REGISTRY, Receiver, Runtime, quote};
 use crate::install::{machine, program, serve_ssh};
@@ -18,7 +20,8 @@ fn every_command_prints_what_the_page_shows() {
     let Some(mut lan) = has_programs.then(Lan::start).flatten() else { return };
     lan.outside.patience = PATIENCE;
     let Some(reader) = Reader::prepare(&lan) else { return };
-    let mut lost = None;
+    let Some(receiver) = Receiver::start(&lan) else { return };
+    let (mut lost, mut messages) = (None, 0);
     for step in parse(PAGE) {
         match step {
             Step::Save { .. } => {}
@@ -28,9 +31,13 @@ fn every_command_prints_what_the_page_shows() {
                 let load = block.has_load.then(|| reader.load());
                 block.run(PATIENCE, |script| reader.run(script));
                 load.inspect(|load| load.check(&block.script));
+                messages += usize::from(block.has_message);
+                lan.outside.until_eq(messages, || alerts_of_nodes(&receiver).len());
             }
         }
     }
+    assert_eq!(alerts_of_nodes(&receiver), ["open", "ended"]);
+    println!("{}", receiver.bodies("phone").join("\n"));
     for host in &reader.machines {
         assert_eq!(host.sh("ls -A /var/lib/skep; ! pgrep -a 'postgres|python3|haproxy'").ok(), "");
     }
@@ -61,6 +68,13 @@ fn a_reader_who_has_left_out_the_packages_is_told_to_install_crun() {
     m.until_says("service why web", "`skep install --install-packages` adds crun");
 }
 
+/// The status of each, in the order of their arrival.
+fn alerts_of_nodes(receiver: &Receiver<'_>) -> Vec<Value> {
+    let messages = receiver.bodies("phone").into_iter().map(|body| serde_json::from_str::<Value>(&body).unwrap());
+    let alerts = messages.flat_map(|message| message["alerts"].as_array().unwrap().clone());
+    alerts.filter(|alert| alert["kind"] == "node-down").map(|alert| alert["status"].clone()).collect()
+}
+
 /// What the page's first step asks for.
 struct Reader<'a> {
     machines: [Host; 3],
@@ -80,8 +94,7 @@ impl<'a> Reader<'a> {
         let machines = ["m1", "m2", "m3"].map(|name| machine(lan, name));
         let mut laptop = lan.host_with("laptop", Runtime::Runc);
         laptop.patience = PATIENCE;
-        let settings =
-            serde_json::json!({"registry-mirrors": [format!("http://{REGISTRY}")], "insecure-registries": [REGISTRY]});
+        let settings = json!({"registry-mirrors": [format!("http://{REGISTRY}")], "insecure-registries": [REGISTRY]});
         laptop.write("/etc/docker/daemon.json", settings.to_string());
         laptop.start_engine();
         let project = quote(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/examples/notes"));

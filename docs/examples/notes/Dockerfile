@@ -1,5 +1,5 @@
 FROM python:3.13-alpine
 RUN pip install --no-cache-dir "psycopg[binary]==3.2.9"
-COPY app.py /app.py
+COPY --chown=nobody app.py /app.py
 USER nobody
 CMD ["python3", "-u", "/app.py"]
