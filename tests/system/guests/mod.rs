@@ -1,4 +1,4 @@
-//! The README on two lived-in virtual machines, as a user with sudo and without Docker. [`scenarios`] has the guests with Docker.
+//! A first swarm on two lived-in virtual machines, as a user with sudo and without Docker. [`scenarios`] has the guests with Docker.
 
 mod scenarios;
 
@@ -8,11 +8,11 @@ use crate::frame::{Guest, Mirror, binary, quote};
 
 #[test]
 #[ignore = "slow"]
-fn the_readme_runs_a_site_that_outlasts_the_upkeep_of_its_machines() {
+fn a_site_outlasts_the_upkeep_of_its_machines() {
     let Some(mirror) = Mirror::start() else { return };
     let [one, two] = start_guests(&mirror);
     let guests = [&one, &two];
-    follow_the_first_screen(&one, &two);
+    install_and_run_a_service(&one, &two);
     deploy_the_site(&one, &two);
     check_confinement(&one);
     let before = guests.map(task_pids);
@@ -141,7 +141,7 @@ fn prepare(guest: &Guest) {
 }
 
 /// The second machine gets its packages and the mirror from `node add`.
-fn follow_the_first_screen(one: &Guest, two: &Guest) {
+fn install_and_run_a_service(one: &Guest, two: &Guest) {
     prepare(one);
     two.until("curl -fsm 10 mirror.local:5000/v2/");
     for line in [
