@@ -12,7 +12,10 @@ fn site() -> World {
     let large = Spec::replicated("large", 2).memory(3 * GIB);
     let patient = Spec::replicated("patient", 2).label("skep.disconnect.wait", "24h");
     let (web, agent) = (Spec::replicated("web", 2), Spec::new("agent", ServiceMode::Global));
-    let world = swarm(2, &[pinned("db").label(STACK_LABEL, "shop"), bound, large, patient, web, agent]);
+    let labels = [(STACK_LABEL.to_owned(), "shop".to_owned())].into();
+    let kind = MountKind::Volume(VolumeOptions { labels, ..VolumeOptions::default() });
+    let db = pinned("db").label(STACK_LABEL, "shop").container(|it| it.mounts[0].kind = kind);
+    let world = swarm(2, &[db, bound, large, patient, web, agent]);
     assert_eq!(world.spread("db"), [1, 0]);
     world
 }
@@ -58,10 +61,11 @@ fn a_reboot_opens_none_and_a_shutdown_that_lasts_opens_one() {
         world.run(5000);
         world.cut(1);
         world.run(away_ms);
+        let all = all(&world);
+        assert!(all.iter().all(|it| it.summary.starts_with("node n1 was shut down, and has not come back")), "{all:?}");
         world.boot(1);
         world.reconnect(1);
-        let all = check(&mut world, 20 * MINUTE, expected);
-        assert!(all.iter().all(|it| it.summary.starts_with("node n1 was shut down, and has not come back")), "{all:?}");
+        check(&mut world, 20 * MINUTE, expected);
     }
 }
 
@@ -72,8 +76,9 @@ fn a_swarm_that_was_off_for_a_night_opens_none() {
     world.run(3 * MINUTE);
     world.shut_down(1);
     world.run(5000);
-    world.change_leader(2 * HOUR);
-    world.run(2 * HOUR + 5000);
+    world.step_clock(8 * HOUR.cast_signed());
+    world.change_leader(0);
+    world.run(5000);
     world.boot(1);
     check(&mut world, 20 * MINUTE, &[]);
 }
