@@ -171,7 +171,7 @@ fn judge_backups(round: &mut Round<'_>, effects: &Effects<'_>) {
             Some(problem) if problem.cause.is_some_and(is_of_repository) => {
                 if matches!(of_repository, Verdict::Well(_)) {
                     let summary = "backups fail, because the repository cannot be used".to_owned();
-                    let alert = draft(AlertKind::Backup, Subject::default(), summary, backup_hint(problem, ""));
+                    let alert = draft(AlertKind::Backup, Subject::default(), summary, backup_hint(problem, None));
                     of_repository =
                         round.failing(REPOSITORY_KEY, stored_ms, Alert { detail: problem.text.clone(), ..alert });
                 }
@@ -222,17 +222,18 @@ fn failed_backup(state: &State, part: &PartStatus, problem: &Problem) -> Alert {
         stack: volumes::find(state, name).and_then(|claim| claim.stack).filter(|it| !is_swarm && !it.is_empty()),
         ..Subject::default()
     };
-    let alert = draft(AlertKind::Backup, subject, summary, backup_hint(problem, &format!(" {name}")));
+    let alert = draft(AlertKind::Backup, subject, summary, backup_hint(problem, Some(name)));
     Alert { detail: problem.text.clone(), ..alert }
 }
 
-/// `argument` is empty, or begins with a space.
-fn backup_hint(problem: &Problem, argument: &str) -> String {
-    let again = match problem.kind {
-        ProblemKind::AwaitsLoad => return problem.hint.clone().unwrap_or_default(),
-        ProblemKind::Overdue => return format!("`skep backup now{argument}` makes one; see `skep backup ls`"),
-        ProblemKind::CheckFailed => format!("`skep backup check{argument}`"),
-        _ => format!("`skep backup now{argument}`"),
+/// Without a name, it is about all parts.
+fn backup_hint(problem: &Problem, name: Option<&str>) -> String {
+    let again = match (problem.kind, name) {
+        (ProblemKind::AwaitsLoad, _) => return problem.hint.clone().unwrap_or_default(),
+        (ProblemKind::CheckFailed, Some(name)) => format!("`skep backup check {name}`"),
+        (ProblemKind::CheckFailed, None) => "`skep backup check`".to_owned(),
+        (_, Some(name)) => format!("`skep backup now {name}`"),
+        (_, None) => "`skep backup now`".to_owned(),
     };
     // The problem's own hint continues its text, which only the detail has.
     let advice = problem.cause.and_then(in_own_words).map(|cause| match &problem.hint {
