@@ -178,6 +178,11 @@ impl History {
         self.change(|state| state.peers.end(peer, is_complete, monotonic()));
     }
 
+    /// Whether a read should wait for connections, since it would name gaps that are about to close.
+    pub fn is_connecting(&self) -> bool {
+        self.state().peers.is_connecting(monotonic())
+    }
+
     /// Has the other managers asked for their newest events, and waits at most `timeout` for those that answered last time.
     pub fn refresh(&self, timeout: Duration) {
         let (mut state, asked) = (self.state(), monotonic());

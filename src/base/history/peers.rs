@@ -96,7 +96,12 @@ impl Peers {
         // After a start, the others may still tell that they have all events of a manager that is gone.
         let is_settled = now >= self.started + SETTLING;
         self.peers.retain(|_, peer| {
-            peer.address.take_if(|_| peer.is_removed);
+            // A manager that is demoted stays connected, and refuses exchanges just before it is removed.
+            if peer.address.take_if(|_| peer.is_removed).is_some() {
+                peer.standing
+                    .missing_since
+                    .take_if(|since| time.0.saturating_sub(since.0) < DETECTION_MS + DEMOTION_MS);
+            }
             let is_gone = peer.is_removed && is_settled;
             if let Some(gap) = peer.gap().filter(|_| is_gone) {
                 gaps.push(Gap { until: Some(time), ..gap });
@@ -112,6 +117,12 @@ impl Peers {
         for (_, peer) in self.peers.iter_mut().filter(|(node, _)| Some(**node) != from) {
             peer.due = Some(peer.due.map_or(at, |due| due.min(at)));
         }
+    }
+
+    /// Whether this manager has only just started, and lacks a connection that may be about to come.
+    pub fn is_connecting(&self, now: Instant) -> bool {
+        let is_unconnected = |peer: &Peer| peer.address.is_none() && !peer.is_removed && !peer.standing.is_older;
+        now < self.started + CONNECTING && self.peers.values().any(is_unconnected)
     }
 
     /// A reader waits.
@@ -213,3 +224,5 @@ const PASSING_ON: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const SETTLING: Duration = Duration::from_secs(10);
 const DETECTION_MS: u64 = 10_000;
+const DEMOTION_MS: u64 = 8000;
+const CONNECTING: Duration = Duration::from_secs(2);

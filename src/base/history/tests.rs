@@ -410,6 +410,28 @@ fn a_silent_manager_is_a_gap_that_its_return_closes_and_its_removal_makes_final(
 }
 
 #[test]
+fn a_manager_that_refuses_exchanges_only_while_it_is_demoted_leaves_no_gap() {
+    let gaps_after_refusing = |seconds: u64| {
+        let mut peers = Peers::default();
+        peers.observe(vec![manager(2, true)], second(100), Timestamp(100_000));
+        peers.received_all(NodeId(2), &BTreeMap::new(), second(100));
+        peers.refused(NodeId(2), second(101));
+        peers.observe(Vec::new(), second(101 + seconds), Timestamp(101_000 + seconds * 1000)).len()
+    };
+    assert_eq!([1, 60].map(gaps_after_refusing), [0, 1]);
+}
+
+#[test]
+fn a_read_waits_for_connections_only_just_after_a_start() {
+    let is_connecting = |answers, at| {
+        let mut peers = Peers::default();
+        peers.observe(vec![manager(2, answers)], second(at), Timestamp(0));
+        peers.is_connecting(second(at))
+    };
+    assert_eq!([is_connecting(false, 1), is_connecting(true, 1), is_connecting(false, 2)], [true, false, false]);
+}
+
+#[test]
 fn an_older_manager_is_sent_nothing_and_leaves_a_gap_until_its_upgrade() {
     let mut peers = Peers::default();
     peers.observe(vec![Manager { is_older: true, ..manager(2, true) }], second(1), Timestamp(1000));

@@ -25,6 +25,10 @@ impl Server {
         };
         let place = is_long.then(|| self.long_reads.claim(1).ok_or_else(busy)).transpose()?;
         self.observe_managers();
+        while self.history.is_connecting() {
+            std::thread::sleep(CONNECTING_PAUSE);
+            self.observe_managers();
+        }
         self.history.refresh(REFRESH_TIMEOUT);
         let mut reader = self.history.reader(reading);
         let send = |reply: event::Reply| stream.send(&Message::Json(serde_json::json!(reply).to_string()));
@@ -122,4 +126,5 @@ pub(super) const MAX_LONG_READS: usize = 16;
 const SHORT_READ: u32 = 1000;
 /// How long a read waits for the other managers' newest events.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+const CONNECTING_PAUSE: Duration = Duration::from_millis(100);
 const TICK: Duration = Duration::from_secs(2);
