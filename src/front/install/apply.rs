@@ -151,7 +151,7 @@ impl Installation {
             packages::offer(&std::mem::take(&mut for_https), true, self.json)?;
         }
         if args.backup {
-            packages::add_restic(self.json)?;
+            packages::add_restic(self.json);
         }
         let is_installed = packages::offer(&[for_containers, &for_https].concat(), args.install_packages, self.json)?;
         self.has_new_packages = is_installed && !for_containers.is_empty();

@@ -65,10 +65,13 @@ pub fn offer(packages: &[Package], is_requested: bool, json: bool) -> Result<boo
     Ok(true)
 }
 
-/// Some distributions' restic is too old, and a file in `/usr/local/bin` takes its place. The node works without it.
-pub fn add_restic(json: bool) -> Result<(), Failure> {
-    if programs::find("restic").is_err() {
-        offer(&[Package::Restic], true, json)?;
+/// Some distributions have no restic, or one that is too old, and a file in `/usr/local/bin` takes its place. The node works
+/// without it.
+pub fn add_restic(json: bool) {
+    if programs::find("restic").is_err()
+        && let Err(failure) = offer(&[Package::Restic], true, json)
+    {
+        warn(json, &failure.message);
     }
     if let Err(fault) = restic::installed() {
         warn(
@@ -76,7 +79,6 @@ pub fn add_restic(json: bool) -> Result<(), Failure> {
             &format!("this node cannot make backups yet: {}; {}", fault.message, fault.hint.unwrap_or_default()),
         );
     }
-    Ok(())
 }
 
 impl Package {
