@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::api::{Answer, Filter, QueryKind, RaftState};
+use crate::base::types::api::{Answer, DiskLevel, Filter, QueryKind, RaftState};
 use crate::base::types::object::{Cluster, Node, NodeState, TaskState};
 use crate::base::types::workload::revision::StackLease;
 use crate::base::types::workload::tunnel::{Encryption, TunnelSettings};
@@ -19,7 +19,7 @@ pub struct Swarm {
     pub level: u32,
     pub commit: Index,
     pub members: Vec<Member>,
-    /// What is under way, and would be disturbed by the restart of a daemon.
+    /// What forbids the restart of any daemon for now, such as a deploy that is under way.
     pub activities: Vec<Failure>,
 }
 
@@ -65,6 +65,11 @@ impl Swarm {
         }
         let Some(Object::Cluster(cluster)) = list(context, Kind::Cluster)?.pop() else { return Err(unexpected()) };
         let mut activities = activities(context, &cluster)?;
+        let Answer::Raft(raft) = context.query(QueryKind::Raft)? else { return Err(unexpected()) };
+        let is_short_of_room = |id| match id == status.node_id {
+            true => raft.disk.level != DiskLevel::Ok,
+            false => status.links.iter().any(|link| link.node_id == id && link.alive && link.disk_low),
+        };
         let (managers, mut members) = (member_reports(context)?, Vec::new());
         for object in list(context, Kind::Node)? {
             let Object::Node(node) = object else { continue };
@@ -72,6 +77,11 @@ impl Swarm {
             if node.role != node.spec.desired_role || manager.is_some_and(|it| it.role != MemberRole::Voter) {
                 let what = format!("node {} is changing its role", node.description.hostname);
                 activities.push(activity(what, "see `skep node ls`; remove a node that is gone for good"));
+            }
+            // It is reachable, but may take no entries, and so is of no use to a majority.
+            if manager.is_some() && is_short_of_room(node.id) {
+                let what = format!("manager {} has little or no room for its log", node.description.hostname);
+                activities.push(activity(what, "see `skep doctor` on that machine"));
             }
             let seat = match manager {
                 None => Seat::Worker,
