@@ -1,6 +1,8 @@
 //! `skep install`, `uninstall` and `node add` with real ssh and real firewalls. A script stands in for systemd, whose own part
 //! `guests` checks.
 
+mod upgrade;
+
 use crate::command::Ended;
 use crate::frame::{Host, Lan};
 use crate::needs;
@@ -235,5 +237,9 @@ case $* in
         install -d -m 700 /var/lib/skep
         env -i /usr/local/bin/skep run --data-dir /var/lib/skep $(sed -n 's/^SKEP_OPTIONS=//p' /etc/skep/options) >/run/daemon.log 2>&1 &
         echo $! >/run/daemon.pid
-        until /usr/local/bin/skep status --timeout 1s >/dev/null 2>&1; do [ -e /proc/$!/exe ] || exit 1; sleep 0.05; done ;;
+        socket=$(grep -o -e '--socket [^ ]*' /etc/skep/options)
+        until /usr/local/bin/skep $socket status --timeout 1s 2>&1 | grep -qE '^state +(ready|locked)'; do
+            [ -e /proc/$!/exe ] || exit 1; sleep 0.05
+        done ;;
+    'restart skep.service') $0 stop skep.service; $0 start skep.service ;;
 esac"#;
