@@ -101,9 +101,13 @@ impl<'a> Run<'a> {
     }
 
     fn upgrade_node(&mut self, target: &Target<'_>, id: NodeId, progress: &mut Progress) -> Result<(), Failure> {
-        let prepared = target.look().and_then(|found| Ok((found, self.binary.copy_to(&target.host)?)));
-        // Ctrl-C also ends ssh.
-        let (found, copied) = prepared.map_err(|failure| self.check_interrupt().err().unwrap_or(failure))?;
+        // Repeated, because a firewall may limit logins, as `ufw limit` does from the sixth in 30 s.
+        let (binary, place) = (self.binary, target.host.destination);
+        let found = self.wait(place, true, |_| target.look())?;
+        let copied = self.wait(place, true, |_| match binary.copy_to(&target.host) {
+            Err(failure) if failure.exit == Exit::Unavailable => Err(failure),
+            copied => Ok(copied),
+        })??;
         let before = self.await_clearance(target, id).inspect_err(|_| copied.remove(&target.host))?;
         *progress = Progress::Failed;
         let unlock_key = self.unlock_key.filter(|_| before.member.seat != Seat::Worker);
@@ -196,7 +200,7 @@ impl<'a> Run<'a> {
                 progress(self.context.out.json, &clean(&format!("{place}: waiting: {}", failure.message)));
                 told = failure.message;
             }
-            std::thread::sleep(POLL.max(waited / 10).min(MAX_POLL));
+            std::thread::sleep(POLL.max(waited / 2).min(MAX_POLL));
         }
     }
 
@@ -215,4 +219,4 @@ const REPORT_DELAY: Duration = Duration::from_secs(2);
 const QUIET: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(500);
 /// An attempt may be a login, and some firewalls limit those.
-const MAX_POLL: Duration = Duration::from_secs(10);
+const MAX_POLL: Duration = Duration::from_secs(15);
