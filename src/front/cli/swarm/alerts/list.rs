@@ -123,7 +123,7 @@ impl Listing {
     }
 
     fn paragraph(&self, alert: &Alert) -> String {
-        let lasted = seconds(self.now.0.saturating_sub(alert.since.0));
+        let lasted = self.age(alert.since);
         let silenced = if self.is_silenced(alert) { ", silenced" } else { "" };
         let mut text = format!("{} for {lasted}{silenced}: {}\n", alert.kind.name(), clean(&alert.summary));
         for (label, line) in [("detail", &alert.detail), ("hint", &alert.hint)] {
@@ -135,10 +135,10 @@ impl Listing {
     fn row(&self, receiver: &Receiver, delivery: &Delivery) -> Value {
         let success = delivery.last_success.map(|time| match receiver.format {
             Format::Heartbeat if self.is_paused || delivery.failure.is_some() => "-".to_owned(),
-            Format::Heartbeat => format!("each minute since {}", ago(time, self.now)),
+            Format::Heartbeat => format!("each minute for {}", self.age(time)),
             _ => ago(time, self.now),
         });
-        let failure = delivery.failure.as_ref().map(|it| format!("since {}: {}", ago(it.since, self.now), it.reason));
+        let failure = delivery.failure.as_ref().map(|it| format!("for {}: {}", self.age(it.since), it.reason));
         json!({
             "name": receiver.name,
             "type": receiver.format,
@@ -146,6 +146,10 @@ impl Listing {
             "waiting": waiting(delivery),
             "failure": failure,
         })
+    }
+
+    fn age(&self, time: Timestamp) -> String {
+        seconds(self.now.0.saturating_sub(time.0))
     }
 
     fn is_silenced(&self, alert: &Alert) -> bool {
