@@ -99,7 +99,7 @@ impl Outage {
 
     /// Unless it is idle and there is no trouble, this is called each second.
     pub fn step(&mut self, now: Now, state: &State, view: View<'_>) {
-        let at = Situation::new(state, self.here, now.monotonic_ms, Timestamp(now.wall_ms));
+        let mut at = Situation::new(state, self.here, now.monotonic_ms, Timestamp(now.wall_ms));
         let rank = view.reachable.iter().filter(|other| **other < self.here).count() as u64;
         let since_ms = self.trouble_since_ms.filter(|it| Some(it.0) == view.trouble).map_or(at.now_ms, |it| it.1);
         self.trouble_since_ms = view.trouble.map(|trouble| (trouble, since_ms));
@@ -115,10 +115,11 @@ impl Outage {
         let receivers = Vec::from_iter(records::list::<Receiver>(state).filter(is_used));
         // After a restart the store may lack its last changes until there is a leader.
         self.outboxes.retain(|id, _| !has_leader || receivers.iter().any(|it| it.id == *id));
-        let has_turn = has_leader || lasted_ms >= at.after_ms + rank * TURN_MS;
+        at.turn_ms = if has_leader { 0 } else { rank * TURN_MS };
+        let may_send = has_leader || lasted_ms >= at.after_ms;
         for receiver in receivers {
             // Tests are the leader's.
-            self.deliver(&at, state, Receiver { tests: 0, ..receiver }, has_turn);
+            self.deliver(&at, state, Receiver { tests: 0, ..receiver }, may_send);
         }
         self.outboxes.retain(|_, outbox| outbox.is_sending() || !outbox.delivery.entries.is_empty());
     }
@@ -159,7 +160,7 @@ impl Outage {
         }
     }
 
-    fn deliver(&mut self, at: &Situation, state: &State, receiver: Receiver, has_turn: bool) {
+    fn deliver(&mut self, at: &Situation, state: &State, receiver: Receiver, may_send: bool) {
         let outbox = self.outboxes.entry(receiver.id).or_insert_with(|| Outbox::new(Delivery::new(&receiver)));
         let open = if self.told_by_peers.contains(&receiver.id) { &[] } else { self.open.as_slice() };
         outbox.follow(at, open, |_| None);
@@ -168,7 +169,7 @@ impl Outage {
             let is_news = |missed: &Alert| !self.is_substitute && !is_reported_as_down(state, missed);
             outbox.delivery.entries.retain(|it| it.is_announced || it.alert.is_open() || is_news(&it.alert));
         }
-        if has_turn && let Next::Send(message) = outbox.next(at, &receiver) {
+        if may_send && let Next::Send(message) = outbox.next(at, &receiver) {
             let asks_peers = message.entries.iter().any(|entry| is_shared(&entry.alert));
             self.runner.start(Job { receiver, message, asks_peers });
         }

@@ -27,6 +27,8 @@ pub struct Situation {
     pub now_ms: u64,
     pub now: Timestamp,
     pub after_ms: u64,
+    /// How much longer a message waits, because other managers try first.
+    pub turn_ms: u64,
     pub silences: Vec<Silence>,
     pub manager: String,
     swarm_id: String,
@@ -53,6 +55,7 @@ impl Situation {
             now_ms,
             now,
             after_ms: alerts::settings(state).after_ms,
+            turn_ms: 0,
             silences: records::list(state).collect(),
             manager: state.node(here).map_or_else(|| here.to_string(), |node| node.description.hostname.clone()),
             swarm_id: state.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default(),
@@ -135,7 +138,7 @@ impl Outbox {
             }
             // The wait gathers alerts that open together, and keeps within Slack's limit of a message a second.
             let gathered_ms = *self.owed_since_ms.get_or_insert(at.now_ms) + (at.after_ms / 10).clamp(1000, 10_000);
-            let due_ms = gathered_ms.max(self.not_before_ms);
+            let due_ms = (gathered_ms + at.turn_ms).max(self.not_before_ms);
             if at.now_ms < due_ms {
                 return Next::Wait(Some(due_ms));
             }
