@@ -36,7 +36,9 @@ impl<H: Handler> Net<H> {
         };
         let deny = |principal, status: &Status| deny_action(principal, None, status);
         // Most denials need only the call's number, so that nothing of a stranger's request is decoded.
-        let caller = self.check_caller(sender, by, request).inspect_err(|status| deny(sender, status))?;
+        let caller = self.check_caller(sender, by, request).inspect_err(|status| {
+            deny_action(sender, self.attempt_of(sender, request).as_ref(), status);
+        })?;
         let (stated, body) = envelope::split_principal(request.body)
             .map_err(|error| Status::new(Code::InvalidArgument, format!("the request cannot be read: {error}")))?;
         let principal = stated.map_or(Ok(caller), |it| delegate(sender, it)).inspect_err(|it| deny(sender, it))?;
@@ -60,6 +62,14 @@ impl<H: Handler> Net<H> {
             action => action,
         };
         Ok(Admitted { principal, action, witness, body })
+    }
+
+    /// What a user has tried with a call that its role may never make.
+    fn attempt_of(&self, sender: Principal, request: &request::Request<'_>) -> Option<Action> {
+        if !matches!(sender, Principal::User(_)) || request.body.len() > routes::route(request.call).body_limit {
+            return None;
+        }
+        (self.inbox.operations)(request.call, request.body).ok()?.action
     }
 
     /// Returns the sender, or the original caller of a forwarded call, if it may make any call with this number.
