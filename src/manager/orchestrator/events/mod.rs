@@ -73,6 +73,7 @@ impl Controller for EventLog {
             Changed::Service { old: Some(service), new: None } => {
                 self.updates.removed(service.id);
                 self.runs.removed(service.id);
+                self.tasks.service_removed(service.id, report);
             }
             Changed::Task { old, new: Some(new) } => {
                 self.nodes.task_changed(new);

@@ -104,11 +104,13 @@ fn certificate_changed(old: Option<Certificate>, new: &Certificate, report: &mut
     }
 }
 
-/// The leader's own checks repeat often, and count only when their cause changes.
+/// Attempts repeat, so only a new cause and ever fewer of the others are told.
 fn order_changed(old: &Order, new: &Order, report: &mut Report) {
     let Some(failure) = &new.failure else { return };
-    if new.failures > old.failures || old.failure.as_ref().is_none_or(|old| old.cause != failure.cause) {
-        let event = Event::new(Kind::Certificate, format!("cannot get a certificate for {}", new.host));
+    let is_due = new.failures > old.failures && new.failures.is_power_of_two();
+    if is_due || old.failure.as_ref().is_none_or(|old| old.cause != failure.cause) {
+        let attempts = if new.failures > 1 { format!(" in {} attempts", new.failures) } else { String::new() };
+        let event = Event::new(Kind::Certificate, format!("cannot get a certificate for {}{attempts}", new.host));
         report.record(Level::Warning, Event { outcome: words(failure.cause), ..event });
     }
 }

@@ -7,6 +7,7 @@ use super::tasks::Failure;
 use crate::base::types::ObjectId;
 use crate::base::types::duration::short_duration;
 use crate::base::types::event::{Event, Kind, Level};
+use crate::base::types::labels::STOPPED;
 use crate::base::types::object::{Service, Task, TaskState};
 use crate::consensus::store::State;
 use crate::manager::controller::Clock;
@@ -112,6 +113,10 @@ impl Runs {
     fn look_for_completion(&mut self, clock: &Clock, state: &State, job: &Service, report: &mut Report) {
         let is_present = |run: &&mut (u64, Option<u64>)| job.job_status.is_some_and(|it| it.iteration == run.0);
         let Some((_, missing @ Some(_))) = self.missing.get_mut(&job.id).filter(is_present) else { return };
+        // A stopped job lacks nothing.
+        if STOPPED.of(&job.spec.annotations.labels) {
+            return;
+        }
         let summary = progress::summary(clock.wall_ms(), state, job);
         // Half, because a global job needs fewer when it loses nodes.
         *missing = Some(summary.desired.saturating_sub(summary.completed).div_ceil(2)).filter(|left| *left > 0);

@@ -103,6 +103,13 @@ impl Tasks {
         self.sum_up_kills(now_ms, report);
     }
 
+    pub fn service_removed(&mut self, service: ObjectId, report: &mut Report) {
+        let folds = self.folds.range_mut(Some((service, None, Failure::Exited))..);
+        folds
+            .take_while(|(key, _)| key.is_some_and(|key| key.0 == service))
+            .for_each(|(_, fold)| fold.sum_up(true, report));
+    }
+
     pub fn sum_up_all(&mut self, report: &mut Report) {
         self.folds.iter_mut().for_each(|(key, fold)| fold.sum_up(key.is_some(), report));
     }
