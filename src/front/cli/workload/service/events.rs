@@ -73,7 +73,7 @@ pub fn events(context: &mut CommandContext, args: &EventsArgs) -> Ended {
             ControlFlow::Break(())
         }
     });
-    if printer.is_empty && printer.is_caught_up && !args.follow && !printer.out.json {
+    if printer.is_empty && printer.is_caught_up && !args.follow && !printer.out.json && query.limit != Some(0) {
         tell("no events match");
     }
     context.out.flush()?;
@@ -177,7 +177,8 @@ impl Printer<'_> {
         if !self.is_caught_up || matches!(written, Written::Closed) {
             return Ok(written);
         }
-        if let Some(format) = self.format {
+        // Without a row, a template would be checked against the default columns alone.
+        if let Some(format) = self.format.filter(|_| !self.rows.is_empty() || self.out.json) {
             format.print_own(self.out, COLUMNS, &std::mem::take(&mut self.rows))?;
         }
         self.out.flush()
