@@ -157,7 +157,7 @@ pub(super) fn of_stream(request: &Request) -> Subject {
                 Some(Job::Load { copy, .. }) => Some(Target::Volume(copy.name)),
                 _ => None,
             };
-            Subject { node: Some(*node), target, ..Subject::of(Kind::Backup) }
+            Subject { node: Some(*node), target, ..Subject::of(Kind::Volume) }
         }
         _ => Subject::default(),
     }
