@@ -103,7 +103,7 @@ pub(super) fn document(event: &Event) -> Value {
     let text = |text: &str| if text.is_empty() { Value::Null } else { text.into() };
     json!({
         "time": event.time,
-        "level": event.level,
+        "level": event.level.name(),
         "kind": event.kind,
         "user": text(&event.user),
         "stack": text(&event.stack),
