@@ -95,6 +95,10 @@ fn missing_packages_are_installed_only_on_request() {
     says(&asked, 0, &["Install them?", "nothing was changed"]);
     says(&sh(&m, "skep install --install-packages; nft --version"), 0, &["restarting the daemon"]);
     says(&sh(&m, "skep install --install-packages"), 0, &["nothing was changed"]);
+
+    m.sh("rm -f /usr/bin/restic /usr/local/bin/restic").ok();
+    program(&m, "apt-get", "echo no package restic >&2; exit 100");
+    says(&sh(&m, "skep install --backup"), 0, &["no package restic", "cannot make backups yet", "/usr/local/bin"]);
 }
 
 #[test]
