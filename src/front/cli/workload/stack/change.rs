@@ -13,6 +13,7 @@ use crate::base::types::api::Filter;
 use crate::base::types::object::{Runtime, ServiceSpec};
 use crate::base::types::workload::revision::{DeployOutcome, Purpose};
 use crate::base::types::{Code, Kind};
+use crate::front::cli::workload::image::push::repeatable;
 use crate::front::cli::workload::service::spec::{image_volumes, pin, registry};
 use crate::front::cli::workload::service::wait::{Waiter, is_transient};
 use crate::front::cli::workload::service::{CommandError, WaitArgs, pinned};
@@ -80,7 +81,7 @@ pub fn deploy(
             has_unknown_image = plan.storage.has_unknown_image && run.waiter.is_some();
             run.carry_out(context, &mut plan)
         }
-        Err(error) => Err(cannot(steps::repeatable(error)).into()),
+        Err(error) => Err(cannot(repeatable(error)).into()),
     };
     let mut outcome = run.outcome(&result);
     if options.rolls_back

@@ -9,6 +9,7 @@ use super::steps::{self, Run, Stopped};
 use super::with_warnings;
 use crate::base::types::Code;
 use crate::base::types::workload::revision::{DeployOutcome, Purpose, StackHistory, StackRevision};
+use crate::front::cli::workload::image::push::repeatable;
 use crate::front::cli::workload::service::wait::Waiter;
 use crate::front::cli::workload::service::{CommandError, WaitArgs};
 use crate::front::command::context::CommandContext;
@@ -157,7 +158,7 @@ fn confirm(risks: &[String], is_assumed: bool, json: bool) -> Result<(), Failure
 
 fn carry_out(context: &mut CommandContext, run: &mut Run<'_>, to: u64, rollback: Rollback) -> Result<(), Stopped> {
     let Rollback { mut plan, settled, .. } = rollback;
-    run.lease.roll_back(context, to).map_err(steps::repeatable)?;
+    run.lease.roll_back(context, to).map_err(repeatable)?;
     run.settled = Some(settled);
     run.carry_out(context, &mut plan)
 }

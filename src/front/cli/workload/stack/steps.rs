@@ -6,6 +6,7 @@ use super::lease::Lease;
 use super::observer::Observer;
 use crate::base::types::workload::revision::DeployOutcome;
 use crate::base::types::{Code, Kind};
+use crate::front::cli::workload::image::push::repeatable;
 use crate::front::cli::workload::service::CommandError;
 use crate::front::cli::workload::service::wait::{Goal, Monitored, Target, Waiter};
 use crate::front::command::context::CommandContext;
@@ -13,7 +14,7 @@ use crate::front::command::escape::clean;
 use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::output::warn;
 use crate::front::stack::{Action, Condition, DeployPlan, Step, Swarm};
-use crate::transport::client::{ClientError, Written};
+use crate::transport::client::Written;
 
 pub struct Run<'a> {
     pub lease: &'a Lease,
@@ -148,15 +149,4 @@ pub fn apply(
     let step = &plan.steps[index];
     let attempted = || format!("cannot {} {} {}", step.action().name(), step.kind, clean(&step.name));
     written.map_err(|error| repeatable(error).while_attempting(attempted))
-}
-
-/// There is no --change-id: the next run reads what was done.
-pub fn repeatable(error: ClientError) -> Failure {
-    match error {
-        ClientError::OutcomeUnknown { status, .. } => {
-            Failure::refused(Code::Unknown, format!("the outcome is not known: {}", status.message))
-                .with_hint("run the command again; it does only what is left")
-        }
-        other => other.into(),
-    }
 }
