@@ -496,7 +496,7 @@ table! {
         syntax: "true|false",
         example: "true",
         default: "false",
-        help: "The service has the defaults of `skep up`. A task that is lost with its node is replaced under any restart condition.",
+        help: "The service has the defaults of `skep up`. A task that is lost with its node is replaced under any restart condition, unless it is of a job and may have run.",
         set_by: Some("`skep up`"),
         page: Some("deploying.md#defaults"),
     };
