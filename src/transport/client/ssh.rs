@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -133,9 +133,7 @@ impl SshTarget {
         command.args(SshUser::QUIET.iter().filter(|_| is_quiet));
         command.args(["-T", "-o", "ServerAliveInterval=15", "-o", "ClearAllForwardings=yes"]);
         command.args(self.has_connect_timeout.then_some("-oConnectTimeout=10"));
-        if let Some(dir) = control_dir(user) {
-            command.args(["-o", "ControlMaster=auto", "-o", "ControlPersist=10", "-S"]).arg(dir.join("skep-%C"));
-        }
+        user.share_login(&mut command, 10);
         if !may_ask {
             command.args(["-o", "BatchMode=yes"]).process_group(0);
         }
@@ -175,6 +173,16 @@ impl SshTarget {
 }
 
 type Attempt = Result<UnixStream, (SshStage, Status)>;
+
+impl SshUser {
+    /// Makes `ssh` use a control master, which keeps the login for `idle_s` after its last use.
+    pub fn share_login(&self, ssh: &mut Command, idle_s: u32) {
+        if let Some(dir) = control_dir(self) {
+            let persist = format!("ControlPersist={idle_s}");
+            ssh.args(["-o", "ControlMaster=auto", "-o", &persist, "-S"]).arg(dir.join("skep-%C"));
+        }
+    }
+}
 
 /// A directory that only the user can enter, and whose path leaves room for the name of a socket.
 fn control_dir(user: &SshUser) -> Option<PathBuf> {

@@ -18,11 +18,15 @@ fn a_cluster_upgrade_checks_first_stops_at_a_failure_and_goes_on_from_there() {
     let (tasks, daemons, first_level) = (pids("^sleep 1000"), pids("^[^ ]*skep run"), level(m1));
     let options = w.sh("cat /etc/skep/options").ok();
 
+    let logins = || m2.log("sshd").matches("Accepted publickey").count();
+    let logins_before = logins();
+
     let refused = upgrade(&format!("{all} 10.90.0.4 root@10.90.0.254"));
     says(&refused, 3, &["the same node as root@10.90.0.4", "cannot upgrade root@10.90.0.254", "nothing was changed"]);
     says(&upgrade("--dry-run root@10.90.0.2"), 0, &["left-out", "dry run"]);
     m1.sh("[ ! -e /var/lib/skep-backups ]").ok();
     assert_eq!(pids("^[^ ]*skep run"), daemons);
+    assert_eq!(logins(), logins_before + 1, "a firewall may limit logins");
 
     before_systemctl(m3, "start", "rm $0; exit 1");
     let stopped = upgrade(all);

@@ -168,8 +168,9 @@ struct Job<'a> {
 impl Job<'_> {
     fn add(&self, context: &mut CommandContext, destination: &str) -> Result<(), Failure> {
         let json = context.out.json;
-        let (host, machine) =
-            Host::log_in(destination, json, PROBE, |answer| Machine::of(answer, self.binary.processor))?;
+        let (host, machine) = Host::log_in(destination, json, host::Logins::OneForEachScript, PROBE, |answer| {
+            Machine::of(answer, self.binary.processor)
+        })?;
         let copied = self.binary.copy_to(&host)?;
         let (dir, version) = (&copied.dir, &copied.version);
         let known = node_addresses(context);

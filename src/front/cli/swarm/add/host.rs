@@ -16,6 +16,14 @@ pub struct Host<'a> {
     user: Option<SshUser>,
     /// Whether `ssh` must ask nothing.
     is_quiet: bool,
+    logins: Logins,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Logins {
+    OneForEachScript,
+    /// For many scripts: `ufw limit` refuses the sixth login in 30 s, and each login may ask for a password.
+    Shared,
 }
 
 impl<'a> Host<'a> {
@@ -23,10 +31,11 @@ impl<'a> Host<'a> {
     pub fn log_in<T>(
         destination: &'a str,
         json: bool,
+        logins: Logins,
         script: &str,
         judge: impl Fn(&str) -> Result<T, Failure>,
     ) -> Result<(Self, T), Failure> {
-        let host = |user: SshUser, is_quiet| Self { destination, json, user: Some(user), is_quiet };
+        let host = |user: SshUser, is_quiet| Self { destination, json, user: Some(user), is_quiet, logins };
         host(SshUser::default(), false).say("checking the machine");
         let (user, judged) = SshUser::find(true, |user, is_quiet| {
             let answer = host(user.clone(), is_quiet).ask_staged(script, b"")?;
@@ -37,7 +46,7 @@ impl<'a> Host<'a> {
 
     /// This machine, which needs no ssh.
     pub const fn local(json: bool) -> Self {
-        Self { destination: "this machine", json, user: None, is_quiet: false }
+        Self { destination: "this machine", json, user: None, is_quiet: false, logins: Logins::OneForEachScript }
     }
 
     pub fn say(&self, line: &str) {
@@ -69,6 +78,9 @@ impl<'a> Host<'a> {
         };
         let mut ssh = user.command();
         ssh.args(SshUser::QUIET.iter().filter(|_| self.is_quiet));
+        if self.logins == Logins::Shared {
+            user.share_login(&mut ssh, SHARED_LOGIN_IDLE_S);
+        }
         ssh.args([terminal_flag, "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=15", "--", self.destination]);
         ssh.arg(format!("sh -c {}", quote(script)));
         ssh
@@ -135,3 +147,4 @@ fn no_ssh(error: io::Error) -> (SshStage, Failure) {
 }
 
 const ANSWER: &str = "skep-answer ";
+const SHARED_LOGIN_IDLE_S: u32 = 60;

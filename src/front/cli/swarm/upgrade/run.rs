@@ -101,7 +101,7 @@ impl<'a> Run<'a> {
     }
 
     fn upgrade_node(&mut self, target: &Target<'_>, id: NodeId, progress: &mut Progress) -> Result<(), Failure> {
-        // Repeated, because a firewall may limit logins, as `ufw limit` does from the sixth in 30 s.
+        // Repeated, because the shared login may have ended, and a firewall may limit new ones.
         let (binary, place) = (self.binary, target.host.destination);
         let found = self.wait(place, true, |_| target.look())?;
         let copied = self.wait(place, true, |_| match binary.copy_to(&target.host) {

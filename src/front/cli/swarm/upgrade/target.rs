@@ -6,7 +6,7 @@ use zeroize::Zeroizing;
 use crate::base::image::digest::Digest;
 use crate::base::types::{ClusterId, Index, NodeId};
 use crate::front::cli::swarm::add::binary::{Binary, Copied, in_directory};
-use crate::front::cli::swarm::add::host::{Host, quote};
+use crate::front::cli::swarm::add::host::{Host, Logins, quote};
 use crate::front::cli::swarm::add::machine::{Access, Machine, PROBE, Processor};
 use crate::front::command::exit::Failure;
 use crate::front::command::unlock_key::read_unseen;
@@ -70,7 +70,7 @@ impl<'a> Target<'a> {
             false => Err(not_installed()),
         };
         let (host, machine) = match destination {
-            Some(destination) => Host::log_in(destination, json, PROBE, judge)?,
+            Some(destination) => Host::log_in(destination, json, Logins::Shared, PROBE, judge)?,
             None => (Host::local(json), judge(&Host::local(json).ask(PROBE, b"")?)?),
         };
         let mut password = Zeroizing::default();
