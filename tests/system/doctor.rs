@@ -1,5 +1,7 @@
 //! `skep doctor --all`.
 
+use std::time::Duration;
+
 use serde_json::Value;
 
 use crate::frame::{Host, IMAGE, Lan};
@@ -15,15 +17,19 @@ fn findings(json: &str, name: &str) -> Vec<String> {
 #[ignore = "slow"]
 fn every_node_finds_what_root_finds_there_and_silent_ones_are_named() {
     let Some(lan) = Lan::start() else { return };
-    let (m1, m2, w, laptop) = (lan.host("m1"), lan.host("m2"), lan.host("w"), &lan.outside);
+    let (m1, mut m2, w, laptop) = (lan.host("m1"), lan.host("m2"), lan.host("w"), &lan.outside);
+    // A node may take a minute to find a new directory.
+    m2.patience = Duration::from_secs(90);
     m1.start_node("--containers none");
     m2.join(&m1, "manager", "--executor none");
     // As an installed node: the daemon has none of root's powers, and the shim has all.
     w.write("token", m1.skep("token show --role worker").ok());
-    w.sh("chmod 600 token; mkdir -m 700 data data/volumes; mount -t tmpfs -o size=30m tmpfs data/volumes").ok();
+    w.sh("chmod 600 token").ok();
     w.spawn("shim", "skep shim --stay");
     let flags = format!("--external-shim --containers builtin --join {} --token-file token", m1.address);
     w.spawn("node", &format!("setpriv --bounding-set -all --no-new-privs skep run {flags}"));
+    w.until("skep status --timeout 1s");
+    w.sh("mkdir -p -m 700 data/volumes; mount -t tmpfs -o size=30m tmpfs data/volumes").ok();
     m1.skep("alert update --after 1s").ok();
     m1.skep(&format!("service create -q --name box --constraint node.hostname==w {IMAGE} sleep 1000")).ok();
     let context = |role: &str| m1.skep(&format!("user add the-{role} --role {role}")).ok();

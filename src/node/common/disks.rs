@@ -27,7 +27,11 @@ pub fn spawn(
         while !matches!(stop.recv_until(monotonic() + pause), Received::Closed) {
             // The table of mounts is long on a node with many containers.
             if looks.is_multiple_of(LOOKS_PER_SEARCH) {
-                places = directories(&data_dir);
+                places = directories(&data_dir, |why| {
+                    if looks == 0 {
+                        warn!("{why}; no alert opens when that disk fills");
+                    }
+                });
             }
             looks += 1;
             let Some(full) = reports.next(measure(&places)) else {

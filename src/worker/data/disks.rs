@@ -13,10 +13,13 @@ use crate::worker::shim::layout::Layout;
 
 pub type Directories = Vec<(Content, PathBuf)>;
 
-/// Those that exist, and are not on a network file system.
-pub fn directories(data_dir: &Path) -> Directories {
+/// Those that exist, and are not on a network file system. `on_error` hears of each that this process may not look at.
+pub fn directories(data_dir: &Path, on_error: impl Fn(String)) -> Directories {
     let mounts = MountTable::load();
-    let local = |(content, path): (Content, PathBuf)| Some((content, mounts.follow(&path).ok()?.path()?.to_owned()));
+    let local = |(content, path): (Content, PathBuf)| {
+        let place = mounts.follow(&path).map_err(&on_error).ok()?;
+        Some((content, place.path()?.to_owned()))
+    };
     let Some((_, data_dir)) = local((Content::Data, data_dir.to_owned())) else { return Vec::new() };
     let own = [
         (Content::Data, data_dir.clone()),
@@ -43,12 +46,15 @@ pub fn measure(directories: &[(Content, PathBuf)]) -> Vec<Disk> {
                 total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
                 free_inodes: stat.f_favail,
                 total_inodes: stat.f_files,
+                is_pooled: rustix::fs::statfs(path).is_ok_and(|it| it.f_type as u32 == ZFS_MAGIC),
             };
             disks.push((device, Disk { holds: [*content].into(), path: path.display().to_string(), space }));
         }
     }
     disks.into_iter().map(|(_, disk)| disk).collect()
 }
+
+const ZFS_MAGIC: u32 = 0x2fc1_2fc1;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -60,7 +66,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("raft")).unwrap();
         std::os::unix::fs::symlink("/proc/sys", dir.path().join(VOLUMES_DIR)).unwrap();
-        let disks = measure(&directories(dir.path()));
+        let disks = measure(&directories(dir.path(), |why| panic!("{why}")));
         let holds = Vec::from_iter(disks.iter().map(|disk| Vec::from_iter(disk.holds.clone())));
         assert_eq!(holds, [vec![Content::Data, Content::Log], vec![Content::Volumes]]);
         assert!(disks[0].space.total_bytes > 0 && disks[1].path == "/proc/sys");

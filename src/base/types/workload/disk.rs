@@ -50,6 +50,8 @@ pub struct Space {
     pub total_bytes: u64,
     pub free_inodes: u64,
     pub total_inodes: u64,
+    /// As on ZFS, the total is what the file system uses plus what its pool has left. So a small total is no small disk.
+    pub is_pooled: bool,
 }
 
 impl DiskReport {
@@ -109,7 +111,8 @@ impl Space {
     }
 
     fn lacks_bytes(&self) -> bool {
-        self.free_bytes < (self.total_bytes / 20).clamp(LEAST_BYTES, MOST_BYTES).min(self.total_bytes / 3)
+        let needed = (self.total_bytes / 20).clamp(LEAST_BYTES, MOST_BYTES);
+        self.free_bytes < if self.is_pooled { needed } else { needed.min(self.total_bytes / 3) }
     }
 
     pub fn lacks_inodes(&self) -> bool {
@@ -147,6 +150,7 @@ mod tests {
             assert!(!enough.is_nearly_full() && !enough.has_recovered(), "{total_mib}");
             assert!(space(least_mib * 5 / 4 + 1, total_mib).has_recovered(), "{total_mib}");
         }
+        assert!(Space { is_pooled: true, ..space(400, 440) }.is_nearly_full());
         assert!(Space::default().has_recovered(), "it states no size");
     }
 

@@ -328,7 +328,7 @@ fn inspect_dir(path: &Path, running: bool) -> DirFacts {
     let own = [(Content::Data, path.to_owned()), (Content::Log, raft)];
     let mut stats = own.iter().filter_map(|(_, dir)| rustix::fs::statvfs(dir).ok());
     facts.read_only = stats.any(|stat| stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY));
-    facts.disks = disks::measure(&[own.to_vec(), disks::directories(path)].concat());
+    facts.disks = disks::measure(&[own.to_vec(), disks::directories(path, drop)].concat());
     facts
 }
 
@@ -434,6 +434,9 @@ fn token(pid: Option<u32>) -> Option<(PathBuf, u32)> {
         None => None,
     });
     let path = PathBuf::from(named.filter(|name| name != "-").unwrap_or_else(|| "/etc/skep/token".to_owned()));
+    // A relative path is the daemon's.
+    let working_dir = pid.and_then(|pid| std::fs::read_link(format!("/proc/{pid}/cwd")).ok());
+    let path = working_dir.unwrap_or_default().join(path);
     let mode = std::fs::metadata(&path).ok()?.permissions().mode();
     Some((path, mode & 0o777))
 }

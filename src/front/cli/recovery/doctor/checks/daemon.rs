@@ -137,7 +137,7 @@ pub(super) fn state(facts: &Facts) -> Vec<Found> {
             format!("no leader for {}, in term {}", short_duration(status.leaderless_ms), status.term),
             match status.reachable > status.voters / 2 {
                 true => "an election should end within seconds; if it does not, see disk-sync and clock below",
-                false => "see quorum below; until then reads work with --stale",
+                false => "see the check `quorum`; until then reads work with --stale",
             },
         ),
         ("log lost", _) => fail("its log was removed or replaced", "do not stop it yet: see warnings below"),

@@ -24,7 +24,7 @@ pub(super) fn disk_space(facts: &Facts) -> Vec<Found> {
     let least = if manager(facts).is_some() { SPACE_FAILURE / 32 } else { SPACE_FAILURE };
     let judge = |disk: &Disk| {
         let Disk { holds, path, space } = disk;
-        let Space { free_bytes, total_bytes, free_inodes, total_inodes } = *space;
+        let Space { free_bytes, total_bytes, free_inodes, total_inodes, .. } = *space;
         let inodes =
             if space.lacks_inodes() { format!(" and {free_inodes} of {total_inodes} inodes") } else { String::new() };
         let (free, total) = (size(free_bytes), size(total_bytes));

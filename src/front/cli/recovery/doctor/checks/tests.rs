@@ -19,7 +19,7 @@ use crate::manager::control::OUTLIVED;
 const NOW: u64 = 1_800_000_000_000;
 
 fn disk(content: Content, free_bytes: u64, free_inodes: u64) -> Disk {
-    let space = Space { free_bytes, total_bytes: 20 << 30, free_inodes, total_inodes: 2_000_000 };
+    let space = Space { free_bytes, total_bytes: 20 << 30, free_inodes, total_inodes: 2_000_000, is_pooled: false };
     Disk { holds: [content].into(), path: "/d".to_owned(), space }
 }
 
@@ -228,7 +228,7 @@ fn an_open_alert_and_a_failing_receiver_are_warnings_that_survive_the_json() {
         alerts.open.push(Alert { summary: "n2 is down".into(), hint: "start it".into(), since, ..Alert::default() });
         alerts.failures.push(("ops".to_owned(), DeliveryFailure { since, reason: "status 500".to_owned() }));
     };
-    check(inject_fault, "alerts", Severity::Warn, &["for 1h", "n2 is down — start it"]);
+    check(inject_fault, "alerts", Severity::Warn, &["for 60m", "n2 is down — start it"]);
     let findings = check(inject_fault, "receivers", Severity::Warn, &["status 500", "`skep alert test ops`"]);
     assert_eq!(serde_json::from_value::<Vec<Finding>>(rows(&findings)).unwrap(), findings);
 }
