@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::os::unix::fs::MetadataExt as _;
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -36,7 +37,8 @@ pub struct TaskHost {
     /// `None` on a node without executors.
     manager: Option<Arc<TaskManager>>,
     uplink: Uplink,
-    pub doctor: Doctor,
+    /// It only reads its executors, and `Node` is released as `UnwindSafe`.
+    doctor: Arc<AssertUnwindSafe<Doctor>>,
     /// Keeps the thread `disks` running.
     disks: Arc<Mutex<Option<Sender<()>>>>,
 }
@@ -116,7 +118,12 @@ impl TaskHost {
         let manager = (!options.executors.is_empty()).then(start).transpose()?.map(Arc::new);
         let reporter = uplink.clone();
         let disks = disks::spawn(id, config.data_dir.clone(), move || reporter.connect())?;
-        Ok(Self { description, manager, uplink, doctor, disks: Arc::new(Mutex::new(Some(disks))) })
+        let (doctor, disks) = (Arc::new(AssertUnwindSafe(doctor)), Arc::new(Mutex::new(Some(disks))));
+        Ok(Self { description, manager, uplink, doctor, disks })
+    }
+
+    pub fn doctor(&self) -> Doctor {
+        self.doctor.0.clone()
     }
 
     /// The node's description as it is now.

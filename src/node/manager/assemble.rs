@@ -296,7 +296,7 @@ impl<'a> Starter<'a> {
             witness,
             outages,
             runs_tasks: self.context.tasks.runs_tasks(),
-            doctor: self.context.tasks.doctor.clone(),
+            doctor: self.context.tasks.doctor(),
             inputs: self.stream_inputs.take().ok_or_else(|| internal("streams are served already"))?,
         };
         streams::spawn(parts, dir.path(), &self.metrics).map_err(internal)?;
