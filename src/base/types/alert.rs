@@ -113,6 +113,7 @@ impl AlertKind {
     }
 }
 
+#[cfg(test)]
 impl Subject {
     /// The most specific name.
     pub fn name(&self) -> &str {

@@ -199,7 +199,7 @@ fn for_slack(line: &str) -> String {
 
 /// Escapes Markdown, except for pairs of backticks and what they enclose.
 fn for_discord(line: &str) -> String {
-    let (is_paired, mut is_code, mut escaped) = (line.matches('`').count() % 2 == 0, false, String::new());
+    let (is_paired, mut is_code, mut escaped) = (line.matches('`').count().is_multiple_of(2), false, String::new());
     for character in line.chars() {
         if character == '`' && is_paired {
             is_code = !is_code;

@@ -1,6 +1,7 @@
 //! What happens to nodes.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use super::report::Report;
 use crate::base::types::event::{Event, Kind, Level};
@@ -44,11 +45,11 @@ impl Nodes {
             }
             return;
         }
-        if !self.drains.contains_key(&node.id) {
+        if let Entry::Vacant(drain) = self.drains.entry(node.id) {
             let count = remaining(state, node).count();
             let tasks = if count == 1 { "task" } else { "tasks" };
             tell(report, node, format!("draining node {name}, which has {count} {tasks}"));
-            self.drains.insert(node.id, count == 0 && !report.has_begun);
+            drain.insert(count == 0 && !report.has_begun);
         }
         self.dirty_drains.mark(node.id);
     }
