@@ -60,6 +60,7 @@ const MOVED: &[(&str, &str)] = &[
     ("node::lifecycle::start", "node::start"),
     ("node::lifecycle::worker", "node::worker"),
     ("node::manager::assemble", "node::assemble"),
+    ("node::manager::assemble::membership", "node::assemble"),
     ("node::manager::greeting", "node::greeting"),
     ("node::manager::handler", "node::handler"),
     ("node::manager::handler::links", "node::handler::links"),

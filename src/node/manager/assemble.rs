@@ -1,14 +1,14 @@
 //! Starts and connects a manager's threads. A manager without a log joins the Raft group first.
 
+mod membership;
+
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
 use super::event_sink::{Completion, EventSink};
 use super::greeting::Greetings;
 use super::handler::{Active, Identity, NodeHandler, Parts};
-use super::key_manager::Needed;
 use super::local_swarm::{LocalSwarm, newest_ms};
 use super::monitor::Monitor;
 use super::observer::ManagerObserver;
@@ -17,21 +17,20 @@ use super::workloads::Workloads;
 use super::{Manager, Running};
 use super::{controllers, key_manager, leader, queries, snapshots, space, streams};
 use crate::base::history::{self, History, Recorder};
-use crate::base::pki::seal::DataKey;
 use crate::base::sys::entropy::{Entropy, OsEntropy};
 use crate::base::sys::files::RealDisk;
 use crate::base::sys::metrics::{Gauge, Metrics};
 use crate::base::sys::queue::{Sender, bounded};
-use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::thread::Thread;
 use crate::base::sys::time::{monotonic, set_floor};
-use crate::base::types::api::{DiskSpace, FEATURE_LEVEL, Hello, JoinAnswer, RaftReport, RaftState};
-use crate::base::types::{Code, Index, Lineage, RaftId, Status, Term};
+use crate::base::types::api::{DiskSpace, FEATURE_LEVEL, RaftReport, RaftState};
+use crate::base::types::{Index, Lineage, RaftId, Term};
 use crate::consensus::raft::machine::{Machine as RaftMachine, Options};
 use crate::consensus::raft::recover::{Recovery, Snapshots};
 use crate::consensus::raft::run::{self as raft_run, Inbox, Outlet, Workers};
 use crate::consensus::raft::{self, Timing, run};
 use crate::consensus::store::{Store, scrub};
-use crate::consensus::wal::{self, Reserve, Wal};
+use crate::consensus::wal::{self, Reserve};
 use crate::manager::backup::Link;
 use crate::manager::ca::rotation::Rotation;
 use crate::manager::ca::{GarbageCollector, Skew};
@@ -43,7 +42,7 @@ use crate::manager::roles::Roles;
 use crate::manager::roles::level::{self, LevelRaiser, PeerLevels};
 use crate::manager::term::LeaderLoop;
 use crate::manager::volumes::Surveys;
-use crate::node::common::description::{describe, non_member_hello};
+use crate::node::common::description::describe;
 use crate::node::common::error::internal;
 use crate::node::common::operations;
 use crate::node::common::sockets::{SocketAnchor, Sockets};
@@ -51,11 +50,10 @@ use crate::node::common::stop::{StopCell, Stopped};
 use crate::node::common::task_host::Source;
 use crate::node::common::{StartError, StartFailure};
 use crate::node::context::NodeContext;
+use crate::node::datadir::NodeFile;
 use crate::node::datadir::credential_store::CredentialStore;
-use crate::node::datadir::open::{Opened, lineage, open_log, segment_bytes};
-use crate::node::datadir::{NodeFile, Phase};
-use crate::node::datadir::{keys, managers};
-use crate::node::join;
+use crate::node::datadir::managers;
+use crate::node::datadir::open::{Opened, lineage, segment_bytes};
 use crate::transport::access::witness::Witness;
 use crate::transport::net::{self, NetHandle, NetInbox};
 use crate::worker::agent::run::{self as agent_run, Agent};
@@ -67,9 +65,6 @@ const NET_QUEUE: usize = 1 << 13;
 /// Connections and scrapes that `net` has handed over, and that have no thread yet.
 const STREAM_QUEUE: usize = 512;
 const SCRAPE_QUEUE: usize = 16;
-
-/// How long a new manager without state waits for a leader before it dials the other managers itself.
-const DIAL_PEERS_AFTER_MS: u64 = 5000;
 
 /// Puts the threads of a manager together.
 pub struct Starter<'a> {
@@ -487,119 +482,6 @@ impl<'a> Starter<'a> {
         })
         .map_err(internal)?;
         Ok((stop, thread))
-    }
-
-    /// If autolock is on, seals the key file and adds a new data key before the log is created. The log is then
-    /// encrypted with a key that was never on disk in plaintext.
-    fn lock_early(&self, managers: &[String], hello: &Hello) -> Result<(), StartError> {
-        let keys = &self.opened.keys;
-        let Some(lock) = join::lock(managers, keys, hello) else { return Ok(()) };
-        let disk = self.context.dir.disk();
-        let needed =
-            key_manager::needed_in(disk.as_ref(), self.context.dir.path(), &keys.store).unwrap_or_else(|error| {
-                warn!("all former data keys are kept: {error}");
-                Needed { unknown: true, ..Needed::default() }
-            });
-        let locked = keys.store.change(|file| {
-            file.follow(lock);
-            // Each join attempt adds a data key, so drop the unused ones.
-            if !needed.unknown {
-                key_manager::forget(file, &needed.live.union(&needed.aside).copied().collect());
-            }
-            // Keep the previous key for now: an earlier attempt may have created a log with it.
-            file.data_keys.insert(0, DataKey::generate(&mut OsEntropy));
-            file.rotate = false;
-        });
-        locked.map_err(|error| {
-            let what = format!("cannot write {}", self.context.dir.path().join(keys::KEY_FILE).display());
-            StartError::new(StartFailure::Internal, what, error, "")
-        })
-    }
-
-    /// Returns a function that builds this member's hello with the current end of its log.
-    fn member_hello(&self, raft_id: RaftId, lineage: Lineage) -> impl Fn() -> Hello + Send + use<> {
-        let (raft, address, hello) = (self.raft.clone(), self.context.address.clone(), self.hello());
-        move || {
-            let (last, advertise) = (raft.durable().last, address.current(&hello.advertise));
-            Hello { raft_id: Some(raft_id), lineage, last, advertise, ..hello.clone() }
-        }
-    }
-
-    /// Dials addresses whose node ids are unknown, such as those of `--peer`, on a separate thread. If `uncalled` holds
-    /// this manager's store, dials only if the store is still empty after [`DIAL_PEERS_AFTER_MS`] without a leader.
-    fn look_for_peers(
-        &mut self,
-        addrs: Vec<String>,
-        raft_id: RaftId,
-        lineage: Lineage,
-        uncalled: Option<Arc<Store>>,
-    ) -> Result<(), StartError> {
-        if addrs.is_empty() {
-            return Ok(());
-        }
-        let hello = self.member_hello(raft_id, lineage);
-        let own = self.context.own.clone();
-        let (net, stop, raft) = (self.net.clone(), self.stop.clone(), self.raft.clone());
-        let found = move |node, addr| {
-            // If the queue is full, losing this address is harmless: the member list also has one for the node.
-            let _ = net.send(Completion::Hint(node, addr));
-        };
-        let told = self.net.clone();
-        let failed = move |status: Status| {
-            // Report permanent refusals. The handler either stops the node or shows them to the operator.
-            if matches!(status.code, Code::FailedPrecondition | Code::PermissionDenied) {
-                // A full queue may drop the report: the manager is dialled again soon.
-                let _ = told.send(Completion::TurnedAway(status));
-            }
-        };
-        thread::spawn("peers", move || {
-            if let Some(store) = uncalled {
-                while raft.report().leaderless_ms < DIAL_PEERS_AFTER_MS {
-                    if stop.is_stopped() || !store.view(|state| state.members().is_empty()) {
-                        return;
-                    }
-                    std::thread::sleep(Duration::from_millis(200));
-                }
-            }
-            if let Err(error) = join::find_peers(addrs, &own, &hello, found, failed, || stop.is_stopped()) {
-                warn!("cannot look for --peer addresses: {error}");
-            }
-        })
-        .map_err(internal)?;
-        Ok(())
-    }
-
-    /// This node's hello before it has joined the Raft group.
-    fn hello(&self) -> Hello {
-        let Identity { boot, nonce, advertise, .. } = &self.identity;
-        non_member_hello(&self.context.own.identity(), *boot, *nonce, advertise)
-    }
-
-    /// Joins the Raft group. Starts the net thread first, because the leader dials back with a health check.
-    fn join(&mut self, managers: &[String]) -> Result<(Wal, Recovery), StartError> {
-        if let Some((config, handler, inbox)) = self.net_parts.take() {
-            self.net_thread = Some(net::spawn(config, handler, inbox).map_err(internal)?);
-        }
-        let hello = self.hello();
-        let advertise = &self.identity.advertise;
-        // Only a promoted worker has saved manager addresses. Its join can fail fast, because it runs as a worker
-        // between attempts.
-        let is_first = managers::remembered(&self.context.dir).is_empty();
-        let history = managers::remembered_lineage(&self.context.dir);
-        let (keys, progress) = (&self.opened.keys, &self.context.progress);
-        let answer = join::membership(managers, keys, &hello, advertise, is_first, history, progress)?;
-        let JoinAnswer { raft_id, advertise, lineage, profile, .. } = answer;
-        info!("joined the swarm as member {raft_id} at {advertise}");
-        self.identity.advertise = advertise;
-        self.file.profile = profile;
-        self.file.lineage = Some(lineage);
-        self.file.raft_id = Some(raft_id);
-        self.file.phase = Phase::Member;
-        self.file.left = false;
-        self.lock_early(managers, &hello)?;
-        let log = open_log(&self.context.dir, &self.opened.keys, profile, lineage)?;
-        self.context.dir.write(&self.file)?;
-        Ok(log)
     }
 }
 
