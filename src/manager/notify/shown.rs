@@ -13,8 +13,7 @@ use crate::transport::client::{Client, ClientError};
 pub fn open_alerts(client: &mut Client, status: &StatusReport, timeout: Duration) -> Result<Vec<Alert>, ClientError> {
     let mut alerts = Vec::from_iter(client.records::<Alert>("", true, timeout)?.into_iter().map(|it| it.value));
     if status.leader.is_none() {
-        // Not every role may read the setting.
-        let settings = client.record::<AlertSettings>(AlertSettings::KEY, true, timeout).ok().flatten();
+        let settings = client.record::<AlertSettings>(AlertSettings::KEY, true, timeout)?;
         if status.leaderless_ms >= settings.map(|it| it.value).unwrap_or_default().after_ms {
             alerts.push(outage::alert(&status.name, status.leaderless_ms, Timestamp(wall_ms())));
         }

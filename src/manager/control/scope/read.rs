@@ -1,9 +1,10 @@
 //! What a viewer and a deployer are told. A read is answered as for an admin, and the answer is then narrowed.
 
 use super::Scope;
-use crate::base::types::alert::Alert;
+use crate::base::types::alert::{Alert, AlertSettings};
 use crate::base::types::api::{Answer, QueryKind};
 use crate::base::types::object::Service;
+use crate::base::types::receiver::{self, Delivery, Receiver, Silence};
 use crate::base::types::record::{Keys, Record, RecordRead};
 use crate::base::types::user::User;
 use crate::base::types::workload::backup::Standby;
@@ -162,13 +163,27 @@ impl Scope {
     /// A viewer reads the kinds that its permissions reach, and a deployer only those that are named here. Of the users
     /// each sees only itself.
     fn records(&self, state: &State, read: &RecordRead) -> Result<RecordPage, Status> {
-        const OF_THE_SWARM: [&str; 4] = [ServiceDefaults::KIND, HttpsSettings::KIND, PrivateRoot::KIND, Standby::KIND];
+        const OF_THE_SWARM: [&str; 6] = [
+            ServiceDefaults::KIND,
+            HttpsSettings::KIND,
+            PrivateRoot::KIND,
+            Standby::KIND,
+            AlertSettings::KIND,
+            Receiver::KIND,
+        ];
         let page = requests::read(state, read)?;
+        let is_own = |alert: &Alert| alert.subject.stack.as_ref().is_some_and(|stack| self.has_stack(stack));
         match read.kind.as_str() {
             User::KIND => Ok(retain(page, |user: User| user.id == self.user.id)),
-            Alert::KIND if self.is_viewer() => Ok(without_details(page)),
-            Alert::KIND => Ok(retain(page, |it: Alert| it.subject.stack.is_some_and(|stack| self.has_stack(&stack)))),
+            Alert::KIND if self.is_viewer() => Ok(rewrite(page, |it: &mut Alert| it.detail.clear())),
+            Alert::KIND => Ok(retain(page, |it: Alert| is_own(&it))),
             kind if self.is_viewer() || OF_THE_SWARM.contains(&kind) => Ok(page),
+            Delivery::KIND => Ok(rewrite(page, |it: &mut Delivery| it.entries.retain(|entry| is_own(&entry.alert)))),
+            Silence::KIND => Ok(retain(page, |it: Silence| match it.scope {
+                receiver::Scope::All | receiver::Scope::Kind(_) => true,
+                receiver::Scope::Stack(stack) => self.has_stack(&stack),
+                receiver::Scope::Node(_) | receiver::Scope::Service(_) => false,
+            })),
             Claim::KIND => {
                 let has_claim = self.claims(state);
                 Ok(retain(page, |claim: Claim| has_claim(&claim.name)))
@@ -266,9 +281,11 @@ fn retain<R: Record>(mut page: RecordPage, keeps: impl Fn(R) -> bool) -> RecordP
     page
 }
 
-fn without_details(mut page: RecordPage) -> RecordPage {
+fn rewrite<R: Record + Default>(mut page: RecordPage, change: impl Fn(&mut R)) -> RecordPage {
     for item in &mut page.items {
-        item.value = Alert { detail: String::new(), ..Alert::from_json(&item.value.0).unwrap_or_default() }.to_json();
+        let mut record = R::from_json(&item.value.0).unwrap_or_default();
+        change(&mut record);
+        item.value = record.to_json();
     }
     page
 }

@@ -5,12 +5,11 @@ use serde_json::{Value, json};
 use super::receivers::{STANDBY, is_on_standby};
 use super::{all, silence};
 use crate::base::sys::time::wall_ms;
+use crate::base::types::Timestamp;
 use crate::base::types::alert::{Alert, AlertSettings};
 use crate::base::types::api::{Answer, QueryKind};
 use crate::base::types::duration::{ago, short_duration};
 use crate::base::types::receiver::{Delivery, Format, Receiver, Silence};
-use crate::base::types::record::Record;
-use crate::base::types::{Code, Timestamp};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{DONE, Ended, Exit, Failure};
@@ -22,8 +21,7 @@ struct Listing {
     after_ms: u64,
     alerts: Vec<Alert>,
     silences: Vec<Silence>,
-    /// `None` for a user who may not see them.
-    receivers: Option<Vec<(Receiver, Delivery)>>,
+    receivers: Vec<(Receiver, Delivery)>,
     /// Nothing pings a heartbeat.
     is_paused: bool,
 }
@@ -53,12 +51,12 @@ fn read(context: &mut CommandContext) -> Result<Listing, Failure> {
         warn(context.out.json, "this manager has no leader, so the list may be out of date");
         context.stale = true;
     }
-    let after_ms = if_allowed::<AlertSettings>(context)?.into_iter().flatten().next().unwrap_or_default().after_ms;
+    let after_ms = all::<AlertSettings>(context)?.into_iter().next().unwrap_or_default().after_ms;
     let is_standby = is_on_standby(context);
     if is_standby {
         warn(context.out.json, STANDBY);
     }
-    let deliveries = if_allowed::<Delivery>(context)?.unwrap_or_default();
+    let deliveries = all::<Delivery>(context)?;
     let with_delivery = |receiver: Receiver| {
         let delivery = deliveries.iter().find(|it| it.receiver_id == receiver.id).cloned().unwrap_or_default();
         (receiver, delivery)
@@ -67,18 +65,10 @@ fn read(context: &mut CommandContext) -> Result<Listing, Failure> {
         now,
         after_ms,
         alerts,
-        silences: if_allowed::<Silence>(context)?.into_iter().flatten().filter(|it| now < it.until).collect(),
-        receivers: if_allowed::<Receiver>(context)?.map(|all| all.into_iter().map(with_delivery).collect()),
+        silences: all::<Silence>(context)?.into_iter().filter(|it| now < it.until).collect(),
+        receivers: all::<Receiver>(context)?.into_iter().map(with_delivery).collect(),
         is_paused: is_standby || status.leader.is_none(),
     })
-}
-
-/// A deployer sees only the alerts of its stacks.
-fn if_allowed<R: Record>(context: &mut CommandContext) -> Result<Option<Vec<R>>, Failure> {
-    match all(context) {
-        Err(failure) if failure.code == Code::PermissionDenied.name() => Ok(None),
-        found => found.map(Some),
-    }
 }
 
 impl Listing {
@@ -100,7 +90,7 @@ impl Listing {
         json!({
             "alerts": Value::from_iter(self.alerts.iter().map(alert)),
             "silences": Value::from_iter(self.silences.iter().map(silence::row)),
-            "receivers": Value::from_iter(self.receivers.iter().flatten().map(receiver)),
+            "receivers": Value::from_iter(self.receivers.iter().map(receiver)),
             "after_ms": self.after_ms,
         })
     }
@@ -115,10 +105,12 @@ impl Listing {
             let rows = Vec::from_iter(self.silences.iter().map(row));
             parts.push(table(&[("SILENCED", "scope"), ("ENDS IN", "left")], &rows));
         }
-        parts.extend(self.receivers.as_deref().map(|receivers| match receivers {
+        parts.push(match self.receivers.as_slice() {
             [] => "Nobody is told of alerts: `skep alert add NAME URL` adds a receiver.\n".to_owned(),
-            _ => table(&COLUMNS, &Vec::from_iter(receivers.iter().map(|(it, delivery)| self.row(it, delivery)))),
-        }));
+            receivers => {
+                table(&COLUMNS, &Vec::from_iter(receivers.iter().map(|(it, delivery)| self.row(it, delivery))))
+            }
+        });
         parts.join("\n")
     }
 

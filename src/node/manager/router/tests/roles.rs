@@ -16,6 +16,7 @@ use crate::base::types::object::{
     ServiceSpec, Task, TaskSpec, TaskState, TaskStatus,
 };
 use crate::base::types::receiver;
+use crate::base::types::receiver::{self, Delivery, Silence};
 use crate::base::types::record::{Edit, Keys, Record, RecordRead, RecordWrite};
 use crate::base::types::user::{User, UserRole};
 use crate::base::types::workload::backup::BackupSettings;
@@ -539,6 +540,16 @@ fn a_viewer_gets_alerts_without_details_and_a_deployer_those_of_its_stacks() {
         let subject = Subject { stack: Some(stack.to_owned()), ..Subject::default() };
         let alert = Alert { id: ObjectId(id), subject, detail: detail.to_owned(), ..Alert::default() };
         world.apply(records::put(&world.state(), &alert).unwrap());
+        let silence = Silence { scope: receiver::Scope::Stack(stack.to_owned()), until: Default::default() };
+        world.apply(records::put(&world.state(), &silence).unwrap());
+        let entries = vec![receiver::Entry { alert, is_announced: false }];
+        let delivery = Delivery { receiver: format!("r{id}"), entries, ..Delivery::default() };
+        world.apply(records::put(&world.state(), &delivery).unwrap());
+    }
+    for read in [all_records::<Silence>, all_records::<Delivery>] {
+        let answers = principals().map(|by| world.read(by, read()).unwrap());
+        let told = answers.map(|answer| ["shop", "shop_x"].map(|text| tells(&answer, text)));
+        assert_eq!(told, [[true, true], [true, false], [true, true]]);
     }
     let answers = principals().map(|by| world.read(by, all_records::<Alert>()).unwrap());
     let told = answers.map(|answer| ["its own", "shop_x", VALUE].map(|text| tells(&answer, text)));
