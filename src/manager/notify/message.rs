@@ -103,7 +103,11 @@ impl Message {
             let lines = Vec::from_iter(self.lines(entry).iter().map(|line| escape(line) + "\n"));
             (entry.alert.is_open(), lines[0].clone(), lines.concat() + "\n")
         };
-        let mut forms = Vec::from_iter(self.entries.iter().map(forms));
+        // A preview shows the first line, which must be no all-clear. An end stays before the return of the same failure.
+        let is_failing = |key: &str| self.entries.iter().any(|it| it.alert.is_open() && it.alert.key == key);
+        let mut entries = Vec::from_iter(&self.entries);
+        entries.sort_by_key(|entry| !is_failing(&entry.alert.key));
+        let mut forms = Vec::from_iter(entries.into_iter().map(forms));
         let room_bytes = limit_bytes.saturating_sub(footer.len() + REST_BYTES);
         let mut later_bytes: usize = forms.iter().map(|(_, short, _)| short.len()).sum();
         if later_bytes > room_bytes {

@@ -196,3 +196,15 @@ fn a_request_ends_although_the_receiver_hangs_drips_or_never_stops() {
     assert_eq!(exchange(Format::Json, "", repeats("HTTP/1.1 200 OK\r\nA: ", Duration::from_millis(50))).0, late);
     assert_eq!(exchange(Format::Heartbeat, "", repeats("HTTP/1.1 200 OK\r\n\r\n", Duration::ZERO)).0, Outcome::Sent);
 }
+
+#[test]
+fn open_alerts_come_before_the_ends_of_others() {
+    let keyed = |key: &str, summary, ended_ms| {
+        let mut entry = entry(summary, "", ended_ms);
+        entry.alert.key = key.to_owned();
+        entry
+    };
+    let entries = vec![keyed("a", "mended", Some(1)), keyed("b", "former", Some(1)), keyed("b", "present", None)];
+    let text = message(entries).body(Format::Ntfy).unwrap().text;
+    assert!(["former", "present", "mended"].map(|word| text.find(word).unwrap()).is_sorted(), "{text}");
+}
