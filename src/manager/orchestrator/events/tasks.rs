@@ -10,7 +10,7 @@ use crate::base::types::duration::short_duration;
 use crate::base::types::event::{Event, Kind, Level};
 use crate::base::types::object::{Task, TaskState};
 use crate::base::types::workload::details::TaskCause;
-use crate::base::types::{ObjectId, Revision};
+use crate::base::types::{ObjectId, Revision, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::controller::{Batch, Dirty};
 use crate::manager::volumes;
@@ -41,6 +41,8 @@ struct Fold {
     /// The failures since the last event, and the last of them.
     count: u64,
     last: Event,
+    /// A sum may be written long after it.
+    last_at: Timestamp,
     /// There was a failure since the last look.
     is_touched: bool,
     failed_ms: u64,
@@ -127,6 +129,7 @@ impl Tasks {
         let fold = self.folds.entry(key).or_default();
         if is_known || key.is_none() {
             (fold.count, fold.last) = (fold.count + 1, event);
+            fold.last_at = task.status.applied_at.unwrap_or(task.status.timestamp);
         } else {
             report.record(Level::Warning, event);
         }
@@ -155,13 +158,12 @@ impl Fold {
     fn sum_up(&mut self, is_of_one_service: bool, report: &mut Report) {
         let (count, mut event) = (std::mem::take(&mut self.count), std::mem::take(&mut self.last));
         let span = short_duration(self.failed_ms.saturating_sub(self.began_ms).max(1000));
+        let at = self.last_at;
         match count {
             0 => return,
-            1 => {
-                event.text += &format!(", within the last {}", short_duration(self.interval_ms.max(FIRST_INTERVAL_MS)))
-            }
+            1 => event.text += &format!(" at {at}"),
             _ if is_of_one_service => {
-                event.text = format!("{count} more tasks have failed within {span}; the last: {}", event.text);
+                event.text = format!("{count} more tasks have failed within {span}; the last, at {at}: {}", event.text);
             }
             _ => event = Event::new(Kind::Task, format!("{count} tasks of further services have failed within {span}")),
         }
