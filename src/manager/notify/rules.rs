@@ -96,7 +96,7 @@ pub fn check_receiver(receiver: &Receiver) -> Result<(), Status> {
         return Err(invalid("the URL names no topic", "write it like https://ntfy.sh/TOPIC"));
     }
     if receiver.swarm_name.as_ref().is_some_and(|name| !is_name(name, "._- ")) {
-        return Err(invalid("--swarm-name has up to 63 letters, digits, spaces, `.`, `_` and `-`", ""));
+        return Err(invalid("--swarm-name has up to 63 ASCII letters, digits, spaces, `.`, `_` and `-`", ""));
     }
     let Some(pem) = &receiver.roots else { return Ok(()) };
     let hint = "give a PEM file with only the root certificate of the receiver";

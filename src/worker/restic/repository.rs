@@ -96,7 +96,7 @@ impl Repository<'_> {
         match (Repository { part: Part::probe(), ..*self }).id(false) {
             Err(fault) if fault.cause == Cause::NoRepository => {
                 let why = format!("the repositories at {} are gone", self.restic.access.location.shown);
-                let hint = "mount their disk, or begin anew there with `skep backup enable`";
+                let hint = "mount the disk of the repositories, or begin anew there with `skep backup enable`";
                 Err(Fault::new(Cause::Unreachable, why).with_hint(hint))
             }
             // A wrong password shows as well that it exists.

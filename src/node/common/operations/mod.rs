@@ -259,7 +259,7 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == Receiver::KIND => {
             let verb = match edit {
                 Edit::Put(_) => "adds",
-                Edit::Update { .. } => "tests",
+                Edit::Update { .. } => "asks for a test of",
                 Edit::Remove => "removes",
             };
             named(write_permission(&kind), verb, "alert receiver", key)

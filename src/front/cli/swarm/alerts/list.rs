@@ -118,7 +118,9 @@ impl Listing {
         let lasted = self.age(alert.since);
         let silenced = if self.is_silenced(alert) { ", silenced" } else { "" };
         let mut text = format!("{} for {lasted}{silenced}: {}\n", alert.kind.name(), clean(&alert.summary));
-        for (label, line) in [("detail", &alert.detail), ("hint", &alert.hint)] {
+        // The record of a failing service is not rewritten for each restart.
+        let detail = if alert.subject.service.is_some() { "when it opened" } else { "detail" };
+        for (label, line) in [(detail, &alert.detail), ("hint", &alert.hint)] {
             text.extend((!line.is_empty()).then(|| format!("  {label}: {}\n", clean(line))));
         }
         text

@@ -37,7 +37,7 @@ pub struct AddArgs {
     /// A PEM file with a private root to trust for this receiver
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// What the messages call this swarm [default: the start of its id]
+    /// What the messages to this receiver call the swarm [default: the start of its id]
     #[arg(long, value_name = "TEXT")]
     swarm_name: Option<String>,
 }
