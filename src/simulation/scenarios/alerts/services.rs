@@ -72,7 +72,7 @@ fn a_crash_loop_is_one_alert_at_any_pace() {
         let spec = Spec::replicated("a", 1).restart(RestartCondition::Any, delay_ms, 0);
         let mut world = swarm(1, &[spec.clone().runs(crashing(life_ms))]);
         check(&mut world, 4 * MINUTE, &[]);
-        let alert = check(&mut world, HOUR, &[(CrashLoop, OPEN)]).remove(0);
+        let alert = check(&mut world, 15 * MINUTE + 4 * (life_ms + delay_ms), &[(CrashLoop, OPEN)]).remove(0);
         assert!(
             !alert.summary.contains("broken") && alert.summary.starts_with("service a keeps crashing"),
             "{alert:?}"
