@@ -15,7 +15,6 @@ use crate::base::types::object::{
     Annotations, ConfigSpec, ContainerSpec, ContainerStatus, Mount, MountKind, NetworkSpec, Runtime, SecretSpec,
     ServiceSpec, Task, TaskSpec, TaskState, TaskStatus,
 };
-use crate::base::types::receiver;
 use crate::base::types::receiver::{self, Delivery, Silence};
 use crate::base::types::record::{Edit, Keys, Record, RecordRead, RecordWrite};
 use crate::base::types::user::{User, UserRole};
@@ -450,9 +449,9 @@ fn a_deployer_reads_only_its_stacks_objects() {
             (WorkloadRead::Overview, [OK, STACK, OK]),
             (WorkloadRead::BackupStatus { skip: 0 }, [ROLE, NO_ADMIN, OK]),
             (all_records::<BackupSettings>(), [OK, NO_ADMIN, OK]),
-            (all_records::<receiver::Receiver>(), [OK, NO_ADMIN, OK]),
-            (all_records::<receiver::Delivery>(), [OK, NO_ADMIN, OK]),
-            (all_records::<receiver::Silence>(), [OK, NO_ADMIN, OK]),
+            (all_records::<receiver::Receiver>(), EVERYONE),
+            (all_records::<Delivery>(), EVERYONE),
+            (all_records::<Silence>(), EVERYONE),
         ],
     );
     check(
