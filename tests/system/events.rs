@@ -41,15 +41,17 @@ fn an_action_through_a_follower_is_one_event_with_its_author_and_stack() {
     assert!(
         exec.starts_with(r#"root@m2|shop|shop_web|runs "echo" in task shop_web.1."#) && exec.ends_with(" on m1|ok")
     );
+    let denial = of_stack.remove(3);
+    let from = format!(r#"vic|shop|shop_web|scales service "shop_web" to 9, from {}:"#, lan.outside.address);
+    assert!(denial.starts_with(&from) && denial.ends_with("|PermissionDenied"), "{denial}");
     let expected = [
         r#"root@m2|shop||begins deploying stack "shop"|ok"#,
         r#"root@m2|shop|shop_web|creates service "shop_web"|ok"#,
         r#"root@m2|shop||finishes deploying stack "shop"|detached"#,
-        &format!(r#"vic|shop|shop_web|scales service "shop_web" to 9, from {}|PermissionDenied"#, lan.outside.address),
         r#"root@m2|shop|shop_web|removes service "shop_web"|ok"#,
     ];
     assert_eq!(of_stack, expected);
-    assert_eq!(events(&follower, "--service shop_web --user root -n 1"), expected[4..]);
+    assert_eq!(events(&follower, "--service shop_web --user root -n 1"), expected[3..]);
     assert!(events(&leader, "--node m2").iter().any(|event| event.contains("node m2 has joined")));
     assert!(!leader.skep("events").ok().contains("hunter2"));
     leader.skep("events --kind nodes").refused(2, &["the kinds are node, leader"]);

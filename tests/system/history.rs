@@ -62,6 +62,8 @@ fn the_history_outlives_a_crash_and_the_loss_of_a_manager_and_names_its_gaps() {
     m2.until("skep node demote m1");
     m2.until("skep node rm --force m1");
     [&m2, &m3].iter().for_each(|host| check(host, "", "(lost m1) a b c d"));
+    // A manager that has just started leaves the gap open for some seconds.
+    [&m2, &m3].iter().for_each(|host| drop(host.until("skep --json events | grep -q '\"until\":\"'")));
     create(&m2, "e");
     let last = m2.skep("--json events --kind config -n 1").json();
     check(&m3, &format!("--since {}", last["time"].as_str().unwrap()), "e");
