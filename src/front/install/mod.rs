@@ -115,6 +115,8 @@ pub fn is_newer(version: &str, other: &str) -> bool {
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CONFIG_DIR: &str = "/etc/skep";
 pub const OPTIONS_FILE: &str = "/etc/skep/options";
+/// Where `skep cluster upgrade` saves the swarm: outside the data directory, which a restore needs empty.
+pub const BACKUP_DIR: &str = "/var/lib/skep-backups";
 /// Exists only until the node has joined.
 const TOKEN_FILE: &str = "/etc/skep/token";
 /// This program, also after its file was replaced.

@@ -47,7 +47,7 @@ pub fn offer(packages: &[Package], is_requested: bool, json: bool) -> Result<boo
             (true, Some(command)) => progress(json, &format!("before this node serves HTTPS, run `{command}`")),
             (false, None) => warn(json, &format!("{NO_CONTAINERS}: install the packages {list}, and run `{restart}`")),
             (false, Some(command)) => {
-                let remedy = format!("run `{command}` and `{restart}`, or repeat the command with --install-packages");
+                let remedy = format!("run `{command}` and `{restart}`, or `skep install --install-packages`");
                 warn(json, &format!("{NO_CONTAINERS}: {remedy}"));
             }
         }

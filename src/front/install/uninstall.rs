@@ -101,6 +101,9 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
         true => "skep is uninstalled, and its data is deleted".to_owned(),
         false => format!("skep is uninstalled; `skep install` brings the node back from {SYSTEM_DATA_DIR}"),
     };
+    if args.purge && Path::new(super::BACKUP_DIR).read_dir().is_ok_and(|mut backups| backups.next().is_some()) {
+        summary += &format!("\nthe backups in {} stay, and hold the swarm's secrets", super::BACKUP_DIR);
+    }
     if standing != Standing::Alone && !has_left {
         summary.push_str("\nif `skep node ls` on a manager still lists this node, `skep node rm NODE` removes it");
     }

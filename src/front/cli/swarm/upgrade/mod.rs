@@ -36,7 +36,7 @@ use crate::front::cli::recovery::backup::save_verified;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::output::{table, warn};
-use crate::front::install::{VERSION, progress};
+use crate::front::install::{BACKUP_DIR, VERSION, progress};
 
 mod lock;
 mod plan;
@@ -215,5 +215,3 @@ fn conclude(context: &mut CommandContext, report: &Value, text: &str) -> Ended {
 
 const COLUMNS: [(&str, &str); 5] =
     [("NODE", "name"), ("HOST", "host"), ("ROLE", "role"), ("VERSION", "version"), ("STATE", "state")];
-/// Outside the data directory, which a restore needs empty.
-const BACKUP_DIR: &str = "/var/lib/skep-backups";
