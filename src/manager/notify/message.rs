@@ -189,7 +189,9 @@ fn inert(text: &str) -> String {
     let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {
         inert.push(if character == '`' { '\'' } else { character });
-        if matches!(character, '@' | '.' | ':') && characters.peek().is_some_and(|next| *next != ' ') {
+        // No top-level domain begins with a digit, so numbers stay whole.
+        let may_link = |next: &char| *next != ' ' && !(character == '.' && next.is_ascii_digit());
+        if matches!(character, '@' | '.' | ':') && characters.peek().is_some_and(may_link) {
             inert.push('\u{200b}');
         }
     }

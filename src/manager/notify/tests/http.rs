@@ -208,3 +208,9 @@ fn open_alerts_come_before_the_ends_of_others() {
     let text = message(entries).body(Format::Ntfy).unwrap().text;
     assert!(["former", "present", "mended"].map(|word| text.find(word).unwrap()).is_sorted(), "{text}");
 }
+
+#[test]
+fn a_number_in_a_detail_stays_whole_and_a_host_does_not() {
+    let text = message(vec![entry("full", "7.5GiB at a.example", None)]).body(Format::Ntfy).unwrap().text;
+    assert!(text.contains("7.5GiB at a.\u{200b}example"), "{text}");
+}
