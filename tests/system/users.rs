@@ -1,9 +1,9 @@
 //! Users' keys, from a host that runs no node.
 
-use std::path::PathBuf;
+mod upgrade;
 
 use crate::command::Ended;
-use crate::frame::{Host, Lan, binary};
+use crate::frame::{Host, Lan};
 
 const FLAGS: &str = "--containers none";
 
@@ -72,29 +72,4 @@ fn a_key_outlives_rotations_and_ends_when_it_expires_or_is_replaced() {
 
     let foreign = other.skep(&format!("user add ci --role admin --manager {}", manager.address)).ok();
     run(client, &foreign, "node ls").refused_with_hint(3, &["not of the swarm"]);
-}
-
-#[test]
-#[ignore = "needs the binary of a release: run scripts/compat"]
-fn a_manager_before_an_upgrade_takes_no_user_for_a_node() {
-    let lan = Lan::start().expect("the machine can run system tests");
-    let old: PathBuf = std::env::var_os("SKEP_OLD_BIN").expect("SKEP_OLD_BIN names the release's binary").into();
-    let (manager, client) = (lan.host("m"), &lan.outside);
-    manager.install(&old);
-    manager.start_node(FLAGS);
-    manager.install(&binary());
-    manager.skep("user add ci --role admin").refused(3, &["newer version"]);
-    manager.kill("node", "TERM");
-
-    // The old version cannot open an upgraded store, so it gets a copy with the same swarm and root.
-    manager.sh("cp -a data before").ok();
-    manager.start_node(FLAGS);
-    let id = manager.rows("node ls")[0]["id"].as_str().unwrap().to_owned();
-    let context = manager.until(&format!("skep user add {id} --role admin")).trim().to_owned();
-    run(client, &context, "node ls").ok();
-    manager.kill("node", "TERM");
-    manager.sh("mv data after; mv before data").ok();
-    manager.install(&old);
-    manager.start_node(FLAGS);
-    run(client, &context, "node ls").refused(3, &["certificate"]);
 }
