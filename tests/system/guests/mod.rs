@@ -127,7 +127,7 @@ fn start_guests(mirror: &Mirror) -> [Guest; 2] {
 fn released_binary(commit: &str) -> PathBuf {
     let built = || PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("../compat/{commit}/skep"));
     let old = std::env::var_os("SKEP_OLD_BIN").map_or_else(built, PathBuf::from);
-    assert!(old.exists(), "`scripts/compat {commit}` builds {}", old.display());
+    assert!(old.exists(), "`scripts/compat --build {commit}` builds {}", old.display());
     old
 }
 
