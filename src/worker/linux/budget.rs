@@ -3,6 +3,7 @@
 //! [`Budget`] gives each kind a fixed part of the limit of open files. [`Shares`] divides a part among clients.
 
 use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -46,6 +47,13 @@ impl Budget {
             api_connections: count(1, 2, 384),
         }
     }
+}
+
+/// Gives a descriptor that lives as long as a task a high number, if one is free. Those for a new child then get low numbers,
+/// and the child need not copy the others.
+pub fn set_aside(descriptor: OwnedFd) -> OwnedFd {
+    const FIRST_HIGH: i32 = 256;
+    rustix::io::fcntl_dupfd_cloexec(&descriptor, FIRST_HIGH).unwrap_or(descriptor)
 }
 
 /// A number of things that go to whoever asks first. Clones share them.

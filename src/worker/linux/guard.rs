@@ -13,6 +13,7 @@ use rustix::fs::{FlockOperation, Mode, OFlags, ResolveFlags, flock};
 use rustix::io::Errno;
 use zeroize::Zeroizing;
 
+use super::budget::set_aside;
 use super::directories::SHARED_MEMORY;
 
 /// Holds one descriptor.
@@ -90,7 +91,7 @@ fn lock(dir: &Path) -> Option<OwnedFd> {
         Err(Errno::NOSYS | Errno::PERM) => rustix::fs::open(dir, flags, Mode::empty()).ok()?,
         opened => opened.ok()?,
     };
-    flock(&dir, FlockOperation::NonBlockingLockShared).ok().map(|()| dir)
+    flock(&dir, FlockOperation::NonBlockingLockShared).ok().map(|()| set_aside(dir))
 }
 
 /// Skips what it cannot read, and what is too large to be a secret or a config.

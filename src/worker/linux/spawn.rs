@@ -5,6 +5,8 @@
 
 #![allow(unsafe_code)]
 
+mod steps;
+
 use std::collections::BTreeMap;
 use std::ffi::{CString, c_char};
 use std::fs::File;
@@ -15,11 +17,13 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Gid, Resource, Rlimit, Uid, getrlimit, setrlimit};
 use rustix::thread::{CapabilitySet, CapabilitySets, LinkNameSpaceType};
 use serde::{Deserialize, Serialize};
 
+use self::steps::{Step, explain, failed};
 use super::cgroup::Cgroup;
 use super::pid_file::Slot;
 use super::user::Credentials;
@@ -61,12 +65,13 @@ impl Spawning {
         slot: Option<Slot>,
     ) -> Result<Self, String> {
         let program = argv.first().ok_or("the command is empty")?.clone();
-        let mut setup = Setup::new(environment, cgroup, slot)?;
-        let (report, detached) = Detached::new(argv, environment, &setup.cgroup_files)
-            .map_err(|error| explain(&error, &program, environment))?;
-        setup.detached = Some(detached);
-        let [stdout, stderr] = output.map(Stdio::from);
-        let pid = start(argv, environment, setup, [Stdio::null(), stdout, stderr])?;
+        let setup = Setup::new(environment, cgroup, slot)?;
+        let failed = |error: io::Error| explain(&error, &program, environment);
+        let (report, detached) = Detached::new(argv, environment, output, &setup.cgroup_files).map_err(failed)?;
+        let pid = match detached.fork(&setup).map_err(failed)? {
+            Some(pid) => pid,
+            None => start(argv, environment, setup, detached.stdio.map(Stdio::from))?,
+        };
         Ok(Self { pid, report, program, environment: environment.clone() })
     }
 
@@ -141,8 +146,8 @@ fn start(argv: &[String], environment: &Environment, setup: Setup, stdio: [Stdio
     let [stdin, stdout, stderr] = stdio;
     let mut command = Command::new(program);
     command.args(args).env_clear().envs(&environment.variables).stdin(stdin).stdout(stdout).stderr(stderr);
-    // SAFETY: `Setup::apply` only makes system calls on data that was prepared before the fork. It neither allocates nor locks.
-    unsafe { command.pre_exec(move || setup.apply()) };
+    // SAFETY: both only make system calls on data that was prepared before the fork. They neither allocate nor lock.
+    unsafe { command.pre_exec(move || setup.begin_session().and_then(|()| setup.become_task())) };
     match command.spawn() {
         Ok(child) => Ok(child.id().cast_signed()),
         Err(error) => Err(explain(&error, program, environment)),
@@ -214,6 +219,25 @@ pub fn unshare_mounts() -> io::Result<()> {
     Ok(unsafe { rustix::thread::unshare_unsafe(rustix::thread::UnshareFlags::NEWNS) }?)
 }
 
+/// Gives the calling thread a new network namespace.
+pub fn unshare_network() -> io::Result<()> {
+    // SAFETY: the table of descriptors is not unshared, so every descriptor stays valid.
+    Ok(unsafe { rustix::thread::unshare_unsafe(rustix::thread::UnshareFlags::NEWNET) }?)
+}
+
+/// Reads an option of the old iptables, whose buffer holds the request first and the answer afterwards.
+pub fn read_iptables(socket: BorrowedFd<'_>, wants_entries: bool, buffer: &mut [u8]) -> io::Result<()> {
+    // `IPT_SO_GET_INFO` and `IPT_SO_GET_ENTRIES`.
+    let (option, mut length) = (if wants_entries { 65 } else { 64 }, buffer.len() as libc::socklen_t);
+    // SAFETY: neither option has a pointer in its buffer, and the kernel refuses a length that does not fit its answer.
+    match unsafe {
+        libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_IP, option, buffer.as_mut_ptr().cast(), &raw mut length)
+    } {
+        -1 => Err(io::Error::last_os_error()),
+        _ => Ok(()),
+    }
+}
+
 /// Makes a mount read-only, and all mounts below it. It needs Linux 5.12.
 pub fn make_tree_read_only(tree: BorrowedFd<'_>) -> io::Result<()> {
     // A `struct mount_attr` whose `attr_set` is `MOUNT_ATTR_RDONLY`.
@@ -240,7 +264,6 @@ pub fn unblock_signals() {
 
 /// What the child does between `fork` and `exec`.
 struct Setup {
-    detached: Option<Detached>,
     has_terminal: bool,
     passed: Vec<OwnedFd>,
     namespace: Option<OwnedFd>,
@@ -257,10 +280,13 @@ struct Setup {
     binds_low_port: bool,
 }
 
-/// What a child needs to execute its program by itself. `Command::spawn` returns when the child closes a pipe, which it
-/// would else do only with that `exec`.
+/// What a child needs to execute its program by itself. `Command::spawn` would wait for that `exec`, and would have the child
+/// copy and close every descriptor of every other task.
 struct Detached {
+    stdio: [OwnedFd; 3],
     report: OwnedFd,
+    /// Readable once the child has a table of descriptors of its own.
+    has_unshared: OwnedFd,
     /// Sorted. All others are closed, or a child that hangs would keep the shim's lock and connections.
     kept: Vec<u32>,
     argv: Strings,
@@ -282,14 +308,50 @@ impl Strings {
 
 impl Detached {
     /// Also returns the parent's end of the report. `argv` is not empty.
-    fn new(argv: &[String], environment: &Environment, needed: &[File]) -> io::Result<(PipeReader, Self)> {
+    fn new(
+        argv: &[String],
+        environment: &Environment,
+        [stdout, stderr]: [OwnedFd; 2],
+        needed: &[File],
+    ) -> io::Result<(PipeReader, Self)> {
         let (reader, writer) = io::pipe()?;
         rustix::io::ioctl_fionbio(&reader, true)?;
         let kept = needed.iter().map(File::as_raw_fd).chain([writer.as_raw_fd()]);
         let mut kept = Vec::from_iter(kept.map(i32::cast_unsigned));
         kept.sort_unstable();
-        let variables = Strings::new(environment.variables.iter().map(|(name, value)| format!("{name}={value}")))?;
-        Ok((reader, Self { report: writer.into(), kept, argv: Strings::new(argv.iter().cloned())?, variables }))
+        let detached = Self {
+            stdio: [File::open("/dev/null")?.into(), stdout, stderr],
+            report: writer.into(),
+            has_unshared: eventfd(0, EventfdFlags::CLOEXEC)?,
+            kept,
+            argv: Strings::new(argv.iter().cloned())?,
+            variables: Strings::new(environment.variables.iter().map(|(name, value)| format!("{name}={value}")))?,
+        };
+        Ok((reader, detached))
+    }
+
+    /// Returns the pid once the child no longer shares this process's descriptors. `None` if the kernel cannot do that.
+    fn fork(&self, setup: &Setup) -> io::Result<Option<i32>> {
+        // SAFETY: no descriptor has that number.
+        if unsafe { close_range(u32::MAX, u32::MAX, 0) }.is_err() {
+            return Ok(None);
+        }
+        let (flags, mut pidfd) = (libc::c_long::from(libc::CLONE_FILES | libc::CLONE_PIDFD | libc::SIGCHLD), -1);
+        // SAFETY: the child gets a copy of the memory, as with `fork`, and neither allocates nor locks. While it shares the
+        // descriptors, it uses only those of `self` and `setup`, which stay borrowed until the wait below has ended.
+        let pid = unsafe { libc::syscall(libc::SYS_clone, flags, 0_usize, &raw mut pidfd, 0_usize, 0_usize) };
+        if pid == 0 {
+            self.run(setup);
+        } else if pid < 0 {
+            // An emulator may lack the flags.
+            let error = io::Error::last_os_error();
+            return if error.raw_os_error() == Some(libc::EINVAL) { Ok(None) } else { Err(error) };
+        }
+        // SAFETY: the kernel has just opened the descriptor.
+        let has_ended = unsafe { OwnedFd::from_raw_fd(pidfd) };
+        let mut events = [&self.has_unshared, &has_ended].map(|it| PollFd::new(it, PollFlags::IN));
+        while poll(&mut events, None).is_err() {}
+        Ok(Some(pid as i32))
     }
 
     /// Only for the child.
@@ -297,15 +359,8 @@ impl Detached {
         unsafe extern "C" {
             static mut environ: *const *const c_char;
         }
-        let mut first = 3;
-        for kept in self.kept.iter().copied().chain([u32::MAX]) {
-            if first < kept {
-                // SAFETY: this function does not return, so no owner of a closed descriptor uses or drops it.
-                unsafe { libc::syscall(libc::SYS_close_range, first, kept - 1, 0_u32) };
-            }
-            first = first.max(kept.saturating_add(1));
-        }
-        let error = setup.become_task().err().unwrap_or_else(|| {
+        let prepared = setup.begin_session().and_then(|()| self.take_descriptors()).and_then(|()| setup.become_task());
+        let error = prepared.err().unwrap_or_else(|| {
             // SAFETY: the child has one thread. Both arrays end in a null pointer, and outlive the call with their strings.
             unsafe {
                 environ = self.variables.addresses.as_ptr().cast();
@@ -318,22 +373,46 @@ impl Detached {
         // SAFETY: the call takes no pointer, and runs none of the parent's handlers.
         unsafe { libc::_exit(127) }
     }
+
+    /// Only for the child. The kernel copies no descriptor above the last one that it needs (see `budget::set_aside`).
+    fn take_descriptors(&self) -> io::Result<()> {
+        let own = self.stdio.iter().chain([&self.has_unshared]).map(|it| it.as_raw_fd().cast_unsigned());
+        let last = own.chain(self.kept.iter().copied()).max().unwrap_or(0);
+        // SAFETY: only the child's new table changes. The child never returns from `run`, so no owner of a descriptor that is
+        // closed or replaced here uses or drops it.
+        unsafe {
+            close_range(last + 1, u32::MAX, libc::CLOSE_RANGE_UNSHARE)?;
+            rustix::io::write(&self.has_unshared, &1_u64.to_ne_bytes())?;
+            for (number, stream) in (0..).zip(&self.stdio) {
+                if libc::dup2(stream.as_raw_fd(), number) == -1 {
+                    return Err(io::Error::last_os_error());
+                }
+            }
+            let mut first = 3;
+            for kept in self.kept.iter().copied().chain([u32::MAX]) {
+                if first < kept {
+                    close_range(first, kept - 1, 0)?;
+                }
+                first = first.max(kept.saturating_add(1));
+            }
+        }
+        Ok(())
+    }
 }
 
-/// The child can report only one number, so the step that failed goes in the bits above the error number.
-#[derive(Clone, Copy)]
-enum Step {
-    Session = 1,
-    Record,
-    Cgroup,
-    OomScore,
-    Limits,
-    User,
-    Directory,
-    Namespace,
+/// It needs Linux 5.9.
+///
+/// # Safety
+///
+/// No owner of a descriptor in the range may use or drop it afterwards.
+unsafe fn close_range(first: u32, last: u32, flags: u32) -> io::Result<()> {
+    // SAFETY: the call takes no pointer.
+    match unsafe { libc::syscall(libc::SYS_close_range, first, last, flags) } {
+        -1 => Err(io::Error::last_os_error()),
+        _ => Ok(()),
+    }
 }
 
-const STEP_SHIFT: u32 = 16;
 const BIND: CapabilitySet = CapabilitySet::NET_BIND_SERVICE;
 
 impl Setup {
@@ -341,7 +420,6 @@ impl Setup {
         let Credentials { uid, gid, groups } = &environment.credentials;
         let groups = groups.as_ref().map(|groups| groups.iter().copied().map(Gid::from_raw).collect());
         Ok(Self {
-            detached: None,
             has_terminal: false,
             passed: Vec::new(),
             namespace: None,
@@ -360,7 +438,7 @@ impl Setup {
         })
     }
 
-    fn apply(&self) -> io::Result<()> {
+    fn begin_session(&self) -> io::Result<()> {
         // Not through libc, which refuses the signals that it reserves, although `posix_spawn` leaves them ignored.
         let (default_action, mask_bytes) = ([0_u64; 8], LAST_SIGNAL as usize / 8);
         for signal in (1..=LAST_SIGNAL).map(libc::c_long::from) {
@@ -375,11 +453,7 @@ impl Setup {
             rustix::process::ioctl_tiocsctty(stdin).map_err(failed(Step::Session))?;
         }
         rustix::process::set_child_subreaper(Some(rustix::process::getpid())).map_err(failed(Step::Session))?;
-        self.slot.iter().try_for_each(Slot::fill).map_err(failed(Step::Record))?;
-        match &self.detached {
-            Some(detached) => detached.run(self),
-            None => self.become_task(),
-        }
+        self.slot.iter().try_for_each(Slot::fill).map_err(failed(Step::Record))
     }
 
     fn become_task(&self) -> io::Result<()> {
@@ -429,34 +503,6 @@ impl Setup {
     }
 }
 
-fn failed(step: Step) -> impl Fn(rustix::io::Errno) -> io::Error {
-    move |errno| io::Error::from_raw_os_error(((step as i32) << STEP_SHIFT) | errno.raw_os_error())
-}
-
-fn explain(error: &io::Error, program: &str, environment: &Environment) -> String {
-    let Some(number) = error.raw_os_error() else { return format!("cannot run {program:?}: {error}") };
-    let cause = io::Error::from_raw_os_error(number & ((1 << STEP_SHIFT) - 1));
-    let uid = environment.credentials.uid;
-    let steps = [
-        (Step::Session, "start a session".to_owned()),
-        (Step::Record, "write its pid to the data directory".to_owned()),
-        (Step::Cgroup, "enter the cgroup".to_owned()),
-        (Step::Namespace, "enter the network namespace".to_owned()),
-        (Step::OomScore, format!("set oom_score_adj to {}", environment.oom_score_adj)),
-        (Step::Limits, "set the ulimits".to_owned()),
-        (Step::User, format!("change to uid {uid}")),
-        (Step::Directory, format!("enter the working directory {:?} as uid {uid}", environment.dir)),
-    ];
-    match (steps.iter().find(|(step, _)| *step as i32 == number >> STEP_SHIFT), cause.kind()) {
-        (Some((_, attempt)), _) => format!("cannot {attempt}: {}", describe(&cause)),
-        (None, io::ErrorKind::NotFound) if !program.contains('/') => {
-            format!("cannot run {program:?}: command not found in PATH")
-        }
-        (None, io::ErrorKind::PermissionDenied) => format!("cannot run {program:?} as uid {uid}: {}", describe(&cause)),
-        (None, _) => format!("cannot run {program:?}: {}", describe(&cause)),
-    }
-}
-
 /// Every limit of a task: as its spec says, or else the default, as far as the shim's hard limit allows.
 fn limits(ulimits: &[Ulimit]) -> Result<Vec<(Resource, Rlimit)>, String> {
     check_ulimits(ulimits)?;
@@ -472,4 +518,41 @@ fn limits(ulimits: &[Ulimit]) -> Result<Vec<(Resource, Rlimit)>, String> {
         (resource, limit)
     };
     Ok(ULIMITS.map(limit).to_vec())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::worker::linux::budget::set_aside;
+
+    /// Returns the outcome and the output.
+    fn run(argv: &[&str], dir: &str) -> Result<String, String> {
+        let (mut reader, writer) = io::pipe().unwrap();
+        let argv = Vec::from_iter(argv.iter().map(|word| (*word).to_owned()));
+        let environment = Environment { dir: dir.into(), ..Environment::default() };
+        let output = [writer.try_clone().unwrap().into(), writer.into()];
+        let mut child = Spawning::begin(&argv, &environment, &Cgroup::default(), output, None)?;
+        let mut text = String::new();
+        reader.read_to_string(&mut text).unwrap();
+        rustix::process::waitpid(rustix::process::Pid::from_raw(child.pid), rustix::process::WaitOptions::empty())
+            .unwrap();
+        poll(&mut [PollFd::new(&child, PollFlags::IN)], None).unwrap();
+        child.outcome().unwrap().map(|()| text)
+    }
+
+    #[test]
+    fn a_child_gets_only_its_streams_and_leaves_those_of_the_parent_open() {
+        let open = || OwnedFd::from(File::open("/dev/null").unwrap());
+        let others = [open(), set_aside(open())];
+        others.iter().for_each(|it| rustix::io::fcntl_setfd(it, rustix::io::FdFlags::empty()).unwrap());
+        assert_eq!(run(&["sh", "-c", "ls /proc/$$/fd; echo error >&2"], "/").unwrap(), "0\n1\n2\nerror\n");
+        assert!(others.iter().all(|it| rustix::io::fcntl_getfd(it).is_ok()));
+    }
+
+    #[test]
+    fn the_step_that_fails_is_named() {
+        assert!(run(&["no-such-program"], "/").unwrap_err().ends_with("command not found in PATH"));
+        assert!(run(&["true"], "/no/such/directory").unwrap_err().starts_with("cannot enter the working directory"));
+    }
 }

@@ -14,6 +14,7 @@ use bytesize::ByteSize;
 
 use crate::base::types::workload::process::Rotation;
 use crate::base::types::workload::{LogLine, LogPage, LogPosition, LogStream};
+use crate::worker::linux::budget::set_aside;
 
 /// Appends one record in the format of the files.
 pub fn encode(batch: &mut Vec<u8>, time: &str, stream: LogStream, text: &[u8], is_partial: bool) {
@@ -51,7 +52,7 @@ impl LogWriter {
         let file = File::options().read(true).write(true).open(path(dir, start))?;
         writer.size_bytes = RecordEnds::new(&file)?.previous()?.unwrap_or(0);
         file.set_len(writer.size_bytes)?;
-        writer.file = Some(file);
+        writer.file = Some(set_aside(file.into()).into());
         Ok(writer)
     }
 
@@ -90,7 +91,7 @@ impl LogWriter {
 
     fn rotate(&mut self) -> io::Result<()> {
         let start = self.starts.back().map_or(0, |start| start + self.size_bytes);
-        self.file = Some(File::create(path(&self.dir, start))?);
+        self.file = Some(set_aside(File::create(path(&self.dir, start))?.into()).into());
         self.size_bytes = 0;
         self.starts.push_back(start);
         let excess = self.starts.len().saturating_sub(self.rotation.files);

@@ -19,6 +19,7 @@ use crate::base::sys::error::describe;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::workload::process::Rotation;
 use crate::base::types::workload::{LogLine, LogStream};
+use crate::worker::linux::budget::set_aside;
 use crate::worker::linux::user::Credentials;
 
 #[derive(Debug)]
@@ -67,7 +68,7 @@ impl Output {
         let source = |name: &str, stream| -> io::Result<Source> {
             let fifo =
                 rustix::fs::open(dir.join(name), OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
-            Ok(Source { fifo: fifo.into(), stream, partial: Vec::new(), is_in_line: false })
+            Ok(Source { fifo: set_aside(fifo).into(), stream, partial: Vec::new(), is_in_line: false })
         };
         let sources = [source(STDOUT, LogStream::Stdout)?, source(STDERR, LogStream::Stderr)?];
         let writer = LogWriter::open(dir, rotation)?;
