@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::passage;
 use super::rules::{self, CHECKED, PORTS, table_name};
+use super::{legacy, passage};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::NodeId;
 use crate::worker::linux::links;
@@ -26,6 +26,8 @@ pub struct Host {
     ports: Option<BTreeSet<String>>,
     is_checked: bool,
     passage: Passage,
+    /// The chain of the old iptables at the last look, if it could be read.
+    legacy_chain: Option<Vec<u8>>,
 }
 
 #[derive(Debug)]
@@ -51,12 +53,14 @@ struct Forwarding {
 
 impl Host {
     pub const fn new(file: PathBuf) -> Self {
-        Self { file, ports: None, is_checked: false, passage: Passage::Unknown }
+        Self { file, ports: None, is_checked: false, passage: Passage::Unknown, legacy_chain: None }
     }
 
     pub fn recheck(&mut self, have_rules_changed: bool) {
         self.is_checked = false;
-        if matches!(self.passage, Passage::Open) && (have_rules_changed || passage::has_legacy_rules()) {
+        let before = std::mem::replace(&mut self.legacy_chain, legacy::forward_chain().ok());
+        let has_legacy_changed = before.is_none() || before != self.legacy_chain;
+        if matches!(self.passage, Passage::Open) && (have_rules_changed || has_legacy_changed) {
             self.passage = Passage::Unknown;
         }
     }

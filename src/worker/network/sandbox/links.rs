@@ -1,8 +1,10 @@
 //! Creates and removes the namespace of a container and its links.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io;
 use std::net::Ipv4Addr;
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,11 +13,12 @@ use ipnet::Ipv4Net;
 
 use super::addresses::router;
 use super::filters;
+use super::requests::{End, Hop, Requests, add_namespace, index_of};
 use crate::base::sys::error::describe;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::linux::links::{self, Link};
-use crate::worker::linux::net::{self, NAMESPACE_DIR, in_namespace, ip};
+use crate::worker::linux::net::{self, NAMESPACE_DIR, in_namespace};
 use crate::worker::network::overlay::names::{Names, gateway_prefix, node_tag, tag};
 use crate::worker::network::overlay::{BRIDGE, mac};
 use crate::worker::network::routes::{routes, routing_table};
@@ -85,49 +88,39 @@ impl Veth {
         }
     }
 
-    /// For `ip` on the other side. With an address of its own, the host's end is not given another by udev.
-    fn outer_script(&self, namespace: &str) -> String {
-        let Self { name, address, mtu, peer } = self;
-        let veth =
-            format!("mtu {mtu} type veth peer name {name} address {} mtu {mtu} netns {namespace}", mac(*address));
-        match peer {
-            Peer::Overlay { .. } => format!("link add name v{} master {BRIDGE} up {veth}\n", tag(namespace)),
-            Peer::Host { name, .. } => format!("link add name {name} address {} {veth}\n", mac(router(*address))),
-        }
+    /// Creates the pair from the other side. With an address of its own, the host's end is not given another by udev.
+    fn create(&self, outer: &str, namespace: &Path) -> io::Result<()> {
+        let outer_mac = matches!(self.peer, Peer::Host { .. }).then(|| mac(router(self.address)));
+        let inner = End { name: &self.name, mac: Some(mac(self.address)), mtu: self.mtu };
+        let outer = End { name: outer, mac: outer_mac, mtu: self.mtu };
+        Requests::open()?.add_pair(&outer, &inner, File::open(namespace)?.as_fd())
     }
 
-    /// For `ip` on the host. Each line leaves a link that is right as it is.
-    fn host_script(&self) -> String {
-        let (Peer::Host { name, .. }, address, router) = (&self.peer, self.address, router(self.address)) else {
-            return String::new();
-        };
-        format!(
-            "link set dev {name} nomaster up\n\
-             address replace {router}/32 dev {name}\n\
-             route replace {address}/32 dev {name} src {router}\n"
-        )
+    /// On the host. Each step leaves a link that is right as it is.
+    fn set_up_host_end(&self, name: &str) -> io::Result<()> {
+        let (requests, link, router) = (Requests::open()?, index_of(name)?, router(self.address));
+        requests.set_up(link, None)?;
+        requests.add_address(link, router.into())?;
+        requests.add_route(self.address.into(), Hop::Link(link, Some(router)))
     }
 
-    /// For `ip` in the container.
-    fn inner_script(&self) -> String {
-        let Self { name, address, .. } = self;
-        let (prefix_len, route) = match self.peer {
+    /// In the container.
+    fn set_up_inner_end(&self) -> io::Result<()> {
+        let (requests, link, router) = (Requests::open()?, index_of(&self.name)?, router(self.address));
+        let prefix_len = if let Peer::Overlay { prefix_len, .. } = self.peer { prefix_len } else { 32 };
+        let address = Ipv4Net::new(self.address, prefix_len).map_err(io::Error::other)?;
+        requests.add_address(link, address)?;
+        requests.set_up(link, None)?;
+        match self.peer {
             // Programs in the container add routes through the router, which needs a route to it.
             Peer::Host { .. } => {
-                (32, format!("route add {0}/32 dev {name}\nroute add default via {0} dev {name}\n", router(*address)))
+                requests.add_route(router.into(), Hop::Link(link, None))?;
+                requests.add_route(Ipv4Net::default(), Hop::Router(link, router))?;
             }
             // Without the link, the overlay's traffic must not take the default route and leave the node in the clear.
-            Peer::Overlay { prefix_len, .. } => {
-                let subnet = Ipv4Net::new(*address, prefix_len).unwrap_or_default().trunc();
-                (prefix_len, format!("route replace unreachable {subnet} metric 9999\n"))
-            }
-        };
-        format!(
-            "address add {address}/{prefix_len} broadcast + dev {name}\n\
-             link set dev {name} up\n\
-             {route}link set dev {name} alias {}\n",
-            self.seal()
-        )
+            Peer::Overlay { .. } => requests.add_route(address, Hop::Unreachable)?,
+        }
+        requests.set_alias(link, &self.seal())
     }
 }
 
@@ -171,24 +164,32 @@ pub fn build(name: &str, links: &[Veth]) -> Result<(), String> {
         in_namespace(&path, || {
             let found = links::list()?;
             missing.retain(|link| !found.iter().any(|it| it.ifname == link.name && it.ifalias == link.seal()));
-            net::attempt("ip", &String::from_iter(missing.iter().map(|it| format!("link delete dev {}\n", it.name))));
+            // What stays makes the creation fail.
+            missing.iter().for_each(|link| drop(delete(&link.name)));
             Ok(())
         })?;
     } else {
-        // A killed `ip` may have left an empty file.
-        let _ = std::fs::remove_file(&path);
-        ip(&format!("netns add {name}\n"))?;
+        add_namespace(&path).map_err(|error| format!("cannot create the namespace {name}: {}", describe(&error)))?;
     }
     for link in links {
-        let create = if missing.contains(link) { link.outer_script(name) } else { String::new() };
+        let is_missing = missing.contains(link);
         match &link.peer {
-            Peer::Overlay { namespace, .. } => in_namespace(namespace, || ip(&create))?,
+            Peer::Overlay { namespace, .. } if is_missing => in_namespace(namespace, || {
+                let port = format!("v{}", tag(name));
+                link.create(&port, &path).map_err(cannot("create", &link.name))?;
+                let attach = || Requests::open()?.set_up(index_of(&port)?, Some(index_of(BRIDGE)?));
+                attach().map_err(cannot("set up", &port))
+            })?,
+            Peer::Overlay { .. } => {}
             Peer::Host { name, is_filtered } => {
-                ip(&(create + &link.host_script()))?;
+                if is_missing {
+                    link.create(name, &path).map_err(cannot("create", name))?;
+                }
+                net::set_sysctls(&[(&format!("ipv6/conf/{name}/disable_ipv6"), "1")])?;
+                link.set_up_host_end(name).map_err(cannot("set up", name))?;
                 if *is_filtered {
                     attach_filters(name, link.address)?;
                 }
-                net::set_sysctls(&[(&format!("ipv6/conf/{name}/disable_ipv6"), "1")])?;
                 for setting in HOST_END_SETTINGS {
                     net::set_sysctls(&[(&format!("ipv4/conf/{name}/{setting}"), "1")])?;
                 }
@@ -196,24 +197,31 @@ pub fn build(name: &str, links: &[Veth]) -> Result<(), String> {
         }
     }
     in_namespace(&path, || {
-        for Veth { name, .. } in &missing {
+        Requests::open().and_then(|it| it.set_up(index_of("lo")?, None)).map_err(cannot("set up", "lo"))?;
+        missing.iter().try_for_each(|link| {
+            let name = &link.name;
             // `arp_notify` tells the neighbours on an overlay that the address has a new holder.
             net::set_sysctls(&[
                 (&format!("ipv6/conf/{name}/disable_ipv6"), "1"),
                 (&format!("ipv4/conf/{name}/arp_notify"), "1"),
             ])?;
-        }
-        ip(&missing.iter().fold("link set dev lo up\n".to_owned(), |script, link| script + &link.inner_script()))
+            link.set_up_inner_end().map_err(cannot("set up", name))
+        })
     })
+}
+
+/// Deletes a link of the calling thread's namespace, with its other end.
+pub fn delete(name: &str) -> io::Result<()> {
+    Requests::open()?.delete(index_of(name)?)
+}
+
+fn cannot(verb: &str, link: &str) -> impl Fn(io::Error) -> String {
+    move |error| format!("cannot {verb} the link {link}: {}", describe(&error))
 }
 
 /// A kernel without filters still runs containers, which only the table isolates then.
 fn attach_filters(name: &str, container: Ipv4Addr) -> Result<(), String> {
-    let attach = || {
-        let index = rustix::net::netdevice::name_to_index(std::os::unix::net::UnixDatagram::unbound()?, name)?;
-        filters::attach(index, container)
-    };
-    match attach() {
+    match index_of(name).and_then(|link| filters::attach(link, container)) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::Unsupported) => {
             if !LACKS_FILTERS.swap(true, Ordering::Relaxed) {
                 warn!(
@@ -222,7 +230,7 @@ fn attach_filters(name: &str, container: Ipv4Addr) -> Result<(), String> {
             }
             Ok(())
         }
-        result => result.map_err(|error| format!("cannot filter the link {name}: {}", describe(&error))),
+        result => result.map_err(cannot("filter", name)),
     }
 }
 
@@ -231,9 +239,15 @@ pub fn destroy(node: NodeId, task: ObjectId, links: &[Veth]) {
     let path = namespace_path(node, task);
     // Closing connections can keep the namespace for a minute, and another task may get its overlay addresses sooner.
     let overlays = links.iter().filter(|link| matches!(link.peer, Peer::Overlay { .. }));
-    let script = String::from_iter(overlays.map(|link| format!("address flush dev {}\n", link.name)));
-    // The links of an overlay that was removed are gone already, and so may be the mount.
-    let _ = in_namespace(&path, || ip(&script));
+    let names = Vec::from_iter(overlays.map(|link| &link.name));
+    let flush = || {
+        let mut found = links::named_addresses()?.into_iter().filter(|(name, _)| names.contains(&name));
+        found.try_for_each(|(name, address)| links::remove_address(index_of(&name)?, address))
+    };
+    if !names.is_empty() {
+        // The mount may be gone.
+        let _ = in_namespace(&path, || flush().map_err(|error: io::Error| describe(&error)));
+    }
     let _ = rustix::mount::unmount(&path, rustix::mount::UnmountFlags::DETACH);
     if let Err(error) = std::fs::remove_file(&path) {
         warn!("cannot remove the network namespace of task {task}: {error}");

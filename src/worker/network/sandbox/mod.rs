@@ -27,9 +27,11 @@ use crate::worker::linux;
 pub mod addresses;
 pub mod filters;
 mod host;
+mod legacy;
 mod links;
 mod offload;
 pub mod passage;
+mod requests;
 mod rules;
 pub mod trial;
 

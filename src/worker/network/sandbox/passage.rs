@@ -13,8 +13,8 @@
 //! Nothing is permanent. A new zone would need a reload of firewalld, which discards the runtime rules of everybody else. The
 //! passage is therefore opened again after each change of the host's rules, as Docker and Podman do after a reload.
 
+use std::fmt;
 use std::time::Duration;
-use std::{fmt, fs};
 
 use serde_json::Value;
 
@@ -57,11 +57,6 @@ pub fn open(node: NodeId) -> Result<(), String> {
 
 pub fn close(node: NodeId) -> Result<(), String> {
     set_iptables(node, false).and(set_firewalld(node, false)).and(offload::set(node, false))
-}
-
-/// Whether the host has rules in the old iptables, whose changes the kernel does not announce.
-pub fn has_legacy_rules() -> bool {
-    fs::read_to_string("/proc/net/ip_tables_names").is_ok_and(|names| names.lines().any(|name| name == "filter"))
 }
 
 /// The chains that skep does not open by itself. Empty without `nft` or root.

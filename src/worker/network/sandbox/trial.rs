@@ -9,7 +9,7 @@ use super::addresses;
 use super::links::{self, HostEnds, Veth, host_end};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::types::ObjectId;
-use crate::worker::linux::net::{self, NAMESPACE_DIR, in_namespace};
+use crate::worker::linux::net::{NAMESPACE_DIR, in_namespace};
 use crate::worker::network::overlay::names::PATCH_PREFIX;
 use crate::worker::network::routes;
 use crate::worker::network::state::NetworkState;
@@ -54,7 +54,7 @@ impl Trial {
 impl Drop for Trial {
     /// The kernel would take a moment.
     fn drop(&mut self) {
-        net::attempt("ip", &format!("link delete dev {}\n", self.host_end));
+        let _ = links::delete(&self.host_end);
     }
 }
 
