@@ -19,7 +19,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use super::spec::ProcessSpec;
 use super::volumes::{self, Source};
 use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
+use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
@@ -49,6 +49,7 @@ pub struct Pending {
     /// A thread's reference is weak, so it learns that its task was forgotten.
     tasks: BTreeMap<ObjectId, Arc<Mutex<Progress>>>,
     wake: Arc<OwnedFd>,
+    latest: Option<Thread>,
 }
 
 #[derive(Debug, Default)]
@@ -77,7 +78,7 @@ impl Pending {
     pub fn new(registry: &Registry, token: Token) -> io::Result<Self> {
         let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         registry.register(&mut SourceFd(&wake.as_raw_fd()), token, Interest::READABLE)?;
-        Ok(Self { tasks: BTreeMap::new(), wake: Arc::new(wake) })
+        Ok(Self { tasks: BTreeMap::new(), wake: Arc::new(wake), latest: None })
     }
 
     /// Does nothing for a task that is pending already.
@@ -103,8 +104,13 @@ impl Pending {
             }
         };
         let spawn = |claim| thread::spawn("pending", move || run(claim)).map_err(cannot("start a thread"));
-        if let Err(error) = claim.ok_or_else(budget::exhausted).and_then(spawn) {
-            lock(progress).outcome = Some(Err(error));
+        // Else a burst has dozens of threads. The C library keeps their stacks, and every later fork copies those.
+        if let Some(thread) = self.latest.take() {
+            thread.join(THREAD_PATIENCE);
+        }
+        match claim.ok_or_else(budget::exhausted).and_then(spawn) {
+            Ok(thread) => self.latest = Some(thread),
+            Err(error) => lock(progress).outcome = Some(Err(error)),
         }
     }
 
@@ -133,6 +139,10 @@ impl Pending {
 
     pub fn forget_all(&mut self) -> Vec<ObjectId> {
         std::mem::take(&mut self.tasks).into_keys().collect()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.tasks.is_empty()
     }
 
     pub fn has_outcome(&self) -> bool {
@@ -183,4 +193,6 @@ fn resolve(mut spec: ProcessSpec, announce: impl Fn(String) -> Result<(), String
 pub const QUIET_WAIT: Duration = Duration::from_secs(1);
 /// The request to start was made under a lease, and counts as a permit for this long.
 const FIRST_PERMIT: Duration = Duration::from_secs(1);
+/// About as long as a start takes the loop.
+const THREAD_PATIENCE: Duration = Duration::from_millis(2);
 const ASK_PAUSE: Duration = Duration::from_millis(500);

@@ -49,6 +49,8 @@ pub struct Supervisor {
     /// Processes that were killed and are still there, each with the time of the first signal.
     leftovers: BTreeMap<i32, Instant>,
     sweep_at: Option<Instant>,
+    /// Until then statuses are collected, as long as more processes are about to start.
+    report_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -91,6 +93,7 @@ impl Supervisor {
             excluded: BTreeSet::new(),
             leftovers: BTreeMap::new(),
             sweep_at: Some(monotonic()),
+            report_at: None,
         };
         for id in ids {
             supervisor.insert(id, |token, context| Task::recover(id, token, context));
@@ -196,6 +199,7 @@ impl Supervisor {
             .map(|(time, _)| *time)
             .into_iter()
             .chain(self.sweep_at)
+            .chain(self.report_at)
             .chain(self.pending.has_outcome().then(monotonic))
             .min()
     }
@@ -203,6 +207,7 @@ impl Supervisor {
     /// Gives each task that is due one turn.
     pub fn on_time(&mut self) {
         let now = monotonic();
+        self.report_at.take_if(|time| *time <= now);
         let due: Vec<ObjectId> = self.timers.iter().take_while(|(time, _)| *time <= now).map(|(_, id)| *id).collect();
         due.into_iter().for_each(|id| self.update(id, |_, _, _| {}));
         if self.sweep_at.is_some_and(|time| time <= now) {
@@ -240,6 +245,13 @@ impl Supervisor {
     }
 
     pub fn take_changed(&mut self) -> Vec<(ObjectId, Status)> {
+        if self.pending.is_empty() {
+            self.report_at = None;
+        } else if self.report_at.is_some() {
+            return Vec::new();
+        } else if !self.changed.is_empty() {
+            self.report_at = Some(monotonic() + REPORT_PAUSE);
+        }
         let changed = std::mem::take(&mut self.changed).into_iter();
         let tasks = changed.filter_map(|id| Some(&self.tasks.get(&id)?.task)).filter(|task| !task.is_quiet());
         tasks.map(|task| (task.id, task.record.status.clone())).chain(self.pending.take_waits(monotonic())).collect()
@@ -361,4 +373,6 @@ fn kill_group_of(child: i32) {
 /// A process that cannot be killed, such as one that waits for a dead disk, holds up the end of tasks no longer than this.
 const KILL_PATIENCE: Duration = Duration::from_secs(10);
 const SWEEP_PAUSE: Duration = Duration::from_millis(20);
+/// Each report costs the managers a synced write.
+const REPORT_PAUSE: Duration = Duration::from_millis(50);
 const CLEANUP_PATIENCE: Duration = Duration::from_secs(10);
