@@ -78,6 +78,7 @@ impl Inlet {
     /// Whether [`Self::serve`] must be called although nothing has changed.
     pub fn is_outdated(&self, dialer: &Dialer) -> bool {
         self.has_failed
+            || self.thread.is_none() && !self.listeners.is_empty()
             || inode(dialer) != self.inode
             || self.listeners.values().any(|listener| listener.close_at.is_some())
     }

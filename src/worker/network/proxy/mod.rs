@@ -228,7 +228,8 @@ impl Proxy {
         }
         let has_errors = !self.errors.is_empty() || !refusals.is_empty();
         let is_inlet_outdated = self.inlet.is_outdated(&self.state.dialer(Encryption::Preparing));
-        if self.resolver.refresh(self.state.backends()) || has_errors || self.thread.is_none() || is_inlet_outdated {
+        let is_paused = self.thread.is_none() && self.state.published().next().is_some();
+        if self.resolver.refresh(self.state.backends()) || has_errors || is_paused || is_inlet_outdated {
             self.apply();
         }
         if !self.is_saved {

@@ -8,16 +8,29 @@ use std::io::{self, Read as _, Write as _};
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 
+use mio::Interest;
+use mio::event::Event;
 use mio::net::TcpStream;
 use rustix::io::Errno;
+use rustix::net::{SendFlags, send};
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 
 use crate::worker::linux::budget::{Claim, Pool};
+
+/// The events that a relay needs of its sockets.
+pub const INTEREST: Interest = Interest::READABLE.add(Interest::WRITABLE).add(Interest::PRIORITY);
 
 #[derive(Debug, Default)]
 pub struct Relay {
     /// The source may have data, or have closed.
     pub is_readable: bool,
+    /// A read stops short of urgent data, an error and the end of the stream. Until an event has announced one of those, a
+    /// short read has emptied the socket, and whatever arrives later brings another event.
+    must_drain: bool,
+    /// The source has sent all its data, and closed in good order.
+    is_ending: bool,
+    /// Something has been given to the receiver's socket.
+    pub has_begun: bool,
     /// Nothing more will be sent.
     pub is_done: bool,
     /// The last read filled the buffer.
@@ -46,7 +59,14 @@ struct Pipe {
 impl Relay {
     /// Sends `bytes` ahead of the source's data.
     pub fn prepend(&mut self, bytes: Vec<u8>) {
-        self.unsent = bytes;
+        (self.unsent, self.has_begun) = (bytes, true);
+    }
+
+    /// Takes an event of the source.
+    pub fn on_event(&mut self, event: &Event) {
+        self.is_readable |= event.is_readable() || event.is_error();
+        self.must_drain |= event.is_read_closed() || event.is_priority() || event.is_error();
+        self.is_ending = event.is_read_closed() && !event.is_error();
     }
 
     /// Moves data for one turn, and returns whether more can be moved at once. An error is the source's.
@@ -63,17 +83,20 @@ impl Relay {
         Ok(true)
     }
 
-    fn copy(&mut self, mut source: &TcpStream, mut sink: &TcpStream, block: &mut [u8]) -> io::Result<()> {
+    fn copy(&mut self, mut source: &TcpStream, sink: &TcpStream, block: &mut [u8]) -> io::Result<()> {
         match source.read(block) {
             Ok(0) => {
-                self.is_done = true;
+                (self.is_done, self.has_begun) = (true, true);
                 // If the receiver is gone, the other direction finds that out.
                 let _ = sink.shutdown(Shutdown::Write);
             }
             Ok(count) => {
-                self.is_bulk = count == block.len();
+                (self.is_bulk, self.has_begun) = (count == block.len(), true);
+                self.is_readable = self.is_bulk || self.must_drain;
+                // The last data waits for the `shutdown` that follows, and shares its packet.
+                let more = if self.is_ending { SendFlags::MORE } else { SendFlags::empty() };
                 // `flush` meets an error again.
-                let written = sink.write(&block[..count]).unwrap_or(0);
+                let written = send(sink, &block[..count], more | SendFlags::NOSIGNAL).unwrap_or(0);
                 self.unsent = block[written..count].to_vec();
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.is_readable = false,

@@ -5,16 +5,16 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use mio::Registry;
 use mio::event::Event;
 use mio::net::TcpStream;
-use mio::{Interest, Registry};
 use rustc_hash::FxHashMap;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{SockRef, Socket, TcpKeepalive, Type};
 
 use super::balancer::Balancer;
 use super::dialer::Dialer;
-use super::relay::{Buffers, Relay};
+use super::relay::{Buffers, INTEREST, Relay};
 use super::run::{Meters, Source};
 use super::{Port, header};
 use crate::base::sys::time::Instant;
@@ -108,7 +108,7 @@ impl Connections {
         let address = address.as_socket().ok_or(io::ErrorKind::InvalidData)?;
         let mut client = TcpStream::from_std(socket.into());
         let id = Source::next_id(&mut self.next_id, |id| self.connections.contains_key(&id));
-        self.registry.register(&mut client, Source::Client(id).token(), Interest::READABLE | Interest::WRITABLE)?;
+        self.registry.register(&mut client, Source::Client(id).token(), INTEREST)?;
         self.meters.accepted.add(1);
         let search = Search {
             port,
@@ -174,36 +174,25 @@ impl Connections {
     pub fn on_client(&mut self, id: usize, event: &Event, now: Instant) {
         self.note_event(id, event.is_read_closed(), now);
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        connection.upstream.is_readable |= event.is_readable() || event.is_error();
+        connection.upstream.on_event(event);
         self.pump(id, event.is_error());
     }
 
     pub fn on_backend(&mut self, id: usize, event: &Event, balancers: &mut Balancers, now: Instant) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let Some(stream) = &connection.backend else { return };
-        connection.downstream.is_readable |= event.is_readable() || event.is_error();
-        if let Some(search) = &connection.search {
-            if !matches!(stream.take_error(), Ok(None)) {
-                return self.on_failure(id, AVOID_REFUSED, balancers, now);
-            }
-            // Not connected yet: the event was for an earlier attempt.
-            let Ok(backend) = stream.peer_addr() else { return };
-            if let Some(balancer) = balancers.get_mut(&search.port) {
-                balancer.on_success(backend);
-                if let Some(local) = search.proxy_protocol.and_then(|_| connection.client.local_addr().ok()) {
-                    connection.upstream.prepend(header::encode(
-                        search.proxy_protocol,
-                        Protocol::Tcp,
-                        search.client,
-                        local,
-                    ));
-                }
-            }
-            self.timers.remove(&(search.timer, id));
-            connection.search = None;
+        let is_searching = connection.search.is_some();
+        if is_searching && event.is_error() && !matches!(stream.take_error(), Ok(None)) {
+            return self.on_failure(id, AVOID_REFUSED, balancers, now);
+        }
+        connection.downstream.on_event(event);
+        if !is_searching {
+            self.pump(id, false);
+        } else if !self.begin(id, balancers) {
+            // The event was for an earlier attempt.
+            return;
         }
         self.note_event(id, event.is_read_closed(), now);
-        self.pump(id, false);
     }
 
     pub fn on_time(&mut self, balancers: &mut Balancers, now: Instant) {
@@ -275,8 +264,41 @@ impl Connections {
         }
         self.timers.remove(&(search.timer, id));
         (search.backend, search.proxy_protocol) = (next, balancer.proxy_protocol);
-        search.timer = now + if next.is_some() { search.connect_timeout } else { RETRY_PAUSE };
-        self.timers.insert((search.timer, id));
+        let timer = now + if next.is_some() { search.connect_timeout } else { RETRY_PAUSE };
+        search.timer = timer;
+        // A backend on this node has answered already. Its handshake ends before the next one begins, or a burst of clients
+        // would all pass its check for a full backlog.
+        if !self.begin(id, balancers) {
+            self.timers.insert((timer, id));
+        }
+    }
+
+    /// If the backend has accepted, ends the search and relays what the client has sent. Returns whether it has.
+    fn begin(&mut self, id: usize, balancers: &mut Balancers) -> bool {
+        let Some(Connection { client, backend: Some(stream), search, upstream, .. }) = self.connections.get_mut(&id)
+        else {
+            return false;
+        };
+        let Some((backend, search)) = stream.peer_addr().ok().and_then(|it| Some((it, search.take()?))) else {
+            return false;
+        };
+        self.timers.remove(&(search.timer, id));
+        if let Some(balancer) = balancers.get_mut(&search.port) {
+            balancer.on_success(backend);
+            if let Some(local) = search.proxy_protocol.and_then(|_| client.local_addr().ok()) {
+                upstream.prepend(header::encode(search.proxy_protocol, Protocol::Tcp, search.client, local));
+            }
+        }
+        // The client's first event may be yet to come.
+        upstream.is_readable = true;
+        self.pump(id, false);
+        if let Some(Connection { backend: Some(stream), upstream, .. }) = self.connections.get(&id)
+            && !upstream.has_begun
+        {
+            // The backend may be the one to speak first. After a failure the kernel ends the handshake in 200 ms.
+            let _ = SockRef::from(stream).set_tcp_quickack(true);
+        }
+        true
     }
 
     fn pump(&mut self, id: usize, has_client_failed: bool) {
@@ -316,12 +338,14 @@ impl Connections {
 fn connect(dialer: &Dialer, backend: SocketAddr, id: usize, registry: &Registry) -> io::Result<TcpStream> {
     let socket = dialer.socket(backend, Type::STREAM)?;
     configure(&socket)?;
+    // Holds back the last packet of the handshake, so that the client's first data can take its place.
+    socket.set_tcp_quickack(false)?;
     match socket.connect(&backend.into()) {
         Err(error) if error.raw_os_error() != Some(libc::EINPROGRESS) => return Err(error),
         _ => {}
     }
     let mut stream = TcpStream::from_std(socket.into());
-    registry.register(&mut stream, Source::Backend(id).token(), Interest::READABLE | Interest::WRITABLE)?;
+    registry.register(&mut stream, Source::Backend(id).token(), INTEREST)?;
     Ok(stream)
 }
 

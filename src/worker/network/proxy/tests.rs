@@ -139,6 +139,32 @@ fn a_client_waits_for_a_backend_and_its_address_is_passed_on() {
 }
 
 #[test]
+fn data_behind_an_urgent_byte_arrives_without_a_further_event() {
+    let mut fixture = Fixture::new();
+    fixture.publish(Protocol::Tcp, None, &[]);
+    let mut client = fixture.connect();
+    client.set_nodelay(true).unwrap();
+    client.write_all(b"ab").unwrap();
+    socket2::SockRef::from(&client).send_out_of_band(b"!").unwrap();
+    client.write_all(b"cd").unwrap();
+    let (backend, address) = fixture.listen();
+    fixture.publish(Protocol::Tcp, None, &[address]);
+    let mut received = [0; 4];
+    backend.accept().unwrap().0.read_exact(&mut received).unwrap();
+    assert_eq!(&received, b"abcd");
+}
+
+#[test]
+fn a_paused_proxy_serves_again_after_its_maintenance() {
+    let mut fixture = Fixture::new();
+    let (backend, address) = fixture.listen();
+    fixture.publish(Protocol::Tcp, None, &[address]);
+    fixture.proxy.pause();
+    fixture.proxy.maintain();
+    fixture.check(&backend);
+}
+
+#[test]
 fn a_reset_is_not_turned_into_a_clean_end() {
     let mut fixture = Fixture::new();
     let (backend, address) = fixture.listen();
