@@ -114,15 +114,26 @@ fn run(shared: &Shared, helpers: &Helpers, wake: &Wake) {
             reach::devices(helpers, Default::default())?;
             shared.exchange(&mut sent).map_err(|error| format!("its shim does not answer: {}", describe(&error)))
         });
+        let wanted = sent.as_ref().and_then(Option::as_ref);
+        let is_calm = status.as_ref().ok().zip(wanted).is_some_and(|(status, wanted)| is_settled(status, wanted));
         match status {
             Ok(status) => shared.note(status),
             // The tunnel outlives the shim, so its key stays valid.
             Err(error) => lock(&shared.report).error = Some(error),
         }
         let is_idle = lock(&shared.wanted).is_none() && !shared.client.has_tunnel();
-        wake.wait(None, if is_idle { IDLE } else { INTERVAL });
+        let interval = if is_calm { SETTLED_INTERVAL } else { INTERVAL };
+        wake.wait(None, if is_idle { IDLE } else { interval });
     }
 }
 
+/// Nobody waits for the next report of such a tunnel, and a fault takes longer than the interval to be found.
+fn is_settled(status: &TunnelStatus, wanted: &TunnelState) -> bool {
+    status.report.error.is_none()
+        && status.report.follows == Some((wanted.settings.encryption, wanted.settings.key_generation))
+        && status.peers.iter().all(|peer| peer.verdict == Some(Ok(())))
+}
+
 const INTERVAL: Duration = Duration::from_secs(1);
+const SETTLED_INTERVAL: Duration = Duration::from_secs(5);
 const IDLE: Duration = Duration::from_secs(3600);

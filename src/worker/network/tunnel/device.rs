@@ -15,6 +15,7 @@ use crate::base::sys::error::describe;
 use crate::base::sys::time::monotonic;
 use crate::base::types::NodeId;
 use crate::base::types::workload::tunnel::address;
+use crate::worker::linux::links::{self, Link};
 use crate::worker::linux::net::{self, in_namespace, ip};
 use crate::worker::linux::programs::{find, run};
 use crate::worker::network::overlay;
@@ -32,6 +33,8 @@ pub struct Namespace {
 #[derive(Debug, Default)]
 pub struct Device {
     peers: Peers,
+    /// What it was last made to match.
+    applied: Option<(TunnelState, Hosts)>,
 }
 
 impl Namespace {
@@ -77,6 +80,14 @@ impl Device {
         self.peers.last_handshake(node)
     }
 
+    /// Whether [`Self::apply`] has succeeded with these, and the link is as it left it. Starts no program. The probes notice a
+    /// wrong key, peer or route.
+    pub fn matches(&self, namespace: &Namespace, state: &TunnelState, hosts: &Hosts) -> bool {
+        let links = || net::set_sysctls(&SYSCTLS).and_then(|()| links::list());
+        self.applied.as_ref().is_some_and(|applied| applied.0 == *state && applied.1 == *hosts)
+            && namespace.enter(links).is_ok_and(|links| links.iter().any(|link| is_configured(link, state)))
+    }
+
     /// Builds or repairs the device, and sets its key and its peers.
     pub fn apply(
         &mut self,
@@ -86,6 +97,7 @@ impl Device {
         hosts: &Hosts,
         lost: &BTreeSet<NodeId>,
     ) -> Result<(), String> {
+        self.applied = None;
         let (name, port) = (tunnel_device(state.node), state.own.end.port);
         let show = || Dump::parse(&run("wg", &["show", &name, "dump"], "").ok()?);
         let found = match namespace.enter(|| Ok(show()))? {
@@ -107,7 +119,9 @@ impl Device {
                 run("wg", &Vec::from_iter(words), "").map(drop)
             })
         })?;
-        peers::clash(state).map_or(Ok(()), Err)
+        peers::clash(state).map_or(Ok(()), Err)?;
+        self.applied = Some((state.clone(), hosts.clone()));
+        Ok(())
     }
 }
 
@@ -153,7 +167,7 @@ fn create(namespace: &Namespace, state: &TunnelState) -> Result<(), String> {
 /// In the namespace. Each line leaves a link that is right as it is.
 fn configure_link(state: &TunnelState) -> Result<(), String> {
     let (name, own, mtu) = (tunnel_device(state.node), address(state.node), state.mtu);
-    net::set_sysctls(&[("ipv4/ip_forward", "0"), ("ipv6/conf/all/disable_ipv6", "1")])?;
+    net::set_sysctls(&SYSCTLS)?;
     ip(&format!(
         "link set dev lo up\n\
          link set dev {name} mtu {mtu} up\n\
@@ -162,6 +176,14 @@ fn configure_link(state: &TunnelState) -> Result<(), String> {
     ))
 }
 
+fn is_configured(link: &Link, state: &TunnelState) -> bool {
+    link.ifname == tunnel_device(state.node)
+        && link.is_up
+        && link.mtu == state.mtu
+        && link.has_address(address(state.node).into())
+}
+
+const SYSCTLS: [(&str, &str); 2] = [("ipv4/ip_forward", "0"), ("ipv6/conf/all/disable_ipv6", "1")];
 const PROGRAM: &str = "wireguard-go";
 const NO_WIREGUARD: &str = "its kernel has no WireGuard: install wireguard-go";
 /// Where `wireguard-go` listens for `wg`.

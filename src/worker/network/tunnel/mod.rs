@@ -13,7 +13,8 @@
 //! Not here: who the peers are (the daemon's `tasks`), the VXLAN devices (`overlay`), and the relay of published ports (`proxy`).
 //!
 //! Invariants: the device outlives this process, and a new [`Tunnel`] adopts it without disturbing traffic. The private key is
-//! only in its file, in memory, and in the standard input and output of `wg`.
+//! only in its file, in memory, and in the standard input and output of `wg`. No program is started while nothing changes and all
+//! peers answer.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -132,10 +133,11 @@ impl Tunnel {
 
     /// Probes the peers, and makes the device match the state, as far as either is due.
     pub fn maintain(&mut self, hosts: &Hosts) {
-        let (now, Some(state)) = (monotonic(), self.state.clone()) else { return };
+        let now = monotonic();
         let is_probe_due = now >= self.probe_at;
-        if now >= self.check_at || is_probe_due && self.probes.has_doubts() {
-            let error = self.apply(&state, hosts).err();
+        let has_news = is_probe_due && self.probes.take_news();
+        if let Some(state) = self.state.as_ref().filter(|_| now >= self.check_at || has_news).cloned() {
+            let error = self.apply(&state, hosts, has_news).err();
             if let Some(error) = error.as_ref().filter(|_| error != self.error) {
                 warn!("this node cannot encrypt traffic, and drops what should be encrypted: {error}");
             }
@@ -158,6 +160,8 @@ impl Tunnel {
             let last_handshake = self.device.last_handshake(*node);
             let fault = |it| if it == Fault::Silent && last_handshake.is_none() { Fault::NoHandshake } else { it };
             let verdict = self.probes.verdict(*node).map(|verdict| verdict.map_err(fault));
+            // That of a peer that answers is not kept up to date.
+            let last_handshake = last_handshake.filter(|_| verdict != Some(Ok(())));
             (*node, PeerStatus { peer: Clone::clone(peer), verdict, last_handshake })
         };
         let peers: BTreeMap<NodeId, PeerStatus> = state.peers.iter().map(status).collect();
@@ -188,7 +192,7 @@ impl Tunnel {
         }
     }
 
-    fn apply(&mut self, state: &TunnelState, hosts: &Hosts) -> Result<(), String> {
+    fn apply(&mut self, state: &TunnelState, hosts: &Hosts, has_news: bool) -> Result<(), String> {
         // First, so that the next shim knows of everything that this one builds.
         self.is_saved = self.is_saved || save(&self.files.tunnel(), state);
         if !self.is_capable {
@@ -203,6 +207,9 @@ impl Tunnel {
         let Some((namespace, key)) = self.namespace.as_ref().zip(self.key.as_ref()) else {
             return if state.is_used { Err("cannot create a network namespace".to_owned()) } else { Ok(()) };
         };
+        if !has_news && self.error.is_none() && self.device.matches(namespace, state, hosts) {
+            return Ok(());
+        }
         let applied = self.device.apply(namespace, key, state, hosts, &self.probes.take_lost());
         // A package may have been removed, and the next attempt then names it.
         self.is_capable = applied.is_ok();
@@ -251,6 +258,6 @@ fn save(path: &Path, value: &impl Serialize) -> bool {
     files::save(path, value).inspect_err(|error| warn!("cannot save {}: {error}", path.display())).is_ok()
 }
 
-/// How often the device is compared with the state while all peers answer.
+/// How often the link is compared with the state while all peers answer.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,4 +1,5 @@
-//! Sends each peer a small and a full-sized echo request through the tunnel. WireGuard itself reports no failure.
+//! Sends each peer a full-sized echo request through the tunnel, and also a small one unless the last was answered. WireGuard itself
+//! reports no failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
@@ -31,6 +32,8 @@ struct Health {
     has_answered: bool,
     /// `unanswered` when the peer was last given up.
     lost_at: u32,
+    /// It has answered for the first time, or after a silence.
+    is_back: bool,
 }
 
 impl Probes {
@@ -46,7 +49,7 @@ impl Probes {
         for node in nodes {
             let known = before.remove(&address(node));
             if known.is_none() {
-                self.ask(address(node));
+                self.ask(address(node), true);
             }
             self.peers.insert(address(node), known.unwrap_or((node, Health::default())));
         }
@@ -56,7 +59,7 @@ impl Probes {
     pub fn tick(&mut self) {
         self.read_replies();
         self.peers.values_mut().for_each(|(_, health)| health.asked());
-        self.peers.keys().for_each(|address| self.ask(*address));
+        self.peers.iter().for_each(|(address, (_, health))| self.ask(*address, health.needs_small()));
     }
 
     pub fn read_replies(&mut self) {
@@ -73,9 +76,9 @@ impl Probes {
         self.peers.get(&address(node))?.1.verdict()
     }
 
-    /// Whether a peer has just failed to answer, which may be the fault of this node's device.
-    pub fn has_doubts(&self) -> bool {
-        self.peers.values().any(|(_, health)| health.unanswered == 2)
+    /// Whether the device is worth a look. To be called once for each tick.
+    pub fn take_news(&mut self) -> bool {
+        self.peers.values_mut().map(|(_, health)| usize::from(health.take_news())).sum::<usize>() > 0
     }
 
     /// The peers that have been silent for long, each again after as long.
@@ -83,10 +86,11 @@ impl Probes {
         self.peers.values_mut().filter_map(|(node, health)| health.take_loss().then_some(*node)).collect()
     }
 
-    fn ask(&self, address: Ipv4Addr) {
+    fn ask(&self, address: Ipv4Addr, needs_small: bool) {
+        let Some(socket) = &self.socket else { return };
         let mut large = ECHO_REQUEST.to_vec();
         large.resize(self.mtu.saturating_sub(IP_HEADER_BYTES) as usize, 0);
-        for (socket, request) in self.socket.iter().flat_map(|socket| [(socket, &ECHO_REQUEST[..]), (socket, &large)]) {
+        for request in needs_small.then_some(&ECHO_REQUEST[..]).into_iter().chain([&large[..]]) {
             // A probe that cannot leave is not answered, and traffic would fare no better.
             let _ = socket.send_to(request, &SocketAddr::from((address, 0)).into());
         }
@@ -102,7 +106,19 @@ impl Health {
         }
     }
 
+    /// After [`Self::asked`]. A small request tells a silent peer from a path that drops large packets.
+    const fn needs_small(&self) -> bool {
+        !self.has_answered || self.unanswered > 1 || self.large_unanswered > 1
+    }
+
+    /// A peer that has just failed to answer may do so by the fault of this node's device. Of one that is back, WireGuard may have
+    /// learnt a new address. One that is lost must be added anew.
+    const fn take_news(&mut self) -> bool {
+        std::mem::replace(&mut self.is_back, false) || self.unanswered == 2 || self.is_lost()
+    }
+
     const fn answered(&mut self, is_large: bool) {
+        self.is_back |= self.unanswered > 1 || is_large && !self.has_answered;
         (self.unanswered, self.lost_at) = (0, 0);
         if is_large {
             (self.large_unanswered, self.has_answered) = (0, true);
@@ -118,8 +134,12 @@ impl Health {
         }
     }
 
+    const fn is_lost(&self) -> bool {
+        self.unanswered - self.lost_at >= LOSS_TICKS
+    }
+
     const fn take_loss(&mut self) -> bool {
-        let is_lost = self.unanswered - self.lost_at >= LOSS_TICKS;
+        let is_lost = self.is_lost();
         if is_lost {
             self.lost_at = self.unanswered;
         }
@@ -139,14 +159,29 @@ mod tests {
     use super::*;
 
     /// A tick for each letter: the peer answers `a`ll requests, the `s`mall one, or `n`one.
-    fn check(ticks: &str) -> (Option<Result<(), Fault>>, usize) {
-        let (mut health, mut losses) = (Health::default(), 0);
+    /// Returns the verdict, the losses, the looks at the device, and the small requests.
+    fn check(ticks: &str) -> (Option<Result<(), Fault>>, usize, usize, usize) {
+        let (mut health, mut losses, mut looks, mut small) = (Health::default(), 0, 0, 0);
         for tick in ticks.chars() {
             health.asked();
-            [false, true].iter().take("nsa".find(tick).unwrap_or(0)).for_each(|is_large| health.answered(*is_large));
+            small += usize::from(health.needs_small());
+            if health.needs_small() && tick != 'n' {
+                health.answered(false);
+            }
+            if tick == 'a' {
+                health.answered(true);
+            }
+            looks += usize::from(health.take_news());
             losses += usize::from(health.take_loss());
         }
-        (health.verdict(), losses)
+        (health.verdict(), losses, looks, small)
+    }
+
+    #[test]
+    fn a_peer_that_answers_costs_one_request_a_tick_and_no_look_at_the_device() {
+        let costs = |ticks: &str| (check(ticks).2, check(ticks).3);
+        assert_eq!(["a", "aaaaaaaa", "aannaaaa"].map(costs), [(1, 1), (1, 1), (3, 3)]);
+        assert_eq!([14, 15, 30].map(|count| costs(&"n".repeat(count)).0), [1, 2, 3]);
     }
 
     #[test]
@@ -156,7 +191,7 @@ mod tests {
             [None, None, Some(Ok(())), Some(Ok(()))]
         );
         assert_eq!(
-            ["annnnnnn", "asssssss"].map(|it| check(it).0),
+            ["annnnnnn", "assssssss"].map(|it| check(it).0),
             [Some(Err(Fault::Silent)), Some(Err(Fault::MtuTooLarge))]
         );
         assert_eq!(check("annnnnnnns").0, Some(Ok(())), "an outage says nothing of the MTU");

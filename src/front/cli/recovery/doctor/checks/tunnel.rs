@@ -38,9 +38,7 @@ fn of_node(status: &TunnelStatus, now_ms: u64) -> Vec<Found> {
         let hint = "run `skep cluster update --encrypt-traffic` again, or with `=false`";
         found.extend(warn("the swarm has prepared to encrypt all traffic, and does not yet", hint));
     }
-    let working = Vec::from_iter(status.peers.iter().filter(|peer| peer.verdict == Some(Ok(()))));
-    let oldest = working.iter().filter_map(|peer| age_ms(peer)).max();
-    let oldest = oldest.map(|age| format!("; the oldest handshake was {} ago", short_duration(age)));
-    let text = format!("{} of {} peers answer in the tunnel", working.len(), status.peers.len());
-    if found.is_empty() { ok(text + &oldest.unwrap_or_default()) } else { found }
+    let working = status.peers.iter().filter(|peer| peer.verdict == Some(Ok(()))).count();
+    let text = format!("{working} of {} peers answer in the tunnel", status.peers.len());
+    if found.is_empty() { ok(text) } else { found }
 }
