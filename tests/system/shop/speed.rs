@@ -17,14 +17,21 @@ fn of_an_encrypted_overlay_and_of_a_bare_tunnel() {
     }
     let gigabits = |pid: u32, to: &str| {
         h1.until(&format!("nsenter --net --target {pid} busybox ping -c1 -W1 {to}"));
-        let report = h1.sh(&format!("nsenter --net --target {pid} iperf3 --json -t 3 -c {to}")).json();
+        let report = h1.sh(&format!("nsenter --net --target {pid} iperf3 --json -t 2 -c {to}")).json();
         report["end"]["sum_received"]["bits_per_second"].as_f64().unwrap() / 1e9
     };
-    for round in 1..=3 {
-        let (bare, tasks) = (gigabits(1, "10.9.0.2"), gigabits(near.pid(), &address(&near, "tasks.far.secret")));
+    let (task, mut sums) = (address(&near, "tasks.far.secret"), (0.0, 0.0));
+    let print = |what: &str, bare: f64, tasks: f64| {
         let percent = 100.0 * tasks / bare;
-        println!("round {round}: a bare tunnel {bare:.2} Gbit/s, task to task {tasks:.2} Gbit/s ({percent:.0} %)");
+        println!("{what}: a bare tunnel {bare:.2} Gbit/s, task to task {tasks:.2} Gbit/s ({percent:.0} %)");
+    };
+    // Short turns, because the speed of a shared machine varies from second to second.
+    for round in 1..=ROUNDS {
+        let (bare, tasks) = (gigabits(1, "10.9.0.2"), gigabits(near.pid(), &task));
+        print(&format!("round {round}"), bare, tasks);
+        sums = (sums.0 + bare, sums.1 + tasks);
     }
+    print("mean", sums.0 / f64::from(ROUNDS), sums.1 / f64::from(ROUNDS));
 }
 
 /// The hosts get 10.9.0.1 and 10.9.0.2.
@@ -39,3 +46,5 @@ fn connect_bare_tunnel(hosts: [&Host; 2]) {
         host.sh(&format!("ip address add 10.9.0.{}/24 dev bare; ip link set bare up", index + 1)).ok();
     }
 }
+
+const ROUNDS: u32 = 8;
