@@ -315,7 +315,8 @@ impl World {
             let is_busy = self.step();
             watch(self);
             let of_leader = self.controllers.next_step_in_ms(self.clocks()).map(|left_ms| self.now_ms + left_ms);
-            let deadlines = self.nodes.iter().filter_map(SimNode::next_deadline).chain(of_leader);
+            let of_streams = self.assignments.next_deadline().map(|at| at.as_nanos().div_ceil(1_000_000));
+            let deadlines = self.nodes.iter().filter_map(SimNode::next_deadline).chain(of_leader).chain(of_streams);
             let idle_until_ms = deadlines.chain([self.now_ms + 500, until_ms]).min().unwrap();
             self.now_ms = if is_busy { self.now_ms + 2 } else { idle_until_ms.max(self.now_ms + 10) };
         }

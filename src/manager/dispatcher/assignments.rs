@@ -11,7 +11,8 @@ use std::sync::Arc;
 use bytes::{BufMut as _, Bytes, BytesMut};
 
 use super::address::changes_routes;
-use super::overlays::Overlays;
+use super::gathering::{Gathering, Urgency};
+use super::overlays::{self, Overlays};
 use super::pacer::Pacer;
 use super::peers::{self, PeerFeed};
 use super::routes::routes_of;
@@ -54,6 +55,8 @@ pub struct Assignments<K> {
     woken: BTreeSet<K>,
     /// Streams with deferred tasks.
     starts: Pacer<K>,
+    /// Streams with dirty routes or overlays.
+    gathering: Gathering<K>,
     /// The streams whose [`PeerFeed`] has started.
     with_peers: BTreeSet<K>,
 }
@@ -107,6 +110,7 @@ impl<K> Default for Assignments<K> {
             tunnels: None,
             woken: BTreeSet::new(),
             starts: Pacer::default(),
+            gathering: Gathering::default(),
             with_peers: BTreeSet::new(),
         }
     }
@@ -176,7 +180,7 @@ impl<K: Copy + Ord> Assignments<K> {
     /// Marks what the store's new events have made dirty.
     pub fn route_events(&mut self, store: &Store) {
         let Some(mut cursor) = self.cursor.filter(|cursor| cursor.seen() != store.revision()) else { return };
-        let (mut services, mut networks) = (BTreeSet::new(), BTreeSet::new());
+        let (mut services, mut networks, mut urgency) = (BTreeSet::new(), BTreeSet::new(), Urgency::Low);
         loop {
             match store.poll(&mut cursor, EVENT_BATCHES) {
                 Ok(batches) if batches.is_empty() => break,
@@ -184,6 +188,7 @@ impl<K: Copy + Ord> Assignments<K> {
                     for change in batches.iter().flat_map(|batch| &*batch.events).filter_map(Changed::of) {
                         self.route(change, &mut services);
                         self.overlays.concerned(change, &mut networks);
+                        urgency = urgency.max(overlays::urgency(change));
                         self.sites.mark(change);
                         self.stops.mark(change);
                     }
@@ -197,14 +202,15 @@ impl<K: Copy + Ord> Assignments<K> {
             self.refresh_routes(&store.snapshot(), services);
         }
         if !networks.is_empty() {
-            self.mark_overlays(&store.snapshot(), networks);
+            self.mark_overlays(&store.snapshot(), networks, urgency);
         }
     }
 
     /// When [`Self::take_woken`] has something.
     pub fn next_deadline(&self) -> Option<Instant> {
         let at_once = (!self.woken.is_empty()).then(Instant::default);
-        [at_once, self.starts.next_deadline(), self.stops.next_deadline()].into_iter().flatten().min()
+        let timed = [self.starts.next_deadline(), self.stops.next_deadline(), self.gathering.next_deadline()];
+        timed.into_iter().flatten().chain(at_once).min()
     }
 
     /// The streams that have something new since the last call.
@@ -219,6 +225,7 @@ impl<K: Copy + Ord> Assignments<K> {
                 self.woken.insert(*key);
             }
         }
+        self.woken.extend(self.gathering.take_due(now).into_iter().filter(|key| self.streams.contains_key(key)));
         std::mem::take(&mut self.woken)
     }
 
@@ -328,7 +335,7 @@ impl<K: Copy + Ord> Assignments<K> {
         self.sites.mark_everything();
         self.stops.forget_ended(&state);
         self.refresh_sites(cursor, store);
-        self.mark_overlays(&state, self.overlays.ids().collect());
+        self.mark_overlays(&state, self.overlays.ids().collect(), Urgency::High);
         self.refresh_routes(
             &state,
             state.services().map(|service| service.id).chain(self.routes.keys().copied()).collect(),
@@ -342,11 +349,13 @@ impl<K: Copy + Ord> Assignments<K> {
         self.woken.extend(self.streams.keys());
     }
 
-    fn mark_overlays(&mut self, state: &State, mut networks: BTreeSet<ObjectId>) {
+    fn mark_overlays(&mut self, state: &State, mut networks: BTreeSet<ObjectId>, urgency: Urgency) {
         self.overlays.invalidate(state, &mut networks);
         for (key, stream) in self.streams.iter_mut().filter(|_| !networks.is_empty()) {
             stream.dirty_overlays.extend(stream.overlays.keys().filter(|id| networks.contains(id)));
-            self.woken.extend((!stream.dirty_overlays.is_empty()).then_some(*key));
+            if !stream.dirty_overlays.is_empty() {
+                self.gathering.push(*key, urgency);
+            }
         }
     }
 
@@ -360,8 +369,10 @@ impl<K: Copy + Ord> Assignments<K> {
                 true => self.routes.remove(&id),
                 false => self.routes.insert(id, Arc::new(routes)),
             };
-            self.streams.values_mut().for_each(|stream| stream.dirty_routes.extend([id]));
-            self.woken.extend(self.streams.keys());
+            for (key, stream) in &mut self.streams {
+                stream.dirty_routes.insert(id);
+                self.gathering.push(*key, Urgency::High);
+            }
         }
     }
 }

@@ -43,6 +43,7 @@ use crate::transport::net::requests::{Pull, Step};
 mod address;
 pub(crate) mod assignments;
 pub(crate) mod attendance;
+mod gathering;
 mod overlays;
 mod pacer;
 mod peers;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::gathering::Urgency;
 use crate::base::template::{Context, NodeFields};
 use crate::base::types::labels::DNS_UNREADY;
 use crate::base::types::object::{ContainerSpec, Node, NodeDescription, Runtime, Service, Task, TaskState};
@@ -67,6 +68,29 @@ impl Overlays {
         }
         self.known.get(&id).cloned()
     }
+}
+
+/// How soon the nodes must hear of what an event has changed in their overlays.
+pub(super) fn urgency(change: Changed<'_>) -> Urgency {
+    let is_listed = |task: &&Task| task.node_id.is_some() && !task.status.state.is_terminal();
+    let is_urgent = match change {
+        Changed::Task { old, new } => match (old.filter(is_listed), new.filter(is_listed)) {
+            (None, new) => new.is_some_and(|new| !new.networks.is_empty()),
+            // The end of a task that had no traffic only takes its names away.
+            (Some(old), None) => old.is_wanted() && !old.networks.is_empty(),
+            (Some(old), Some(new)) => !new.networks.is_empty() && listing(old) != listing(new),
+        },
+        Changed::Service { .. } | Changed::Network { .. } | Changed::Node { .. } => true,
+        Changed::Cluster | Changed::Record { .. } => false,
+    };
+    if is_urgent { Urgency::High } else { Urgency::Low }
+}
+
+/// What the endpoints of a task are made of, as far as it can change.
+fn listing(task: &Task) -> impl PartialEq {
+    let container = task.status.container.as_ref().map(|container| &container.container_id);
+    let states = (task.is_wanted(), task.is_serving(), task.status.state == TaskState::Running);
+    (states, task.status.state >= TaskState::Assigned, task.node_id, &task.networks, container)
 }
 
 fn overlay(state: &State, id: ObjectId) -> Option<Overlay> {
@@ -181,6 +205,21 @@ const MAX_HOSTNAME_BYTES: usize = 64;
 mod tests {
     use super::*;
     use crate::base::types::object::ContainerStatus;
+
+    #[test]
+    fn only_a_change_that_traffic_or_a_new_name_depends_on_is_urgent() {
+        use TaskState::{Assigned, Failed, Pending, Preparing, Ready, Running, Shutdown};
+        let task = |(desired_state, state)| {
+            let (networks, node_id) = (vec![Default::default()], (state >= Assigned).then(Default::default));
+            let mut task = Task { desired_state, networks, node_id, ..Task::default() };
+            task.status.state = state;
+            task
+        };
+        let check = |old, new| urgency(Changed::Task { old: Some(&task(old)), new: Some(&task(new)) }) == Urgency::High;
+        assert!(check((Ready, Pending), (Ready, Assigned)) && check((Running, Preparing), (Running, Running)));
+        assert!(check((Running, Running), (Shutdown, Running)) && check((Running, Running), (Running, Failed)));
+        assert!(!check((Ready, Assigned), (Running, Preparing)) && !check((Shutdown, Running), (Shutdown, Shutdown)));
+    }
 
     #[test]
     fn a_container_is_known_by_its_short_id_once() {
