@@ -11,6 +11,7 @@ mod backups;
 mod checks;
 pub mod facts;
 mod https;
+mod kernel;
 mod runtimes;
 
 pub use checks::{Finding, Severity, examine};

@@ -13,6 +13,7 @@ mod containers;
 mod daemon;
 mod disk;
 mod https;
+mod kernel;
 mod paths;
 mod ports;
 mod raft;
@@ -76,7 +77,7 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in output order.
-const CHECKS: [(&str, Scope, Check); 42] = [
+const CHECKS: [(&str, Scope, Check); 44] = [
     ("daemon", Scope::Node, daemon::daemon),
     ("stopped", Scope::Node, daemon::stopped),
     ("version", Scope::Node, daemon::version),
@@ -89,6 +90,8 @@ const CHECKS: [(&str, Scope, Check); 42] = [
     ("traffic", Scope::Node, daemon::traffic),
     ("paths", Scope::Node, paths::nodes),
     ("forwarding", Scope::Node, paths::forwarding),
+    ("neighbours", Scope::Node, kernel::neighbours),
+    ("conntrack", Scope::Node, kernel::connections),
     ("tunnel", Scope::Node, tunnel::own),
     ("tunnel", Scope::Swarm, tunnel::others),
     ("ports", Scope::Node, ports::published),

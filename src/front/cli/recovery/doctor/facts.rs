@@ -10,6 +10,7 @@ use super::addresses::AddressFacts;
 use super::alerts::AlertFacts;
 use super::backups::BackupFacts;
 use super::https::HttpsFacts;
+use super::kernel::KernelFacts;
 use super::runtimes::{self, Flaw};
 use crate::base::pki::{self, Identity};
 use crate::base::sys::files::RealDisk;
@@ -53,6 +54,7 @@ pub struct Facts {
     pub addresses: AddressFacts,
     pub https: HttpsFacts,
     pub backups: BackupFacts,
+    pub kernel: KernelFacts,
     /// `None` unless a manager answers that knows alerts.
     pub alerts: Option<AlertFacts>,
 }
@@ -211,6 +213,7 @@ pub fn collect(common: &Common) -> Result<Facts, Failure> {
         https: HttpsFacts::collect(&dir.path, running.then_some(socket.as_path()), common.timeout),
         backups: BackupFacts::collect(&dir.path, running.then_some(socket.as_path()), common.timeout),
         alerts: manager.as_deref().ok().and_then(|manager| AlertFacts::collect(&socket, manager, common.timeout)),
+        kernel: KernelFacts::collect(&dir.path),
         socket,
         token: token(pid),
         process: pid.and_then(process),

@@ -12,6 +12,7 @@ use crate::base::types::receiver::DeliveryFailure;
 use crate::base::types::workload::disk::{Content, Disk, Space};
 use crate::base::types::{ClusterId, Index, MemberRole, NodeId, RaftId, Revision, Role, Term, Timestamp};
 use crate::front::cli::recovery::doctor::facts::{DirFacts, NoReport, ProcessFacts};
+use crate::front::cli::recovery::doctor::kernel::Table;
 use crate::front::cli::recovery::doctor::{exit, lines, rows};
 use crate::front::command::exit::Exit;
 use crate::manager::control::OUTLIVED;
@@ -142,6 +143,7 @@ fn healthy() -> Facts {
         addresses: Default::default(),
         https: Default::default(),
         backups: Default::default(),
+        kernel: Default::default(),
         alerts: Some(Default::default()),
         worker: None,
     }
@@ -206,6 +208,30 @@ fn a_node_that_does_not_answer_probes_is_a_warning() {
     let inject_fault =
         |facts: &mut Facts| facts.dir.unreachable_peers = vec!["node 192.0.2.3 does not answer".to_owned()];
     check(inject_fault, "traffic", Severity::Warn, &["192.0.2.3", "`paths`"]);
+}
+
+#[test]
+fn a_kernel_table_is_named_before_it_is_full() {
+    let with = |nodes: u32, entries, limit| {
+        move |facts: &mut Facts| {
+            facts.addresses.nodes = (0..nodes).map(|node| (node.to_string(), None)).collect();
+            facts.kernel.neighbours = Some(Table { entries, limit });
+        }
+    };
+    check(with(30, 40, 1024), "neighbours", Severity::Ok, &["40 of at most 1024"]);
+    check(with(99, 40, 1024), "neighbours", Severity::Warn, &["about 594", "gc_thresh2=4096", "gc_thresh3=8192"]);
+    check(with(99, 40, 8192), "neighbours", Severity::Ok, &[]);
+    check(with(2, 5000, 8192), "neighbours", Severity::Warn, &["it has 5000", "gc_thresh3=32768"]);
+    let overflowed = |limit| {
+        move |facts: &mut Facts| {
+            with(2, 10, limit)(facts);
+            facts.kernel.has_refused_neighbours = true;
+        }
+    };
+    check(overflowed(1024), "neighbours", Severity::Warn, &["overflowed"]);
+    check(overflowed(8192), "neighbours", Severity::Ok, &[]);
+    let tracked = |facts: &mut Facts| facts.kernel.connections = Some(Table { entries: 60_000, limit: 65_536 });
+    check(tracked, "conntrack", Severity::Warn, &["nf_conntrack_max=262144"]);
 }
 
 #[test]

@@ -1,0 +1,47 @@
+//! Checks of the kernel's tables, which drop packets without an error for the program when they are full.
+
+use super::{Facts, Found, ok, warn};
+use crate::front::cli::recovery::doctor::kernel::Table;
+
+/// Warns at half of the limit, where by default the kernel begins to drop entries that are still in use.
+pub(super) fn neighbours(facts: &Facts) -> Vec<Found> {
+    let Some(Table { entries, limit }) = facts.kernel.neighbours else { return Vec::new() };
+    let nodes = facts.addresses.nodes.len() as u64;
+    let expected = nodes + facts.kernel.neighbours_of_containers.max(nodes * ENTRIES_PER_NODE);
+    let needed = expected.max(entries);
+    let trouble = if facts.kernel.has_refused_neighbours && limit < LEAST_ADVISED {
+        "it has overflowed since the boot".to_owned()
+    } else if 2 * entries >= limit {
+        format!("it has {entries}")
+    } else if 2 * expected >= limit {
+        format!("this node needs about {expected} for the other nodes and its overlays")
+    } else {
+        return ok(format!("the kernel's neighbour table has {entries} of at most {limit} entries"));
+    };
+    let advised = (4 * needed).next_power_of_two().max(LEAST_ADVISED);
+    let settings = [("thresh2", advised / 2), ("thresh3", advised)];
+    warn(
+        format!("the kernel's neighbour table holds {limit} entries, and {trouble}; a full table drops packets"),
+        raise(&settings.map(|(name, value)| format!("net.ipv4.neigh.default.gc_{name}={value}")).join(" ")),
+    )
+}
+
+pub(super) fn connections(facts: &Facts) -> Vec<Found> {
+    let Some(Table { entries, limit }) = facts.kernel.connections else { return Vec::new() };
+    let text = format!("the kernel tracks {entries} of at most {limit} connections");
+    if 4 * entries < 3 * limit {
+        return ok(text);
+    }
+    warn(
+        format!("{text}; beyond that, it drops new ones"),
+        raise(&format!("net.netfilter.nf_conntrack_max={}", 4 * limit)),
+    )
+}
+
+fn raise(settings: &str) -> String {
+    format!("run `sysctl -w {settings}`, and keep the values in a file of /etc/sysctl.d")
+}
+
+/// What an overlay with two containers on every node takes on each of them, before there is one.
+const ENTRIES_PER_NODE: u64 = 5;
+const LEAST_ADVISED: u64 = 8192;

@@ -1,0 +1,69 @@
+//! Collects how full the kernel's tables are that a large swarm fills.
+
+use std::path::Path;
+
+use crate::base::sys::netlink::{Netlink, array, value};
+use crate::worker::network::driver::NetworksClient;
+use crate::worker::network::state::NetworkState;
+use crate::worker::shim::layout::Layout;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KernelFacts {
+    /// The neighbour table of IPv4, which all network namespaces of the machine share.
+    pub neighbours: Option<Table>,
+    /// It has refused an entry since the boot.
+    pub has_refused_neighbours: bool,
+    /// The entries that this node's containers and overlays need in it when they are busy.
+    pub neighbours_of_containers: u64,
+    /// The host's tracked connections. `None` unless the kernel tracks any.
+    pub connections: Option<Table>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Table {
+    pub entries: u64,
+    pub limit: u64,
+}
+
+impl KernelFacts {
+    pub fn collect(dir: &Path) -> Self {
+        // The sysctls of this table exist only in the machine's first namespace.
+        let tables = Netlink::route().and_then(|it| it.dump(libc::RTM_GETNEIGHTBL, &IPV4_HEADER, neighbour_table));
+        let (neighbours, refusals) = tables.unwrap_or_default().pop().unzip();
+        let read = |name: &str| {
+            std::fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}")).ok()?.trim().parse().ok()
+        };
+        let connections = read("count").zip(read("max")).map(|(entries, limit)| Table { entries, limit });
+        Self {
+            neighbours,
+            has_refused_neighbours: refusals > Some(0),
+            neighbours_of_containers: neighbours_of(&NetworksClient::new(Layout::of(dir).network()).saved_state()),
+            connections: connections.filter(|table| table.limit > 0),
+        }
+    }
+}
+
+/// An overlay's namespace reaches every node and task. A container answers every node, and has both ends of a link to the host.
+fn neighbours_of(state: &NetworkState) -> u64 {
+    let mut entries = 0;
+    for overlay in &state.overlays {
+        let own = overlay.endpoints.iter().filter(|endpoint| endpoint.node == state.node).count();
+        entries += overlay.nodes.len() + overlay.endpoints.len() + own * overlay.nodes.len();
+    }
+    (entries + 2 * state.sandboxes.len()) as u64
+}
+
+/// With the number of refused entries. The messages for single links have no limit.
+fn neighbour_table(body: &[u8]) -> Option<(Table, u64)> {
+    let attributes = body.get(IPV4_HEADER.len()..)?;
+    let limit = u32::from_ne_bytes(array(attributes, &[NDTA_THRESH3])?).into();
+    let entries = u32::from_ne_bytes(*value(attributes, &[NDTA_CONFIG])?.get(4..)?.first_chunk()?).into();
+    let refusals = u64::from_ne_bytes(*value(attributes, &[NDTA_STATS])?.get(80..)?.first_chunk()?);
+    Some((Table { entries, limit }, refusals))
+}
+
+/// `ndtmsg`, and the attributes of `neighbour.h`.
+const IPV4_HEADER: [u8; 4] = [libc::AF_INET as u8, 0, 0, 0];
+const NDTA_THRESH3: u16 = 4;
+const NDTA_CONFIG: u16 = 5;
+const NDTA_STATS: u16 = 7;
