@@ -4,12 +4,12 @@
 //! Not here: what the messages of each family mean.
 
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::net::netlink::{NETFILTER, SOCK_DIAG, SocketAddrNetlink};
-use rustix::net::sockopt::{Timeout, set_socket_timeout};
+use rustix::net::sockopt::{Timeout, set_socket_send_buffer_size_force, set_socket_timeout};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType};
 
 #[derive(Debug)]
@@ -60,6 +60,31 @@ impl Netlink {
         self.call(kind, libc::NLM_F_ACK | libc::NLM_F_CREATE, body, |_| {}).map(drop)
     }
 
+    /// Asks for one object, and parses the answer's body with `read`.
+    pub fn get<T>(&self, kind: u16, body: &[u8], read: impl Fn(&[u8]) -> Option<T>) -> io::Result<Option<T>> {
+        let mut found = None;
+        self.call(kind, libc::NLM_F_ACK, body, |body| found = read(body))?;
+        Ok(found)
+    }
+
+    /// Has a subsystem of netfilter apply all of these messages or none. Each has its type, its flags and its body.
+    /// After an error, further errors may wait in the socket, so it must not be used again.
+    pub fn transaction(&self, subsystem: u16, messages: &[(u16, i32, Vec<u8>)]) -> io::Result<()> {
+        let bracket = |kind: i32| message(kind as u16, 0, &[[0, 0], subsystem.to_be_bytes()].concat());
+        let mut batch = bracket(libc::NFNL_MSG_BATCH_BEGIN);
+        for (index, (kind, flags, body)) in messages.iter().enumerate() {
+            // The kernel answers after the batch: with its errors, and then with this one acknowledgement.
+            let ack = if index + 1 == messages.len() { libc::NLM_F_ACK } else { 0 };
+            batch.extend(message((subsystem << 8) | kind, flags | ack, body));
+        }
+        batch.extend(bracket(libc::NFNL_MSG_BATCH_END));
+        if batch.len() > MAX_DATAGRAM_BYTES {
+            // A batch is one datagram. If the buffer stays too small for it, `send` says so.
+            let _ = set_socket_send_buffer_size_force(&self.0, batch.len());
+        }
+        self.exchange(&batch, &mut |_| {}).map(drop)
+    }
+
     /// Subscribes the socket to the notifications of the multicast groups in the bit mask `groups`.
     pub fn subscribe(self, groups: u32) -> io::Result<Self> {
         rustix::net::bind(&self.0, &SocketAddrNetlink::new(0, groups))?;
@@ -76,9 +101,11 @@ impl Netlink {
 
     /// Sends a request, and passes each reply to `on_answer`. Returns false if a concurrent change interrupted a dump.
     fn call(&self, kind: u16, flags: i32, body: &[u8], mut on_answer: impl FnMut(&[u8])) -> io::Result<bool> {
-        let (length, flags) = ((HEADER_BYTES + body.len()) as u32, (libc::NLM_F_REQUEST | flags) as u16);
-        let request = [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], body].concat();
-        rustix::net::send(&self.0, &request, SendFlags::empty())?;
+        self.exchange(&message(kind, flags, body), &mut on_answer)
+    }
+
+    fn exchange(&self, request: &[u8], on_answer: &mut dyn FnMut(&[u8])) -> io::Result<bool> {
+        rustix::net::send(&self.0, request, SendFlags::empty())?;
         let (mut buffer, mut is_consistent) = (vec![0; MAX_DATAGRAM_BYTES], true);
         loop {
             let (length, _) =
@@ -99,6 +126,17 @@ impl Netlink {
             }
         }
     }
+}
+
+impl AsFd for Netlink {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+fn message(kind: u16, flags: i32, body: &[u8]) -> Vec<u8> {
+    let (length, flags) = ((HEADER_BYTES + body.len()) as u32, (libc::NLM_F_REQUEST | flags) as u16);
+    [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], body].concat()
 }
 
 /// The value of a nested attribute. `path` lists the attribute types from the outermost to the innermost.
@@ -131,6 +169,11 @@ pub fn find(mut attributes: &[u8], wanted: u16) -> Option<&[u8]> {
 /// Encodes an attribute that is a string.
 pub fn text_attribute(kind: u16, text: &str) -> Vec<u8> {
     attribute(kind, &[text.as_bytes(), &[0]].concat())
+}
+
+/// Encodes an attribute that consists of others.
+pub fn nested(kind: u16, attributes: &[Vec<u8>]) -> Vec<u8> {
+    attribute(kind | libc::NLA_F_NESTED as u16, &attributes.concat())
 }
 
 /// Encodes an attribute.

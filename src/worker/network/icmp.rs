@@ -29,6 +29,8 @@ pub fn replier(packet: &[u8]) -> Option<Ipv4Addr> {
 
 /// Type 8, code 0, the checksum, and `skep` as the identifier and the sequence number (RFC 792). Zeros may follow it.
 pub const ECHO_REQUEST: [u8; 8] = [8, 0, 0x1f, 0x24, b's', b'k', b'e', b'p'];
+/// The identifier and the sequence number of [`ECHO_REQUEST`] and its reply.
+pub const ECHO_TAG: u32 = u32::from_be_bytes(*b"skep");
 const BUFFER_BYTES: usize = 4 << 20;
 
 #[cfg(test)]

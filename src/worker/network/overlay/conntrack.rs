@@ -23,7 +23,16 @@ pub struct Flow {
 
 /// Deletes the flows that `is_stale` selects.
 pub fn delete_flows(is_stale: impl Fn(Flow) -> bool) -> io::Result<()> {
-    let socket = Netlink::netfilter()?;
+    delete_flows_through(&Netlink::netfilter()?, &is_stale)
+}
+
+/// The same in the namespace of a socket.
+pub fn delete_flows_through(socket: &Netlink, is_stale: &dyn Fn(Flow) -> bool) -> io::Result<()> {
+    // For a list the kernel visits every bucket of a table that all namespaces share, which takes milliseconds.
+    let count = |body: &[u8]| array(body.get(IPV4_HEADER.len()..)?, &[STATISTICS_ENTRIES]).map(u32::from_be_bytes);
+    if socket.get(GET_STATISTICS, &IPV4_HEADER, count)? == Some(0) {
+        return Ok(());
+    }
     let key_if_stale = |body: &[u8]| {
         let (flow, key) = parse(body.get(IPV4_HEADER.len()..)?)?;
         is_stale(flow).then(|| [&IPV4_HEADER, key].concat())
@@ -54,6 +63,8 @@ fn parse(entry: &[u8]) -> Option<(Flow, &[u8])> {
 const IPV4_HEADER: [u8; 4] = [libc::AF_INET as u8, 0, 0, 0];
 const GET: u16 = 0x101;
 const DELETE: u16 = 0x102;
+const GET_STATISTICS: u16 = 0x105;
+const STATISTICS_ENTRIES: u16 = 1;
 const TUPLE_ORIGINAL: u16 = 1;
 const TUPLE_REPLY: u16 = 2;
 const STATUS: u16 = 3;

@@ -14,7 +14,8 @@
 //! The VXLAN device of an encrypted overlay has its UDP socket in the namespace of the `tunnel`, which must exist.
 //!
 //! [`Kernel::apply`] makes the kernel match a list of overlays. `plan` decides what to run, and `linux::net` runs `ip`,
-//! `bridge` and `nft`. The caller needs root, and may block for as long as those programs take.
+//! `bridge` and `nft`. What changes with every task goes over netlink instead (`balancer`, `sockets`). The caller needs root, and
+//! may block for as long as those programs take.
 //!
 //! Not here: the engine's bridge (`docker`), names (`dns`), and addresses (`allocator`).
 //!
@@ -28,21 +29,25 @@ use std::os::unix::fs::MetadataExt as _;
 
 use rustix::thread::CapabilitySet;
 
+use crate::base::sys::error::describe;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::linux::links::{self, Link};
 use crate::worker::linux::net::{self, in_namespace, nft};
 use crate::worker::linux::programs;
 
+mod balancer;
 pub mod conntrack;
 pub mod names;
 mod plan;
+mod sockets;
 #[cfg(test)]
 mod tests;
 
 pub use names::{Names, gateway_bridge, node_tag};
-pub use plan::{BRIDGE, Chain, TUNNEL_VXLAN_PORT, VXLAN_PORT, mac, set, table};
+pub use plan::{BRIDGE, Chain, NOTICE_PORT, TUNNEL_VXLAN_PORT, VXLAN_PORT, mac, set, table};
 use plan::{Contents, OverlayPlan};
+use sockets::Sockets;
 
 /// The addresses of the hosts that overlays name.
 pub type Hosts = BTreeMap<String, IpAddr>;
@@ -57,7 +62,7 @@ pub struct Kernel {
     guard: Option<String>,
     /// The same for the tunnel's namespace.
     tunnel_guard: Option<String>,
-    applied: BTreeMap<ObjectId, OverlayPlan>,
+    applied: BTreeMap<ObjectId, (OverlayPlan, Sockets)>,
     /// `br_netfilter` was loaded when the namespaces were last configured.
     has_bridge_filter: bool,
 }
@@ -80,7 +85,7 @@ impl Kernel {
 
     /// The MTU of the containers on an overlay; `None` unless the overlay is built.
     pub fn container_mtu(&self, overlay: ObjectId) -> Option<u32> {
-        self.applied.get(&overlay).map(|plan| plan.container_mtu)
+        self.applied.get(&overlay).map(|(plan, _)| plan.container_mtu)
     }
 
     /// Makes the next [`Self::apply`] repair what others have deleted, as a reload of the host's firewall does.
@@ -97,7 +102,7 @@ impl Kernel {
     /// Makes the next [`Self::apply`] move the encrypted overlays to a new namespace of the tunnel.
     pub fn follow_tunnel(&mut self) {
         self.tunnel_guard = None;
-        self.applied.retain(|_, plan| !plan.is_encrypted);
+        self.applied.retain(|_, (plan, _)| !plan.is_encrypted);
     }
 
     /// To be called about once a second. Docker loads `br_netfilter` when it first needs it, and the module then turns
@@ -110,8 +115,8 @@ impl Kernel {
 
     /// Forgets all connections through virtual addresses to these tasks. Another task resets each at its next packet.
     pub fn end_connections(&self, overlay: ObjectId, tasks: &BTreeSet<Ipv4Addr>) {
-        if let Some(plan) = self.applied.get(&overlay).filter(|_| !tasks.is_empty()) {
-            delete_flows(&plan.names, |flow| flow.destination != flow.backend && tasks.contains(&flow.backend));
+        if let Some((_, sockets)) = self.applied.get(&overlay).filter(|_| !tasks.is_empty()) {
+            delete_flows(sockets, &|flow| flow.destination != flow.backend && tasks.contains(&flow.backend));
         }
     }
 
@@ -144,7 +149,7 @@ impl Kernel {
         }
         let intact: BTreeSet<Names> =
             plans.values().filter(|plan| is_intact(plan, &links)).map(|plan| plan.names.clone()).collect();
-        self.applied.retain(|_, plan| intact.contains(&plan.names));
+        self.applied.retain(|_, (plan, _)| intact.contains(&plan.names));
         for names in net::namespaces().iter().filter_map(|name| Names::of_namespace(self.node, name)) {
             if !intact.contains(&names) {
                 destroy(&names).unwrap_or_else(|error| warn!("cannot remove an overlay: {error}"));
@@ -171,10 +176,12 @@ impl Kernel {
         self.links = (intact.len() == plans.len() && repairs.is_empty()).then_some(links);
         for (id, plan) in plans {
             let created = if intact.contains(&plan.names) { Ok(()) } else { create(&plan) };
-            let before = self.applied.remove(&id).filter(|before| before.is_encrypted == plan.is_encrypted);
-            let connected = created.and_then(|()| if before.is_none() { connect(&plan, self.node) } else { Ok(()) });
-            match connected.and_then(|()| update(&plan, before.as_ref())) {
-                Ok(()) => drop(self.applied.insert(id, plan)),
+            let known = self.applied.remove(&id).filter(|(before, _)| before.is_encrypted == plan.is_encrypted);
+            let (before, sockets) = known.unzip();
+            let open = || connect(&plan, self.node).and_then(|()| Sockets::open(&plan.names));
+            let connected = created.and_then(|()| sockets.map_or_else(open, Ok));
+            match connected.and_then(|sockets| update(&plan, before.as_ref(), &sockets).map(|()| sockets)) {
+                Ok(sockets) => drop(self.applied.insert(id, (plan, sockets))),
                 Err(error) => drop(errors.insert(id, error)),
             }
         }
@@ -242,37 +249,36 @@ fn connect(plan: &OverlayPlan, node: NodeId) -> Result<(), String> {
 }
 
 /// `before` is the plan that the namespace is known to match.
-fn update(plan: &OverlayPlan, before: Option<&OverlayPlan>) -> Result<(), String> {
+fn update(plan: &OverlayPlan, before: Option<&OverlayPlan>, sockets: &Sockets) -> Result<(), String> {
     if before == Some(plan) {
         return Ok(());
     }
-    let stale = plan.stale_entries(before);
-    if plan.has_engine {
-        net::attempt("bridge", &stale.host_bridge);
+    let path = plan.names.path();
+    let run = |program: fn(&str) -> Result<(), String>, script: String| match script.is_empty() {
+        true => Ok(()),
+        false => in_namespace(&path, || program(&script)),
+    };
+    let read = || Ok(Contents { addresses: net::addresses(BRIDGE)?, peers: net::peers(&plan.names.vxlan())? });
+    let contents = before.map_or_else(|| in_namespace(&path, read), |before| Ok(before.contents()))?;
+    run(net::bridge, plan.peer_changes(&contents))?;
+    sockets.unlearn(&plan.names, plan.has_engine, &plan.moved_addresses(before));
+    if before.is_none_or(|before| before.backends != plan.backends) {
+        balancer::load(&sockets.netfilter, &plan.backends)
+            .map_err(|error| format!("cannot load the virtual addresses into nftables: {}", describe(&error)))?;
     }
-    in_namespace(&plan.names.path(), || {
-        let contents = match before {
-            Some(before) => before.contents(),
-            None => Contents { addresses: net::addresses(plan::BRIDGE)?, peers: net::peers(&plan.names.vxlan())? },
-        };
-        net::bridge(&plan.peer_changes(&contents))?;
-        net::attempt("bridge", &stale.inner_bridge);
-        net::attempt("ip", &stale.neighbours);
-        if before.is_none_or(|before| before.backends != plan.backends) {
-            nft(&plan.balancer())?;
-        }
-        net::ip(&plan.address_changes(&contents))
-    })?;
+    if before.is_none() {
+        run(nft, plan.balancer_hooks())?;
+    }
+    run(net::ip, plan.address_changes(&contents))?;
     if before.is_none_or(|before| plan.drops_backends(before)) {
-        delete_flows(&plan.names, |flow| plan.must_move(flow));
+        delete_flows(sockets, &|flow| plan.must_move(flow));
     }
     Ok(())
 }
 
 /// A failure does not fail the overlay, which still serves new flows.
-fn delete_flows(names: &Names, is_stale: impl Fn(conntrack::Flow) -> bool + Send) {
-    let delete = || conntrack::delete_flows(is_stale).map_err(|error| error.to_string());
-    if let Err(error) = in_namespace(&names.path(), delete) {
+fn delete_flows(sockets: &Sockets, is_stale: &dyn Fn(conntrack::Flow) -> bool) {
+    if let Err(error) = conntrack::delete_flows_through(&sockets.netfilter, is_stale) {
         warn!(
             "cannot delete conntrack entries, so steady UDP flows stay with tasks that are gone: {error}; \
              the kernel needs the module nf_conntrack_netlink"

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::Hosts;
+use super::balancer::{CHAIN, UNSERVED};
 use super::conntrack::Flow;
 use super::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, Names, PATCH_PREFIX, guard_table};
 use crate::base::types::workload::network::{EndpointState, Overlay};
@@ -14,6 +15,7 @@ use crate::base::types::workload::tunnel::{self, Encryption};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::linux::links::Link;
 use crate::worker::linux::net::FLOOD_MAC;
+use crate::worker::network::icmp::ECHO_TAG;
 
 /// One overlay on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,14 +48,6 @@ pub struct OverlayPlan {
 pub struct Contents {
     pub addresses: BTreeSet<Ipv4Addr>,
     pub peers: BTreeSet<IpAddr>,
-}
-
-/// Scripts that delete what the kernel has learnt about addresses. Most of their lines fail, because there is no entry.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct StaleEntries {
-    pub host_bridge: String,
-    pub inner_bridge: String,
-    pub neighbours: String,
 }
 
 impl OverlayPlan {
@@ -176,28 +170,31 @@ impl OverlayPlan {
         table("bridge skep", &chains)
     }
 
-    /// For `nft` in the namespace. The source is rewritten so that answers come back through here, also from a backend on
-    /// the caller's own bridge and from the caller itself.
-    pub fn balancer(&self) -> String {
-        let (mut prerouting, mut input) = (Vec::new(), Vec::new());
-        for (address, backends) in &self.backends {
-            if backends.is_empty() {
-                input.push(format!("ip daddr {address} meta l4proto tcp reject with tcp reset"));
-                input.push(format!("ip daddr {address} reject"));
-                continue;
-            }
-            let slots = set(backends.iter().enumerate().map(|(slot, backend)| format!("{slot} : {backend}")));
-            prerouting.push(format!("ip daddr {address} dnat to numgen inc mod {} map {slots}", backends.len()));
-        }
-        // A late packet of a connection that conntrack has forgotten must not be answered with a reset.
-        input.push(format!("iifname \"{BRIDGE}\" ip daddr != {} drop", self.address));
-        let postrouting = vec![format!("ct status dnat snat to {}", self.address)];
+    /// For `nft` in the namespace, once `balancer` has made its chain and its set. The source is rewritten so that answers come
+    /// back through here, also from a backend on the caller's own bridge and from the caller itself.
+    pub fn balancer_hooks(&self) -> String {
+        let address = self.address;
+        let input = vec![
+            format!("ip daddr @{UNSERVED} meta l4proto tcp reject with tcp reset"),
+            format!("ip daddr @{UNSERVED} reject"),
+            // A late packet of a connection that conntrack has forgotten must not be answered with a reset.
+            format!("iifname \"{BRIDGE}\" ip daddr != {address} drop"),
+        ];
+        let (balance, postrouting) = (vec![format!("jump {CHAIN}")], vec![format!("ct status dnat snat to {address}")]);
+        // Without the nodes' own packets, a namespace whose containers use no virtual address has no flows to look through.
+        let own_packets = [
+            format!("icmp type {{ echo-request, echo-reply }} @th,32,32 {ECHO_TAG:#x} notrack"),
+            format!("udp sport {NOTICE_PORT} udp dport {NOTICE_PORT} notrack"),
+        ];
+        let untracked = |end: &str| own_packets.iter().map(|rule| format!("ip {end} {address} {rule}")).collect();
         let chains = [
-            Chain { name: "prerouting", hook: "nat hook prerouting priority -100", rules: prerouting.clone() },
+            Chain { name: "prerouting", hook: "nat hook prerouting priority -100", rules: balance.clone() },
             // For DNS queries that are forwarded to a service.
-            Chain { name: "output", hook: "nat hook output priority -100", rules: prerouting },
+            Chain { name: "output", hook: "nat hook output priority -100", rules: balance },
             Chain { name: "postrouting", hook: "nat hook postrouting priority 100", rules: postrouting },
             Chain { name: "input", hook: "filter hook input priority 0", rules: input },
+            Chain { name: "received", hook: "filter hook prerouting priority -300", rules: untracked("daddr") },
+            Chain { name: "sent", hook: "filter hook output priority -300", rules: untracked("saddr") },
         ];
         table("ip skep", &chains)
     }
@@ -223,24 +220,11 @@ impl OverlayPlan {
         removed.chain(self.peers.difference(&found.peers).map(|peer| line("append", peer))).collect()
     }
 
-    /// An address that has a new holder may keep its MAC address. Frames for it would go to its old place for minutes.
-    pub fn stale_entries(&self, before: Option<&Self>) -> StaleEntries {
-        let (patch, vxlan) = (self.names.patch(), self.names.vxlan());
-        let mut stale = StaleEntries::default();
-        for (address, holder) in &self.holders {
-            if *address == self.address || before.is_some_and(|before| before.holders.get(address) == Some(holder)) {
-                continue;
-            }
-            let mac = mac(*address);
-            stale.host_bridge += &format!("fdb delete {mac} dev {patch} master\n");
-            stale.inner_bridge += &format!(
-                "fdb delete {mac} dev {vxlan} self\n\
-                 fdb delete {mac} dev {vxlan} master\n\
-                 fdb delete {mac} dev patch master\n"
-            );
-            stale.neighbours += &format!("neighbour delete {address} dev {BRIDGE}\n");
-        }
-        stale
+    /// The addresses that have a new holder. One may keep its MAC address, and frames for it would go to its old place for minutes.
+    pub fn moved_addresses(&self, before: Option<&Self>) -> Vec<Ipv4Addr> {
+        let others = self.holders.iter().filter(|(address, _)| **address != self.address);
+        let moved = others.filter(|(address, holder)| before.is_none_or(|it| it.holders.get(address) != Some(holder)));
+        moved.map(|(address, _)| *address).collect()
     }
 
     /// Whether a flow to a virtual address must move to another task. An established TCP connection is left to drain. An
@@ -335,9 +319,14 @@ fn backends(overlay: &Overlay) -> BTreeMap<Ipv4Addr, BTreeSet<Ipv4Addr>> {
 }
 
 /// The MAC address that Docker before version 28 derives from an address.
-pub fn mac(address: Ipv4Addr) -> String {
+pub const fn mac_bytes(address: Ipv4Addr) -> [u8; 6] {
     let [a, b, c, d] = address.octets();
-    format!("02:42:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
+    [0x02, 0x42, a, b, c, d]
+}
+
+/// [`mac_bytes`] as text.
+pub fn mac(address: Ipv4Addr) -> String {
+    mac_bytes(address).map(|byte| format!("{byte:02x}")).join(":")
 }
 
 /// The bridge in the namespace.
@@ -356,6 +345,8 @@ pub const VXLAN_PORT: u16 = 4789;
 /// The proxy reaches published ports in the tunnel too, and must never be sent to this one. Nobody can publish it anyway on a
 /// node whose WireGuard has the default port.
 pub const TUNNEL_VXLAN_PORT: u16 = tunnel::DEFAULT_PORT;
+/// Both ends of the notices of `departures`, at the nodes' own addresses on the overlay. RFC 4727 keeps it for experiments.
+pub const NOTICE_PORT: u16 = 1021;
 pub const TUNNEL_TABLE: &str = "ip skep";
 /// Set in the MAC address of a broadcast or multicast.
 const GROUP_BIT: &str = "01:00:00:00:00:00";

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
-use super::plan::{StaleEntries, guard};
+use super::plan::guard;
 use super::*;
 use crate::base::types::workload::network::{EndpointState, OverlayEndpoint, OverlayNode, OverlayService};
 
@@ -56,13 +56,10 @@ fn plan(overlay: &Overlay) -> OverlayPlan {
 }
 
 #[test]
-fn a_virtual_address_leads_to_ready_tasks_and_refuses_without_any() {
-    let rules = plan(&overlay()).balancer();
-    assert!(
-        rules.contains("prerouting ip daddr 10.0.1.2 dnat to numgen inc mod 2 map { 0 : 10.0.1.20, 1 : 10.0.1.23 }")
-    );
-    assert!(rules.contains("input ip daddr 10.0.1.3 reject\n"));
-    assert!(!rules.contains("10.0.1.2 reject") && !rules.contains("10.0.1.3 dnat"));
+fn a_virtual_address_leads_to_ready_tasks_only() {
+    let tasks = |tasks: &[u8]| BTreeSet::from_iter(tasks.iter().map(|last| Ipv4Addr::new(10, 0, 1, *last)));
+    let expected = [([10, 0, 1, 2].into(), tasks(&[20, 23])), ([10, 0, 1, 3].into(), tasks(&[]))];
+    assert_eq!(plan(&overlay()).backends, expected.into());
 }
 
 #[test]
@@ -118,7 +115,7 @@ fn an_encrypted_overlay_knows_no_address_outside_the_tunnel() {
 fn only_differences_are_applied() {
     let (mut overlay, before) = (overlay(), plan(&overlay()));
     assert_eq!(before.address_changes(&before.contents()) + &before.peer_changes(&before.contents()), "");
-    assert_eq!(before.stale_entries(Some(&before)), StaleEntries::default());
+    assert!(before.moved_addresses(Some(&before)).is_empty());
     overlay.services[1].virtual_ip = Some([10, 0, 1, 4].into());
     overlay.nodes[1].host = "192.0.2.9".to_owned();
     overlay.endpoints[0].state = EndpointState::Stopping;
@@ -146,9 +143,8 @@ fn flows_leave_a_task_that_gets_no_traffic_unless_they_are_established() {
 fn an_address_with_a_new_holder_is_unlearnt() {
     let mut moved = overlay();
     (moved.endpoints[0].task, moved.endpoints[0].node) = (ObjectId(99), NodeId(2));
-    let stale = plan(&moved).stale_entries(Some(&plan(&overlay())));
-    assert_eq!(stale.neighbours, "neighbour delete 10.0.1.20 dev br0\n");
-    assert!(stale.host_bridge.lines().chain(stale.inner_bridge.lines()).all(|it| it.contains("02:42:0a:00:01:14")));
+    assert_eq!(plan(&moved).moved_addresses(Some(&plan(&overlay()))), [Ipv4Addr::new(10, 0, 1, 20)]);
+    assert_eq!(mac([10, 0, 1, 20].into()), "02:42:0a:00:01:14");
 }
 
 #[test]
