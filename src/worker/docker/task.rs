@@ -20,7 +20,9 @@ use crate::base::types::workload::legacy::sentences::{self, FINISHED, STARTED};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::Launch;
 use crate::worker::executor::health::{Health, LEFT_RUNNING, WAITING_FOR_HEALTH};
-use crate::worker::executor::stop::{DEFAULT_DRAIN_LIMIT, DEFAULT_STOP_GRACE_MS, drain_limit, drain_pause};
+use crate::worker::executor::stop::{
+    DEFAULT_DRAIN_LIMIT, DEFAULT_STOP_GRACE_MS, SHORTEST_DRAIN, drain_limit, drain_pause, quiet_at,
+};
 use crate::worker::linux::freezer::{self, Freezer};
 use crate::worker::shim::layout::Layout;
 use crate::worker::shim::{Answer, Call, ContainerProcess, Reservation};
@@ -47,6 +49,8 @@ pub struct Task {
     probe: Option<Latest<Outcome>>,
     /// Since when the task is out of the proxy and waits for its connections to close.
     draining_since: Option<Instant>,
+    /// When the shim has said that all nodes of its overlays have dropped it.
+    dropped_at: Option<Instant>,
     /// When the exit of its container on Podman is reported.
     exit_report_at: Option<Instant>,
 }
@@ -118,6 +122,7 @@ impl Task {
             health: None,
             probe: None,
             draining_since: is_draining.then(monotonic),
+            dropped_at: None,
             exit_report_at: None,
         }
     }
@@ -475,13 +480,20 @@ impl Task {
     /// When to look again; `None` once the task may get its stop signal.
     fn drain(&mut self, step: &Step<'_>) -> Option<Instant> {
         let since = self.draining_since.take().filter(|_| !step.is_hurried)?;
-        let (now, earliest) = (monotonic(), since + Duration::from_millis(self.record.drain_ms));
+        let wait = Duration::from_millis(self.record.drain_ms);
+        let left = (since + wait).since(monotonic());
+        let asks = self.dropped_at.is_none() && left > SHORTEST_DRAIN;
+        let is_dropped = asks.then(|| step.shared.networks.is_dropped(self.id, left).ok()).flatten();
+        let now = monotonic();
+        self.dropped_at = self.dropped_at.or((is_dropped == Some(true)).then_some(now));
+        let earliest = quiet_at(since, wait, self.dropped_at);
         let is_requested = self.record.stop_error.as_deref() == Some("");
         let latest = earliest.max(since + drain_limit(self.record.drain_limit_ms, is_requested));
         let patience = latest.since(now).min(DEFAULT_DRAIN_LIMIT);
         let process = ContainerProcess { container_id: self.container.id.clone(), pid: self.container.pid };
         let next = match now {
             _ if now >= latest => return None,
+            _ if is_dropped == Some(false) => now + drain_pause(now.since(since)),
             _ if now < earliest => earliest,
             _ => match step.shared.shim.call(Call::CheckDrained(self.id, process), patience) {
                 Ok(Answer::Drained(true)) => return None,

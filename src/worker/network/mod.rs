@@ -18,6 +18,7 @@
 //! | `icmp` | echo requests and replies |
 //! | `peers` | which other nodes this node reaches |
 //! | `overlay` | builds overlays in the kernel: VXLAN, virtual addresses, the firewall of the VXLAN port |
+//! | `departures` | whether all nodes of an overlay have dropped a task that is to stop |
 //! | `tunnel` | the WireGuard device that carries encrypted traffic, in a namespace of its own |
 //! | `dns` | the DNS server of containers |
 //! | `resolver` | the addresses of the nodes that tasks run on |
@@ -28,6 +29,7 @@
 //! | `paths` | tests with packets, for `skep doctor`, what the other parts have built |
 
 pub mod connections;
+pub mod departures;
 pub mod dns;
 pub mod driver;
 pub mod files;

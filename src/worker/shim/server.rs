@@ -184,7 +184,8 @@ impl Server {
         register(&poll, &https, HTTPS, Interest::READABLE)?;
         let budget = Budget::current();
         let descriptors = budget.descriptors.clone();
-        let mut supervisor = Supervisor::recover(layout.clone(), poll.registry().try_clone()?, descriptors.clone())?;
+        let registry = poll.registry().try_clone()?;
+        let mut supervisor = Supervisor::recover(layout.clone(), registry, descriptors.clone(), networks.departures())?;
         let containers = Containers::recover(layout.clone(), supervisor.ports())?;
         let mut server = Self {
             proxy: Proxy::new(layout.routes(), budget, wake.clone()),

@@ -21,6 +21,7 @@ use crate::worker::https::child;
 use crate::worker::linux::budget::Pool;
 use crate::worker::linux::{directories, procfs, spawn};
 use crate::worker::network::connections::ConnectionScanner;
+use crate::worker::network::departures::Departures;
 use crate::worker::network::ports::TaskPorts;
 use crate::worker::network::tunnel;
 
@@ -63,7 +64,7 @@ struct Entry {
 
 impl Supervisor {
     /// Takes over the tasks that have a record.
-    pub fn recover(layout: Layout, registry: Registry, descriptors: Pool) -> io::Result<Self> {
+    pub fn recover(layout: Layout, registry: Registry, descriptors: Pool, departures: Departures) -> io::Result<Self> {
         let ids = layout.task_ids()?;
         let trash = std::fs::read_dir(layout.trash()).into_iter().flatten().flatten();
         let mut context = Context {
@@ -76,6 +77,7 @@ impl Supervisor {
             children: BTreeMap::new(),
             has_daemon: false,
             connections: ConnectionScanner::default(),
+            departures,
             cleanups: Vec::new(),
         };
         trash.for_each(|entry| context.delete_later(&entry.path()));

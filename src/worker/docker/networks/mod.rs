@@ -73,7 +73,7 @@ pub struct Plan {
     pub nameservers: Vec<String>,
     /// Files of the node, each with its path in the container. A mount of the spec at that path takes precedence.
     pub files: Vec<(PathBuf, &'static str)>,
-    /// For a container behind a virtual address: how long the nodes need to drop it before it gets its stop signal.
+    /// For a container behind a virtual address: how long the nodes are given to drop it before it gets its stop signal.
     pub drain: Duration,
     /// The engine's networks that it is connected to once it exists, each with its address there.
     further: Vec<(String, Option<Ipv4Addr>)>,
@@ -159,6 +159,11 @@ impl Networks {
             self.shared.set_container(member.task, container);
         }
         Ok(())
+    }
+
+    /// Whether all nodes of its overlays have dropped a task. An error means that the shim cannot tell.
+    pub fn is_dropped(&self, task: ObjectId, patience: Duration) -> std::io::Result<bool> {
+        self.shared.client.is_dropped(task, patience)
     }
 
     /// After a task has ended, also one that never had a container. A standalone container may still run, and is

@@ -34,7 +34,7 @@ pub struct Shared {
     node: NodeId,
     listen_ip: IpAddr,
     shim: ShimHandle,
-    client: NetworksClient,
+    pub client: NetworksClient,
     /// Never held while something blocks.
     state: Mutex<State>,
     changed: Condvar,

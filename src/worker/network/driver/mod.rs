@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use super::files::StateFiles;
 use super::state::{NetworkErrors, NetworkState, TunnelState, TunnelStatus};
 use super::tunnel;
-use crate::base::types::NodeId;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::tunnel::Report;
+use crate::base::types::{NodeId, ObjectId};
 use crate::transport::client::connect_unix;
 
 mod container_mtus;
@@ -33,10 +33,15 @@ pub use run::Networks;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Request {
-    Probe { node: NodeId, overlay: Overlay },
+    Probe {
+        node: NodeId,
+        overlay: Overlay,
+    },
     Apply(NetworkState),
     SetTunnel(Option<TunnelState>),
     TunnelStatus,
+    /// A shim of version 0.3.0 closes the connection.
+    IsDropped(ObjectId),
 }
 
 /// The daemon's end. Its calls block; an `io::Error` means that no shim has answered.
@@ -88,10 +93,19 @@ impl NetworksClient {
         tunnel::saved_report(&self.files)
     }
 
+    /// Whether all nodes of its overlays have dropped a task of this node.
+    pub fn is_dropped(&self, task: ObjectId, patience: Duration) -> io::Result<bool> {
+        self.call_within(&Request::IsDropped(task), patience)
+    }
+
     fn call<T: DeserializeOwned>(&self, request: &Request) -> io::Result<T> {
-        let stream = connect_unix(&self.files.networks_socket(), PATIENCE)?;
+        self.call_within(request, PATIENCE)
+    }
+
+    fn call_within<T: DeserializeOwned>(&self, request: &Request, patience: Duration) -> io::Result<T> {
+        let stream = connect_unix(&self.files.networks_socket(), patience)?;
         send(&stream, request)?;
-        receive(&stream)
+        receive(&stream, patience)
     }
 }
 
@@ -105,8 +119,8 @@ fn send(mut stream: &UnixStream, message: &impl Serialize) -> io::Result<()> {
     stream.shutdown(Shutdown::Write)
 }
 
-fn receive<T: DeserializeOwned>(stream: &UnixStream) -> io::Result<T> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+fn receive<T: DeserializeOwned>(stream: &UnixStream, patience: Duration) -> io::Result<T> {
+    stream.set_read_timeout(Some(patience))?;
     let mut bytes = Vec::new();
     stream.take(MAX_MESSAGE_BYTES).read_to_end(&mut bytes)?;
     Ok(serde_json::from_slice(&bytes)?)

@@ -16,13 +16,14 @@ use super::hosts::HostCache;
 use super::preference::{self, Target, Verdicts};
 use super::probes::Probes;
 use super::watch::Watch;
-use super::{Request, load, receive, send};
+use super::{PATIENCE, Request, load, receive, send};
 use crate::base::sys::mutex::lock;
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::sys::wake::Wake;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::tunnel::Encryption;
+use crate::worker::network::departures::Departures;
 use crate::worker::network::dns::{Dns, Handover, Inherited, Place, Zone};
 use crate::worker::network::files::{self, StateFiles};
 use crate::worker::network::overlay::{self, Kernel};
@@ -47,6 +48,7 @@ struct Shared {
     silences: Mutex<BTreeSet<Silence>>,
     proxy_encryption: Mutex<Option<Encryption>>,
     handover: Mutex<Handover>,
+    departures: Departures,
 }
 
 impl Networks {
@@ -65,6 +67,7 @@ impl Networks {
             silences: Mutex::default(),
             proxy_encryption: Mutex::default(),
             handover: Mutex::default(),
+            departures: Departures::default(),
         });
         let runner = Runner {
             sandboxes: Sandboxes::new(files.forwarding()),
@@ -95,6 +98,10 @@ impl Networks {
     /// The sockets of the DNS server, for the next binary.
     pub fn handover(&self) -> Handover {
         lock(&self.shared.handover).clone()
+    }
+
+    pub fn departures(&self) -> Departures {
+        self.shared.departures.clone()
     }
 
     /// The nodes that do not answer.
@@ -177,7 +184,8 @@ impl Runner {
                 None => IDLE,
                 Some(watch) => self.check_at.min(watch.deadline()).since(monotonic()),
             };
-            let timeout = self.tunnel.deadline().map_or(timeout, |deadline| deadline.since(monotonic()).min(timeout));
+            let deadlines = self.tunnel.deadline().into_iter().chain(self.shared.departures.send());
+            let timeout = deadlines.map(|deadline| deadline.since(monotonic())).fold(timeout, Duration::min);
             if self.shared.wake.wait(Some((listener.as_fd(), PollFlags::IN)), timeout)
                 && let Err(error) = listener.accept().and_then(|(stream, _)| self.answer(&stream))
             {
@@ -214,7 +222,7 @@ impl Runner {
         if crate::base::sys::credentials::of_peer(stream)?.uid != rustix::process::geteuid() {
             return Err(io::Error::other("it is from another user"));
         }
-        match receive(stream)? {
+        match receive(stream, PATIENCE)? {
             Request::Probe { node, overlay } => {
                 let hosts = HostCache::default().resolve(std::slice::from_ref(&overlay), None).clone();
                 send(stream, &overlay::check_requirements().and_then(|()| overlay::mtu(&overlay, node, &hosts)))
@@ -232,6 +240,7 @@ impl Runner {
                 send(stream, &self.tunnel_status())
             }
             Request::TunnelStatus => send(stream, &self.tunnel_status()),
+            Request::IsDropped(task) => send(stream, &self.shared.departures.dropped_at(task).is_some()),
         }
     }
 
@@ -295,6 +304,8 @@ impl Runner {
         kernel_errors.extend(self.sandboxes.apply(&state, &self.kernel));
         let mut errors = self.serve_names(&state);
         errors.extend(kernel_errors);
+        // The next shim starts from the file.
+        self.shared.departures.set(&self.state, |overlay| self.is_saved && !errors.contains_key(&overlay));
         self.gateway.apply(&state);
         self.mtus.apply(&state, &self.kernel);
         for overlay in &state.overlays {

@@ -21,12 +21,13 @@ use crate::base::types::object::{ContainerStatus, Protocol, PublishMode, TaskSta
 use crate::base::types::workload::details::TaskCause;
 use crate::base::types::workload::legacy::sentences::{self, STARTED};
 use crate::worker::executor::health::{Health, HealthCheck, LEFT_RUNNING, WAITING_FOR_HEALTH};
-use crate::worker::executor::stop::{SHORTEST_DRAIN, drain_limit, drain_pause};
+use crate::worker::executor::stop::{SHORTEST_DRAIN, drain_limit, drain_pause, quiet_at};
 use crate::worker::linux::budget::{Claim, Pool};
 use crate::worker::linux::guard::Guard;
 use crate::worker::linux::pid_file::{self, Role};
 use crate::worker::linux::{directories, freezer, procfs, spawn};
 use crate::worker::network::connections::ConnectionScanner;
+use crate::worker::network::departures::Departures;
 use crate::worker::network::ports::TaskPorts;
 use crate::worker::oci::bundle::helper_command;
 
@@ -46,6 +47,7 @@ pub struct Context {
     /// Without a daemon nothing would replace an unhealthy task, so it is not stopped.
     pub has_daemon: bool,
     pub connections: ConnectionScanner,
+    pub departures: Departures,
     /// Threads that delete scratch directories.
     pub cleanups: Vec<Thread>,
     /// Unknown children that ended while containers were launched. A container may be reaped before its runtime.
@@ -369,8 +371,9 @@ impl Task {
             Phase::Active => self.check_health(now, context),
             Phase::Draining { since, check_at } if now >= check_at => {
                 let is_requested = self.record.stop_cause == Some(StopCause::Requested);
-                let until = since + drain_limit(self.record.drain_limit_ms, is_requested);
-                if now >= until || self.is_drained(since + SHORTEST_DRAIN, now, context) {
+                let quiet_at = quiet_at(since, self.shortest_drain(), context.departures.dropped_at(self.id));
+                let until = quiet_at.max(since + drain_limit(self.record.drain_limit_ms, is_requested));
+                if now >= until || now >= quiet_at && self.is_drained(quiet_at, now, context) {
                     self.send_stop_signal(now);
                 } else {
                     self.phase = Phase::Draining { since, check_at: until.min(now + drain_pause(now.since(since))) };
@@ -411,16 +414,22 @@ impl Task {
         }
     }
 
+    /// How long the other nodes are given to drop the task, unless they confirm that sooner.
+    fn shortest_drain(&self) -> Duration {
+        let is_proxied = || self.record.status.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress);
+        match &self.record.container {
+            Some(container) => Duration::from_millis(container.drain_ms),
+            None if is_proxied() => SHORTEST_DRAIN,
+            None => Duration::ZERO,
+        }
+    }
+
     /// A drain that an earlier shim has not finished begins again.
     fn begin_drain(&mut self, now: Instant) {
-        let status = &self.record.status;
-        let drain = match &self.record.container {
-            Some(container) => Duration::from_millis(container.drain_ms),
-            None if status.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress) => SHORTEST_DRAIN,
-            None => Duration::ZERO,
-        };
-        if status.state == TaskState::Running && !drain.is_zero() && self.record.signalled_ms.is_none() {
-            (self.phase, self.scanner) = (Phase::Draining { since: now, check_at: now + drain }, self.own_scanner());
+        let (drain, is_running) = (self.shortest_drain(), self.record.status.state == TaskState::Running);
+        if is_running && !drain.is_zero() && self.record.signalled_ms.is_none() {
+            let check_at = now + if drain > SHORTEST_DRAIN { drain_pause(Duration::ZERO) } else { drain };
+            (self.phase, self.scanner) = (Phase::Draining { since: now, check_at }, self.own_scanner());
         } else {
             self.send_stop_signal(now);
         }
