@@ -10,6 +10,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::common::Config;
+use super::common::address_watch::AddressWatch;
 use super::common::exposure::PortNotes;
 use super::common::links::{self, LinkAddress};
 use crate::base::sys::time::{Instant, monotonic};
@@ -23,6 +24,7 @@ pub struct OwnAddress(Arc<Mutex<Inner>>);
 #[derive(Debug)]
 struct Inner {
     watches: Vec<Watch>,
+    machine: AddressWatch,
     look_at: Instant,
     warning: Option<String>,
 }
@@ -60,7 +62,8 @@ impl OwnAddress {
         let origin = if is_advertise_chosen { Origin::Chosen } else { Origin::AdvertiseFlag };
         let advertised = config.advertise.as_deref().and_then(|address| watch(address, origin));
         let watches = watch(&config.listen, Origin::ListenFlag).into_iter().chain(advertised).collect();
-        Self(Arc::new(Mutex::new(Inner { watches, look_at: Instant::default(), warning: None })))
+        let machine = AddressWatch::start();
+        Self(Arc::new(Mutex::new(Inner { watches, machine, look_at: Instant::default(), warning: None })))
     }
 
     /// `advertised` (`host:port`), with the host that the node has followed to.
@@ -82,7 +85,7 @@ impl OwnAddress {
             return;
         }
         inner.look_at = now + LOOK_PAUSE;
-        let Ok(addresses) = links::addresses() else { return };
+        let Ok(addresses) = inner.machine.addresses() else { return };
         let (mut warning, mut moved_to) = (None, None);
         for watch in &mut inner.watches {
             match watch.step(now, &addresses, || links::link_addresses().unwrap_or_default()) {

@@ -7,11 +7,7 @@ use crate::base::types::{Lineage, Position, Revision};
 
 /// Describes this machine as it is now. `name` replaces the host name.
 pub fn describe(name: Option<&str>) -> NodeDescription {
-    with_links(describe_machine(name))
-}
-
-/// Adds the addresses that the machine has now.
-pub fn with_links(mut description: NodeDescription) -> NodeDescription {
+    let mut description = describe_machine(name);
     match super::links::addresses() {
         Ok(addresses) => description.update_facts(|facts| facts.link_addresses = addresses),
         Err(error) => debug!("cannot list the addresses of this machine: {error}"),

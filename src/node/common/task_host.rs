@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::description::{describe_machine, non_member_hello, with_links};
+use super::address_watch::AddressWatch;
+use super::description::{describe_machine, non_member_hello};
 use super::exposure::Addresses;
 use super::{Config, Options, disks};
 use crate::base::codec::digest128;
@@ -18,6 +19,7 @@ use crate::base::sys::time::wall_ms;
 use crate::base::template::NodeFields;
 use crate::base::types::api::Hello;
 use crate::base::types::object::NodeDescription;
+use crate::base::types::workload::facts::NodeFacts;
 use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::ShutdownState;
 use crate::base::types::{Code, NodeId, Status};
@@ -32,8 +34,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The part of a node that runs tasks. Clones share it.
 #[derive(Clone, Debug)]
 pub struct TaskHost {
-    /// The static part of the node's description.
-    description: NodeDescription,
+    description: Arc<Mutex<Description>>,
     /// `None` on a node without executors.
     manager: Option<Arc<TaskManager>>,
     uplink: Uplink,
@@ -41,6 +42,15 @@ pub struct TaskHost {
     doctor: Arc<AssertUnwindSafe<Doctor>>,
     /// Keeps the thread `disks` running.
     disks: Arc<Mutex<Option<Sender<()>>>>,
+}
+
+/// The agent asks for the description twice a second, so it is encoded only when a fact has changed.
+#[derive(Debug)]
+struct Description {
+    /// The part that does not change, and its facts.
+    fixed: (NodeDescription, NodeFacts),
+    addresses: AddressWatch,
+    latest: (NodeDescription, NodeFacts),
 }
 
 /// Where the node's assignments come from.
@@ -119,7 +129,9 @@ impl TaskHost {
         let reporter = uplink.clone();
         let disks = disks::spawn(id, config.data_dir.clone(), move || reporter.connect())?;
         let (doctor, disks) = (Arc::new(AssertUnwindSafe(doctor)), Arc::new(Mutex::new(Some(disks))));
-        Ok(Self { description, manager, uplink, doctor, disks })
+        let fixed = (description.clone(), description.facts());
+        let description = Description { latest: fixed.clone(), fixed, addresses: AddressWatch::start() };
+        Ok(Self { description: Arc::new(Mutex::new(description)), manager, uplink, doctor, disks })
     }
 
     pub fn doctor(&self) -> Doctor {
@@ -128,9 +140,19 @@ impl TaskHost {
 
     /// The node's description as it is now.
     pub fn describe(&self) -> NodeDescription {
-        let mut description = with_links(self.description.clone());
-        self.manager.iter().for_each(|manager| manager.describe(&mut description));
-        description
+        let Description { fixed, addresses, latest } = &mut *lock(&self.description);
+        let mut facts = fixed.1.clone();
+        match addresses.addresses() {
+            Ok(addresses) => facts.link_addresses = addresses,
+            Err(error) => debug!("cannot list the addresses of this machine: {error}"),
+        }
+        let engine_labels = self.manager.as_ref().map(|manager| manager.describe(&mut facts)).unwrap_or_default();
+        if facts != latest.1 {
+            latest.0.clone_from(&fixed.0);
+            latest.0.update_facts(|known| known.clone_from(&facts));
+            latest.1 = facts;
+        }
+        NodeDescription { engine_labels, ..latest.0.clone() }
     }
 
     /// Tells the task manager that the leader has stored this description of the node.

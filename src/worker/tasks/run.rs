@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ use crate::base::sys::wake::Wake;
 use crate::base::template::NodeFields;
 use crate::base::types::object::NodeDescription;
 use crate::base::types::workload::details::TaskCause;
+use crate::base::types::workload::facts::NodeFacts;
 use crate::base::types::workload::https::entry::EntryReport;
 use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
@@ -73,6 +75,8 @@ struct SharedState {
     engine_labels: BTreeMap<String, String>,
     engine_version: Option<String>,
     needs_init_program: bool,
+    /// Where it was last found.
+    init_program: Option<PathBuf>,
     devices: Devices,
     stop: Option<Detach>,
     shutdown: ShutdownState,
@@ -131,22 +135,23 @@ impl TaskManager {
         Ok(Self { shared, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Adds the executors, the engine's labels and version, devices, the tunnel, and the ports that cannot be served, to the node's description.
-    pub fn describe(&self, description: &mut NodeDescription) {
-        let state = self.shared.lock();
-        description.engine_labels.clone_from(&state.engine_labels);
-        description.update_facts(|facts| {
-            for (name, readiness) in state.readiness.clone() {
-                facts.executors.insert(name, readiness.unwrap_or_else(|| Err("it is starting".to_owned())));
-            }
-            facts.is_shutting_down = state.shutdown != ShutdownState::NotBegun;
-            facts.container_engine_version.clone_from(&state.engine_version);
-            facts.lacks_init = state.needs_init_program && runtime::init_program().is_err();
-            facts.devices = state.devices.found();
-            facts.tunnel = lock(&self.shared.tunnel).report();
-            facts.tunnel.follows.take_if(|(encryption, _)| !lock(&self.shared.entry).follows(*encryption));
-            facts.port_errors.clone_from(&state.port_errors);
-        });
+    /// Adds the executors, the engine's version, devices, the tunnel, and the ports that cannot be served. Returns the engine's labels.
+    pub fn describe(&self, facts: &mut NodeFacts) -> BTreeMap<String, String> {
+        let mut state = self.shared.lock();
+        for (name, readiness) in state.readiness.clone() {
+            facts.executors.insert(name, readiness.unwrap_or_else(|| Err("it is starting".to_owned())));
+        }
+        facts.is_shutting_down = state.shutdown != ShutdownState::NotBegun;
+        facts.container_engine_version.clone_from(&state.engine_version);
+        if state.needs_init_program && !state.init_program.as_ref().is_some_and(|path| path.is_file()) {
+            state.init_program = runtime::init_program().ok();
+            facts.lacks_init = state.init_program.is_none();
+        }
+        facts.devices = state.devices.found();
+        facts.tunnel = lock(&self.shared.tunnel).report();
+        facts.tunnel.follows.take_if(|(encryption, _)| !lock(&self.shared.entry).follows(*encryption));
+        facts.port_errors.clone_from(&state.port_errors);
+        state.engine_labels.clone()
     }
 
     /// The leader has stored this description of the node.
