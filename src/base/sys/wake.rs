@@ -24,14 +24,19 @@ impl Wake {
 
     /// Waits for a wake, for `socket` to be ready, or for `timeout`. Returns whether the socket is ready.
     pub fn wait(&self, socket: Option<(BorrowedFd<'_>, PollFlags)>, timeout: Duration) -> bool {
+        self.wait_for_any(socket.as_slice(), timeout).contains(&true)
+    }
+
+    /// As [`Self::wait`], for several sockets. Returns for each whether it is ready.
+    pub fn wait_for_any(&self, sockets: &[(BorrowedFd<'_>, PollFlags)], timeout: Duration) -> Vec<bool> {
         let mut polled = vec![PollFd::new(&*self.0, PollFlags::IN)];
-        polled.extend(socket.map(|(socket, interest)| PollFd::from_borrowed_fd(socket, interest)));
+        polled.extend(sockets.iter().map(|(socket, interest)| PollFd::from_borrowed_fd(*socket, *interest)));
         // A signal may interrupt the poll. The error is ignored, because callers tolerate an early return.
         let _ = poll(&mut polled, Timespec::try_from(timeout).ok().as_ref());
         if !polled[0].revents().is_empty() {
             let _ = rustix::io::read(&*self.0, &mut [0; 8]);
         }
-        polled.get(1).is_some_and(|socket| !socket.revents().is_empty())
+        polled[1..].iter().map(|socket| !socket.revents().is_empty()).collect()
     }
 }
 

@@ -199,17 +199,17 @@ fn collect(shared: &Shared) {
 }
 
 fn send_networks(shared: &Shared) {
-    let (mut repeat_at, mut resolvers) = (monotonic(), Resolvers::default());
+    let (mut follow_at, mut resolvers) = (monotonic(), Resolvers::default());
     while !shared.table().is_detached {
-        let (repeats, is_connected) = (monotonic() >= repeat_at, shared.table().is_connected);
-        if repeats {
-            repeat_at = monotonic() + IDLE;
+        if monotonic() >= follow_at {
+            follow_at = monotonic() + IDLE;
             resolvers.follow_host(shared);
         }
-        if is_connected && let Err(error) = shared.networks.send(repeats) {
+        let is_connected = shared.table().is_connected;
+        if is_connected && let Err(error) = shared.networks.send() {
             debug!("the shim was not sent the networks: {error}");
         }
-        shared.wake_networks.wait(None, repeat_at.since(monotonic()));
+        shared.wake_networks.wait(None, follow_at.since(monotonic()));
     }
 }
 

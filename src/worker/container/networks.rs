@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ipnet::Ipv4Net;
 
@@ -33,6 +34,8 @@ pub struct Networks {
     wanted: Mutex<NetworkState>,
     /// What the shim was last sent, with its answer. Held during a call, so tasks that start together share the next one.
     sent: Mutex<Option<(NetworkState, NetworkErrors)>>,
+    /// The shim may be another one than that.
+    must_repeat: AtomicBool,
 }
 
 impl Networks {
@@ -42,7 +45,7 @@ impl Networks {
         let saved = Some(client.saved_state()).filter(|state| state.is_builtin && state.node == node.id);
         let mut wanted = NetworkState { node: node.id, is_builtin: true, ..saved.unwrap_or_default() };
         move_task_ports(&mut wanted, node.listen_ip, is_local);
-        Self { shim, client, wanted: Mutex::new(wanted), sent: Mutex::default() }
+        Self { shim, client, wanted: Mutex::new(wanted), sent: Mutex::default(), must_repeat: AtomicBool::new(false) }
     }
 
     pub fn set_overlays(&self, overlays: &[Overlay]) {
@@ -66,7 +69,7 @@ impl Networks {
         let (of_host, mut foreign) = (host_resolver(), routes::destinations(&routes::routing_table()));
         foreign.extend(of_host.nameservers.iter().filter_map(|it| it.parse::<Ipv4Addr>().ok()).map(Ipv4Net::from));
         let plan = add(&mut lock(&self.wanted), task, description, ports, of_host, foreign)?;
-        let errors = self.send(false)?;
+        let errors = self.send()?;
         let mut ids = overlays_of(task).map(|attachment| attachment.network_id).chain([task.id]);
         ids.find_map(|id| errors.get(&id)).map_or(Ok(plan), |error| Err(format!("cannot set up its network: {error}")))
     }
@@ -82,9 +85,15 @@ impl Networks {
         is_plain.then(|| plan_resolver(&mut wanted, plan.task, &plan.description, None, of_host))
     }
 
-    /// Returns the shim's errors. `repeats` sends an unchanged state too, in case the shim is a new one.
-    pub fn send(&self, repeats: bool) -> Result<NetworkErrors, String> {
+    /// Makes the next [`Self::send`] send an unchanged state too.
+    pub fn on_new_connection(&self) {
+        self.must_repeat.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns the shim's errors.
+    pub fn send(&self) -> Result<NetworkErrors, String> {
         let mut sent = lock(&self.sent);
+        let repeats = self.must_repeat.swap(false, Ordering::SeqCst);
         let state = lock(&self.wanted).clone();
         let errors = match sent.take() {
             Some((before, errors)) if before == state && !repeats => errors,

@@ -222,6 +222,7 @@ impl ContainerObserver for Shared {
         let live = table.entries.iter().filter(|(_, entry)| !matches!(entry.stage, Stage::Ended));
         let live: BTreeSet<ObjectId> = live.map(|(id, _)| *id).collect();
         self.networks.retain(|task| live.contains(task));
+        self.networks.on_new_connection();
         self.wake_networks.wake();
         if layout::has_containers(&self.node.data_dir) {
             self.shim.notify(Call::Retain(live));

@@ -15,6 +15,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::{fs, io};
 
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
@@ -124,6 +125,11 @@ impl Dns {
         }
         self.failed = errors.iter().map(|(place, _)| place.clone()).collect();
         errors
+    }
+
+    /// Set by each query and each connection.
+    pub fn was_asked(&self) -> Arc<AtomicBool> {
+        self.server.was_asked()
     }
 
     pub fn handover(&self) -> Handover {

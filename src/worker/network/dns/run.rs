@@ -32,6 +32,7 @@ struct Shared {
     table: Mutex<Arc<Table>>,
     wake: Wake,
     is_stopped: AtomicBool,
+    was_asked: Arc<AtomicBool>,
     /// Forwarded queries and TCP connections.
     shares: Shares<Client>,
 }
@@ -58,16 +59,25 @@ impl Server {
         let epoll = Arc::new(epoll::create(CreateFlags::CLOEXEC)?);
         epoll::add(&epoll, &wake, EventData::new_u64(token(wake.as_fd())), EventFlags::IN)?;
         let forwarder = Forwarder::new(epoll.clone(), shares.clone());
-        let shared = Arc::new(Shared { table: Mutex::default(), wake, is_stopped: AtomicBool::new(false), shares });
+        let (table, is_stopped, was_asked) = Default::default();
+        let shared = Arc::new(Shared { table, wake, is_stopped, was_asked, shares });
         let runner =
             Runner { shared: shared.clone(), epoll, table: Arc::default(), sockets: BTreeMap::new(), forwarder };
         thread::spawn("dns", move || runner.run())?;
         Ok(Self(shared))
     }
 
+    /// The thread takes a new zone with its next query, and is woken only for other sockets.
     pub fn set(&self, zone: Arc<Zone>, listeners: Vec<Arc<Listener>>) {
-        *self.0.table.lock().expect(NO_PANIC) = Arc::new(Table { zone, listeners });
-        self.0.wake.wake();
+        let table = Arc::new(Table { zone, listeners });
+        let before = std::mem::replace(&mut *self.0.table.lock().expect(NO_PANIC), table.clone());
+        if !before.listeners.iter().map(Arc::as_ptr).eq(table.listeners.iter().map(Arc::as_ptr)) {
+            self.0.wake.wake();
+        }
+    }
+
+    pub fn was_asked(&self) -> Arc<AtomicBool> {
+        self.0.was_asked.clone()
     }
 }
 
@@ -91,7 +101,9 @@ impl Runner {
             }
             self.follow_table();
             for token in events.drain(..).map(|event| event.data.u64()) {
-                match self.sockets.get(&token).cloned() {
+                let socket = self.sockets.get(&token).cloned();
+                self.shared.was_asked.fetch_or(socket.is_some(), Ordering::Relaxed);
+                match socket {
                     Some((listener, Transport::Udp)) => self.receive(&listener, &mut buffer[..MAX_QUERY_BYTES]),
                     Some((listener, Transport::Tcp)) => self.accept(&listener),
                     None if token >= FIRST_TOKEN => self.forwarder.on_readable(monotonic(), token, &mut buffer),

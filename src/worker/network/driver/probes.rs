@@ -1,6 +1,9 @@
 //! The `probes` thread: sends ICMP echo requests to the other nodes of the overlays, and reads the replies.
 //!
 //! It is not part of the `networks` thread, which may wait seconds for the kernel while many tasks start.
+//!
+//! The verdicts choose among the tasks behind virtual addresses and names. While no container uses either, only the nodes that
+//! were found silent are probed: otherwise a swarm at rest would send packets by the square of its size.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,20 +12,23 @@ use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use socket2::Socket;
 
 use super::preference::{Target, Verdicts};
+use crate::base::sys::netlink::Netlink;
 use crate::base::sys::queue::Latest;
 use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic};
 use crate::base::sys::wake::Wake;
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::linux::net::in_namespace;
 use crate::worker::network::icmp::{ECHO_REQUEST, open, replier};
-use crate::worker::network::overlay::Names;
+use crate::worker::network::overlay::{Names, conntrack};
 use crate::worker::network::peers::{Reachability, TICK};
 
-/// The handle of the thread, which ends within a tick when this is dropped.
+/// The handle of the thread, which ends within a second when this is dropped.
 #[derive(Debug)]
 pub struct Probes {
     orders: Latest<Order>,
@@ -34,6 +40,8 @@ pub struct Probes {
 struct Order {
     node: NodeId,
     targets: BTreeSet<Target>,
+    /// The DNS server sets it with each query.
+    was_asked: Arc<AtomicBool>,
 }
 
 impl Probes {
@@ -42,24 +50,27 @@ impl Probes {
         let probes = Self { orders: Latest::default(), verdicts: Latest::default(), must_stop: Arc::default() };
         let (orders, verdicts, must_stop) = (probes.orders.clone(), probes.verdicts.clone(), probes.must_stop.clone());
         thread::spawn("probes", move || {
-            let (mut prober, mut reported) = (Prober::default(), Verdicts::new());
+            let (mut prober, mut reported) =
+                (Prober { used_until: monotonic() + USE_LIFETIME, ..Prober::default() }, Verdicts::new());
             while !must_stop.load(Ordering::Relaxed) {
                 orders.take().into_iter().for_each(|order| prober.set(&order));
-                let found = prober.tick();
+                let is_used = prober.is_used();
+                let found = prober.tick(is_used);
+                let pause = if is_used || !found.is_empty() { TICK } else { IDLE_TICK };
                 if found != reported {
                     reported.clone_from(&found);
                     verdicts.put(found);
                     wake.wake();
                 }
-                std::thread::sleep(TICK);
+                std::thread::sleep(pause);
             }
         })?;
         Ok(probes)
     }
 
     /// To be called after the overlays were built or repaired, also with the same targets.
-    pub fn set(&self, node: NodeId, targets: BTreeSet<Target>) {
-        self.orders.put(Order { node, targets });
+    pub fn set(&self, node: NodeId, targets: BTreeSet<Target>, was_asked: Arc<AtomicBool>) {
+        self.orders.put(Order { node, targets, was_asked });
     }
 
     /// The verdicts, if they have changed.
@@ -78,12 +89,21 @@ impl Drop for Probes {
 struct Prober {
     peers: Reachability<Target>,
     /// By network, each with the inode of its namespace. `None` if it could not be opened, which the log has said.
-    sockets: BTreeMap<Option<ObjectId>, (u64, Option<Socket>)>,
+    sockets: BTreeMap<Option<ObjectId>, (u64, Option<Sockets>)>,
+    was_asked: Arc<AtomicBool>,
+    used_until: Instant,
+}
+
+struct Sockets {
+    icmp: Socket,
+    /// In the namespace of an overlay.
+    conntrack: Option<Netlink>,
 }
 
 impl Prober {
     /// A peer that cannot be probed counts as reachable.
-    fn set(&mut self, Order { node, targets }: &Order) {
+    fn set(&mut self, Order { node, targets, was_asked }: &Order) {
+        self.was_asked = was_asked.clone();
         let mut before = std::mem::take(&mut self.sockets);
         for network in targets.iter().map(|target| target.network).collect::<BTreeSet<_>>() {
             let namespace = network.map(|id| Names::new(*node, id).path());
@@ -93,7 +113,9 @@ impl Prober {
             let known = before.remove(&network).filter(|(known, _)| *known == inode).map(|(_, socket)| socket);
             let has_warned = known.is_some();
             let socket = known.flatten().or_else(|| {
-                let opened = namespace.map_or_else(open, |path| in_namespace(&path, open));
+                let open_with = |conntrack| open().map(|icmp| Sockets { icmp, conntrack });
+                let on_overlay = || open_with(Netlink::netfilter().ok());
+                let opened = namespace.map_or_else(|| open_with(None), |path| in_namespace(&path, on_overlay));
                 if let Some(error) = opened.as_ref().err().filter(|_| !has_warned) {
                     warn!("cannot probe the other nodes of an overlay, so a lost one keeps its traffic: {error}");
                 }
@@ -105,10 +127,21 @@ impl Prober {
         self.peers.set_peers(targets.iter().filter(has_socket).map(|target| (*target, target.network.is_none())));
     }
 
-    fn tick(&mut self) -> Verdicts {
+    /// Whether a container has asked for a name, or has had a flow through a virtual address, in the last minute.
+    fn is_used(&mut self) -> bool {
+        let now = monotonic();
+        let mut tables = self.sockets.values().filter_map(|(_, sockets)| sockets.as_ref()?.conntrack.as_ref());
+        let mut has_flows = || tables.any(|socket| conntrack::has_flows(socket).unwrap_or(true));
+        if self.was_asked.swap(false, Ordering::Relaxed) || now >= self.used_until && has_flows() {
+            self.used_until = now + USE_LIFETIME;
+        }
+        now < self.used_until
+    }
+
+    fn tick(&mut self, is_used: bool) -> Verdicts {
         let mut packet = [0; 128];
         for (network, (_, socket)) in &self.sockets {
-            let Some(mut socket) = socket.as_ref() else { continue };
+            let Some(mut socket) = socket.as_ref().map(|sockets| &sockets.icmp) else { continue };
             for _ in 0..MAX_REPLIES_PER_TICK {
                 let Ok(length) = socket.read(&mut packet) else { break };
                 if let Some(address) = replier(&packet[..length]) {
@@ -116,8 +149,8 @@ impl Prober {
                 }
             }
         }
-        for target in self.peers.tick(|_| true) {
-            if let Some((_, Some(socket))) = self.sockets.get(&target.network) {
+        for target in self.peers.tick(|_| is_used) {
+            if let Some((_, Some(Sockets { icmp: socket, .. }))) = self.sockets.get(&target.network) {
                 // A probe that cannot leave is not answered, and traffic would fare no better.
                 let _ = socket.send_to(&ECHO_REQUEST, &SocketAddr::from((target.address, 0)).into());
             }
@@ -126,5 +159,9 @@ impl Prober {
     }
 }
 
+/// A node that has just joined an overlay probes for as long, so that a closed port shows without a client.
+const USE_LIFETIME: Duration = Duration::from_secs(60);
+/// A first connection to a dead node then moves with the retransmission after 3 s, as it does while the nodes are probed.
+const IDLE_TICK: Duration = Duration::from_secs(1);
 /// A container that floods its node's address with ICMP must not hold up the other networks.
 const MAX_REPLIES_PER_TICK: usize = 16_384;

@@ -180,18 +180,29 @@ impl Runner {
                 self.verdicts = verdicts;
                 self.apply();
             }
-            let timeout = match &self.watch {
-                None => IDLE,
-                Some(watch) => self.check_at.min(watch.deadline()).since(monotonic()),
-            };
-            let deadlines = self.tunnel.deadline().into_iter().chain(self.shared.departures.send());
-            let timeout = deadlines.map(|deadline| deadline.since(monotonic())).fold(timeout, Duration::min);
-            if self.shared.wake.wait(Some((listener.as_fd(), PollFlags::IN)), timeout)
+            let next_notice = self.shared.departures.send();
+            if self.wait(listener, next_notice)
                 && let Err(error) = listener.accept().and_then(|(stream, _)| self.answer(&stream))
             {
                 warn!("cannot answer a request about networks: {error}");
             }
         }
+    }
+
+    /// Returns whether a request waits.
+    fn wait(&mut self, listener: &UnixListener, next_notice: Option<Instant>) -> bool {
+        let mut deadlines = vec![next_notice, self.tunnel.deadline()];
+        if let Some(watch) = &self.watch {
+            // An engine may load `br_netfilter` after its last change of a link.
+            let may_get_filter = !self.state.is_builtin && !self.kernel.has_bridge_filter();
+            let look_at = may_get_filter.then(|| monotonic() + RETRY_INTERVAL);
+            deadlines.extend([Some(self.check_at), watch.deadline(), look_at]);
+        }
+        let timeout = deadlines.into_iter().flatten().min().map_or(IDLE, |deadline| deadline.since(monotonic()));
+        let sockets = [listener.as_fd()].into_iter().chain(self.watch.iter().flat_map(Watch::sockets));
+        let ready = self.shared.wake.wait_for_any(&Vec::from_iter(sockets.map(|it| (it, PollFlags::IN))), timeout);
+        self.watch.iter_mut().filter(|_| ready[1..].contains(&true)).for_each(Watch::on_readable);
+        ready[0]
     }
 
     /// Restores what others have changed: when the kernel announces a change, and from time to time.
@@ -327,7 +338,10 @@ impl Runner {
             self.probes = None;
         } else {
             match self.probes.take().map_or_else(|| Probes::start(self.shared.wake.clone()), Ok) {
-                Ok(probes) => self.probes.insert(probes).set(self.state.node, targets.keys().copied().collect()),
+                Ok(probes) => {
+                    let was_asked = self.dns.as_ref().map(Dns::was_asked).unwrap_or_default();
+                    self.probes.insert(probes).set(self.state.node, targets.keys().copied().collect(), was_asked);
+                }
                 Err(error) => warn!("cannot probe the other nodes of the overlays: {error}"),
             }
         }

@@ -1,5 +1,6 @@
 //! Notices that the host's links, addresses or nftables have changed, so that a repair need not wait for the next check.
 
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::time::Duration;
 
 use crate::base::sys::netlink::Netlink;
@@ -9,7 +10,8 @@ use crate::base::sys::time::{Instant, monotonic};
 pub struct Watch {
     links: Option<Netlink>,
     rules: Option<Netlink>,
-    look_at: Instant,
+    /// Set once a socket is readable.
+    look_at: Option<Instant>,
 }
 
 /// They include skep's own.
@@ -24,22 +26,31 @@ impl Watch {
     pub fn start() -> Self {
         let links = Netlink::route().and_then(|it| it.subscribe((libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR) as u32));
         let rules = Netlink::netfilter().and_then(|it| it.subscribe(1 << (libc::NFNLGRP_NFTABLES - 1)));
-        Self { links: links.ok(), rules: rules.ok(), look_at: monotonic() }
+        Self { links: links.ok(), rules: rules.ok(), look_at: None }
     }
 
-    /// The changes since the last call. It looks once in an [`INTERVAL`], which bounds a fight with another program.
+    /// The sockets to wait for. When one is readable, call [`Self::on_readable`].
+    pub fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.links.iter().chain(&self.rules).filter(|_| self.look_at.is_none()).map(Netlink::as_fd)
+    }
+
+    pub fn on_readable(&mut self) {
+        self.look_at = Some(monotonic() + DELAY);
+    }
+
+    /// The changes since the last call, once the first of them is older than the [`DELAY`].
     pub fn take(&mut self) -> Changes {
-        if monotonic() < self.look_at {
+        if self.look_at.take_if(|look_at| *look_at <= monotonic()).is_none() {
             return Changes::default();
         }
-        self.look_at = monotonic() + INTERVAL;
         let take = |socket: &Option<Netlink>| socket.as_ref().is_some_and(Netlink::take_notices);
         Changes { links: take(&self.links), rules: take(&self.rules) }
     }
 
-    pub const fn deadline(&self) -> Instant {
+    pub const fn deadline(&self) -> Option<Instant> {
         self.look_at
     }
 }
 
-const INTERVAL: Duration = Duration::from_secs(1);
+/// Lets a reload of the firewall finish, and bounds a fight with another program.
+const DELAY: Duration = Duration::from_millis(750);

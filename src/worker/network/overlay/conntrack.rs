@@ -29,8 +29,7 @@ pub fn delete_flows(is_stale: impl Fn(Flow) -> bool) -> io::Result<()> {
 /// The same in the namespace of a socket.
 pub fn delete_flows_through(socket: &Netlink, is_stale: &dyn Fn(Flow) -> bool) -> io::Result<()> {
     // For a list the kernel visits every bucket of a table that all namespaces share, which takes milliseconds.
-    let count = |body: &[u8]| array(body.get(IPV4_HEADER.len()..)?, &[STATISTICS_ENTRIES]).map(u32::from_be_bytes);
-    if socket.get(GET_STATISTICS, &IPV4_HEADER, count)? == Some(0) {
+    if !has_flows(socket)? {
         return Ok(());
     }
     let key_if_stale = |body: &[u8]| {
@@ -42,6 +41,12 @@ pub fn delete_flows_through(socket: &Netlink, is_stale: &dyn Fn(Flow) -> bool) -
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     })
+}
+
+/// Whether the namespace of a socket has any entry. One that has expired counts until the kernel collects it.
+pub fn has_flows(socket: &Netlink) -> io::Result<bool> {
+    let count = |body: &[u8]| array(body.get(IPV4_HEADER.len()..)?, &[STATISTICS_ENTRIES]).map(u32::from_be_bytes);
+    Ok(socket.get(GET_STATISTICS, &IPV4_HEADER, count)? != Some(0))
 }
 
 /// A flow, and the attribute that names it in a request.

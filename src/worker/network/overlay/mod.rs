@@ -105,7 +105,11 @@ impl Kernel {
         self.applied.retain(|_, (plan, _)| !plan.is_encrypted);
     }
 
-    /// To be called about once a second. Docker loads `br_netfilter` when it first needs it, and the module then turns
+    pub const fn has_bridge_filter(&self) -> bool {
+        self.has_bridge_filter
+    }
+
+    /// To be called about once a second beside an engine. Docker loads `br_netfilter` when it first needs it, and the module then turns
     /// itself on in every namespace, where it breaks virtual addresses.
     pub fn follow_bridge_filter(&mut self) {
         if !self.has_bridge_filter && net::has_bridge_filter() {
