@@ -23,6 +23,7 @@ fn one_network_stays_unreadable_through_faults_and_closed_to_the_host() {
     assert_eq!(pair.mtus(), ["1370 1450"; 2]);
     let markers = Markers::start(&pair);
     check_captures(&shop, &markers, &["plain", "published"]);
+    only_the_encrypted_overlay_merges_segments(shop.manager());
     a_user_of_the_host_injects_nothing(&shop, &markers);
     drop(markers);
     pair.remove();
@@ -107,6 +108,13 @@ fn in_tunnel(host: &Host, command: &str) -> String {
     host.until(&format!("nsenter --net=/run/netns/{} {command}", namespace(host)))
 }
 
+fn only_the_encrypted_overlay_merges_segments(host: &Host) {
+    let read = "sh -c 'cat /sys/class/net/skv*/gro_flush_timeout' 2>/dev/null";
+    let timeouts = format!("for name in $(ls /run/netns); do ip netns exec $name {read}; done | sort | xargs");
+    let expected = if host.sh("command -v wireguard-go").code == Some(0) { "0 50000" } else { "0 0" };
+    host.until_eq(expected.to_owned(), || host.sh(&timeouts).ok());
+}
+
 fn switch_under_load(shop: &Shop, is_on: bool) {
     let loads = shop.loads(Duration::from_secs(5));
     let began = Instant::now();
@@ -132,6 +140,7 @@ fn check_captures(shop: &Shop, markers: &Markers, readable: &[&str]) {
             h2.sh(&format!("nft delete {table}")).ok();
         }
     });
+    check("a removed peer", &|| drop(in_tunnel(h1, &format!("wg set {} peer {} remove", device(h1), peers(h1)[0]))));
     check("deleted devices", &|| on_both(&delete_device));
     check("deleted namespaces", &|| {
         on_both(&|host| drop(host.sh(&format!("ip netns delete {}", namespace(host))).ok()))

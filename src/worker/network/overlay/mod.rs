@@ -37,6 +37,7 @@ use crate::worker::linux::net::{self, in_namespace, nft};
 use crate::worker::linux::programs;
 
 mod balancer;
+mod coalescing;
 pub mod conntrack;
 pub mod names;
 mod plan;
@@ -272,6 +273,9 @@ fn update(plan: &OverlayPlan, before: Option<&OverlayPlan>, sockets: &Sockets) -
     }
     if before.is_none() {
         run(nft, plan.balancer_hooks())?;
+        if plan.is_encrypted {
+            coalescing::enable(&plan.names);
+        }
     }
     run(net::ip, plan.address_changes(&contents))?;
     if before.is_none_or(|before| plan.drops_backends(before)) {
