@@ -112,6 +112,11 @@ pub fn last_words(why: &str) {
 /// Starts a thread. A panic in it aborts the process in every build profile. Otherwise the remaining threads would keep
 /// serving state that is no longer updated.
 pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> std::io::Result<Thread> {
+    spawn_boxed(name, Box::new(body))
+}
+
+/// Not generic, so that the binary has one copy of it.
+fn spawn_boxed(name: &str, body: Box<dyn FnOnce() + Send>) -> std::io::Result<Thread> {
     let (running, done) = bounded::<()>(0);
     let label = name.to_owned();
     let handle = std::thread::Builder::new().name(name.to_owned()).spawn(move || {

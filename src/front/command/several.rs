@@ -44,6 +44,13 @@ pub fn write_each(
     action: &str,
     send: impl Fn(&mut CommandContext, &str) -> Result<Option<Written>, Failure>,
 ) -> Ended {
+    send_each(context, names, args, action, &send)
+}
+
+type SendOne<'a> = &'a dyn Fn(&mut CommandContext, &str) -> Result<Option<Written>, Failure>;
+
+/// Not generic, so that the binary has one copy of it.
+fn send_each(context: &mut CommandContext, names: &[String], args: &WriteArgs, action: &str, send: SendOne) -> Ended {
     if args.change_id.is_some() && names.len() > 1 {
         return Err(Failure::usage("--change-id repeats one change; give the one name that it is about"));
     }

@@ -25,11 +25,18 @@ pub const FLOOD_MAC: &str = "00:00:00:00:00:00";
 
 /// Runs `work` on a thread in the network namespace of that file. A socket stays in the namespace it was created in.
 pub fn in_namespace<T: Send>(path: &Path, work: impl FnOnce() -> Result<T, String> + Send) -> Result<T, String> {
+    let mut result = None;
+    run_in_namespace(path, Box::new(|| result = Some(work())))?;
+    result.expect("the work has run")
+}
+
+/// Not generic, so that the binary has one copy of it.
+fn run_in_namespace(path: &Path, work: Box<dyn FnOnce() + Send + '_>) -> Result<(), String> {
     let failed = |error: io::Error| format!("cannot enter the network namespace {}: {error}", path.display());
     let file = File::open(path).map_err(failed)?;
     let enter = || {
         let entered = rustix::thread::move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network));
-        entered.map_err(|errno| failed(errno.into())).and_then(|()| work())
+        entered.map_err(|errno| failed(errno.into())).map(|()| work())
     };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("namespace".to_owned()).spawn_scoped(scope, enter);
