@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::History;
 use super::ring::{Part, damaged, is_alike, lines, widen};
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::{monotonic, wall_ms};
 use crate::base::types::Timestamp;
 use crate::base::types::event::{Event, Gap, GapReason, Position, Query, Reading, Reply, Ring};
@@ -50,7 +51,7 @@ impl Reader<'_> {
         let (end, version) = (state.position(), state.version);
         drop(state);
 
-        parts.sort_by_key(|part| Reverse(part.newest));
+        parts.order_by_key(|part| Reverse(part.newest));
         let found = find(&parts, &self.reading.query, &position, limit, &mut gaps);
         let load = |found: &Found| {
             let (part, offset) = (&parts[usize::from(found.part)], found.offset as usize);

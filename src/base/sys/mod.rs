@@ -25,6 +25,7 @@ pub mod metrics;
 pub(crate) mod metrics_text;
 pub(crate) mod mutex;
 pub(crate) mod netlink;
+pub(crate) mod order;
 pub mod queue;
 pub mod stage;
 pub mod thread;

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record::Record;
 use super::{ObjectId, Timestamp};
+use crate::base::sys::order::Order as _;
 
 pub const LEVEL: u32 = 5;
 /// The most open alerts. One more, of the kind [`AlertKind::TooMany`], stands for the rest.
@@ -138,7 +139,7 @@ impl Default for AlertSettings {
 /// The open ones of `alerts`, in the order in which they are shown: by kind, and then the oldest first.
 pub fn open(alerts: impl IntoIterator<Item = Alert>) -> Vec<Alert> {
     let mut open = Vec::from_iter(alerts.into_iter().filter(Alert::is_open));
-    open.sort_by_key(|alert| (alert.kind, alert.since));
+    open.order_by_key(|alert| (alert.kind, alert.since));
     open
 }
 

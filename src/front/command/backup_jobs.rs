@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::context::CommandContext;
 use super::exit::Failure;
 use super::output::warn;
+use crate::base::sys::order::Order as _;
 use crate::base::types::api::Filter;
 use crate::base::types::object::{Node, NodeState};
 use crate::base::types::size::binary_size;
@@ -143,7 +144,7 @@ pub fn nodes(context: &mut CommandContext) -> Result<Vec<Node>, Failure> {
     let objects = context.client.list(Kind::Node, &Filter::default(), context.stale, context.timeout)?;
     let nodes = objects.into_iter().filter_map(|it| if let Object::Node(node) = it { Some(node) } else { None });
     let (mut nodes, here) = (Vec::from_iter(nodes.map(|node| *node)), context.client.hello().node_id);
-    nodes.sort_by_cached_key(|node| (node.id != here, node.role != Role::Manager, node.description.hostname.clone()));
+    nodes.order_by_key(|node| (node.id != here, node.role != Role::Manager, node.description.hostname.clone()));
     Ok(nodes)
 }
 

@@ -13,6 +13,7 @@ use super::format::rows;
 use super::nodes::member_reports;
 use super::output::{Written, warn};
 use super::{objects, parse, several};
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::api::{Answer, QueryKind, Write};
 use crate::base::types::object::Kind;
@@ -39,7 +40,7 @@ fn list_as<T>(
         .list_as(kind, &filter, context.stale, context.timeout, |object| (object.meta().created_at, take(object)))
         .map_err(|error| Failure::from(error).while_attempting(|| format!("cannot list {kind}s")))?;
     // They come in the order of their ids, which are random: people look for what is new.
-    listed.sort_by_key(|(created_at, _)| *created_at);
+    listed.order_by_key(|(created_at, _)| *created_at);
     Ok(listed.into_iter().map(|(_, taken)| taken).collect())
 }
 
@@ -54,7 +55,7 @@ pub fn ls(context: &mut CommandContext, kind: Kind, args: &LsArgs) -> Ended {
             }
         };
         let mut rows = list_as(context, kind, args, |object| rows::data(&object, wall_ms()))?;
-        rows.sort_by(|a, b| a.fields["Name"].as_str().cmp(&b.fields["Name"].as_str()));
+        rows.order_by(|a, b| a.fields["Name"].as_str().cmp(&b.fields["Name"].as_str()));
         return format.print(&mut context.out, fields, rows);
     }
     if args.quiet && !context.out.json {

@@ -8,6 +8,7 @@ use super::node::Warnings;
 use super::plan::{DeployPlan, Existing, Operation, Step, StoredData};
 use super::storage::{self, Facts, NewClaim, StoragePlan};
 use super::{DataSpec, NAMESPACE_LABEL, Stack, role, travel, up};
+use crate::base::sys::order::Order as _;
 use crate::base::types::api::{Filter, Write};
 use crate::base::types::object::{ConfigSpec, SecretSpec, Service};
 use crate::base::types::workload::https::HttpsSettings;
@@ -171,7 +172,7 @@ impl Swarm<'_> {
         let services =
             services.iter().map(|it| remove(Kind::Service, &it.service.spec.annotations.name, it.service.id));
         let mut steps: Vec<Step> = services.collect();
-        steps.sort_by(|a, b| a.name.cmp(&b.name));
+        steps.order_by(|a, b| a.name.cmp(&b.name));
         for kind in [Kind::Secret, Kind::Config] {
             let step = |object: Object| remove(kind, object.name().unwrap_or_default(), object.id());
             steps.extend(self.client.list_as(kind, &filter, false, self.timeout, step)?);

@@ -14,6 +14,7 @@ use super::node::{Map, Node, Value, Warnings};
 use super::variables::Variables;
 use super::yaml::{MAX_EXPANDED_BYTES, MAX_VALUES};
 use super::{Dialect, check_service_count};
+use crate::base::sys::order::Order as _;
 use crate::base::types::Status;
 use crate::base::types::object::PortConfig;
 use crate::front::syntax::mounts::PROPAGATIONS;
@@ -243,7 +244,7 @@ impl Expander<'_, '_> {
                 hosts.push((format!("{name}:{}", address.text()?), address));
             }
         }
-        hosts.sort_by(|a, b| a.0.cmp(&b.0));
+        hosts.order_by(|a, b| a.0.cmp(&b.0));
         Ok(node.with(Value::List(hosts.into_iter().map(|(text, at)| at.with_text(text)).collect())))
     }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use super::Dialect;
 use super::budget::Budget;
 use super::node::{Node, Value, Warnings};
+use crate::base::sys::order::Order as _;
 use crate::base::types::Status;
 
 pub struct Merger<'a> {
@@ -63,7 +64,7 @@ impl Merger<'_> {
                 let replaced: BTreeSet<String> = more.iter().map(identity).collect();
                 items.retain(|item| !replaced.contains(&identity(item)));
                 items.extend(more);
-                items.sort_by_cached_key(identity);
+                items.order_by_key(identity);
             }
             (Rule::AddItems, Value::List(items), Value::List(more)) => {
                 let mut seen = BTreeSet::new();

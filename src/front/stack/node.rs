@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 use std::rc::Rc;
 
+use crate::base::sys::order::Order as _;
 use crate::base::types::{Code, Status};
 
 /// A YAML value and where it was written.
@@ -241,7 +242,7 @@ impl Warnings {
     /// In the order in which they first came.
     pub fn messages(&self) -> Vec<String> {
         let mut all = Vec::from_iter(&self.by_text);
-        all.sort_by_key(|(_, warning)| warning.position);
+        all.order_by_key(|(_, warning)| warning.position);
         all.into_iter().map(|(text, warning)| warning.message(text)).collect()
     }
 

@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 
 use super::NAMESPACE_LABEL;
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Annotations, Runtime, Service, ServiceSpec};
 use crate::base::types::workload::https::route;
 use crate::base::types::{Kind, ObjectId};
@@ -53,7 +54,7 @@ impl StoredData {
     pub fn with_versions<'a>(&'a self, all: &'a [Self]) -> Vec<&'a Self> {
         let is_later = |it: &&Self| it.is_version_of(self.kind, self.name()) && it.version() > 1;
         let mut versions = Vec::from_iter(all.iter().filter(is_later).filter(|it| it.stack() == self.stack()));
-        versions.sort_by_key(|it| it.version());
+        versions.order_by_key(|it| it.version());
         versions.insert(0, self);
         versions
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::alert::Alert;
 use crate::base::types::api::{Answer, Filter, QueryKind};
@@ -61,7 +62,7 @@ fn stacks(services: &[ServiceSummary], routes: &[RouteStatus]) -> Value {
         }
     }
     let mut stacks = Vec::from_iter(stacks);
-    stacks.sort_by_key(|(_, stack)| stack.converged == stack.services);
+    stacks.order_by_key(|(_, stack)| stack.converged == stack.services);
     let row = |(name, stack): &(&str, Stack<'_>)| {
         json!({
             "name": format!("{name:.MAX_NAME_CHARS$}"),
@@ -85,7 +86,7 @@ pub(super) fn backups(status: &BackupStatus) -> Value {
         return Value::Null;
     }
     let mut parts = Vec::from_iter(status.saved().chain(status.unsaved().map(|(part, _)| part)));
-    parts.sort_by_key(|part| (part.problems.is_empty() && part.gap.is_none(), Reverse(part.age_ms)));
+    parts.order_by_key(|part| (part.problems.is_empty() && part.gap.is_none(), Reverse(part.age_ms)));
     let row = |part: &&PartStatus| {
         // The page shows no path of a node.
         let of_path = |_| format!("a directory of {}", part.services.first().map_or("a stack", String::as_str));

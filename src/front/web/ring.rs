@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::api::{Answer, MemberReport, QueryKind, RaftState};
 use crate::base::types::workload::overview::{MessageCounts, RaftSample};
@@ -145,7 +146,7 @@ fn events(members: &[MemberReport], samples: &Samples) -> Vec<Event> {
             text: with_names(&event.text, members),
         }));
     }
-    events.sort_by_key(|event| event.at_ms);
+    events.order_by_key(|event| event.at_ms);
     events.split_off(events.len().saturating_sub(MAX_EVENTS))
 }
 

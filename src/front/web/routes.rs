@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::NodeId;
 use crate::base::types::api::Filter;
@@ -71,7 +72,7 @@ impl RouteSampler {
             service: route.service,
         };
         let (route_count, mut rows) = (routes.len(), Vec::from_iter(routes.into_iter().map(row)));
-        rows.sort_by_key(|row| {
+        rows.order_by_key(|row| {
             std::cmp::Reverse((row.severity, row.rates.as_ref().map(|it| it.requests.ceil() as u64)))
         });
         rows.truncate(MAX_ROUTES);

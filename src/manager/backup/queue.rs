@@ -8,6 +8,7 @@ use super::pass::{Pass, repository};
 use super::schedule::{Calendar, HOUR_MS, MINUTE_MS, SECOND_MS};
 use super::writers::{self, Copying};
 use crate::base::codec::digest128;
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Node, NodeState, Service, Task, TaskState};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::backup::coverage::{Covered, Plan};
@@ -55,7 +56,7 @@ impl<'a> Pass<'a> {
         if self.awaits_more_requests() {
             return;
         }
-        wishes.sort_by_key(|wish| (wish.rank, wish.due_ms));
+        wishes.order_by_key(|wish| (wish.rank, wish.due_ms));
         for wish in wishes {
             let is_in_the_way =
                 |job: &Active| job.node == wish.node || wish.parts.iter().any(|it| job.parts.contains(it));

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::base::sys::order::Order as _;
 use crate::base::types::Timestamp;
 use crate::base::types::alert::Alert;
 use crate::base::types::duration::short_duration;
@@ -106,12 +107,12 @@ impl Message {
         // A preview shows the first line, which must be no all-clear. An end stays before the return of the same failure.
         let is_failing = |key: &str| self.entries.iter().any(|it| it.alert.is_open() && it.alert.key == key);
         let mut entries = Vec::from_iter(&self.entries);
-        entries.sort_by_key(|entry| !is_failing(&entry.alert.key));
+        entries.order_by_key(|entry| !is_failing(&entry.alert.key));
         let mut forms = Vec::from_iter(entries.into_iter().map(forms));
         let room_bytes = limit_bytes.saturating_sub(footer.len() + REST_BYTES);
         let mut later_bytes: usize = forms.iter().map(|(_, short, _)| short.len()).sum();
         if later_bytes > room_bytes {
-            forms.sort_by_key(|(is_open, ..)| !is_open);
+            forms.order_by_key(|(is_open, ..)| !is_open);
         }
         let mut text = String::new();
         for (index, (_, short, full)) in forms.iter().enumerate() {

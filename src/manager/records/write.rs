@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use super::merge::merge;
 use super::rules::{Rules, Series};
 use super::{by_id, by_key, list, of_kind};
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Meta, PackedResource, Sensitive};
 use crate::base::types::record::{self, Record, StoredRecord};
 use crate::base::types::{Code, Expect, Kind, Object, ObjectId, Operation, Status};
@@ -129,7 +130,7 @@ fn store<R: Record>(id: ObjectId, stored: Option<StoredRecord<'_>>, json: &Sensi
 
 fn oldest_first<R: Rules>(state: &State) -> Vec<(ObjectId, Option<Series>)> {
     let mut all = Vec::from_iter(of_kind(state, R::KIND));
-    all.sort_by_key(|stored| stored.version());
+    all.order_by_key(|stored| stored.version());
     all.into_iter().map(|stored| (stored.id(), stored.decode::<R>().and_then(|record| record.series()))).collect()
 }
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use crate::base::sys::order::Order as _;
 use crate::base::types::workload::addresses::is_relative;
 use crate::worker::linux::links;
 
@@ -36,7 +37,7 @@ pub fn link_addresses() -> io::Result<Vec<LinkAddress>> {
 fn indexed_addresses() -> io::Result<Vec<(u32, IpNet)>> {
     let mut found = links::addresses()?;
     found.retain(|(_, address)| !is_relative(address.addr()));
-    found.sort_by_key(|(link, address)| (address.addr().is_ipv6(), *link, *address));
+    found.order_by_key(|(link, address)| (address.addr().is_ipv6(), *link, *address));
     Ok(found)
 }
 

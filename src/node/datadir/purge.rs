@@ -6,6 +6,7 @@ use std::path::Path;
 use super::replace::NEXT_LOG;
 use super::retired::RETIRED;
 use super::{HARMLESS, NODE_FILE, OURS};
+use crate::base::sys::order::Order as _;
 use crate::base::sys::tree;
 use crate::manager::images::blobs::BLOBS_DIR;
 use crate::worker::oci::bundle::{IMAGES_DIR, VOLUMES_DIR};
@@ -17,7 +18,7 @@ pub fn purge(dir: &Path) -> Vec<String> {
     let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.retain(|name| name != "lost+found");
     // Delete `node.json` last, so that an interrupted purge can be repeated.
-    names.sort_by_key(|name| name == NODE_FILE);
+    names.order_by_key(|name| name == NODE_FILE);
     let has_node = dir.join(NODE_FILE).exists();
     let remove = |name: &String| match dir.join(name) {
         path if is_ours(name, has_node) => Some(format!("{} stays: {}", path.display(), tree::remove(&path).err()?)),

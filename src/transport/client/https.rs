@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::services::all_pages;
 use super::streams::{ask_nodes, of_manager, receive_json};
 use super::{Client, ClientError, Dialer};
+use crate::base::sys::order::Order as _;
 use crate::base::types::api::Filter;
 use crate::base::types::workload::https::entry::{AccessPage, Traffic};
 use crate::base::types::workload::https::status::{HttpsStatus, RouteStatus};
@@ -30,7 +31,7 @@ impl Client {
         let read =
             |after| self.read_judgement(WorkloadRead::HttpRoutes { filter: filter.clone(), after }, stale, timeout);
         let mut routes = all_pages::<Vec<RouteStatus>>(read)?.concat();
-        routes.sort_by(|one, other| one.address.cmp(&other.address));
+        routes.order_by(|one, other| one.address.cmp(&other.address));
         Ok(routes)
     }
 

@@ -8,6 +8,7 @@ use super::services::all_pages;
 use super::{Client, ClientError, Written};
 use crate::base::codec::envelope;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::order::Order as _;
 use crate::base::types::api::Call;
 use crate::base::types::object::Sensitive;
 use crate::base::types::record::{self, Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, Versioned};
@@ -43,7 +44,7 @@ impl Client {
     ) -> Result<Vec<Versioned<R>>, ClientError> {
         let keys = |after| Keys::WithPrefix { prefix: prefix.to_owned(), after };
         let mut all = all_pages(|after| self.read_records::<R>(keys(after), stale, timeout))?;
-        all.sort_by_cached_key(|record| record.value.key());
+        all.order_by_key(|record| record.value.key());
         Ok(all)
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::events;
 use super::table::{Shared, Stage, Table};
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{MountKind, TaskState};
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::{LogPage, LogPosition};
@@ -64,7 +65,7 @@ impl ContainerView {
                 data_dir: self.0.node.data_dir.clone(),
             })
         }));
-        containers.sort_by_key(|it| std::cmp::Reverse(it.plan.created_ms));
+        containers.order_by_key(|it| std::cmp::Reverse(it.plan.created_ms));
         containers
     }
 

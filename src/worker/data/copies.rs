@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use super::paths::is_empty;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::files::{RealDisk, replace};
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::{monotonic, wall_ms};
 use crate::base::sys::tree;
 use crate::base::types::record;
@@ -244,7 +245,7 @@ fn records(dir: &Path) -> Vec<Record> {
         Some(Record { file, ..record })
     };
     let mut all = Vec::from_iter(files.filter(|file| file.extension().is_some_and(|it| it == "json")).filter_map(read));
-    all.sort_by_key(|record| record.at_ms);
+    all.order_by_key(|record| record.at_ms);
     all
 }
 

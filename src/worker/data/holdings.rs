@@ -12,6 +12,7 @@ use super::copies::{Area, Copies, records_dir};
 use super::paths::{Place, is_empty};
 use super::stores::{Contents, Store, StoreKind, Stores};
 use crate::base::http::encode_path;
+use crate::base::sys::order::Order as _;
 use crate::base::types::workload::survey::Writer;
 use crate::base::types::workload::volumes::path_of;
 use crate::base::types::workload::volumes::transfer::{self, COPIES_AS_VOLUME, Owners, Settings, Subject};
@@ -67,7 +68,7 @@ impl<'a> Holdings<'a> {
         }
         let mounted = found.mounted.as_ref().map(|it| &it.path);
         found.others.retain(|other| Some(&other.path) != mounted);
-        found.others.sort_by_key(|other| is_empty(&other.path));
+        found.others.order_by_key(|other| is_empty(&other.path));
         Ok(found)
     }
 

@@ -14,6 +14,7 @@ use crate::base::image::login::{Login, is_for_registry, normal_host, without_sch
 use crate::base::image::reference::{DOCKER_HUB, Reference};
 use crate::base::sys::child;
 use crate::base::sys::error::describe;
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::base64;
 use crate::base::types::object::Sensitive;
@@ -39,7 +40,7 @@ pub fn stored_registry_auth(config_dir: &Path, image: &str) -> Result<Option<Sen
 pub fn entries_for<'a>(table: &'a Value, host: &str, repository: &str) -> Vec<(&'a String, &'a Value)> {
     let is_of_host = |(key, _): &(&String, _)| normal_host(key).eq_ignore_ascii_case(normal_host(host));
     let mut entries = Vec::from_iter(table.as_object().into_iter().flatten().filter(is_of_host));
-    entries.sort_by_key(|(key, _)| {
+    entries.order_by_key(|(key, _)| {
         Reverse(match without_scheme(key).split_once('/').unwrap_or_default().1.trim_matches('/') {
             "" | "v1" | "v2" => Some(0),
             path => format!("{repository}/").starts_with(&format!("{path}/")).then_some(path.len()),

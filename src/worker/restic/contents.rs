@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Deserialize;
 
+use crate::base::sys::order::Order as _;
 use crate::base::types::workload::backup::Fault;
 use crate::base::types::workload::backup::repository::Listed;
 
@@ -63,8 +64,8 @@ impl Contents {
             let copy = copy.unwrap_or(Listed { snapshot: named, ..Listed::default() });
             contents.markers.push(Marker { snapshot, copy, is_readable });
         }
-        contents.data.sort_by_key(|snapshot| snapshot.time_ms);
-        contents.markers.sort_by_key(|marker| (marker.copy.time, marker.snapshot.time_ms));
+        contents.data.order_by_key(|snapshot| snapshot.time_ms);
+        contents.markers.order_by_key(|marker| (marker.copy.time, marker.snapshot.time_ms));
         Some(contents)
     }
 

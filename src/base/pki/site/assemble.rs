@@ -13,6 +13,7 @@ use super::read::{KEY_HINT, Parts, invalid};
 use super::to_pem;
 use crate::base::pki::keys::PublicKey;
 use crate::base::pki::{PrivateKey, pem, pkcs8};
+use crate::base::sys::order::Order as _;
 use crate::base::types::workload::https::certificate::{Certificate, Source};
 use crate::base::types::{Status, Timestamp};
 
@@ -73,7 +74,7 @@ impl Parts {
             return Err(invalid("no private key is given", KEY_HINT));
         }
         let mut pairs = Vec::from_iter(named.iter().filter_map(|it| Some((*it, self.key_of(it)?))));
-        pairs.sort_by_key(|(it, _)| Reverse(it.not_after()));
+        pairs.order_by_key(|(it, _)| Reverse(it.not_after()));
         if pairs.iter().any(|(_, key)| key.public() != pairs[0].1.public()) {
             return Err(invalid("there are several certificates with their keys", "add one at a time"));
         }
@@ -137,7 +138,7 @@ impl<'a> Parsed<'a> {
             _ => None,
         }));
         let common_name = self.x509.subject().iter_common_name().find_map(|it| it.as_str().ok()).unwrap_or_default();
-        hosts.sort_by_key(|host| !host.eq_ignore_ascii_case(common_name));
+        hosts.order_by_key(|host| !host.eq_ignore_ascii_case(common_name));
         hosts.dedup();
         hosts
     }

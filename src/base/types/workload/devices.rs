@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use super::docker_socket::clean;
+use crate::base::sys::order::Order as _;
 use crate::base::types::labels::{DEVICES, PORT_ADDRESSES, PRIVILEGED, SHM_SIZE};
 use crate::base::types::object::{PortConfig, Protocol, PublishMode, ServiceSpec};
 
@@ -77,7 +78,7 @@ impl HostAccess {
     pub fn add(&mut self, device: Device) {
         self.devices.retain(|other| other.target != device.target);
         self.devices.push(device);
-        self.devices.sort_by(|one, other| one.target.cmp(&other.target));
+        self.devices.order_by(|one, other| one.target.cmp(&other.target));
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::args::ResumeArgs;
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Availability, MembershipState, Node, NodeState, Service};
 use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::facts::ExecutorState;
@@ -74,7 +75,7 @@ impl Swarm {
             }
         }
         // Of two labels with one key, the first wins. The services that have volumes cannot go elsewhere.
-        lost.sort_by_key(|it| (it.volumes.is_empty(), !given.contains_key(&it.id), it.name.clone()));
+        lost.order_by_key(|it| (it.volumes.is_empty(), !given.contains_key(&it.id), it.name.clone()));
         for former in &mut lost {
             let labels = former.node.iter().flat_map(|node| node.spec.annotations.labels.clone());
             former.labels = labels.collect();

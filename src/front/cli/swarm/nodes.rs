@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::{Answer, MemberReport, QueryKind, RaftState, Write};
 use crate::base::types::object::{Availability, Kind};
@@ -187,7 +188,7 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
             if let Some(format) = format.get(*quiet) {
                 let (own_id, (mut nodes, tls)) =
                     (json!(context.client.hello().node_id), as_docker_shows(context, objects)?);
-                nodes.sort_by_cached_key(|node| word(&node["Description"]["Hostname"]));
+                nodes.order_by_key(|node| word(&node["Description"]["Hostname"]));
                 let rows = nodes.iter().map(|node| rows::node(node, &tls, node["ID"] == own_id));
                 return format.print(&mut context.out, &rows::NODE, rows);
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{Fields, Format, Row};
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Network, PortConfig, PublishMode, ServiceMode};
 use crate::base::types::workload::image::without_digest;
 use crate::base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
@@ -232,7 +233,7 @@ fn protocol(port: &PortConfig) -> String {
 /// The ingress ports, with neighbours as one range: `*:81-82->80-81/tcp`.
 fn port_ranges(ports: &[PortConfig]) -> String {
     let mut ports = Vec::from_iter(ports.iter().filter(|port| port.publish_mode == PublishMode::Ingress));
-    ports.sort_by_key(|port| (port.protocol, port.published_port));
+    ports.order_by_key(|port| (port.protocol, port.published_port));
     let follows = |a: &&PortConfig, b: &&PortConfig| {
         let is_next_target = (a.target_port..=a.target_port + 1).contains(&b.target_port);
         a.protocol == b.protocol && a.published_port + 1 == b.published_port && is_next_target

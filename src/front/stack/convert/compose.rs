@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Converter, deploy};
 use crate::base::codec::envelope;
+use crate::base::sys::order::Order as _;
 use crate::base::template;
 use crate::base::types::Status;
 use crate::base::types::object::{
@@ -121,7 +122,7 @@ impl Converter<'_> {
             }
         }
         // A port may be listed for IPv4 and for IPv6.
-        all.sort_by_key(|port| (port.published_port, port.target_port, port.protocol));
+        all.order_by_key(|port| (port.published_port, port.target_port, port.protocol));
         all.dedup();
         if access != before {
             access.write_to(&mut spec.annotations.labels);

@@ -2,6 +2,7 @@
 
 use super::{Converter, undeclared};
 use crate::base::codec::envelope;
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{BindOptions, FileTarget, Mount, MountKind, TmpfsOptions, VolumeOptions};
 use crate::base::types::{Kind, Status};
 use crate::front::stack::fields::{self, Fields};
@@ -80,7 +81,7 @@ impl Converter<'_> {
         service: &mut Fields,
     ) -> Result<Vec<(String, FileTarget)>, Status> {
         let mut references = service.list(key, |item| fields::read(item, |fields| self.reference(kind, fields)))?;
-        references.sort_by(|a, b| a.0.cmp(&b.0));
+        references.order_by(|a, b| a.0.cmp(&b.0));
         Ok(references)
     }
 

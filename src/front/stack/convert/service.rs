@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Converter, deploy, refused_at, undeclared};
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{
     ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, Driver, HealthConfig, NetworkAttachmentConfig,
     PortConfig, Privileges, Runtime, SecretReference, ServiceSpec, Ulimit,
@@ -81,7 +82,7 @@ impl Converter<'_> {
             self.warnings.add(&mode.location, "ports have no effect on the network host");
             ports.clear();
         }
-        ports.sort_by_key(|port| port.published_port);
+        ports.order_by_key(|port| port.published_port);
         spec.endpoint.get_or_insert_default().ports = ports;
         spec.task.log_driver = fields.nested("logging", |fields| {
             Ok(Driver { name: fields.text("driver")?, options: fields.pairs("options")? })
@@ -215,7 +216,7 @@ impl Converter<'_> {
             attachments.push((network.name.clone(), attachment));
             self.used.insert((Kind::Network, network_key.to_owned()));
         }
-        attachments.sort_by(|a, b| a.0.cmp(&b.0));
+        attachments.order_by(|a, b| a.0.cmp(&b.0));
         match attachments.windows(2).find(|pair| pair[0].0 == pair[1].0) {
             Some(pair) => Err(node.error(format!("two of its networks have the name {}", pair[0].0))),
             None => Ok(attachments),

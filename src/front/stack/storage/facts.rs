@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::old_spec;
 use super::sources::claimable;
+use crate::base::sys::order::Order as _;
 use crate::base::types::api::Filter;
 use crate::base::types::object::{Node, NodeState, Service, Task, TaskState};
 use crate::base::types::workload::survey::{self, Found, Query, Survey};
@@ -57,7 +58,7 @@ impl Facts {
                 }
             }
         }
-        facts.nodes.sort_by(|a, b| a.description.hostname.cmp(&b.description.hostname));
+        facts.nodes.order_by(|a, b| a.description.hostname.cmp(&b.description.hostname));
         let claims: Vec<Claim> = match facts.level >= survey::LEVEL {
             true => client.records::<Claim>("", false, timeout)?.into_iter().map(|it| it.value).collect(),
             false => client.volumes(false, timeout)?.into_iter().map(|it| it.claim).collect(),

@@ -8,6 +8,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use crate::base::sys::order::Order as _;
 use crate::base::types::Selector;
 use crate::base::types::object::{NodeState, Service, Task, TaskState, UpdateState};
 use crate::base::types::workload::details::TaskCause;
@@ -56,7 +57,7 @@ pub(super) fn of(state: &State, now_ms: u64, service: &Service) -> Vec<(u64, Cau
     let mut counts = BTreeMap::<Cause, u64>::new();
     of_tasks(state, now_ms, service).into_iter().for_each(|cause| *counts.entry(cause).or_default() += 1);
     let mut counted = Vec::from_iter(counts.into_iter().map(|(cause, count)| (count, cause)));
-    counted.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
+    counted.order_by_key(|(count, _)| std::cmp::Reverse(*count));
     of_service(state, now_ms, service).into_iter().map(|cause| (0, cause)).chain(counted).collect()
 }
 
@@ -100,7 +101,7 @@ fn of_service(state: &State, now_ms: u64, service: &Service) -> Vec<Cause> {
 fn of_tasks(state: &State, now_ms: u64, service: &Service) -> Vec<Cause> {
     let mut ended =
         Vec::from_iter(state.tasks(Selector::Service(service.id)).filter(|it| it.status.state.is_terminal()));
-    ended.sort_by_cached_key(|task| Record::of(task).sequence);
+    ended.order_by_key(|task| Record::of(task).sequence);
     let last_endings = BTreeMap::from_iter(ended.into_iter().map(|task| (task.slot_name(), Ending::of(task))));
     let restarted = |task: &Task| Cause::Restarted(last_endings.get(&task.slot_name()).copied());
     let (loads, mut placements) = (LazyCell::new(|| Loads::of_state(state)), BTreeMap::new());

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::lost;
 use super::read::{node_name, short_name};
+use crate::base::sys::order::Order as _;
 use crate::base::types::duration::short_duration;
 use crate::base::types::labels::STOPPED;
 use crate::base::types::object::{NodeState, PublishMode, Service, Task, TaskState};
@@ -275,7 +276,7 @@ impl<'a> Explainer<'a> {
                 }
             }
             let mut groups = Vec::from_iter(groups.into_values());
-            groups.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
+            groups.order_by_key(|(count, _)| std::cmp::Reverse(*count));
             if groups.iter().map(|(count, _)| count).sum::<usize>() < total {
                 let other = state.services().find(|it| Some(it.id) != task.service_id && scheduler::is_updating(it));
                 return match other.filter(|_| !task.status.error.is_empty()).map(|it| &it.spec.annotations.name) {
@@ -310,7 +311,7 @@ impl<'a> Explainer<'a> {
     /// Sorts the reasons: those about the whole service first, then those that affect the most tasks.
     fn finish(self, summary: String) -> Findings {
         let mut reasons = Vec::from_iter(self.reasons.into_values());
-        reasons.sort_by_key(|(_, reason)| (reason.count > 0, std::cmp::Reverse(reason.count)));
+        reasons.order_by_key(|(_, reason)| (reason.count > 0, std::cmp::Reverse(reason.count)));
         reasons.truncate(REASONS);
         Findings { summary, reasons }
     }

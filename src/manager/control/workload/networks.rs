@@ -11,6 +11,7 @@ use super::super::write::Reject;
 use super::super::{filter, refusal};
 use super::validate::{Checked, demand, invalid};
 use crate::base::codec::envelope;
+use crate::base::sys::order::Order as _;
 use crate::base::types::api::{Filter, PAGE_BYTES};
 use crate::base::types::object::{
     AddressFamily, IpamConfig, Network, NetworkSpec, NodeState, Task, TaskSpec, TaskState,
@@ -115,7 +116,7 @@ pub(crate) fn find<'a>(state: &'a State, reference: &str) -> Result<Cow<'a, Netw
 pub(super) fn list(state: &State, wanted: &Filter, after: Option<ObjectId>) -> Result<Page<Network>, Status> {
     filter::check(Kind::Network, wanted)?;
     let mut later: Vec<_> = networks::all(state).filter(|it| after.is_none_or(|after| it.id > after)).collect();
-    later.sort_by_key(|network| network.id);
+    later.order_by_key(|network| network.id);
     let (mut page, mut bytes) = (Page { items: Vec::new(), after: None }, 0);
     for object in later.into_iter().map(|network| Object::Network(network.into_owned().into())) {
         let (true, Object::Network(network)) = (filter::matches(wanted, &object), object) else { continue };

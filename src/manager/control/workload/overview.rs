@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::causes;
 use super::census::Census;
+use crate::base::sys::order::Order as _;
 use crate::base::types::NodeId;
 use crate::base::types::object::{Availability, Node, NodeState, Service, Task};
 use crate::base::types::workload::overview::{
@@ -26,9 +27,9 @@ pub(super) fn overview(state: &State, now_ms: u64) -> Overview {
     let mut nodes: Vec<&Node> = state.nodes().collect();
     let (node_count, ready_node_count) =
         (nodes.len() as u64, nodes.iter().filter(|node| is_ready(node)).count() as u64);
-    nodes.sort_by_cached_key(|node| (is_healthy(node, &counts(Some(node.id))), &node.description.hostname));
+    nodes.order_by_key(|node| (is_healthy(node, &counts(Some(node.id))), &node.description.hostname));
     nodes.truncate(MAX_NODES);
-    nodes.sort_by_key(|node| &node.description.hostname);
+    nodes.order_by_key(|node| &node.description.hostname);
 
     let listed = nodes.iter().map(|node| Some(node.id)).chain([None]);
     let mut groups: BTreeMap<_, _> =
@@ -89,13 +90,13 @@ fn tile(task: &Task, phase: Phase) -> TaskTile {
 fn services(state: &State, now_ms: u64, census: &Census<'_>) -> Vec<ServiceRow> {
     let mut rows: Vec<_> =
         state.services().map(|service| (service_row(state, now_ms, census, service), service)).collect();
-    rows.sort_by(|(left, _), (right, _)| (left.health, &left.name).cmp(&(right.health, &right.name)));
+    rows.order_by(|(left, _), (right, _)| (left.health, &left.name).cmp(&(right.health, &right.name)));
     rows.truncate(MAX_SERVICES);
     for (row, service) in rows.iter_mut().take(MAX_EXPLAINED).filter(|(row, _)| row.health != Health::Converged) {
         let reasons = causes::of(state, now_ms, service).into_iter().take(MAX_REASONS);
         row.reasons = reasons.map(|(count, cause)| (count, cause.to_string())).collect();
     }
-    rows.sort_by(|(left, _), (right, _)| left.name.cmp(&right.name));
+    rows.order_by(|(left, _), (right, _)| left.name.cmp(&right.name));
     rows.into_iter().map(|(row, _)| row).collect()
 }
 

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use super::{Facts, is_down};
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Availability, Node};
 use crate::base::types::workload::addresses::is_relative;
 use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport, FloatingState};
@@ -18,7 +19,7 @@ pub(super) fn status(facts: &Facts<'_>) -> HttpsStatus {
     };
     let floating_ip = settings.floating_ip.as_ref();
     let mut entry_nodes = Vec::from_iter(facts.entry_nodes.iter().map(|node| of_node(facts, node, floating_ip)));
-    entry_nodes.sort_by(|one, other| one.name.cmp(&other.name));
+    entry_nodes.order_by(|one, other| one.name.cmp(&other.name));
     let problem = match floating_ip {
         _ if entry_nodes.is_empty() => Some(error(
             Cause::NoEntryNode,

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 pub use self::entry::of_report;
 use super::{backends, users};
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Node, NodeState, Service};
 use crate::base::types::record::{Record as _, StoredRecord};
 use crate::base::types::workload::https::HttpsSettings;
@@ -186,7 +187,7 @@ impl<'a> Judge<'a> {
         }
         status.problems.extend(auth_problem(route, backing));
         status.problems.extend(exposure::problem(service, route));
-        status.problems.sort_by_key(|problem| Reverse(problem.severity));
+        status.problems.order_by_key(|problem| Reverse(problem.severity));
         status
     }
 

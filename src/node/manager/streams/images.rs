@@ -8,6 +8,7 @@ use crossbeam_channel::unbounded;
 use super::{Admitted, Requester, Server};
 use crate::base::image::digest::Hasher;
 use crate::base::sys::error::describe;
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::monotonic;
 use crate::base::types::workload::pushed::Blob;
 use crate::base::types::workload::stream::{Message, Request};
@@ -77,7 +78,7 @@ impl Server {
         names::check_blobs(blobs)?;
         let _hold = self.blobs.hold(blobs);
         let mut peers = self.ask(Vec::new())?.peers;
-        peers.sort_by_key(|(other, _)| *other != peer);
+        peers.order_by_key(|(other, _)| *other != peer);
         // A stream that closes meanwhile does not end this: the name has usually been written then.
         self.missing(blobs)?.into_iter().try_for_each(|blob| self.fetch(&peers, blob))?;
         stream.finish(stream.send(&Message::Done));

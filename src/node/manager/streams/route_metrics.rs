@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::{Admitted, Requester, Server};
 use crate::base::sys::metrics_text::{write_family, write_header};
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::access::Principal;
 use crate::base::types::object::NodeState;
@@ -89,7 +90,7 @@ fn write_traffic(text: &mut String, routes: &Routes, nodes: &BTreeMap<String, Op
     let omitted = rows.len().saturating_sub(MAX_ROWS);
     write_family(text, "skep_route_traffic_omitted", "gauge", [(&String::new(), omitted)].into_iter());
     if omitted > 0 {
-        rows.sort_by_key(|(_, traffic)| std::cmp::Reverse(traffic.responses.into_iter().fold(0, u64::saturating_add)));
+        rows.order_by_key(|(_, traffic)| std::cmp::Reverse(traffic.responses.into_iter().fold(0, u64::saturating_add)));
         rows.truncate(MAX_ROWS);
     }
     if rows.is_empty() {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::target::{Found, Setup, not_installed};
 use super::view::{Member, Seat, Swarm, activity};
+use crate::base::sys::order::Order as _;
 use crate::base::types::size::binary_size;
 use crate::base::types::{Index, NodeId};
 use crate::front::command::exit::Failure;
@@ -79,7 +80,7 @@ pub fn plan(
         Step { member: member.clone(), host: index.map(|index| (index, candidates[index].host.clone())), progress }
     };
     let mut plan = Plan { steps: swarm.members.iter().map(step).collect(), warnings };
-    plan.steps.sort_by_cached_key(|step| (step.member.seat, step.member.name.clone()));
+    plan.steps.order_by_key(|step| (step.member.seat, step.member.name.clone()));
 
     let is_old = |step: &&Step| step.progress == Progress::LeftOut && step.member.version != version;
     let (workers, managers): (Vec<&Member>, Vec<&Member>) =

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{claim_name, find, not_found, with_hint};
+use crate::base::sys::order::Order as _;
 use crate::base::types::duration::{ago, short_duration};
 use crate::base::types::size::binary_size;
 use crate::base::types::workload::backup::coverage::{DEFAULT_CHECK_SCHEDULE, DEFAULT_SCHEDULE, Gap};
@@ -167,7 +168,7 @@ pub fn summary(status: &BackupStatus) -> String {
 /// What has no backup, and why. What may be a mistake comes first.
 pub fn gaps(status: &BackupStatus) -> String {
     let mut gaps = Vec::from_iter(status.parts.iter().filter_map(|part| Some((part, part.gap.as_ref()?))));
-    gaps.sort_by_key(|(_, gap)| gap.reason.is_harmless());
+    gaps.order_by_key(|(_, gap)| gap.reason.is_harmless());
     let line = |(part, gap): &(&PartStatus, &Gap)| {
         let copy = part.last_good().map(|copy| format!(" (last saved {})", ago(copy.time, status.now)));
         let text = format!("{}{}: {}", part.name, copy.unwrap_or_default(), gap.message);

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::super::service::cannot;
 use super::super::service::progress::Progress;
 use super::{find, list, names, not_found, with_hint};
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::monotonic;
 use crate::base::types::Code;
 use crate::base::types::duration::short_duration;
@@ -110,7 +111,7 @@ fn choose(status: &BackupStatus, names: &[String], work: Work) -> Result<Vec<Par
         chosen.extend(status.saved().filter(|part| work == Work::Save || part.last_good().is_some()));
     }
     // The leader lets the swarm wait for the volumes that are requested already.
-    chosen.sort_by_key(|part| part.part == Part::swarm());
+    chosen.order_by_key(|part| part.part == Part::swarm());
     match chosen.is_empty() {
         true => Err(refusal("there is no good copy yet".to_owned(), MAKES_ONE)),
         false => Ok(chosen.into_iter().cloned().collect()),

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::key::KeyFile;
 use super::source::local_path;
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Node, NodeState};
 use crate::base::types::workload::backup::order::{Access, Job, Outcome};
 use crate::base::types::workload::backup::repository::{Location, Part};
@@ -146,7 +147,7 @@ impl Trial<'_> {
     fn check_faults(&self, nodes: &[Tried]) -> Result<(), Failure> {
         let is_reached = nodes.iter().any(|node| node.reached().is_some());
         let mut failed = Vec::from_iter(nodes.iter().filter_map(|node| Some((node, node.fault()?))));
-        failed.sort_by_key(|(node, _)| !node.is_needed);
+        failed.order_by_key(|(node, _)| !node.is_needed);
         let refuses = |node: &Tried| !is_reached || node.is_needed && !self.is_forced;
         let refusal = failed.first().copied().filter(|(node, _)| refuses(node));
         for (node, fault) in failed.iter().skip(refusal.iter().count()) {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::Filter;
 use crate::base::types::workload::https::entry::{AccessLine, AccessPage};
@@ -140,7 +141,7 @@ impl Reader {
             }
             round.lines.extend(page.lines.into_iter().map(|line| (name.clone(), line)));
         }
-        round.lines.sort_by_key(|(_, line)| line.at_ms);
+        round.lines.order_by_key(|(_, line)| line.at_ms);
         round
     }
 }

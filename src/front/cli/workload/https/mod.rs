@@ -9,6 +9,7 @@ mod vacancy;
 use clap::Subcommand;
 
 use super::service::cannot;
+use crate::base::sys::order::Order as _;
 use crate::base::types::api::Filter;
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::status::{Problem, Severity};
@@ -92,7 +93,7 @@ fn describe(problem: &Problem) -> String {
 fn distinct<'a>(problems: impl Iterator<Item = &'a Problem>) -> Vec<&'a Problem> {
     let mut seen = std::collections::BTreeSet::new();
     let mut problems = Vec::from_iter(problems.filter(|problem| seen.insert(problem.text.clone())));
-    problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
+    problems.order_by_key(|problem| std::cmp::Reverse(problem.severity));
     problems
 }
 

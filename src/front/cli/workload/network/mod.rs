@@ -9,6 +9,7 @@ use args::{CreateArgs, ListArgs, NetworkFilter};
 use serde_json::{Value, json};
 
 use super::service::cannot;
+use crate::base::sys::order::Order as _;
 use crate::base::types::api::Filter;
 use crate::base::types::object::{Annotations, Driver, Ipam, IpamConfig, Network, NetworkSpec};
 use crate::base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
@@ -80,7 +81,7 @@ fn list(context: &mut CommandContext, args: &ListArgs) -> Ended {
     let listed = context.client.networks(&parse::filters(&common)?, context.stale, context.timeout);
     let mut networks = listed.map_err(cannot("list", "networks"))?;
     networks.retain(|network| drivers.is_empty() || drivers.contains(&driver(network)));
-    networks.sort_by(|a, b| a.name().cmp(b.name()));
+    networks.order_by(|a, b| a.name().cmp(b.name()));
     let encrypts_all = encrypts_all(context)?;
     let is_encrypted = |network: &Network| !network.is_host() && (encrypts_all || network.spec.is_encrypted());
     if let Some(format) = args.format.get(args.quiet) {

@@ -1,5 +1,6 @@
 //! Finds the running task that `SERVICE`, `SERVICE.SLOT` or a task's id names.
 
+use crate::base::sys::order::Order as _;
 use crate::base::types::Code;
 use crate::base::types::object::TaskState;
 use crate::base::types::workload::{TaskFilter, TaskSummary};
@@ -47,7 +48,7 @@ impl Target {
         };
         let rank = |it: &TaskSummary| (!it.task.is_wanted(), !it.task.is_serving(), it.task.slot, it.node_name.clone());
         let mut tasks = Vec::from_iter(tasks.into_iter().filter(is_meant));
-        tasks.sort_by_cached_key(rank);
+        tasks.order_by_key(rank);
         let mut tasks = tasks.into_iter();
         match tasks.next() {
             Some(task) if parts.len() > 1 => Self::named(task),

@@ -11,6 +11,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::{Value, json};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGWINCH};
 
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::size::binary_size;
 use crate::front::command::context::CommandContext;
@@ -184,13 +185,13 @@ fn rows(report: &UsageReport, view: View) -> Vec<(Value, Figures)> {
         By::Task => {
             let mut tasks = Vec::from_iter(&report.tasks);
             // By length first, so that slot 10 follows slot 9.
-            tasks.sort_by_key(|task| (&task.service, task.name.len(), &task.name));
+            tasks.order_by_key(|task| (&task.service, task.name.len(), &task.name));
             tasks.into_iter().map(|task| (json!(task), task.figures.clone())).collect()
         }
         By::Service => group("service", report.sums(|task| &task.service)),
         By::Node => group("node", report.sums(|task| &task.node)),
     };
-    rows.sort_by_key(|(_, figures)| {
+    rows.order_by_key(|(_, figures)| {
         std::cmp::Reverse(match view.sort {
             Sort::Cpu => figures.cpu_percent.map(|percent| (percent * 10.0) as u64),
             Sort::Memory => figures.memory_bytes,

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::wait::{Goal, Target, Waiter};
 use super::{CommandError, WaitArgs, cannot};
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::{Answer, Filter, QueryKind, Write};
 use crate::base::types::labels::SCHEDULE;
@@ -297,7 +298,7 @@ fn users(context: &mut CommandContext, family: &[&StoredData]) -> Result<Vec<Ser
     let is_member = |(kind, name): &(Kind, String)| family.iter().any(|it| is_named(it, *kind, name));
     let mut services = services(context)?;
     services.retain(|service| versions::named(&service.spec).iter().any(is_member));
-    services.sort_by(|a, b| a.spec.annotations.name.cmp(&b.spec.annotations.name));
+    services.order_by(|a, b| a.spec.annotations.name.cmp(&b.spec.annotations.name));
     Ok(services)
 }
 

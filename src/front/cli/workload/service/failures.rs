@@ -11,6 +11,7 @@ use super::error::ServiceFailure;
 use super::progress::Progress;
 use super::wait::Target;
 use super::{logs, why};
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::Revision;
 use crate::base::types::labels::KEEPS_UNHEALTHY;
@@ -81,7 +82,7 @@ impl FailureWatch {
         let states = vec![TaskState::Failed, TaskState::Rejected];
         let filter = TaskFilter { states, ..TaskFilter::of_service(self.service.id.to_string()) };
         let mut failed = context.client.tasks(&filter, true, READ_TIMEOUT).ok()?;
-        failed.sort_by_key(|it| it.task.meta.version);
+        failed.order_by_key(|it| it.task.meta.version);
         let after = *self.after.get_or_insert(failed.last().map_or(Revision(0), |it| it.task.meta.version));
         failed.retain(|it| is_own_failure(&self.service, after, &it.task));
         Some(failed)

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::args::{TaskFilterTerm, TaskListArgs};
 use super::{cannot, rows};
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::api::Filter;
 use crate::base::types::duration::short_duration;
@@ -26,7 +27,7 @@ pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failu
     let filter = parse::filters(&args.filter)?;
     let listed = context.client.services(&filter, context.stale, context.timeout);
     let mut services = listed.map_err(cannot("list", "services"))?;
-    services.sort_by(|a, b| a.service.spec.annotations.name.cmp(&b.service.spec.annotations.name));
+    services.order_by(|a, b| a.service.spec.annotations.name.cmp(&b.service.spec.annotations.name));
     if let Some(format) = args.format.get(args.quiet) {
         format.print(&mut context.out, &format::rows::SERVICE, services.iter().map(format::rows::service))?;
     } else if args.quiet && !context.out.json {
@@ -84,7 +85,7 @@ pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArg
     };
     let listed = context.client.tasks_as(&filter, context.stale, context.timeout, take);
     let mut tasks = listed.map_err(cannot("list", "tasks"))?;
-    tasks.sort_by(|a, b| a.0.cmp(&b.0));
+    tasks.order_by(|a, b| a.0.cmp(&b.0));
     if args.quiet && !json && format.is_none() {
         ids(context, tasks.iter().map(|(_, id, ..)| *id))?;
     } else {

@@ -11,6 +11,7 @@ use super::error::{CommandError, ServiceFailure};
 use super::failures::{self, FailureWatch};
 use super::progress::{Board, Progress};
 use super::{WaitArgs, cannot, logs, rows};
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::labels::STOPPED;
 use crate::base::types::object::{Service, TaskState, UpdateState};
@@ -386,7 +387,7 @@ fn left_unplaced(client: &mut Client, summary: &ServiceSummary, goal: &Goal) -> 
     let filter = TaskFilter { states: vec![TaskState::Pending], ..TaskFilter::of_service(service.id.to_string()) };
     let mut tasks = client.tasks(&filter, false, Duration::from_secs(5)).ok()?;
     tasks.retain(|it| scheduler::is_due(&it.task) && !it.task.status.error.is_empty());
-    tasks.sort_by_cached_key(rows::task_order);
+    tasks.order_by_key(rows::task_order);
     let first = tasks.first().filter(|_| summary.up_to_date + tasks.len() as u64 == summary.desired)?;
     let mut names = Vec::from_iter(tasks.iter().take(MAX_NAMED_SLOTS).map(|it| it.name.as_str())).join(", ");
     if tasks.len() > MAX_NAMED_SLOTS {
@@ -447,9 +448,9 @@ fn slots(client: &mut Client, summary: &ServiceSummary) -> Vec<String> {
     let filter =
         TaskFilter { desired_states: wanted_states(), ..TaskFilter::of_service(summary.service.id.to_string()) };
     let mut tasks = client.tasks(&filter, true, Duration::from_secs(1)).unwrap_or_default();
-    tasks.sort_by_cached_key(rows::task_order);
+    tasks.order_by_key(rows::task_order);
     tasks.dedup_by(|older, newer| older.name == newer.name);
-    tasks.sort_by_key(|it| matches!(it.task.status.state, TaskState::Running | TaskState::Complete));
+    tasks.order_by_key(|it| matches!(it.task.status.state, TaskState::Running | TaskState::Complete));
     let width = tasks.iter().map(|it| it.name.len()).max().unwrap_or(0);
     let line = |it: &TaskSummary| {
         let status = &it.task.status;

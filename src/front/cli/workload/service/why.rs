@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{cannot, events, logs};
+use crate::base::sys::order::Order as _;
 use crate::base::types::ObjectId;
 use crate::base::types::event::Event;
 use crate::base::types::object::TaskState;
@@ -60,7 +61,7 @@ pub fn describe(reason: &Reason) -> String {
 fn output_of_slot(context: &mut CommandContext, service: &str, slot: &str) -> Option<LastOutput> {
     let filter = TaskFilter { name_prefixes: vec![format!("{slot}.")], ..TaskFilter::of_service(service) };
     let mut tasks = context.client.tasks(&filter, true, context.timeout).ok()?;
-    tasks.sort_by_key(|it| Reverse(it.sequence));
+    tasks.order_by_key(|it| Reverse(it.sequence));
     tasks.truncate(2);
     let has_ended = |it: &TaskSummary| matches!(it.task.status.state, TaskState::Failed | TaskState::Complete);
     let is_unhealthy = |it: &TaskSummary| {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::lease::Lease;
 use super::observer::Observer;
+use crate::base::sys::order::Order as _;
 use crate::base::types::workload::revision::DeployOutcome;
 use crate::base::types::{Code, Kind};
 use crate::front::cli::workload::image::push::repeatable;
@@ -61,7 +62,7 @@ impl Run<'_> {
         targets.retain(|(name, _)| self.stays_up || reached.get(name).is_none_or(|it| *it == Condition::Started));
         let mut targets = Vec::from_iter(targets.into_iter().map(|(_, target)| target));
         // Updates first: they always end, and a new service may wait in vain for one that was rolled back.
-        targets.sort_by_key(|target| !matches!(target.goal, Goal::OwnUpdate(_)));
+        targets.order_by_key(|target| !matches!(target.goal, Goal::OwnUpdate(_)));
         self.wait(context, &targets, Monitored::Written)
     }
 

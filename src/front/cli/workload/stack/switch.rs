@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::args::SwitchArgs;
 use super::lease::Lease;
 use super::{require, tasks_of};
+use crate::base::sys::order::Order as _;
 use crate::base::types::labels::{DEPENDS_ON, SCHEDULE, STOPPED};
 use crate::base::types::object::{Service, UpdateState};
 use crate::base::types::workload::revision::{DeployOutcome, Purpose};
@@ -171,7 +172,7 @@ fn target(service: &Service, goal: Goal, written: Option<Revision>) -> Target {
 
 /// Groups of services that depend only on earlier groups. Labels that were set by hand may form a circle, which comes last.
 fn in_order(mut rest: Vec<Service>) -> Vec<Vec<Service>> {
-    rest.sort_by(|a, b| a.spec.annotations.name.cmp(&b.spec.annotations.name));
+    rest.order_by(|a, b| a.spec.annotations.name.cmp(&b.spec.annotations.name));
     let mut groups = Vec::new();
     while !rest.is_empty() {
         let waiting = BTreeSet::from_iter(rest.iter().map(|it| it.spec.annotations.name.clone()));

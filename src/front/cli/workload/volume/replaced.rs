@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::nodes::{Peer, ask_each, history, resolve_name, subject};
 use super::session::Session;
+use crate::base::sys::order::Order as _;
 use crate::base::types::size::binary_size;
 use crate::base::types::workload::volumes::transfer::{Action, Replaced, Retired, Step, Subject};
 use crate::base::types::workload::volumes::{Claim, PLACE_PREFIX};
@@ -159,6 +160,6 @@ fn copies(context: &CommandContext, peers: Vec<Peer>) -> Vec<(Peer, Replaced)> {
             Err(status) => warn(context.out.json, &clean(&format!("copies may be missing: {}", status.message))),
         }
     }
-    all.sort_by_key(|(_, copy)| (copy.name.clone(), copy.replaced_ms));
+    all.order_by_key(|(_, copy)| (copy.name.clone(), copy.replaced_ms));
     all
 }

@@ -11,6 +11,7 @@ use super::super::super::error::{ApiError, Result};
 use super::super::super::exchange::{Call, Reply};
 use super::view;
 use crate::base::image::reference::Reference;
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::Sensitive;
 use crate::worker::container::ContainerView;
 use crate::worker::image::{self, Image, PullError};
@@ -91,7 +92,7 @@ fn named_images(view: &ContainerView) -> Vec<Image> {
             reference.map(|it| stored_name(Reference { digest: None, ..it })).filter(|it| taken.insert(it.clone()));
         images.iter_mut().filter(|it| it.id == container.plan.image_id).for_each(|it| it.names.extend(tag.clone()));
     }
-    images.sort_by_key(|image| std::cmp::Reverse(image.pulled_ms));
+    images.order_by_key(|image| std::cmp::Reverse(image.pulled_ms));
     images
 }
 

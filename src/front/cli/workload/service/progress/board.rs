@@ -1,6 +1,7 @@
 //! One line for each service on standard error: redrawn in place on a terminal, and elsewhere printed at each change.
 
 use super::Progress;
+use crate::base::sys::order::Order as _;
 
 pub struct Board {
     pub(super) progress: Progress,
@@ -84,7 +85,7 @@ impl Board {
 fn lines(rows: &[Row], room: usize) -> Vec<String> {
     let width = rows.iter().map(|row| row.service.len()).max().unwrap_or(0).min(MAX_NAME_COLUMNS);
     let mut ordered = Vec::from_iter(rows);
-    ordered.sort_by_key(|row| rows.len() > room && !row.is_active);
+    ordered.order_by_key(|row| rows.len() > room && !row.is_active);
     ordered.iter().map(|row| format!("  {:width$}  {}", row.service, row.state)).collect()
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::environment::{self, name_of};
 use super::flags::{Additions, Removals};
 use super::{container_of, edit, edit_access, routes};
+use crate::base::sys::order::Order as _;
 use crate::base::types::ObjectId;
 use crate::base::types::object::{
     ConfigReference, ContainerSpec, DnsConfig, EndpointSpec, FileTarget, GenericResource, Placement,
@@ -101,7 +102,7 @@ impl<const UPDATE: bool> Additions<UPDATE> {
         merge(&mut container.hosts, &self.host, String::clone);
         // Most programs use the first line that has the name.
         let outdated = Vec::from_iter(self.other_addresses(container).map(|(_, line)| line.clone()));
-        container.hosts.sort_by_key(|line| outdated.contains(line));
+        container.hosts.order_by_key(|line| outdated.contains(line));
         edit(&mut container.dns, DnsConfig::default(), |dns| {
             let servers: Vec<String> = self.dns.iter().map(ToString::to_string).collect();
             merge(&mut dns.nameservers, &servers, String::clone);

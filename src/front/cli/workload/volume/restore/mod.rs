@@ -19,6 +19,7 @@ use self::group::Group;
 use self::pick::Moment;
 use super::nodes::{Peer, ask_each, history, resolve_name, subject};
 use super::session::{Session, listed};
+use crate::base::sys::order::Order as _;
 use crate::base::types::workload::backup::repository::{Listed, Part};
 use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault, Standby};
 use crate::base::types::workload::volumes::is_name;
@@ -234,7 +235,7 @@ fn suitable_nodes(
         return Err(Failure::refused(Code::FailedPrecondition, refusals.join("; "))
             .with_hint("add a node, or change the service's constraints first"));
     }
-    suitable.sort_by(|one, other| one.0.cmp(&other.0));
+    suitable.order_by(|one, other| one.0.cmp(&other.0));
     Ok(suitable.into_iter().map(|(_, peer)| peer).collect())
 }
 
