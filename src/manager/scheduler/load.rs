@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use crate::base::types::labels::PORT_ADDRESSES;
 use crate::base::types::object::{
@@ -31,8 +31,8 @@ pub struct NodeLoad {
     pub memory_bytes: i64,
     /// Tasks that are meant to run.
     pub tasks: i64,
-    /// The same for each service, and under the id 0 for tasks without one.
-    replicas: BTreeMap<ObjectId, i64>,
+    /// The same for each service, and under the id 0 for tasks without one. Never iterated.
+    replicas: FxHashMap<ObjectId, i64>,
     /// By kind and name. A countable resource has no name.
     generic: BTreeMap<(String, Option<String>), i64>,
     /// With each of their [`addresses`].
@@ -223,7 +223,10 @@ impl NodeLoad {
 
     fn count_replica(&mut self, task: &Task, sign: i64) {
         self.tasks += sign;
-        add(&mut self.replicas, task.service_id.unwrap_or_default(), sign);
+        let service = task.service_id.unwrap_or_default();
+        if *self.replicas.entry(service).and_modify(|count| *count += sign).or_insert(sign) == 0 {
+            self.replicas.remove(&service);
+        }
     }
 }
 
@@ -252,7 +255,7 @@ static IDLE: NodeLoad = NodeLoad {
     nano_cpus: 0,
     memory_bytes: 0,
     tasks: 0,
-    replicas: BTreeMap::new(),
+    replicas: FxHashMap::with_hasher(FxBuildHasher),
     generic: BTreeMap::new(),
     ports: BTreeMap::new(),
     failures: BTreeMap::new(),
