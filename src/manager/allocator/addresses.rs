@@ -47,7 +47,11 @@ impl Controller for Allocator {
         *self = Self::default();
         state.networks().for_each(|network| self.changed(state, Changed::Network { old: None, new: Some(network) }));
         state.services().for_each(|service| self.changed(state, Changed::Service { old: None, new: Some(service) }));
-        state.all_tasks().for_each(|task| self.changed(state, Changed::Task { old: None, new: Some(task) }));
+    }
+
+    fn found(&mut self, state: &State, tasks: &[&Task]) {
+        let concerned = tasks.iter().copied().filter(|task| !task.networks.is_empty() || task.service_id.is_none());
+        concerned.for_each(|task| self.changed(state, Changed::Task { old: None, new: Some(task) }));
     }
 
     fn changed(&mut self, state: &State, change: Changed<'_>) {

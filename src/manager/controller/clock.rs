@@ -34,9 +34,14 @@ pub struct Clock {
     stepped_to_ms: u64,
     /// When a standby last changed.
     resumed_ms: u64,
-    /// By [`CREATED`], [`ENTERED`] and [`UPDATED`]: the stored time, and the steady one.
-    times: BTreeMap<Key, [(Timestamp, u64); 3]>,
+    /// Has no entry for a task that is as the term has found it.
+    times: BTreeMap<Key, Times>,
+    /// The stored times of the tasks that the term began with, in order. Only [`Self::rebuild`] reads them.
+    inherited: Vec<(Key, [Timestamp; 3])>,
 }
+
+/// By [`CREATED`], [`ENTERED`] and [`UPDATED`]: the stored time, and the steady one.
+type Times = [(Timestamp, u64); 3];
 
 /// An id in halves, and its kind. The alignment of a `u128` would add a third to each of a million keys.
 type Key = (u64, u64, Kind);
@@ -129,15 +134,24 @@ impl Clock {
         self.term_began_ms + now.monotonic_ms.saturating_sub(self.origin_ms.unwrap_or(now.monotonic_ms))
     }
 
-    /// Takes the state that the term begins with.
+    /// Takes the state that the term begins with. [`Self::inherit_tasks`] must follow for all its tasks, in order.
     pub(super) fn inherit(&mut self, state: &State) {
-        let capped = |stored: Timestamp| (stored, stored.0.min(self.term_began_ms));
-        self.times = of_all(state).map(|(key, stored)| (key, stored.map(capped))).collect();
+        self.times = of_others(state).map(|(key, stored)| (key, self.capped(stored))).collect();
+        self.inherited = Vec::with_capacity(state.count(Kind::Task));
+    }
+
+    pub(super) fn inherit_tasks(&mut self, tasks: &[&Task]) {
+        self.inherited.extend(tasks.iter().copied().map(of_task));
     }
 
     /// Takes a state whose events were missed. What has changed counts as committed now.
     pub(super) fn rebuild(&mut self, state: &State) {
-        self.times = of_all(state).map(|(key, stored)| (key, self.noted(key, stored))).collect();
+        let note = |(key, stored): (Key, [Timestamp; 3])| {
+            let at = self.inherited.binary_search_by_key(&key, |it| it.0).ok();
+            let inherited = at.map(|at| self.inherited[at].1);
+            (inherited != Some(stored)).then(|| (key, self.noted(key, inherited, stored)))
+        };
+        self.times = state.all_tasks().map(of_task).chain(of_others(state)).filter_map(note).collect();
     }
 
     pub(super) fn changed(&mut self, change: Changed<'_>) {
@@ -148,21 +162,27 @@ impl Clock {
             Changed::Network { .. } | Changed::Cluster | Changed::Record { .. } => return,
         };
         if let Some((key, stored)) = new {
-            self.times.insert(key, self.noted(key, stored));
+            self.times.insert(key, self.noted(key, old.map(|it| it.1), stored));
         } else if let Some((key, _)) = old {
             self.times.remove(&key);
         }
     }
 
-    fn noted(&self, key: Key, stored: [Timestamp; 3]) -> [(Timestamp, u64); 3] {
-        let known = self.times.get(&key);
+    fn capped(&self, stored: [Timestamp; 3]) -> Times {
+        stored.map(|stored| (stored, stored.0.min(self.term_began_ms)))
+    }
+
+    /// `inherited`: what the term has found in the object, in case that it has no entry.
+    fn noted(&self, key: Key, inherited: Option<[Timestamp; 3]>, stored: [Timestamp; 3]) -> Times {
+        let known = self.times.get(&key).copied().or_else(|| inherited.map(|it| self.capped(it)));
         std::array::from_fn(|index| {
             known.map(|known| known[index]).filter(|it| it.0 == stored[index]).unwrap_or((stored[index], self.now_ms))
         })
     }
 
     fn steady(&self, (key, stored): (Key, [Timestamp; 3]), index: usize) -> u64 {
-        self.times.get(&key).map_or(stored[index].0.min(self.now_ms), |known| known[index].1)
+        let latest_ms = if self.origin_ms.is_some() { self.term_began_ms } else { self.now_ms };
+        self.times.get(&key).map_or(stored[index].0.min(latest_ms), |known| known[index].1)
     }
 
     fn step_ms(&self, task: &Task, wall_ms: u64, steady_ms: u64) -> i64 {
@@ -171,8 +191,8 @@ impl Clock {
     }
 }
 
-fn of_all(state: &State) -> impl Iterator<Item = (Key, [Timestamp; 3])> {
-    state.all_tasks().map(of_task).chain(state.nodes().map(of_node)).chain(state.services().map(of_service))
+fn of_others(state: &State) -> impl Iterator<Item = (Key, [Timestamp; 3])> {
+    state.nodes().map(of_node).chain(state.services().map(of_service))
 }
 
 fn of_task(task: &Task) -> (Key, [Timestamp; 3]) {
@@ -205,3 +225,49 @@ const CREATED: usize = 0;
 /// A task's state, or a job's run.
 const ENTERED: usize = 1;
 const UPDATED: usize = 2;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::{Change, ChangeId, Lineage, NodeId, Operation, Outcome, Term};
+
+    fn write(state: &mut State, operation: Operation, time_ms: u64) {
+        let (id, after, time) = (ChangeId(time_ms.into()), state.revision(), Timestamp(time_ms));
+        let change = Change { id, after, time, term: None, operations: vec![operation] };
+        assert!(matches!(state.apply_change(change, Term(1)).0, Outcome::Committed(_)));
+    }
+
+    /// The term begins at 50 s. The task is written 10 s later, after a step of the wall clock to 5 s.
+    fn check(created_ms: u64, expected_ms: u64) {
+        for is_missed in [false, true] {
+            let mut state = State::bootstrap(Lineage(1), NodeId(1), "a:1");
+            for id in [1, 2] {
+                let task = Task { id: ObjectId(id), ..Task::default() };
+                write(&mut state, Operation::Create(task.into()), created_ms + id as u64 - 1);
+            }
+            let task = |state: &State, id| state.task(ObjectId(id)).expect("it was created").clone();
+            let mut clock = Clock::default();
+            clock.advance(Now { wall_ms: 50_000, monotonic_ms: 0 });
+            clock.inherit(&state);
+            clock.inherit_tasks(&Vec::from_iter(state.all_tasks()));
+            let (old, untouched) = (task(&state, 1), task(&state, 2));
+            let before_ms = clock.updated_ms(&untouched);
+            write(&mut state, Operation::Update(Task { slot: 1, ..old.clone() }.into()), 5000);
+            clock.advance(Now { wall_ms: 5000, monotonic_ms: 10_000 });
+            let new = task(&state, 1);
+            if is_missed {
+                clock.rebuild(&state);
+            } else {
+                clock.changed(Changed::Task { old: Some(&old), new: Some(&new) });
+            }
+            assert_eq!((clock.created_ms(&new), clock.updated_ms(&new)), (expected_ms, 60_000));
+            assert_eq!(clock.updated_ms(&untouched), before_ms);
+        }
+    }
+
+    #[test]
+    fn a_task_keeps_the_times_that_the_term_has_found_also_if_its_change_is_missed() {
+        check(20_000, 20_000);
+        check(90_000, 50_000);
+    }
+}

@@ -117,13 +117,27 @@ impl Machine {
     /// Returns the present state, after showing the controllers exactly the events that lead to it.
     fn catch_up(&mut self, store: &Store) -> State {
         let (state, at_state) = store.view_and_watch();
-        match self.cursor.replace(at_state).map(|cursor| self.show_events(store, cursor, &state)) {
+        let is_shown = self.cursor.replace(at_state).map(|cursor| self.show_events(store, cursor, &state));
+        match is_shown {
             Some(true) => return state,
             Some(false) => self.clock.rebuild(&state),
             None => self.clock.inherit(&state),
         }
-        self.loops.iter_mut().for_each(|it| it.controller.rebuild(&state));
+        self.rebuild(&state, is_shown.is_none());
         state
+    }
+
+    fn rebuild(&mut self, state: &State, is_first: bool) {
+        self.loops.iter_mut().for_each(|it| it.controller.rebuild(state));
+        let mut tasks = state.all_tasks().peekable();
+        while tasks.peek().is_some() {
+            let part = Vec::from_iter(tasks.by_ref().take(CACHED_TASKS));
+            if is_first {
+                self.clock.inherit_tasks(&part);
+            }
+            self.loops.iter_mut().for_each(|it| it.controller.found(state, &part));
+        }
+        self.loops.iter_mut().for_each(|it| it.controller.found_all(state));
     }
 
     /// False if the watch ring no longer has all events, or if the standby has changed, which concerns everything.
@@ -178,4 +192,6 @@ impl Machine {
 
 /// Changes that are read under one lock of the store.
 const EVENT_BATCHES: usize = 256;
+/// So many tasks stay in the processor's cache while one controller after the other reads them.
+const CACHED_TASKS: usize = 128;
 const LONGEST_PAUSE_MS: u64 = 1000;

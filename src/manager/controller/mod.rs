@@ -32,9 +32,16 @@ pub use machine::{Machine, Proposal};
 
 /// A function of its events: no clock, no I/O, no randomness.
 pub trait Controller: Send {
-    /// Forgets everything and marks all of `state` dirty. Called first, whenever events were missed, and when the
-    /// `Standby` record has changed.
+    /// Forgets everything and marks all of `state` dirty, but for what [`Self::found`] brings. Called first, whenever
+    /// events were missed, and when the `Standby` record has changed.
     fn rebuild(&mut self, state: &State);
+
+    /// Takes all tasks after a `rebuild`, a part at a time. Reading a task mostly waits for memory, so the controllers
+    /// share one pass. A new leader does nothing else until it ends; work that can wait is for [`Dirty::mark_later`].
+    fn found(&mut self, _state: &State, _tasks: &[&Task]) {}
+
+    /// Follows the last call of [`Self::found`].
+    fn found_all(&mut self, _state: &State) {}
 
     /// Takes one event. `state` includes it, and perhaps later events that follow before the next `reconcile`.
     fn changed(&mut self, state: &State, change: Changed<'_>);
@@ -147,10 +154,16 @@ impl Batch {
 /// ring, 2 MiB, or they would end the watches of clients.
 const BATCH_BYTES: usize = 128 << 10;
 
-/// Keys that need a look, now or at a time.
+/// About how many tasks a controller checks in one step when nothing says that they need it. That takes milliseconds.
+/// The simulator's swarms are small, and must get slices too.
+pub const SLICE_TASKS: u64 = if cfg!(test) { 100 } else { 2000 };
+
+/// Keys that need a look: now, at a time, or beside the others.
 #[derive(Debug)]
 pub struct Dirty<K> {
     marked: BTreeSet<K>,
+    /// The keys of [`Self::mark_later`], each with the number of tasks that its look reads.
+    later: BTreeMap<K, u64>,
     /// The key that was taken last. The next one follows it, so that a busy key does not starve the others.
     last: Option<K>,
     /// The keys of the batch under way.
@@ -163,6 +176,7 @@ impl<K> Default for Dirty<K> {
     fn default() -> Self {
         Self {
             marked: BTreeSet::new(),
+            later: BTreeMap::new(),
             last: None,
             taken: Vec::new(),
             timers: BTreeSet::new(),
@@ -174,6 +188,12 @@ impl<K> Default for Dirty<K> {
 impl<K: Copy + Ord> Dirty<K> {
     pub fn mark(&mut self, key: K) {
         self.marked.insert(key);
+    }
+
+    /// Asks for a look that probably finds nothing to do. Each [`Self::drain`] takes only a slice of these keys, so they
+    /// do not delay what has changed. Each call counts one task for the key.
+    pub fn mark_later(&mut self, key: K) {
+        *self.later.entry(key).or_default() += 1;
     }
 
     /// Replaces the time at which `key` becomes dirty by itself.
@@ -194,11 +214,19 @@ impl<K: Copy + Ord> Dirty<K> {
             self.mark_at(key, None);
             self.mark(key);
         }
+        let mut slice_tasks = 0;
+        while slice_tasks < SLICE_TASKS
+            && let Some((key, tasks)) = self.later.pop_first()
+        {
+            slice_tasks += tasks;
+            self.mark(key);
+        }
         while !batch.is_full()
             && let Some(key) = self.next()
         {
             self.last = Some(key);
             self.taken.push(key);
+            self.later.remove(&key);
             let again_at_ms = reconcile(key, batch);
             self.mark_at(key, again_at_ms);
             if !batch.is_full() {
@@ -209,7 +237,7 @@ impl<K: Copy + Ord> Dirty<K> {
 
     /// See [`Controller::backlog`].
     pub fn backlog(&self) -> usize {
-        self.marked.len()
+        self.marked.len() + self.later.len()
     }
 
     /// See [`Controller::retry`].
@@ -219,7 +247,7 @@ impl<K: Copy + Ord> Dirty<K> {
 
     /// See [`Controller::next_deadline`].
     pub fn next_deadline(&self) -> Option<u64> {
-        if self.marked.is_empty() { self.timers.first().map(|(at_ms, _)| *at_ms) } else { Some(0) }
+        if self.backlog() == 0 { self.timers.first().map(|(at_ms, _)| *at_ms) } else { Some(0) }
     }
 
     fn next(&self) -> Option<K> {
@@ -231,5 +259,31 @@ impl<K: Copy + Ord> Dirty<K> {
 impl<K: Copy + Ord> Extend<K> for Dirty<K> {
     fn extend<I: IntoIterator<Item = K>>(&mut self, keys: I) {
         self.marked.extend(keys);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn drain(dirty: &mut Dirty<u8>) -> BTreeSet<u8> {
+        let mut keys = BTreeSet::new();
+        dirty.drain(0, &mut Batch::default(), |key, _| {
+            keys.insert(key);
+            None
+        });
+        keys
+    }
+
+    #[test]
+    fn keys_that_can_wait_come_in_slices_and_a_changed_one_at_once() {
+        let mut dirty = Dirty::default();
+        (0..SLICE_TASKS / 2).flat_map(|_| 1..=6).for_each(|key| dirty.mark_later(key));
+        dirty.extend([5, 9]);
+        assert_eq!(drain(&mut dirty), BTreeSet::from([1, 2, 5, 9]));
+        assert_eq!((dirty.backlog(), dirty.next_deadline()), (3, Some(0)));
+        assert_eq!(drain(&mut dirty), BTreeSet::from([3, 4]));
+        assert_eq!(drain(&mut dirty), BTreeSet::from([6]));
+        assert_eq!(dirty.next_deadline(), None);
     }
 }

@@ -17,9 +17,13 @@ pub(super) struct Enforcer {
 }
 
 impl Controller for Enforcer {
-    fn rebuild(&mut self, state: &State) {
+    fn rebuild(&mut self, _: &State) {
         *self = Self::default();
-        self.dirty.extend(state.all_tasks().filter(|task| holds_resources(task)).filter_map(|task| task.node_id));
+    }
+
+    fn found(&mut self, _: &State, tasks: &[&Task]) {
+        let nodes = tasks.iter().filter(|task| holds_resources(task)).filter_map(|task| task.node_id);
+        nodes.for_each(|node| self.dirty.mark_later(node));
     }
 
     fn changed(&mut self, state: &State, change: Changed<'_>) {

@@ -113,9 +113,18 @@ enum Memo {
 impl Controller for Orchestrator {
     fn rebuild(&mut self, state: &State) {
         *self = Self { standby: standby::get(state), ..Self::default() };
-        state.services().for_each(|service| self.changed(state, Changed::Service { old: None, new: Some(service) }));
-        let is_abandoned = |task: &&Task| task.service_id.is_some_and(|id| state.service(id).is_none());
-        self.abandoned.extend(state.all_tasks().filter(is_abandoned).map(|task| task.id));
+        state.services().for_each(|service| self.services.mark_later(service.id));
+        self.global.extend(state.services().filter(|it| it.spec.mode.is_global()).map(|it| it.id));
+    }
+
+    fn found(&mut self, state: &State, tasks: &[&Task]) {
+        for task in tasks {
+            match task.service_id {
+                Some(id) if state.service(id).is_some() => self.services.mark_later(id),
+                Some(_) => self.abandoned.mark(task.id),
+                None => {}
+            }
+        }
     }
 
     fn changed(&mut self, state: &State, change: Changed<'_>) {

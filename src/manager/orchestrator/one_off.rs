@@ -79,9 +79,12 @@ pub(super) struct Leases {
 }
 
 impl Controller for Leases {
-    fn rebuild(&mut self, state: &State) {
+    fn rebuild(&mut self, _: &State) {
         *self = Self::default();
-        self.dirty.extend(state.all_tasks().filter(|task| task.is_one_off()).map(|task| task.id));
+    }
+
+    fn found(&mut self, _: &State, tasks: &[&Task]) {
+        self.dirty.extend(tasks.iter().filter(|task| task.is_one_off()).map(|task| task.id));
     }
 
     fn changed(&mut self, _: &State, change: Changed<'_>) {

@@ -21,7 +21,10 @@ pub(super) struct Reaper {
 impl Controller for Reaper {
     fn rebuild(&mut self, state: &State) {
         *self = Self { limit: history_limit(state), ..Self::default() };
-        self.dirty.extend(state.all_tasks().filter(|task| is_over(task)).map(|task| task.id));
+    }
+
+    fn found(&mut self, _: &State, tasks: &[&Task]) {
+        tasks.iter().filter(|task| is_over(task)).for_each(|task| self.dirty.mark_later(task.id));
     }
 
     fn changed(&mut self, state: &State, change: Changed<'_>) {
@@ -39,7 +42,10 @@ impl Controller for Reaper {
             Changed::Service { old: Some(old), new: Some(new) } if is_updating(old) && !is_updating(new) => {
                 self.dirty.extend(state.tasks(Selector::Service(new.id)).filter(|it| is_over(it)).map(|it| it.id));
             }
-            Changed::Cluster if history_limit(state) != self.limit => self.rebuild(state),
+            Changed::Cluster if history_limit(state) != self.limit => {
+                self.rebuild(state);
+                self.found(state, &Vec::from_iter(state.all_tasks()));
+            }
             _ => {}
         }
     }

@@ -64,8 +64,15 @@ type Group = (Option<ObjectId>, Option<Revision>);
 impl Controller for Scheduler {
     fn rebuild(&mut self, state: &State) {
         *self = Self { inquiries: self.inquiries.emptied(), standby: standby::get(state), ..Self::default() };
+    }
+
+    fn found(&mut self, _: &State, tasks: &[&Task]) {
+        tasks.iter().copied().for_each(|task| self.task_changed(None, Some(task)));
+    }
+
+    fn found_all(&mut self, state: &State) {
+        // A node that is listed before its tasks are counted would move in the list for each of them.
         state.nodes().for_each(|node| self.loads.list(node.id, true));
-        state.all_tasks().for_each(|task| self.task_changed(None, Some(task)));
         self.held = HeldRoom::of_state(state, &mut self.loads);
     }
 

@@ -18,10 +18,13 @@ pub struct Keeper {
 }
 
 impl Controller for Keeper {
-    fn rebuild(&mut self, state: &State) {
+    fn rebuild(&mut self, _: &State) {
         *self = Self::default();
-        let runs = |task: &&Task| task.status.state == TaskState::Running && has_volumes(task);
-        self.tasks.extend(state.all_tasks().filter(runs).map(|task| task.id));
+    }
+
+    fn found(&mut self, _: &State, tasks: &[&Task]) {
+        let running = tasks.iter().filter(|task| task.status.state == TaskState::Running);
+        self.tasks.extend(running.filter(|task| has_volumes(task)).map(|task| task.id));
     }
 
     fn changed(&mut self, _: &State, change: Changed<'_>) {
@@ -73,5 +76,5 @@ impl Controller for Keeper {
 }
 
 fn has_volumes(task: &Task) -> bool {
-    !names(task).is_empty()
+    task.spec.container().is_some_and(|it| !it.mounts.is_empty()) && !names(task).is_empty()
 }

@@ -1,6 +1,7 @@
 //! The orchestrator's work grows with the number of slots, and not with its square.
 
 use super::*;
+use crate::manager::controller::SLICE_TASKS;
 use crate::manager::orchestrator::audit::take_reads;
 
 /// `begin` makes a swarm with so many slots, and begins something that passes through all of them.
@@ -65,4 +66,25 @@ fn an_update_of_replicas_that_fit_nowhere_is_linear() {
         take_reads()
     });
     assert!(many < 6 * few, "four times the slots took {many} reads instead of {few}");
+}
+
+#[test]
+fn a_new_leader_starts_a_task_before_it_has_checked_the_others_and_then_checks_them_all() {
+    let (mut world, names) = (World::new(1, 3), Vec::from_iter((0..12).map(|number| format!("s{number}"))));
+    names.iter().for_each(|name| world.create(&Spec::replicated(name, SLICE_TASKS / 2)));
+    world.settle();
+    // No event tells the new leader of this.
+    let last = names.iter().max_by_key(|name| world.summary(name).service.id).unwrap();
+    world.scale(last, SLICE_TASKS / 2 + 1);
+    world.change_leader(0);
+    take_reads();
+    world.run(1);
+    assert!((1..=SLICE_TASKS).contains(&take_reads()));
+    world.create(&Spec::replicated("new", 1));
+    while world.tasks("new").is_empty() {
+        world.run(1);
+    }
+    assert_eq!(world.tasks(last).len() as u64, SLICE_TASKS / 2);
+    world.run(5000);
+    assert_eq!((world.summary("new").running, world.summary(last).running), (1, SLICE_TASKS / 2 + 1));
 }
