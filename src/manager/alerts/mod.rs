@@ -68,16 +68,20 @@ impl Controller for Alerts {
 
     fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
         let now_ms = clock.now_ms();
-        if self.last_round_ms.replace(now_ms).is_none() {
-            // The first round reads all tasks, and must not delay the other controllers of a new leader.
+        if self.last_round_ms.is_none() {
+            // The first round reads all tasks. The other controllers of a new leader go first.
             self.last_round_ms = Some(now_ms.saturating_sub(tick_ms(self.after_ms).saturating_sub(FIRST_ROUND_MS)));
             return;
         }
         if state.feature_level() < LEVEL || is_on_standby(state) {
-            (self.beginnings, self.wanted_ms) = (Some(BTreeMap::new()), None);
+            (self.last_round_ms, self.beginnings, self.wanted_ms) = (Some(now_ms), Some(BTreeMap::new()), None);
             return self.services.rebuild(state);
         }
-        let mut round = Round::new(clock, state, self.after_ms, self.beginnings.take());
+        let mut round = Round::new(clock, state, self.after_ms, self.beginnings.clone());
+        if !self.services.read_slice(&mut round) {
+            return;
+        }
+        self.last_round_ms = Some(now_ms);
         let effects = self.services.judge(&mut round);
         sources::judge(&mut round, &effects);
         ledger::write(&mut round, batch);

@@ -13,14 +13,18 @@ use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
 use crate::base::types::{NodeId, ObjectId, Selector};
 use crate::consensus::store::State;
 use crate::manager::control::workload::{self, causes, lost};
-use crate::manager::controller::Changed;
+use crate::manager::controller::{Changed, SLICE_TASKS};
 use crate::manager::orchestrator::health::{self, Lack, SlotHealth, SlotId};
 use crate::manager::orchestrator::progress;
 use crate::manager::records;
 
-/// The services that have changed, are in trouble, or have an open alert.
 #[derive(Debug, Default)]
-pub(super) struct Services(BTreeMap<ObjectId, Tracked>);
+pub(super) struct Services {
+    /// The services that have changed, are in trouble, or have an open alert.
+    tracked: BTreeMap<ObjectId, Tracked>,
+    /// Where [`Self::read_slice`] goes on. A rebuild keeps it, or a leader that often misses events would never judge.
+    next_read: ObjectId,
+}
 
 /// What the verdicts on other subjects must know.
 #[derive(Default)]
@@ -61,7 +65,7 @@ struct Facts {
 
 impl Services {
     pub fn rebuild(&mut self, state: &State) {
-        self.0.clear();
+        self.tracked.clear();
         state.services().for_each(|service| self.mark(service.id).suspects = None);
     }
 
@@ -85,9 +89,26 @@ impl Services {
         }
     }
 
+    /// Reads the slots that a round needs, a slice at a time, so that the other controllers need not wait for a large
+    /// swarm. Returns true after the last slice. [`Self::judge`] then reads only what has changed meanwhile.
+    pub fn read_slice(&mut self, round: &mut Round<'_>) -> bool {
+        let (state, mut slots) = (round.state, 0);
+        for (id, tracked) in self.tracked.range_mut(self.next_read..) {
+            if slots >= SLICE_TASKS {
+                self.next_read = *id;
+                return false;
+            }
+            if let Some(service) = state.service(*id).filter(|it| !is_switched_off(it)) {
+                slots += tracked.refresh(round, service);
+            }
+        }
+        self.next_read = ObjectId::default();
+        true
+    }
+
     pub fn judge<'a>(&mut self, round: &mut Round<'a>) -> Effects<'a> {
         let (state, mut effects, mut without_data) = (round.state, Effects::default(), BTreeSet::new());
-        self.0.retain(|id, tracked| {
+        self.tracked.retain(|id, tracked| {
             let Some(service) = state.service(*id).filter(|it| !is_switched_off(it)) else { return false };
             tracked.refresh(round, service);
             let (facts, name) = (&tracked.facts, service.spec.annotations.name.as_str());
@@ -98,7 +119,7 @@ impl Services {
             effects.troubled.extend((!facts.is_well).then_some(name));
             !facts.is_well || tracked.stale_ms.is_some() || round.open.contains_key(&key(*id))
         });
-        for (service, tracked) in self.0.iter().filter_map(|(id, tracked)| Some((state.service(*id)?, tracked))) {
+        for (service, tracked) in self.tracked.iter().filter_map(|(id, tracked)| Some((state.service(*id)?, tracked))) {
             let lacks_data = stack_of(service).is_some_and(|stack| without_data.contains(stack));
             let verdict = tracked.facts.verdict(round, service, lacks_data);
             round.verdicts.insert(key(service.id), verdict);
@@ -109,7 +130,7 @@ impl Services {
     fn mark(&mut self, service: ObjectId) -> &mut Tracked {
         let fresh =
             || Tracked { suspects: Some(BTreeSet::new()), stale_ms: None, rests_until_ms: 0, facts: Facts::default() };
-        let tracked = self.0.entry(service).or_insert_with(fresh);
+        let tracked = self.tracked.entry(service).or_insert_with(fresh);
         tracked.stale_ms = Some(0);
         tracked
     }
@@ -121,15 +142,16 @@ impl Services {
     }
 
     fn mark_if(&mut self, is_affected: impl Fn(&Facts) -> bool) {
-        self.0.values_mut().filter(|it| is_affected(&it.facts)).for_each(|it| it.stale_ms = Some(0));
+        self.tracked.values_mut().filter(|it| is_affected(&it.facts)).for_each(|it| it.stale_ms = Some(0));
     }
 }
 
 impl Tracked {
-    fn refresh(&mut self, round: &mut Round<'_>, service: &Service) {
+    /// Returns how many slots it has read.
+    fn refresh(&mut self, round: &mut Round<'_>, service: &Service) -> u64 {
         let rests_until_ms = if self.suspects.is_none() { self.rests_until_ms } else { 0 };
         if !self.stale_ms.is_some_and(|at_ms| round.has_come(at_ms.max(rests_until_ms))) {
-            return;
+            return 0;
         }
         let (now_ms, after_ms, wait_ms) = (round.clock.now_ms(), round.after_ms, round.wait_ms());
         let (only, mut slots) = (self.suspects.replace(BTreeSet::new()), 0);
@@ -159,6 +181,7 @@ impl Tracked {
             self.rests_until_ms = now_ms + slots / SLOTS_PER_MS;
         }
         self.stale_ms.into_iter().for_each(|at_ms| _ = round.has_come(at_ms));
+        slots
     }
 }
 

@@ -4,6 +4,7 @@ use super::*;
 use crate::base::types::alert::{Alert, AlertKind, AlertSettings, MAX_ENDED, MAX_OPEN};
 use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::volumes::{LABEL, PIN, STACK_LABEL};
+use crate::manager::controller::SLICE_TASKS;
 use crate::manager::{alerts, records};
 use AlertKind::{CrashLoop, JobFailed, NodeDown, ReplicasMissing, UpdateFailed};
 
@@ -196,4 +197,18 @@ fn the_work_follows_what_has_changed() {
     world.node(1).kill(task);
     check(&mut world, 15 * MINUTE, &[(ReplicasMissing, OPEN)]);
     assert!((1..6).contains(&alerts::take_reads()));
+}
+
+#[test]
+fn a_new_leader_reads_the_slots_in_slices_and_keeps_an_open_alert() {
+    let mut specs = Vec::from_iter(["a", "b", "c"].map(|name| Spec::replicated(name, SLICE_TASKS)));
+    specs.push(unplaceable("d"));
+    let mut world = swarm(2, &specs);
+    let before = check(&mut world, 7 * MINUTE, &[(ReplicasMissing, OPEN)]);
+    world.change_leader(0);
+    alerts::take_reads();
+    let mut reads = Vec::new();
+    world.run_watching(MINUTE, |_| reads.push(alerts::take_reads()));
+    assert!(reads.iter().sum::<u64>() > 3 * SLICE_TASKS && reads.iter().all(|it| *it < 2 * SLICE_TASKS), "{reads:?}");
+    assert_eq!(check(&mut world, 7 * MINUTE, &[(ReplicasMissing, OPEN)])[0].id, before[0].id);
 }
