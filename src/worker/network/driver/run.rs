@@ -196,7 +196,7 @@ impl Runner {
             // An engine may load `br_netfilter` after its last change of a link.
             let may_get_filter = !self.state.is_builtin && !self.kernel.has_bridge_filter();
             let look_at = may_get_filter.then(|| monotonic() + RETRY_INTERVAL);
-            deadlines.extend([Some(self.check_at), watch.deadline(), look_at]);
+            deadlines.extend([Some(self.check_at), watch.deadline(), self.sandboxes.retry_at(), look_at]);
         }
         let timeout = deadlines.into_iter().flatten().min().map_or(IDLE, |deadline| deadline.since(monotonic()));
         let sockets = [listener.as_fd()].into_iter().chain(self.watch.iter().flat_map(Watch::sockets));
@@ -219,7 +219,8 @@ impl Runner {
         // Rules may have changed between the first `apply` and the start of the watch.
         let is_new = self.watch.is_none();
         let changes = self.watch.get_or_insert_with(Watch::start).take();
-        if is_check_due || is_new || changes.links || changes.rules || self.sandboxes.is_retry_due() {
+        let is_retry_due = self.sandboxes.retry_at().is_some_and(|retry_at| monotonic() >= retry_at);
+        if is_check_due || is_new || changes.links || changes.rules || is_retry_due {
             self.is_saved = self.is_saved || self.save().is_ok();
             self.kernel.recheck();
             self.gateway.recheck(self.state.node);

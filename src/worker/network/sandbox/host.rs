@@ -102,15 +102,15 @@ impl Host {
         Ok(added)
     }
 
-    pub fn is_retry_due(&self) -> bool {
-        matches!(self.passage, Passage::Failed { retry_at, .. } if monotonic() >= retry_at)
+    pub const fn retry_at(&self) -> Option<Instant> {
+        if let Passage::Failed { retry_at, .. } = self.passage { Some(retry_at) } else { None }
     }
 
     /// A failure rejects no task, because overlays work without the passage.
     fn open_passage(&mut self, node: NodeId) {
         let pause = match self.passage {
             Passage::Unknown => *RETRY_PAUSES.start(),
-            Passage::Failed { pause, .. } if self.is_retry_due() => (pause * 2).min(*RETRY_PAUSES.end()),
+            Passage::Failed { pause, retry_at } if monotonic() >= retry_at => (pause * 2).min(*RETRY_PAUSES.end()),
             _ => return,
         };
         self.passage = match passage::open(node) {

@@ -20,6 +20,7 @@ use super::overlay::{Kernel, conntrack};
 use super::proxy::host_ports::HostPorts;
 use super::routes::{default_routes, routing_table};
 use super::state::{NetworkErrors, NetworkState, Sandbox};
+use crate::base::sys::time::Instant;
 use crate::base::types::ObjectId;
 use crate::base::types::object::Protocol;
 use crate::worker::linux;
@@ -83,9 +84,9 @@ impl Sandboxes {
         }
     }
 
-    /// Whether the host's firewall, which could not be opened, must be tried again.
-    pub fn is_retry_due(&self) -> bool {
-        self.host.is_retry_due()
+    /// When the host's firewall, which could not be opened, must be tried again.
+    pub fn retry_at(&self) -> Option<Instant> {
+        self.host.retry_at()
     }
 
     /// Builds the sandboxes of the state, and removes the node's others. Returns why each task's sandbox has failed.
