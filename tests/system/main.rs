@@ -19,6 +19,7 @@ mod certificates;
 mod conduct;
 mod contexts;
 mod databases;
+mod departures;
 mod deploys;
 mod disclosure;
 mod doctor;
