@@ -186,7 +186,11 @@ impl OverlayPlan {
             format!("icmp type {{ echo-request, echo-reply }} @th,32,32 {ECHO_TAG:#x} notrack"),
             format!("udp sport {NOTICE_PORT} udp dport {NOTICE_PORT} notrack"),
         ];
-        let untracked = |end: &str| own_packets.iter().map(|rule| format!("ip {end} {address} {rule}")).collect();
+        let untracked = |end: &str| {
+            // The bridge sends an IGMP report, whose entry would stay for ten minutes.
+            let multicast = "ip daddr 224.0.0.0/3 notrack".to_owned();
+            own_packets.iter().map(|rule| format!("ip {end} {address} {rule}")).chain([multicast]).collect()
+        };
         let chains = [
             Chain { name: "prerouting", hook: "nat hook prerouting priority -100", rules: balance.clone() },
             // For DNS queries that are forwarded to a service.
