@@ -33,7 +33,7 @@ impl Admin {
     }
 
     /// After an error the connection is of no more use.
-    fn ask(&self, command: &str) -> io::Result<String> {
+    pub(super) fn ask(&self, command: &str) -> io::Result<String> {
         let (mut stream, mut answer, mut chunk) = (&self.0, Vec::new(), [0; 16_384]);
         stream.write_all(Zeroizing::new([command, "\n"].concat()).as_bytes())?;
         while !answer.ends_with(PROMPT) {
@@ -59,17 +59,26 @@ impl Admin {
 
     /// The inner error is why HAProxy refuses it.
     pub fn add_certificate(&self, store: &str, pem: &str, hosts: &str) -> io::Result<Result<(), String>> {
-        let steps = [
-            (format!("new ssl cert {store}"), "New empty"),
-            (["set ssl cert ", store, " <<\n", pem].concat(), "Transaction"),
-            (format!("commit ssl cert {store}"), "Success!"),
-            (format!("add ssl crt-list {} <<\n{store} {hosts}\n", path(CERTIFICATE_LIST)), "Success!"),
-        ];
+        let create = (format!("new ssl cert {store}"), "New empty");
+        let list = (format!("add ssl crt-list {} <<\n{store} {hosts}\n", path(CERTIFICATE_LIST)), "Success!");
+        let [set, commit] = filling(store, pem);
+        let result = self.change_store(store, [create, set, commit, list])?;
+        if result.is_err() {
+            self.ask(&format!("del ssl cert {store}"))?;
+        }
+        Ok(result)
+    }
+
+    /// Gives the hosts of a store another certificate. If HAProxy refuses it, the former one stays.
+    pub fn replace_certificate(&self, store: &str, pem: &str) -> io::Result<Result<(), String>> {
+        self.change_store(store, filling(store, pem))
+    }
+
+    fn change_store<const N: usize>(&self, store: &str, steps: [Step; N]) -> io::Result<Result<(), String>> {
         for (command, success) in steps.map(|(command, success)| (Zeroizing::new(command), success)) {
             let answer = self.ask(&command)?;
             if !answer.contains(success) {
                 self.ask(&format!("abort ssl cert {store}"))?;
-                self.ask(&format!("del ssl cert {store}"))?;
                 // The store's name differs with each attempt, and the reason is part of the node's report.
                 let reason = answer.replace(&format!("Committing {store}"), "").replace(store, "certificate");
                 return Ok(Err(format!("{:.200}", Vec::from_iter(reason.split_ascii_whitespace()).join(" "))));
@@ -109,6 +118,13 @@ impl Admin {
         let count = self.ask("show info")?.lines().find_map(|line| line.strip_prefix("CurrConns: ")?.parse().ok());
         count.ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
+}
+
+/// A command, and a part of its answer if it succeeds.
+type Step = (String, &'static str);
+
+fn filling(store: &str, pem: &str) -> [Step; 2] {
+    [(["set ssl cert ", store, " <<\n", pem].concat(), "Transaction"), (format!("commit ssl cert {store}"), "Success!")]
 }
 
 const PROMPT: &[u8] = b"\n> ";

@@ -86,7 +86,8 @@ impl Fleet {
             Frame { program: program.file.clone(), head }
         });
         let fits = |serving: &Generation| {
-            let has_frame = serving.state.frame.is_some() && (frame.is_none() || serving.state.frame == frame);
+            let is_usable = serving.state.frame == frame && !serving.has_leaked();
+            let has_frame = serving.state.frame.is_some() && (frame.is_none() || is_usable);
             has_frame && serving.note == note && serving.state.table.as_ref().is_some_and(|table| table.fits(routes))
         };
         let now = Timestamp(wall_ms());

@@ -64,6 +64,8 @@ pub struct State {
     /// Each with the name of its certificate store.
     listings: Vec<(Listing, String)>,
     stores: u64,
+    /// How many listings were removed.
+    removals: usize,
     pub started_ms: u64,
     pub retired_ms: Option<u64>,
     pub kill_ms: Option<u64>,
@@ -212,25 +214,18 @@ impl Generation {
         self.with_admin(|admin, state| admin.run(&state.table.as_mut().map(change).unwrap_or_default()));
     }
 
-    /// A host's new certificate is added before its old one goes. `wanted` is asked again after each refusal.
+    /// A host has a certificate throughout: the new one replaces the old one, or is added before that goes.
+    /// `wanted` is asked again after each refusal.
     pub fn follow_keys(&mut self, keys: &mut Keys, wanted: impl Fn(&Keys) -> BTreeSet<Listing>) {
         self.with_admin(|admin, state| {
             let listings = loop {
                 let (listings, mut has_refused) = (wanted(keys), false);
                 let loaded = BTreeSet::from_iter(state.listings.iter().map(|(listing, _)| listing.clone()));
                 for listing in listings.difference(&loaded) {
-                    state.stores += 1;
-                    let store = format!("store{}", state.stores);
-                    match admin.add_certificate(
-                        &store,
-                        &keys.pem(&listing.digest).unwrap_or_default(),
-                        &listing.hosts,
-                    )? {
-                        Ok(()) => state.listings.push((listing.clone(), store)),
-                        Err(reason) => {
-                            keys.refuse(&listing.digest, reason);
-                            has_refused = true;
-                        }
+                    let pem = keys.pem(&listing.digest).unwrap_or_default();
+                    if let Err(reason) = state.load(admin, listing, &pem)? {
+                        keys.refuse(&listing.digest, reason);
+                        has_refused = true;
                     }
                 }
                 if !has_refused {
@@ -239,8 +234,17 @@ impl Generation {
             };
             listings.iter().for_each(|listing| keys.accept(&listing.digest));
             let mut unused = state.listings.extract_if(.., |(listing, _)| !listings.contains(listing));
-            unused.try_for_each(|(_, store)| admin.remove_certificate(&store))
+            unused.try_for_each(|(_, store)| {
+                state.removals += 1;
+                admin.remove_certificate(&store)
+            })
         });
+    }
+
+    /// Whether it must be replaced to free the memory of removed certificates. A start loads all certificates, so a node with
+    /// many starts less often.
+    pub fn has_leaked(&self) -> bool {
+        self.state.removals > MAX_REMOVALS.max(self.state.listings.len())
     }
 
     /// It closes its listeners, and ends with its last client.
@@ -316,6 +320,18 @@ impl Generation {
     }
 }
 
+impl State {
+    /// A renewal replaces the certificate in its store, which needs no removal. The inner error is why HAProxy refuses it.
+    fn load(&mut self, admin: &Admin, listing: &Listing, pem: &str) -> io::Result<Result<(), String>> {
+        if let Some((former, store)) = self.listings.iter_mut().find(|(former, _)| former.hosts == listing.hosts) {
+            return Ok(admin.replace_certificate(store, pem)?.map(|()| former.clone_from(listing)));
+        }
+        self.stores += 1;
+        let store = format!("store{}", self.stores);
+        Ok(admin.add_certificate(&store, pem, &listing.hosts)?.map(|()| self.listings.push((listing.clone(), store))))
+    }
+}
+
 impl Drop for Generation {
     fn drop(&mut self) {
         // The next start deletes one that stays.
@@ -336,4 +352,6 @@ fn placeholder() -> Result<String, rcgen::Error> {
 }
 
 const PLACEHOLDER_HOST: &str = "skep.invalid";
+/// HAProxy 2.6 never frees about 20 KiB of each entry that `del ssl crt-list` removes.
+pub(super) const MAX_REMOVALS: usize = 500;
 const START_PATIENCE: Duration = Duration::from_secs(20);

@@ -1,4 +1,4 @@
-//! The table, the choice of certificates, the log and the health of servers, and one run of the real HAProxy.
+//! The table, the choice of certificates, the log and the health of servers, and runs of the real HAProxy.
 
 #![allow(clippy::unwrap_used)]
 
@@ -9,7 +9,7 @@ use std::os::fd::{AsFd as _, OwnedFd};
 
 use super::admin::Requests;
 use super::config;
-use super::generation::{Frame, Generation, Note, Place, Start};
+use super::generation::{Frame, Generation, MAX_REMOVALS, Note, Place, Start};
 use super::health::Health;
 use super::keys::Keys;
 use super::log::{self, Log, Signs};
@@ -359,4 +359,57 @@ fn haproxy_keeps_hostile_values_as_values() {
     let hello =
         Probe { address: listeners[1].local_addr().unwrap(), scheme: Scheme::Https, host: Some("a.test".to_owned()) };
     assert!(haproxy.state.frame.is_some() && hello.run().is_ok());
+}
+
+#[test]
+#[allow(clippy::print_stderr)]
+fn a_renewal_keeps_its_store_and_only_many_removals_need_a_new_haproxy() {
+    let Ok(program) = Program::probe(ProgramFile::find()) else {
+        return eprintln!("skipped: no fit haproxy is installed");
+    };
+    // HAProxy shows the name that is in the certificate.
+    let version = |number: u64| Certificate {
+        hosts: vec!["a.test".to_owned(), "b.test".to_owned()],
+        ..certificate(&format!("v{number}"), &format!("v{number}.test"), 0..number + 1)
+    };
+    let listings = |keys: &Keys, host: &str| keys.listings([host].into_iter(), Timestamp(1));
+    let (config, routes, mut keys) = (EntryConfig::default(), routes(&[site("a.test", &[])]), Keys::default());
+    let (dir, sockets) = (tempfile::tempdir().unwrap(), log::sockets().unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    keys.replace(vec![version(1)]);
+    let start = Start {
+        frame: &Frame { head: config::head(&config, &routes, &[443], program.capacity, false), program: program.file },
+        note: &Note { place: Place::Host, listeners: Vec::new() },
+        table: &Table::new(&routes, &config),
+        listings: &listings(&keys, "a.test"),
+        keys: &keys,
+        log: sockets.each_ref().map(OwnedFd::as_fd),
+        listeners: &[listener.as_fd()],
+        namespace: None,
+    };
+    let mut haproxy = Generation::start(dir.path(), 1, &start, 0).unwrap();
+    let ask = |haproxy: &Generation, command: &str| haproxy.admin.as_ref().unwrap().ask(command).unwrap();
+    let stores = ask(&haproxy, "show ssl cert");
+    let mismatched = Certificate { private_key: version(9).private_key, ..version(3) };
+    for (certificates, served) in [
+        (vec![version(2)], "DNS:v2.test"),
+        (vec![version(2), mismatched], "DNS:v2.test"),
+        (vec![version(4)], "DNS:v4.test"),
+    ] {
+        let refusals = certificates.len() - 1;
+        keys.replace(certificates);
+        haproxy.follow_keys(&mut keys, |keys| listings(keys, "a.test"));
+        assert_eq!((ask(&haproxy, "show ssl cert"), keys.refusals().len()), (stores.clone(), refusals));
+        let mut names = stores.lines().filter(|line| line.starts_with('/'));
+        assert!(names.any(|store| ask(&haproxy, &format!("show ssl cert {store}")).contains(served)), "{served}");
+    }
+    let hello =
+        Probe { address: listener.local_addr().unwrap(), scheme: Scheme::Https, host: Some("a.test".to_owned()) };
+    assert!(hello.run().is_ok());
+
+    for host in ["b.test", "a.test"].into_iter().cycle().take(MAX_REMOVALS + 1) {
+        assert!(!haproxy.has_leaked());
+        haproxy.follow_keys(&mut keys, |keys| listings(keys, host));
+    }
+    assert!(haproxy.has_leaked() && haproxy.state.frame.is_some());
 }
