@@ -111,8 +111,7 @@ fn in_tunnel(host: &Host, command: &str) -> String {
 fn only_the_encrypted_overlay_merges_segments(host: &Host) {
     let read = "sh -c 'cat /sys/class/net/skv*/gro_flush_timeout' 2>/dev/null";
     let timeouts = format!("for name in $(ls /run/netns); do ip netns exec $name {read}; done | sort | xargs");
-    let expected = if host.sh("command -v wireguard-go").code == Some(0) { "0 50000" } else { "0 0" };
-    host.until_eq(expected.to_owned(), || host.sh(&timeouts).ok());
+    host.until_eq("0 50000", || host.sh(&timeouts).ok());
 }
 
 fn switch_under_load(shop: &Shop, is_on: bool) {
