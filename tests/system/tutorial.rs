@@ -3,6 +3,9 @@
 //! The commands, ssh and the example project are the real ones. Scripts stand in for systemd and `apt-get`, and Pebble for
 //! Let's Encrypt. The base images are made of this machine's programs, so the Dockerfile's `pip` installs nothing.
 
+mod speed;
+mod usage;
+
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -16,10 +19,8 @@ use crate::page::{Step, parse};
 #[test]
 #[ignore = "slow"]
 fn every_command_prints_what_the_page_shows() {
-    let has_programs = ["docker", "dockerd", "haproxy", "sshd"].into_iter().all(needs::tool);
-    let Some(mut lan) = has_programs.then(Lan::start).flatten() else { return };
-    lan.outside.patience = PATIENCE;
-    let Some(reader) = Reader::prepare(&lan) else { return };
+    let Some(lan) = start_lan() else { return };
+    let Some(reader) = Reader::prepare(&lan, Duration::from_secs(86_400)) else { return };
     let Some(receiver) = Receiver::start(&lan) else { return };
     let (mut lost, mut messages) = (None, 0);
     for step in parse(PAGE) {
@@ -68,6 +69,13 @@ fn a_reader_who_has_left_out_the_packages_is_told_to_install_crun() {
     m.until_says("service why web", "`skep install --install-packages` adds crun");
 }
 
+/// `None` if the machine lacks a program.
+fn start_lan() -> Option<Lan> {
+    let mut lan = ["docker", "dockerd", "haproxy", "sshd"].into_iter().all(needs::tool).then(Lan::start)??;
+    lan.outside.patience = PATIENCE;
+    Some(lan)
+}
+
 /// The status of each, in the order of their arrival.
 fn alerts_of_nodes(receiver: &Receiver<'_>) -> Vec<Value> {
     let messages = receiver.bodies("phone").into_iter().map(|body| serde_json::from_str::<Value>(&body).unwrap());
@@ -80,12 +88,13 @@ struct Reader<'a> {
     machines: [Host; 3],
     laptop: Host,
     pebble: Pebble<'a>,
+    bucket: Bucket<'a>,
 }
 
 impl<'a> Reader<'a> {
-    fn prepare(lan: &'a Lan) -> Option<Self> {
-        let pebble = Pebble::start(lan, Duration::from_secs(86_400))?;
-        Bucket::start(lan)?;
+    fn prepare(lan: &'a Lan, certificate_lifetime: Duration) -> Option<Self> {
+        let pebble = Pebble::start(lan, certificate_lifetime)?;
+        let bucket = Bucket::start(lan)?;
         Image::python()?.push(lan, "library/python:3.13-alpine");
         let postgres = Image::postgres_in("/var/lib/postgresql/data")?;
         postgres.write("/start", START_POSTGRES);
@@ -107,7 +116,7 @@ impl<'a> Reader<'a> {
             laptop.sh("cat /etc/ssh/ssh_known_hosts >>/run/root/.ssh/known_hosts").ok();
         }
         pebble.point(SITE, &machines.each_ref().map(|host| host.address));
-        Some(Self { machines, laptop, pebble })
+        Some(Self { machines, laptop, pebble, bucket })
     }
 
     /// Runs a script in the reader's shell, with both streams in one as on a terminal.

@@ -8,6 +8,8 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use serde_json::Value;
+
 use super::{Host, Lan, OUTSIDE, quote};
 use crate::needs;
 
@@ -70,6 +72,27 @@ impl<'a> Bucket<'a> {
     pub fn is_locked(&self, part: &str) -> String {
         let url = format!("{OUTSIDE}:8888/buckets/bucket/shop/{part}/locks/");
         format!("curl -sH 'Accept: application/json' {url} | grep -q FullPath")
+    }
+
+    /// The sum of the objects below [`Self::ADDRESS`]. The server's own files also hold deleted ones.
+    #[track_caller]
+    pub fn size_bytes(&self) -> u64 {
+        const IS_DIRECTORY: u64 = 1 << 31;
+        let (mut size_bytes, mut dirs) = (0, vec!["/buckets/bucket/shop".to_owned()]);
+        while !dirs.is_empty() {
+            let urls = Vec::from_iter(dirs.drain(..).map(|dir| format!("'{OUTSIDE}:8888{dir}/?limit=100000'")));
+            let listings = self.outside.sh(&format!("curl -sSH 'Accept: application/json' {}", urls.join(" "))).ok();
+            for listing in serde_json::Deserializer::from_str(&listings).into_iter::<Value>() {
+                for entry in listing.unwrap()["Entries"].as_array().into_iter().flatten() {
+                    if entry["Mode"].as_u64().unwrap() & IS_DIRECTORY == 0 {
+                        size_bytes += entry["FileSize"].as_u64().unwrap();
+                    } else {
+                        dirs.push(entry["FullPath"].as_str().unwrap().to_owned());
+                    }
+                }
+            }
+        }
+        size_bytes
     }
 
     /// With `STOP` it takes connections and answers nothing, until `CONT`.
