@@ -30,7 +30,7 @@ fn a_task_that_stops_at_once_loses_no_connection_and_waits_for_a_node_that_lags(
     drop(loads);
 
     // The shim of h3 goes on with the tasks that it has last heard of.
-    h3.sh("kill -STOP $(cat node.pid)").ok();
+    h3.kill("node", "KILL");
     let began = Instant::now();
     h1.skep("service rm web").ok();
     let mut lifetimes = [None; 2];
@@ -40,6 +40,5 @@ fn a_task_that_stops_at_once_loses_no_connection_and_waits_for_a_node_that_lags(
         }
         !lifetimes.contains(&None)
     });
-    h3.sh("kill -CONT $(cat node.pid)").ok();
     assert!(lifetimes.iter().all(|lifetime| *lifetime >= Some(Duration::from_secs(2))), "{lifetimes:?}");
 }
