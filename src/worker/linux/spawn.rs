@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use self::steps::{Step, explain, failed};
 use super::cgroup::Cgroup;
 use super::pid_file::Slot;
+use super::procfs;
 use super::user::Credentials;
 use crate::base::sys::error::describe;
 use crate::base::types::object::Ulimit;
@@ -287,6 +288,8 @@ struct Detached {
     report: OwnedFd,
     /// Readable once the child has a table of descriptors of its own.
     has_unshared: OwnedFd,
+    /// An older kernel may leave blocks of a shortened table marked as full (CVE-2024-45025), and the task without their numbers.
+    may_truncate: bool,
     /// Sorted. All others are closed, or a child that hangs would keep the shim's lock and connections.
     kept: Vec<u32>,
     argv: Strings,
@@ -323,6 +326,7 @@ impl Detached {
             stdio: [File::open("/dev/null")?.into(), stdout, stderr],
             report: writer.into(),
             has_unshared: eventfd(0, EventfdFlags::CLOEXEC)?,
+            may_truncate: procfs::kernel_version() >= (6, 11),
             kept,
             argv: Strings::new(argv.iter().cloned())?,
             variables: Strings::new(environment.variables.iter().map(|(name, value)| format!("{name}={value}")))?,
@@ -381,7 +385,7 @@ impl Detached {
         // SAFETY: only the child's new table changes. The child never returns from `run`, so no owner of a descriptor that is
         // closed or replaced here uses or drops it.
         unsafe {
-            close_range(last + 1, u32::MAX, libc::CLOSE_RANGE_UNSHARE)?;
+            close_range(if self.may_truncate { last + 1 } else { u32::MAX }, u32::MAX, libc::CLOSE_RANGE_UNSHARE)?;
             rustix::io::write(&self.has_unshared, &1_u64.to_ne_bytes())?;
             for (number, stream) in (0..).zip(&self.stdio) {
                 if libc::dup2(stream.as_raw_fd(), number) == -1 {

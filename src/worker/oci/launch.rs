@@ -20,6 +20,7 @@ use super::{apparmor, attach, capabilities, devices, mounts, runtime, targets, t
 use crate::base::types::object::{Apparmor, Privileges, Seccomp, Ulimit};
 use crate::base::types::workload::devices::HostAccess;
 use crate::worker::executor::container::Description;
+use crate::worker::linux::procfs::kernel_version;
 use crate::worker::linux::user::Accounts;
 
 /// The container inherits this process's standard output and standard error.
@@ -182,7 +183,7 @@ pub fn give_stream(stream: &impl AsFd, user: &User) {
 fn seccomp(privileges: &Privileges, capabilities: &BTreeSet<String>) -> Result<Option<Profile>, String> {
     match &privileges.seccomp {
         None | Some(Seccomp::Default) => Ok(Some(Profile::standard(capabilities))),
-        Some(Seccomp::Custom(json)) => Profile::custom(json, capabilities, runtime::kernel_version()).map(Some),
+        Some(Seccomp::Custom(json)) => Profile::custom(json, capabilities, kernel_version()).map(Some),
         Some(Seccomp::Unconfined) => Ok(None),
     }
 }

@@ -18,10 +18,11 @@ use super::bundle::{ANONYMOUS_VOLUMES, DATA_DIR, IMAGES_DIR, Plan, ROOTFS, WRITA
 use super::copy_up::copy_up;
 use super::paths::{cannot, create_below, open_below, path_of};
 use super::volumes::{self, Volumes};
-use super::{config, fstab, runtime, targets};
+use super::{config, fstab, targets};
 use crate::base::types::object::{BindOptions, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions};
 use crate::worker::executor::container::{is_docker_socket, tmpfs_options};
 use crate::worker::image::layer_dir;
+use crate::worker::linux::procfs::kernel_version;
 use crate::worker::linux::{spawn, user};
 
 /// Enters a new mount namespace, mounts [`ROOTFS`] there, and returns the runtime's form of `mounts`.
@@ -96,7 +97,7 @@ fn mount_root(plan: &Plan) -> io::Result<()> {
     File::create(Path::new(&upper).join(".dockerenv"))?;
     let lower = Vec::from_iter(layers.iter().map(|layer| path_of(layer).display().to_string())).join(":");
     // Without `volatile`, the end of each container would sync the whole disk.
-    let volatile = if runtime::kernel_version() >= (5, 10) { ",volatile" } else { "" };
+    let volatile = if kernel_version() >= (5, 10) { ",volatile" } else { "" };
     // There the layers mark their opaque directories with `user.` attributes.
     let attributes = if user::is_in_user_namespace() { ",userxattr" } else { "" };
     let options =
@@ -169,8 +170,7 @@ fn bind(index: usize, mount: &Mount, options: &BindOptions, shared: Option<Owned
     // The runtimes' own option `rro` is missing in some versions, and fails for a file in others.
     let is_deeply_read_only = mount.read_only
         && source.is_dir()
-        && (options.read_only_force_recursive
-            || !options.read_only_non_recursive && runtime::kernel_version() >= (5, 12));
+        && (options.read_only_force_recursive || !options.read_only_non_recursive && kernel_version() >= (5, 12));
     // A private copy of the host's root would keep every file system and namespace that the host unmounts later.
     let holds_host_mounts = ["/", "/run", "/var/run"].iter().any(|path| source == Path::new(path));
     let propagation = match options.propagation {

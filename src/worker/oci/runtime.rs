@@ -10,6 +10,7 @@ use rustix::mount::{MountFlags, MountPropagationFlags};
 use super::bundle::{Bundle, CONFIG, ROOTFS, RUNTIME_STATE};
 use super::config::{self, Config, Linux, Mount, Process, Root};
 use super::paths::cannot;
+use crate::worker::linux::procfs::kernel_version;
 use crate::worker::linux::{programs, spawn};
 
 /// The runtime that is tried first.
@@ -32,10 +33,6 @@ pub fn check_requirements() -> Result<(), String> {
         return Err("built-in containers need Linux 5.6 or newer".to_owned());
     }
     Ok(())
-}
-
-pub fn kernel_version() -> (u32, u32) {
-    super::seccomp::version(&rustix::system::uname().release().to_string_lossy())
 }
 
 /// The static program that `--init` puts in front of a container's command.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::syscalls::{BY_CAPABILITY, ORDINARY};
+use crate::worker::linux::procfs::version;
 
 /// Read in Docker's format, and written in the runtime's, which lacks the conditions.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -120,12 +121,6 @@ impl Profile {
         });
         Ok(profile)
     }
-}
-
-/// The first two numbers of a kernel's release.
-pub fn version(release: &str) -> (u32, u32) {
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|number| number.parse().unwrap_or(0));
-    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }
 
 /// Its name in the conditions of a profile, and the instruction sets that its programs may use. x32 is left out: the
