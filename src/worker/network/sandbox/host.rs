@@ -120,6 +120,8 @@ impl Host {
                 Passage::Failed { retry_at: monotonic() + pause, pause }
             }
         };
+        // Else a second load of the same rules would look like no change.
+        self.legacy_chain.take_if(|before| legacy::forward_chain().ok().as_ref() != Some(&*before));
     }
 
     /// Turns `ip_forward` off again, unless a new link suggests that another program needs it by now.
