@@ -48,7 +48,7 @@ impl<K: Ord> Gathering<K> {
     }
 }
 
-/// Time for the few commits of one step. It must stay well below the 100 ms that a task with a published port waits for its signal.
+/// Time for the few commits of one step. A task with a published port waits so much longer for its stop signal.
 const SHORT_DELAY: Duration = Duration::from_millis(20);
 const LONG_DELAY: Duration = Duration::from_millis(500);
 

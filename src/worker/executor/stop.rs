@@ -16,7 +16,7 @@ pub fn drain_limit(limit_ms: Option<u64>, is_requested: bool) -> Duration {
 /// all nodes of its overlays were known to have dropped it. The margin after that is for a client that has just resolved its name,
 /// and for the proxies of the nodes that are on none of its overlays.
 pub fn quiet_at(since: Instant, wait: Duration, dropped_at: Option<Instant>) -> Instant {
-    dropped_at.map_or(since + wait, |dropped_at| (dropped_at.max(since) + SHORTEST_DRAIN).min(since + wait))
+    dropped_at.map_or(since + wait, |dropped_at| (dropped_at.max(since) + MARGIN).min(since + wait))
 }
 
 /// The time until the next look at the connections. It grows, because the kernel visits every socket for each look.
@@ -24,8 +24,9 @@ pub fn drain_pause(waited: Duration) -> Duration {
     (waited / 20).clamp(Duration::from_millis(10), Duration::from_millis(500))
 }
 
-/// Time for the other nodes to drop a task. They learn of its stop at about the same time as this node.
-pub const SHORTEST_DRAIN: Duration = Duration::from_millis(100);
+/// Time for the other nodes to drop a task. They learn of its stop 20 ms after this node, and then have the [`MARGIN`].
+pub const SHORTEST_DRAIN: Duration = Duration::from_millis(120);
+const MARGIN: Duration = Duration::from_millis(100);
 
 /// The longest wait for connections, unless the service sets another.
 pub const DEFAULT_DRAIN_LIMIT: Duration = Duration::from_secs(2);
