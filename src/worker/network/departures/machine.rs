@@ -27,12 +27,13 @@ struct Peer {
 }
 
 impl Ledger {
-    /// `overlay` is as the managers have sent it. Unless it `is_applied` to the kernel and to the names, nothing is dropped.
-    pub fn set(&mut self, now: Instant, node: NodeId, overlay: &Overlay, is_applied: bool) {
+    /// `overlay` is as the managers have sent it. A stopping task is dropped only if this node `is_current` with its service.
+    pub fn set(&mut self, now: Instant, node: NodeId, overlay: &Overlay, is_current: &dyn Fn(ObjectId) -> bool) {
         // The clients of a service without a virtual address keep the addresses of its tasks for as long as DNS lets them.
-        let balanced = BTreeSet::from_iter(overlay.services.iter().filter_map(|it| it.virtual_ip.map(|_| it.id)));
+        let balanced = overlay.services.iter().filter(|it| it.virtual_ip.is_some() && is_current(it.id));
+        let balanced = BTreeSet::from_iter(balanced.map(|service| service.id));
         let mut dropped = BTreeMap::<NodeId, BTreeSet<ObjectId>>::new();
-        for endpoint in overlay.endpoints.iter().filter(|it| is_applied && it.state == EndpointState::Stopping) {
+        for endpoint in overlay.endpoints.iter().filter(|it| it.state == EndpointState::Stopping) {
             if endpoint.service.is_some_and(|service| balanced.contains(&service)) {
                 dropped.entry(endpoint.node).or_default().insert(endpoint.task);
             }
@@ -137,7 +138,7 @@ mod tests {
     impl Nodes {
         fn set(&mut self, nodes: &[u8], overlay: &Overlay) -> &mut Self {
             for node in nodes {
-                self.ledgers[usize::from(node - 1)].set(self.now, NodeId((*node).into()), overlay, true);
+                self.ledgers[usize::from(node - 1)].set(self.now, NodeId((*node).into()), overlay, &|_| true);
             }
             self
         }
@@ -173,7 +174,7 @@ mod tests {
     fn a_node_that_lags_or_has_failed_to_apply_the_stop_has_not_dropped_the_task() {
         let mut nodes = Nodes::default();
         assert!(!nodes.set(&[1, 2], &overlay(Stopping)).set(&[3], &overlay(Starting)).check());
-        nodes.ledgers[2].set(nodes.now, NodeId(3), &overlay(Stopping), false);
+        nodes.ledgers[2].set(nodes.now, NodeId(3), &overlay(Stopping), &|_| false);
         assert!(!nodes.check());
     }
 

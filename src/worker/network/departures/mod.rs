@@ -49,8 +49,9 @@ struct Network {
 }
 
 impl Departures {
-    /// To be called after the kernel and DNS have followed the state. Without `is_applied`, an overlay may still lead to any task.
-    pub fn set(&self, state: &NetworkState, is_applied: impl Fn(ObjectId) -> bool) {
+    /// To be called after the kernel and DNS have followed the state. `is_current` takes an overlay and a service, and
+    /// says whether this node's containers go only to the tasks that are ready in that state.
+    pub fn set(&self, state: &NetworkState, is_current: &dyn Fn(ObjectId, ObjectId) -> bool) {
         let State { networks, dropped_at } = &mut *lock(&self.0);
         networks.retain(|id, _| state.overlays.iter().any(|overlay| overlay.id == *id));
         for overlay in &state.overlays {
@@ -59,7 +60,7 @@ impl Departures {
             network.bind(&namespace, overlay.address_of(state.node));
             // What was sent before this change must not be read after it.
             network.receive();
-            network.ledger.set(monotonic(), state.node, overlay, is_applied(overlay.id));
+            network.ledger.set(monotonic(), state.node, overlay, &|service| is_current(overlay.id, service));
         }
         dropped_at.retain(|task, _| is_dropped_by_all(networks, *task));
     }

@@ -140,4 +140,4 @@ const PLAIN_UDP_BYTES: u16 = 512;
 /// Fits a packet on any link that carries IPv6.
 const EDNS_UDP_BYTES: u16 = 1232;
 /// Short, because the addresses of tasks change with every update.
-const TTL_SECONDS: u32 = 5;
+pub const TTL_SECONDS: u32 = 5;

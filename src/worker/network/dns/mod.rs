@@ -16,10 +16,12 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 use std::{fs, io};
 
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 
+use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::worker::linux::budget::Budget;
 use crate::worker::linux::net::{in_namespace, is_namespace, nft};
@@ -48,6 +50,9 @@ pub struct Dns {
     max_containers: usize,
     /// The places that could not be served, which was logged.
     failed: BTreeSet<Place>,
+    zone: Arc<Zone>,
+    /// Until when a container may have a list of each service's tasks from an earlier zone.
+    listed_until: BTreeMap<ObjectId, Instant>,
 }
 
 /// Where queries are taken.
@@ -77,7 +82,8 @@ impl Dns {
     pub fn start() -> io::Result<Self> {
         let Budget { lookups, resolvers, .. } = Budget::current();
         let server = Server::start(lookups)?;
-        Ok(Self { server, listeners: BTreeMap::new(), max_containers: resolvers, failed: BTreeSet::new() })
+        let (listeners, failed, zone, listed_until) = Default::default();
+        Ok(Self { server, listeners, max_containers: resolvers, failed, zone, listed_until })
     }
 
     /// Answers from this zone, at the places that it names and no others. Returns the places that cannot be served.
@@ -95,6 +101,10 @@ impl Dns {
         };
         self.listeners.retain(|place, bound| zone.places().contains(place) && is_current(place, bound));
         self.publish(&zone);
+        let (before, now) = (std::mem::replace(&mut self.zone, zone.clone()), monotonic());
+        let until = now + Duration::from_secs(message::TTL_SECONDS.into());
+        self.listed_until.retain(|_, until| *until > now);
+        self.listed_until.extend(before.listed_services().map(|service| (service, until)));
         if !inherited.is_empty() {
             self.adopt(&zone, inherited);
         }
@@ -125,6 +135,11 @@ impl Dns {
         }
         self.failed = errors.iter().map(|(place, _)| place.clone()).collect();
         errors
+    }
+
+    /// Whether a container may still use an earlier answer for `tasks.SERVICE`.
+    pub fn is_listed(&self, service: ObjectId) -> bool {
+        self.listed_until.contains_key(&service)
     }
 
     /// Set by each query and each connection.

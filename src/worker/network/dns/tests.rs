@@ -79,6 +79,18 @@ fn services_aliases_and_tasks_have_names() {
 }
 
 #[test]
+fn a_zone_knows_whose_tasks_it_has_listed() {
+    let (state, (network, task)) = (state(), ON_FRONT);
+    let check = |name| {
+        let zone = zone(&state);
+        zone.find(zone.view(&place(network), [127, 0, network, task].into()).unwrap(), name);
+        Vec::from_iter(zone.listed_services())
+    };
+    let web = state.overlays[0].services[0].id;
+    assert_eq!(["web", "tasks.web", "tasks.app_web.front"].map(check), [vec![], vec![web], vec![web]]);
+}
+
+#[test]
 fn a_service_may_list_unready_tasks_or_the_hosts_of_its_processes() {
     let mut state = state();
     state.overlays[0].services[0].lists_unready = true;

@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ipnet::Ipv4Net;
 
@@ -71,6 +72,8 @@ struct Network {
     /// By task: the names of its own service, for a container of this node with `skep.dns.self`.
     own: BTreeMap<ObjectId, Addresses>,
     pointers: BTreeMap<Ipv4Addr, String>,
+    /// The names such as `tasks.web`, each with its service and whether a container has asked for it.
+    lists: BTreeMap<String, (ObjectId, AtomicBool)>,
 }
 
 /// By name, in lower case.
@@ -139,6 +142,12 @@ impl Zone {
 
     pub fn places(&self) -> &BTreeSet<Place> {
         &self.places
+    }
+
+    /// The services whose tasks this zone has listed to a container.
+    pub fn listed_services(&self) -> impl Iterator<Item = ObjectId> {
+        let lists = self.networks.values().flat_map(|network| network.lists.values());
+        lists.filter(|(_, was_asked)| was_asked.load(Ordering::Relaxed)).map(|(service, _)| *service)
     }
 
     pub fn is_standalone(&self, place: &Place) -> bool {
@@ -225,7 +234,7 @@ impl Network {
         let add = |names: &mut Addresses, name: &str, found: &[Ipv4Addr]| {
             names.entry(name.to_ascii_lowercase()).or_default().extend(found);
         };
-        let mut pointers = BTreeMap::new();
+        let (mut pointers, mut lists) = (BTreeMap::new(), BTreeMap::new());
         let mut by_service: BTreeMap<Option<ObjectId>, Vec<(Ipv4Addr, EndpointState)>> = BTreeMap::new();
         for endpoint in &overlay.endpoints {
             by_service.entry(endpoint.service).or_default().push((endpoint.address, endpoint.state));
@@ -249,7 +258,9 @@ impl Network {
             for name in &service.names {
                 let found = if service.virtual_ip.is_some() { service.virtual_ip.as_slice() } else { &tasks };
                 add(&mut of_services, name, found);
-                add(&mut of_services, &format!("tasks.{name}"), &tasks);
+                let list = format!("tasks.{name}").to_ascii_lowercase();
+                add(&mut of_services, &list, &tasks);
+                lists.insert(list, (service.id, AtomicBool::new(false)));
             }
         }
         let mut addresses = of_stopping;
@@ -260,7 +271,7 @@ impl Network {
                 addresses.insert(name, found);
             }
         }
-        Self { suffix, subnet: overlay.net(), addresses, own: BTreeMap::new(), pointers }
+        Self { suffix, subnet: overlay.net(), addresses, own: BTreeMap::new(), pointers, lists }
     }
 
     /// A virtual address leads only to ready tasks, so the task's own address takes its place. A list of tasks gains it.
@@ -279,7 +290,10 @@ impl Network {
     /// A name may be followed by the network's name.
     fn get(&self, client: Client, name: &str) -> Option<&BTreeSet<Ipv4Addr>> {
         let own = if let Client::Task(task) = client { self.own.get(&task) } else { None };
-        let exact = |name: &str| own.and_then(|own| own.get(name)).or_else(|| self.addresses.get(name));
+        let exact = |name: &str| {
+            self.lists.get(name).into_iter().for_each(|(_, was_asked)| was_asked.store(true, Ordering::Relaxed));
+            own.and_then(|own| own.get(name)).or_else(|| self.addresses.get(name))
+        };
         exact(name).or_else(|| exact(name.strip_suffix(&self.suffix)?))
     }
 }

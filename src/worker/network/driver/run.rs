@@ -316,8 +316,10 @@ impl Runner {
         kernel_errors.extend(self.sandboxes.apply(&state, &self.kernel));
         let mut errors = self.serve_names(&state);
         errors.extend(kernel_errors);
+        let is_listed = |service| self.dns.as_ref().is_some_and(|dns| dns.is_listed(service));
         // The next shim starts from the file.
-        self.shared.departures.set(&self.state, |overlay| self.is_saved && !errors.contains_key(&overlay));
+        let is_current = |overlay, service| self.is_saved && !errors.contains_key(&overlay) && !is_listed(service);
+        self.shared.departures.set(&self.state, &is_current);
         self.gateway.apply(&state);
         self.mtus.apply(&state, &self.kernel);
         for overlay in &state.overlays {
