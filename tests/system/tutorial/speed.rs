@@ -129,8 +129,13 @@ fn report(samples: &[(Duration, Usage)]) -> Vec<&str> {
     for name in BTreeSet::from_iter(samples.iter().flat_map(|(_, usage)| usage.0.keys())) {
         let series = Vec::from_iter(samples.iter().map(|(_, usage)| usage.0.get(name).copied().unwrap_or(0)));
         let ((growth, rounds), last) = (late_growth(&series), series[series.len() - 1]);
-        // An allocator and a file system round sizes up.
-        let noise = if name.ends_with("KiB") { (last / 50).clamp(16, 512) } else { 0 };
+        let noise = match name.as_str() {
+            // restic leaves that much unused data.
+            "repository KiB" => last / 20,
+            // An allocator and a file system round sizes up.
+            size if size.ends_with("KiB") => (last / 50).clamp(16, 512),
+            _ => 0,
+        };
         let remark = match BOUNDED_LATER.iter().find(|bound| bound.quantity == name) {
             _ if growth <= noise => String::new(),
             Some(bound) if growth <= MACHINES * bound.per_round * rounds && last <= MACHINES * bound.most => {
