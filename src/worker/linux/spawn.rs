@@ -5,10 +5,11 @@
 
 #![allow(unsafe_code)]
 
+mod detached;
 mod steps;
 
 use std::collections::BTreeMap;
-use std::ffi::{CString, c_char};
+use std::ffi::CString;
 use std::fs::File;
 use std::io::{self, PipeReader, Read as _};
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd, RawFd};
@@ -17,16 +18,15 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Gid, Resource, Rlimit, Uid, getrlimit, setrlimit};
 use rustix::thread::{CapabilitySet, CapabilitySets, LinkNameSpaceType};
 use serde::{Deserialize, Serialize};
 
+use self::detached::Detached;
 use self::steps::{Step, explain, failed};
 use super::cgroup::Cgroup;
 use super::pid_file::Slot;
-use super::procfs;
 use super::user::Credentials;
 use crate::base::sys::error::describe;
 use crate::base::types::object::Ulimit;
@@ -279,142 +279,6 @@ struct Setup {
     no_new_privileges: bool,
     /// The process keeps `CAP_NET_BIND_SERVICE`, which the shim has.
     binds_low_port: bool,
-}
-
-/// What a child needs to execute its program by itself. `Command::spawn` would wait for that `exec`, and would have the child
-/// copy and close every descriptor of every other task.
-struct Detached {
-    stdio: [OwnedFd; 3],
-    report: OwnedFd,
-    /// Readable once the child has a table of descriptors of its own.
-    has_unshared: OwnedFd,
-    /// An older kernel may leave blocks of a shortened table marked as full (CVE-2024-45025), and the task without their numbers.
-    may_truncate: bool,
-    /// Sorted. All others are closed, or a child that hangs would keep the shim's lock and connections.
-    kept: Vec<u32>,
-    argv: Strings,
-    variables: Strings,
-}
-
-/// An array of C strings that ends in a null pointer.
-struct Strings {
-    owned: Vec<CString>,
-    addresses: Vec<usize>,
-}
-
-impl Strings {
-    fn new(texts: impl Iterator<Item = String>) -> io::Result<Self> {
-        let owned = texts.map(CString::new).collect::<Result<Vec<_>, _>>()?;
-        Ok(Self { addresses: owned.iter().map(|text| text.as_ptr().expose_provenance()).chain([0]).collect(), owned })
-    }
-}
-
-impl Detached {
-    /// Also returns the parent's end of the report. `argv` is not empty.
-    fn new(
-        argv: &[String],
-        environment: &Environment,
-        [stdout, stderr]: [OwnedFd; 2],
-        needed: &[File],
-    ) -> io::Result<(PipeReader, Self)> {
-        let (reader, writer) = io::pipe()?;
-        rustix::io::ioctl_fionbio(&reader, true)?;
-        let kept = needed.iter().map(File::as_raw_fd).chain([writer.as_raw_fd()]);
-        let mut kept = Vec::from_iter(kept.map(i32::cast_unsigned));
-        kept.sort_unstable();
-        let detached = Self {
-            stdio: [File::open("/dev/null")?.into(), stdout, stderr],
-            report: writer.into(),
-            has_unshared: eventfd(0, EventfdFlags::CLOEXEC)?,
-            may_truncate: procfs::kernel_version() >= (6, 11),
-            kept,
-            argv: Strings::new(argv.iter().cloned())?,
-            variables: Strings::new(environment.variables.iter().map(|(name, value)| format!("{name}={value}")))?,
-        };
-        Ok((reader, detached))
-    }
-
-    /// Returns the pid once the child no longer shares this process's descriptors. `None` if the kernel cannot do that.
-    fn fork(&self, setup: &Setup) -> io::Result<Option<i32>> {
-        // SAFETY: no descriptor has that number.
-        if unsafe { close_range(u32::MAX, u32::MAX, 0) }.is_err() {
-            return Ok(None);
-        }
-        let (flags, mut pidfd) = (libc::c_long::from(libc::CLONE_FILES | libc::CLONE_PIDFD | libc::SIGCHLD), -1);
-        // SAFETY: the child gets a copy of the memory, as with `fork`, and neither allocates nor locks. While it shares the
-        // descriptors, it uses only those of `self` and `setup`, which stay borrowed until the wait below has ended.
-        let pid = unsafe { libc::syscall(libc::SYS_clone, flags, 0_usize, &raw mut pidfd, 0_usize, 0_usize) };
-        if pid == 0 {
-            self.run(setup);
-        } else if pid < 0 {
-            // An emulator may lack the flags.
-            let error = io::Error::last_os_error();
-            return if error.raw_os_error() == Some(libc::EINVAL) { Ok(None) } else { Err(error) };
-        }
-        // SAFETY: the kernel has just opened the descriptor.
-        let has_ended = unsafe { OwnedFd::from_raw_fd(pidfd) };
-        let mut events = [&self.has_unshared, &has_ended].map(|it| PollFd::new(it, PollFlags::IN));
-        while poll(&mut events, None).is_err() {}
-        Ok(Some(pid as i32))
-    }
-
-    /// Only for the child.
-    fn run(&self, setup: &Setup) -> ! {
-        unsafe extern "C" {
-            static mut environ: *const *const c_char;
-        }
-        let prepared = setup.begin_session().and_then(|()| self.take_descriptors()).and_then(|()| setup.become_task());
-        let error = prepared.err().unwrap_or_else(|| {
-            // SAFETY: the child has one thread. Both arrays end in a null pointer, and outlive the call with their strings.
-            unsafe {
-                environ = self.variables.addresses.as_ptr().cast();
-                libc::execvp(self.argv.owned[0].as_ptr(), self.argv.addresses.as_ptr().cast());
-            }
-            io::Error::last_os_error()
-        });
-        // The parent may have been replaced.
-        let _ = rustix::io::write(&self.report, &error.raw_os_error().unwrap_or(libc::EINVAL).to_ne_bytes());
-        // SAFETY: the call takes no pointer, and runs none of the parent's handlers.
-        unsafe { libc::_exit(127) }
-    }
-
-    /// Only for the child. The kernel copies no descriptor above the last one that it needs (see `budget::set_aside`).
-    fn take_descriptors(&self) -> io::Result<()> {
-        let own = self.stdio.iter().chain([&self.has_unshared]).map(|it| it.as_raw_fd().cast_unsigned());
-        let last = own.chain(self.kept.iter().copied()).max().unwrap_or(0);
-        // SAFETY: only the child's new table changes. The child never returns from `run`, so no owner of a descriptor that is
-        // closed or replaced here uses or drops it.
-        unsafe {
-            close_range(if self.may_truncate { last + 1 } else { u32::MAX }, u32::MAX, libc::CLOSE_RANGE_UNSHARE)?;
-            rustix::io::write(&self.has_unshared, &1_u64.to_ne_bytes())?;
-            for (number, stream) in (0..).zip(&self.stdio) {
-                if libc::dup2(stream.as_raw_fd(), number) == -1 {
-                    return Err(io::Error::last_os_error());
-                }
-            }
-            let mut first = 3;
-            for kept in self.kept.iter().copied().chain([u32::MAX]) {
-                if first < kept {
-                    close_range(first, kept - 1, 0)?;
-                }
-                first = first.max(kept.saturating_add(1));
-            }
-        }
-        Ok(())
-    }
-}
-
-/// It needs Linux 5.9.
-///
-/// # Safety
-///
-/// No owner of a descriptor in the range may use or drop it afterwards.
-unsafe fn close_range(first: u32, last: u32, flags: u32) -> io::Result<()> {
-    // SAFETY: the call takes no pointer.
-    match unsafe { libc::syscall(libc::SYS_close_range, first, last, flags) } {
-        -1 => Err(io::Error::last_os_error()),
-        _ => Ok(()),
-    }
 }
 
 const BIND: CapabilitySet = CapabilitySet::NET_BIND_SERVICE;
