@@ -81,6 +81,27 @@ impl Overlay {
     }
 }
 
+#[cfg(test)]
+impl Overlay {
+    /// The empty network `front`, with the id 7 and the subnet 10.0.1.0/24.
+    pub(crate) fn sample() -> Self {
+        Self {
+            id: ObjectId(7),
+            name: "front".to_owned(),
+            subnet: [10, 0, 1, 0].into(),
+            prefix_len: 24,
+            vxlan_id: 4097,
+            mtu: None,
+            internal: false,
+            nodes: Vec::new(),
+            services: Vec::new(),
+            endpoints: Vec::new(),
+            encryption: Encryption::Off,
+            tunnel_mtu: None,
+        }
+    }
+}
+
 /// A node on an overlay network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

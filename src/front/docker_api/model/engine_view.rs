@@ -278,13 +278,6 @@ mod tests {
         let overlay = Overlay {
             id: ObjectId(1),
             name: "public".to_owned(),
-            subnet: [10, 0, 1, 0].into(),
-            prefix_len: 24,
-            vxlan_id: 4097,
-            encryption: Default::default(),
-            tunnel_mtu: None,
-            mtu: None,
-            internal: false,
             nodes: vec![OverlayNode { id: node, host: "192.0.2.1".to_owned(), address: [10, 0, 1, 3].into() }],
             services: vec![OverlayService {
                 id: service,
@@ -294,6 +287,7 @@ mod tests {
                 process_hosts: Vec::new(),
             }],
             endpoints: vec![endpoint(5, EndpointState::Ready), endpoint(6, EndpointState::Starting)],
+            ..Overlay::sample()
         };
         let bridge = json!({ "Containers": { "c": { "Name": "web.5" } } });
         let mut shown = network(&overlay, &bridge);

@@ -472,20 +472,7 @@ mod tests {
     }
 
     fn overlay(id: u128) -> Overlay {
-        Overlay {
-            id: ObjectId(id),
-            name: String::new(),
-            subnet: [10, 0, 1, 0].into(),
-            prefix_len: 24,
-            vxlan_id: 4097,
-            encryption: Default::default(),
-            tunnel_mtu: None,
-            mtu: None,
-            internal: false,
-            nodes: Vec::new(),
-            services: Vec::new(),
-            endpoints: Vec::new(),
-        }
+        Overlay { id: ObjectId(id), name: String::new(), ..Overlay::sample() }
     }
 
     #[test]

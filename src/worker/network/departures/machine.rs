@@ -120,18 +120,10 @@ mod tests {
         let (node_id, names) = (NodeId(1), Vec::new());
         let task = OverlayEndpoint { task: TASK, service: Some(id), node: node_id, address: address(20), names, state };
         Overlay {
-            id: ObjectId(7),
-            name: "front".to_owned(),
-            subnet: address(0),
-            prefix_len: 24,
-            vxlan_id: 4097,
-            encryption: Default::default(),
-            tunnel_mtu: None,
-            mtu: None,
-            internal: false,
             nodes: [1, 2, 3].map(node).into(),
             services: vec![service],
             endpoints: vec![task],
+            ..Overlay::sample()
         }
     }
 

@@ -106,18 +106,10 @@ mod tests {
             process_hosts: vec![host(2), host(3)],
         };
         let overlay = Overlay {
-            id: ObjectId(7),
-            name: "front".to_owned(),
-            subnet: [10, 0, 1, 0].into(),
-            prefix_len: 24,
-            vxlan_id: 4097,
-            encryption: Default::default(),
-            tunnel_mtu: None,
-            mtu: None,
-            internal: false,
             nodes: [1, 2, 3].map(node).into(),
             services: vec![processes],
             endpoints: [(11, Ready), (21, Ready), (22, Ready), (32, Starting)].map(endpoint).into(),
+            ..Overlay::sample()
         };
         (overlay, [1, 2, 3].map(|id| (host(id), [192, 0, 2, id].into())).into())
     }

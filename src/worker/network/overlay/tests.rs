@@ -30,18 +30,10 @@ fn overlay() -> Overlay {
     };
     use EndpointState::{Ready, Starting, Stopping};
     Overlay {
-        id: ObjectId(7),
-        name: "front".to_owned(),
-        subnet: [10, 0, 1, 0].into(),
-        prefix_len: 24,
-        vxlan_id: 4097,
-        encryption: Default::default(),
-        tunnel_mtu: None,
-        mtu: None,
-        internal: false,
         nodes: vec![node(1), node(2)],
         services: vec![service(10, 2), service(11, 3)],
         endpoints: vec![endpoint(20, Ready), endpoint(21, Starting), endpoint(22, Stopping), endpoint(23, Ready)],
+        ..Overlay::sample()
     }
 }
 
