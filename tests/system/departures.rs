@@ -28,6 +28,8 @@ fn a_task_that_stops_at_once_loses_no_connection_and_waits_for_a_node_that_lags(
     }
     loads.iter().for_each(|load| load.check("updates"));
     drop(loads);
+    h1.sh("ip netns exec $(ip netns | cut -d' ' -f1 | grep -v task) nft flush ruleset").ok();
+    load(&clients[0]).check("a repair of the overlay's rules");
 
     // The shim of h3 goes on with the tasks that it has last heard of.
     h3.kill("node", "KILL");

@@ -82,12 +82,16 @@ pub fn attempt(program: &str, script: &str) {
 
 /// Whether a chain exists and has a rule. `table` includes its family, `ip` or `inet`. It starts no program.
 pub fn has_chain(table: &str, chain: &str) -> bool {
+    Netlink::netfilter().is_ok_and(|socket| has_chain_through(&socket, table, chain))
+}
+
+/// The same in the namespace of a socket.
+pub fn has_chain_through(socket: &Netlink, table: &str, chain: &str) -> bool {
     let Some((family, table)) = table.split_once(' ') else { return false };
     let family = if family == "ip" { libc::NFPROTO_IPV4 } else { libc::NFPROTO_INET } as u8;
     let request =
         [vec![family, 0, 0, 0], text_attribute(RULE_TABLE, table), text_attribute(RULE_CHAIN, chain)].concat();
-    let rules = Netlink::netfilter().and_then(|socket| socket.dump(GET_RULES, &request, |_| Some(())));
-    rules.is_ok_and(|rules| !rules.is_empty())
+    socket.dump(GET_RULES, &request, |_| Some(())).is_ok_and(|rules| !rules.is_empty())
 }
 
 /// Whether the kernel has loaded `br_netfilter`.

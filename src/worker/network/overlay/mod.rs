@@ -97,6 +97,7 @@ impl Kernel {
         self.guard.take_if(|loaded| *loaded != removal && !net::has_chain(&names::guard_table(self.node), "input"));
         let has_guard = || Ok(net::has_chain(plan::TUNNEL_TABLE, "input"));
         self.tunnel_guard.take_if(|_| in_namespace(&names::tunnel_path(self.node), has_guard) != Ok(true));
+        self.applied.retain(|_, (_, sockets)| net::has_chain_through(&sockets.netfilter, "ip skep", "prerouting"));
         self.configure_namespaces();
     }
 
@@ -272,7 +273,7 @@ fn update(plan: &OverlayPlan, before: Option<&OverlayPlan>, sockets: &Sockets) -
             .map_err(|error| format!("cannot load the virtual addresses into nftables: {}", describe(&error)))?;
     }
     if before.is_none() {
-        run(nft, plan.balancer_hooks())?;
+        run(nft, plan.bridge_filter() + &plan.balancer_hooks())?;
         if plan.is_encrypted {
             coalescing::enable(&plan.names);
         }
