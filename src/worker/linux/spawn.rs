@@ -391,6 +391,8 @@ fn limits(ulimits: &[Ulimit]) -> Result<Vec<(Resource, Rlimit)>, String> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use rustix::event::{PollFd, PollFlags, poll};
+
     use super::*;
     use crate::worker::linux::budget::set_aside;
 
