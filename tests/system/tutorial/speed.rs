@@ -87,7 +87,7 @@ struct Bound {
 
 /// Each image has a new layer that is large enough to be seen on a disk. Every seventh is broken as in the tutorial, and rolled back.
 fn deploy(reader: &Reader<'_>, round: u64) -> Result<(), String> {
-    let (version, is_broken) = (round + 1, round % 7 == 0);
+    let (version, is_broken) = (round + 1, round.is_multiple_of(7));
     let module = if is_broken { "psychopg" } else { "psycopg" };
     let edit = format!(
         "sed -i 's/^VERSION = .*/VERSION = {version}/; s/^import psyc.*/import {module}/; /^#:/d' app.py
