@@ -50,7 +50,9 @@ fn check(m: &Host, node_flags: &str, time: Duration) {
     ];
     let create = format!("service create -q {START_FIRST} --stop-signal KILL --name");
     services.iter().for_each(|(name, rest, _)| drop(m.skep(&format!("{create} {name} -d {rest}")).ok()));
-    m.skep(&format!("{create} client --network net {image} sh -c {}", quote(RUN_ORDERS))).ok();
+    // A larger buffer would take the whole file, and leave nothing to drain.
+    let buffer = "--sysctl 'net.ipv4.tcp_rmem=4096 32768 32768'";
+    m.skep(&format!("{create} client --network net {buffer} {image} sh -c {}", quote(RUN_ORDERS))).ok();
     for (name, _, address) in &services {
         m.until(&format!("skep exec client.1 timeout 5 wget -qO /dev/null {address}/file"));
         let download = match *name {
@@ -67,7 +69,9 @@ fn check(m: &Host, node_flags: &str, time: Duration) {
         m.skep(&format!("service update -d --force {name}")).ok();
     }
     for (name, ..) in kept {
-        eventually("the old task drains", || running(name).find(|task| task["desired_state"] == "shutdown"));
+        eventually(&format!("the old task of {name} drains"), || {
+            running(name).find(|task| task["desired_state"] == "shutdown")
+        });
     }
     m.skep("service update -d --force default").ok();
     m.until("[ -e /run/www/default.ended ]");
