@@ -52,6 +52,7 @@ mod routes;
 mod sites;
 pub(crate) mod status;
 pub(crate) mod stops;
+mod stream;
 pub(crate) mod takeover;
 mod tunnels;
 
