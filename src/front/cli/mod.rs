@@ -108,6 +108,7 @@ pub fn main() -> ExitCode {
     if matches!(cli.command, Command::Run(_) | Command::Shim(_)) {
         // The grammar took more memory than an idle daemon needs for everything else.
         crate::worker::linux::heap::trim();
+        crate::worker::linux::heap::use_one_for_each_core();
     }
     match dispatch(&cli) {
         Ok(exit) => exit.into(),

@@ -7,7 +7,7 @@
 //! | part | charter |
 //! |---|---|
 //! | `budget` | the shares of a process's descriptors |
-//! | `heap` | gives freed memory back |
+//! | `heap` | keeps the allocator from holding freed memory |
 //! | `programs` | finds the programs of the system, and runs them with a deadline |
 //! | `links` | lists network links and their addresses |
 //! | `net` | runs `ip`, `bridge` and `nft`, and enters network namespaces |
