@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::frame::{Container, Containers, IMAGE, Load, Runtime, Swarm};
+use crate::frame::{Container, Containers, IMAGE, Image, Load, Runtime, Swarm};
 
 #[test]
 #[ignore = "slow"]
@@ -43,4 +43,29 @@ fn a_task_that_stops_at_once_loses_no_connection_and_waits_for_a_node_that_lags(
         !lifetimes.contains(&None)
     });
     assert!(lifetimes.iter().all(|lifetime| *lifetime >= Some(Duration::from_secs(2))), "{lifetimes:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn nginx_loses_no_request_to_tasks_that_it_finds_by_their_own_addresses() {
+    let Some(swarm) = Swarm::prepare([Containers::Builtin(Runtime::Crun); 3]) else { return };
+    let Some(image) = Image::nginx() else { return };
+    let site = "server { listen 80; resolver 127.0.0.11; proxy_connect_timeout 1s; proxy_next_upstream off;
+        location ~ ^/(.*) { proxy_pass http://$1/hostname; } }";
+    image.write("/etc/nginx/conf.d/default.conf", site);
+    let nginx = image.push(&swarm.lan, "nginx:1");
+    swarm.form("worker");
+    let h1 = &swarm.hosts[0];
+    h1.skep("network create net").ok();
+    h1.skep(&format!("service create -q --name proxy --network net {nginx}")).ok();
+    let create = "service create -q --replicas 3 --network net --stop-signal KILL --update-monitor 0s";
+    let check = "--health-cmd 'wget -qO /dev/null 127.0.0.1/hostname' --health-interval 100ms";
+    for (service, mode, name) in [("plain", "dnsrr", "plain"), ("web", "vip", "tasks.web")] {
+        h1.skep(&format!("{create} --name {service} --endpoint-mode {mode} {check} {IMAGE} httpd -f -h /etc")).ok();
+        let load = Load::start(swarm.container("proxy").network(), &format!("127.0.0.1:80/{name}"));
+        for _ in 0..2 {
+            h1.skep(&format!("service update -q --force {service}")).ok();
+        }
+        load.check("updates");
+    }
 }

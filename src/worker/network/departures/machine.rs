@@ -29,7 +29,7 @@ struct Peer {
 impl Ledger {
     /// `overlay` is as the managers have sent it. A stopping task is dropped only if this node `is_current` with its service.
     pub fn set(&mut self, now: Instant, node: NodeId, overlay: &Overlay, is_current: &dyn Fn(ObjectId) -> bool) {
-        // The clients of a service without a virtual address keep the addresses of its tasks for as long as DNS lets them.
+        // The clients of a service without a virtual address keep the addresses of its tasks for a moment.
         let balanced = overlay.services.iter().filter(|it| it.virtual_ip.is_some() && is_current(it.id));
         let balanced = BTreeSet::from_iter(balanced.map(|service| service.id));
         let mut dropped = BTreeMap::<NodeId, BTreeSet<ObjectId>>::new();

@@ -139,5 +139,6 @@ const ADDRESS_RECORD_BYTES: usize = 16;
 const PLAIN_UDP_BYTES: u16 = 512;
 /// Fits a packet on any link that carries IPv6.
 const EDNS_UDP_BYTES: u16 = 1232;
-/// Short, because the addresses of tasks change with every update.
-pub const TTL_SECONDS: u32 = 5;
+/// A task ends 2 s after it has left the answers. nginx keeps an answer until the end of the second in which it expires, so even 1 is
+/// too long. The server is on the client's own node.
+const TTL_SECONDS: u32 = 0;

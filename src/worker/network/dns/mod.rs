@@ -102,9 +102,8 @@ impl Dns {
         self.listeners.retain(|place, bound| zone.places().contains(place) && is_current(place, bound));
         self.publish(&zone);
         let (before, now) = (std::mem::replace(&mut self.zone, zone.clone()), monotonic());
-        let until = now + Duration::from_secs(message::TTL_SECONDS.into());
         self.listed_until.retain(|_, until| *until > now);
-        self.listed_until.extend(before.listed_services().map(|service| (service, until)));
+        self.listed_until.extend(before.listed_services().map(|service| (service, now + LIST_LIFETIME)));
         if !inherited.is_empty() {
             self.adopt(&zone, inherited);
         }
@@ -257,6 +256,8 @@ fn rate_limit(address: Ipv4Addr) -> String {
 }
 
 const PORT: u16 = 53;
+/// For how long a container that has asked for a service's tasks counts as a client of their own addresses.
+const LIST_LIFETIME: Duration = Duration::from_secs(5);
 /// The address of Docker's resolver in every container on a user-defined network.
 pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// The source of this server's own queries to the engine's resolver.
