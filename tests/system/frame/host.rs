@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -246,7 +247,14 @@ impl Host {
             let _ = fs::write(Path::new(dir).join("freezer.state"), "THAWED");
         }
         // When process 1 has ended, so have all others.
-        let _ = self.holder.wait();
+        self.holder.stdin = None;
+        while matches!(self.holder.try_wait(), Ok(None)) {
+            // `nsenter` stops when its child does. Process 1 cannot end until that child is reaped.
+            for program in self.programs.get_mut() {
+                let _ = rustix::process::kill_process(Pid::from_child(program), Signal::CONT);
+            }
+            std::thread::sleep(PAUSE / 10);
+        }
         self.programs.take().into_iter().for_each(|mut program| drop(program.wait()));
         self.remove_cgroups();
     }
