@@ -205,7 +205,11 @@ impl ContainerObserver for Shared {
         for id in Vec::from_iter(table.entries.iter().filter(is_lost).map(|(id, _)| *id)) {
             // Withdraws the order to start, if it is still in the mailbox.
             self.shim.remove(id);
-            self.end(&mut table, id, Some("the node's shim ended before it had started the container".to_owned()));
+            self.end(
+                &mut table,
+                id,
+                Some("the node's shim ended or hung before it had started the container".to_owned()),
+            );
         }
         for (id, status) in tasks {
             let stage = if status.state.is_terminal() { Stage::Ended } else { Stage::Sent };
