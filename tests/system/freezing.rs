@@ -86,7 +86,8 @@ fn check_pause(name: &str, runtime: Runtime, image: &str) {
     m.until("skep --json backup ls | grep -q pause_too_long");
 
     hold(&m);
-    m.sh(&format!("kill -KILL {helper} $(pgrep -P {helper} -f ' thaw '); rm /run/hold")).ok();
+    // The helper's guard goes first. It would notice the helper's end, thaw the task and be gone.
+    m.sh(&format!("kill -KILL $(pgrep -P {helper} -f ' thaw ') {helper}; rm /run/hold")).ok();
     until_it_writes(&m);
 
     hold(&m);
