@@ -9,19 +9,20 @@ pub(super) fn neighbours(facts: &Facts) -> Vec<Found> {
     let nodes = facts.addresses.nodes.len() as u64;
     let expected = nodes + facts.kernel.neighbours_of_containers.max(nodes * ENTRIES_PER_NODE);
     let needed = expected.max(entries);
+    let text = format!("the kernel's neighbour table has {entries} of at most {limit} entries");
     let trouble = if facts.kernel.has_refused_neighbours && limit < LEAST_ADVISED {
-        "it has overflowed since the boot".to_owned()
+        ", and has overflowed since the boot".to_owned()
     } else if 2 * entries >= limit {
-        format!("it has {entries}")
+        String::new()
     } else if 2 * expected >= limit {
-        format!("this node needs about {expected} for the other nodes and its overlays")
+        format!(", and this node needs about {expected} for the other nodes and its overlays")
     } else {
-        return ok(format!("the kernel's neighbour table has {entries} of at most {limit} entries"));
+        return ok(text);
     };
     let advised = (4 * needed).next_power_of_two().max(LEAST_ADVISED);
     let settings = [("thresh2", advised / 2), ("thresh3", advised)];
     warn(
-        format!("the kernel's neighbour table holds {limit} entries, and {trouble}; a full table drops packets"),
+        format!("{text}{trouble}; a full table drops packets"),
         raise(&settings.map(|(name, value)| format!("net.ipv4.neigh.default.gc_{name}={value}")).join(" ")),
     )
 }

@@ -221,7 +221,7 @@ fn a_kernel_table_is_named_before_it_is_full() {
     check(with(30, 40, 1024), "neighbours", Severity::Ok, &["40 of at most 1024"]);
     check(with(99, 40, 1024), "neighbours", Severity::Warn, &["about 594", "gc_thresh2=4096", "gc_thresh3=8192"]);
     check(with(99, 40, 8192), "neighbours", Severity::Ok, &[]);
-    check(with(2, 5000, 8192), "neighbours", Severity::Warn, &["it has 5000", "gc_thresh3=32768"]);
+    check(with(2, 5000, 8192), "neighbours", Severity::Warn, &["has 5000 of at most 8192", "gc_thresh3=32768"]);
     let overflowed = |limit| {
         move |facts: &mut Facts| {
             with(2, 10, limit)(facts);
