@@ -34,7 +34,9 @@ fn a_site_answers_on_both_guests_and_after_a_reboot_of_both() {
     }
     let await_site = || {
         for (from, to) in [(&one, two.address.as_str()), (&two, &one.address), (&one, FLOATING), (&two, FLOATING)] {
-            let ask = format!("curl -fsSLm 20 --cacert /root.pem --connect-to ::{to}: 'http://shop.test/?[1-2]'");
+            // Without --fail-early, the exit code of curl is that of its last request.
+            let curl = "curl -fsSLm 20 --fail-early --cacert /root.pem";
+            let ask = format!("{curl} --connect-to ::{to}: 'http://shop.test/?[1-2]'");
             assert_eq!(from.until(&ask), "Welcome to nginx\nWelcome to nginx");
         }
         one.until("skep https status");
