@@ -35,7 +35,7 @@
 //! | run tasks in another way | [`executor::Executor`] |
 //! | see skep's messages | any logger for the `log` crate; targets begin with `skep::`, or are `raft` |
 //!
-//! The page `docs/embedding.md` has more examples. An embedder needs none of the other modules, nor the rest of this page.
+//! The page `docs/internals/embedding.md` has more examples. An embedder needs none of the other modules, nor the rest of this page.
 //!
 //! # Internals
 //!
@@ -187,5 +187,5 @@ pub mod shim {
 
 /// Compiles the examples of the manual.
 #[cfg(doctest)]
-#[doc = include_str!("../docs/embedding.md")]
+#[doc = include_str!("../docs/internals/embedding.md")]
 struct EmbeddingPage;

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The lines outside blocks of code.
 fn prose(text: &str) -> impl Iterator<Item = &str> {
@@ -32,13 +32,33 @@ fn broken_links(page: &Path) -> Vec<String> {
     links.filter(|link| !link.contains("://") && !exists(link)).map(str::to_owned).collect()
 }
 
+/// Returns the pages in a directory and in all directories below it.
+fn pages_below(directory: &Path) -> Vec<PathBuf> {
+    let mut pages = Vec::new();
+    for entry in fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            pages.extend(pages_below(&path));
+        } else if path.extension().is_some_and(|extension| extension == "md") {
+            pages.push(path);
+        }
+    }
+    pages
+}
+
 #[test]
 fn no_link_of_the_manual_is_broken() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let docs = fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path());
-    let pages = docs.filter(|path| path.extension().is_some_and(|it| it == "md"));
-    let pages = pages.chain(["README.md", ".github/SECURITY.md"].map(|name| root.join(name)));
-    let broken = Vec::from_iter(pages.map(|page| (broken_links(&page), page)).filter(|(links, _)| !links.is_empty()));
+    let mut pages = pages_below(&root.join("docs"));
+    assert!(pages.contains(&root.join("docs/start/tutorial.md")));
+    pages.push(root.join("README.md"));
+    pages.push(root.join(".github/SECURITY.md"));
+    let mut broken = Vec::new();
+    for page in pages {
+        for link in broken_links(&page) {
+            broken.push(format!("{}: {link}", page.display()));
+        }
+    }
     assert!(broken.is_empty(), "{broken:#?}");
 }
 

@@ -1,4 +1,4 @@
-# A tag such as v0.4.0 makes a draft of a release. See "Releasing" in docs/contributing.md.
+# A tag such as v0.4.0 makes a draft of a release. See "Releasing" in docs/internals/contributing.md.
 name: release
 
 on:
@@ -67,7 +67,7 @@ jobs:
         working-directory: files
       - name: Take this version's release notes, with links to its manual
         run: |
-          awk -v version="${GITHUB_REF_NAME#v}" '/^## / { wanted = $2 == version; next } wanted' docs/releases.md |
+          awk -v version="${GITHUB_REF_NAME#v}" '/^## / { wanted = $2 == version; next } wanted' docs/releases/README.md |
             sed "s|](|]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/|g" >notes.md
           test -s notes.md
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file notes.md files/*

@@ -1,4 +1,4 @@
-//! The guarantees of docs/guarantees.md as code. A broken one is a panic that names its number.
+//! The guarantees of docs/reference/guarantees.md as code. A broken one is a panic that names its number.
 //!
 //! They are judged from the store and from what really runs on the nodes, without the orchestrator's own code.
 

@@ -1,4 +1,4 @@
-//! `docs/moving.md`, run from its own text on a project that `docker compose up` has started. `m3` has no Docker.
+//! `docs/start/moving.md`, run from its own text on a project that `docker compose up` has started. `m3` has no Docker.
 
 use crate::command::Ended;
 use crate::frame::{Containers, Host, Image, Runtime, Swarm, quote};
@@ -85,4 +85,4 @@ fn in_project(m1: &Host, script: &str) -> Ended {
     m1.sh(&format!("cd /srv/shop; bash -eo pipefail -c {} 2>&1", quote(script)))
 }
 
-const PAGE: &str = include_str!("../../docs/moving.md");
+const PAGE: &str = include_str!("../../docs/start/moving.md");

@@ -1,4 +1,4 @@
-//! `docs/tutorial.md`, run from its own text on a laptop with Docker and three machines without it.
+//! `docs/start/tutorial.md`, run from its own text on a laptop with Docker and three machines without it.
 //!
 //! The commands, ssh and the example project are the real ones. Scripts stand in for systemd and `apt-get`, and Pebble for
 //! Let's Encrypt. The base images are made of this machine's programs, so the Dockerfile's `pip` installs nothing.
@@ -143,7 +143,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-const PAGE: &str = include_str!("../../docs/tutorial.md");
+const PAGE: &str = include_str!("../../docs/start/tutorial.md");
 const SITE: &str = "notes.test";
 const PATIENCE: Duration = Duration::from_secs(300);
 const SSH_KEY: &str = "sed -i 's|:/root:|:/run/root:|' /etc/passwd; ssh-keygen -q -t ed25519 -N '' -f /run/key

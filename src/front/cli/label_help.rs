@@ -1,4 +1,4 @@
-//! `skep help labels`, from the table of labels. The tests write `docs/labels.md` from the same text.
+//! `skep help labels`, from the table of labels. The tests write `docs/reference/labels.md` from the same text.
 
 use std::ffi::OsString;
 
@@ -71,7 +71,7 @@ mod tests {
     const PAGE_NOTE: &str = "\
 <!-- Generated from src/base/types/labels/table.rs: see contributing.md. -->
 
-`skep help labels` prints this list. [Upgrading](upgrading.md#the-feature-level) explains feature levels.
+`skep help labels` prints this list. [Upgrading](../guides/upgrading.md#the-feature-level) explains feature levels.
 ";
 
     #[test]
@@ -79,15 +79,18 @@ mod tests {
         let mut text = format!("# Labels\n\n{INTRODUCTION}\n{PAGE_NOTE}");
         for label in labels::ALL {
             text += &format!("\n## {}\n\n{}\n\n", label.key, label.help);
-            let page = label.page.map(|page| format!("More: [{page}]({page})"));
+            let page = label.page.map(|page| format!("More: [{page}](../{page})"));
             text.extend(facts(label).chain(page).map(|fact| format!("- {fact}\n")));
         }
         text += &format!("\n## Other labels\n\n{OTHER_LABELS}");
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/labels.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/labels.md");
         if std::env::var_os("SKEP_BLESS").is_some() {
             std::fs::write(path, &text).unwrap();
         }
-        assert!(text == std::fs::read_to_string(path).unwrap(), "docs/labels.md is stale; run with SKEP_BLESS=1");
+        assert!(
+            text == std::fs::read_to_string(path).unwrap(),
+            "docs/reference/labels.md is stale; run with SKEP_BLESS=1"
+        );
     }
 
     #[test]

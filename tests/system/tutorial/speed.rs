@@ -77,7 +77,7 @@ impl Tally {
     }
 }
 
-/// Of a quantity that does not reach it in half an hour. The numbers are for one machine. `docs/performance.md` explains each.
+/// Of a quantity that does not reach it in half an hour. The numbers are for one machine. `docs/internals/performance.md` explains each.
 struct Bound {
     quantity: &'static str,
     per_round: u64,

@@ -1,6 +1,6 @@
 //! The settings that a user gives a service as labels under `skep.`, because the released spec has no field for them.
 //!
-//! Each is one row of `table.rs`. Validation, feature levels, the replacement of tasks, `skep help labels` and `docs/labels.md`
+//! Each is one row of `table.rs`. Validation, feature levels, the replacement of tasks, `skep help labels` and `docs/reference/labels.md`
 //! all come from [`ALL`]. Code that acts on a setting reads its row: `labels::DRAIN.of(&task.service_annotations.labels)`.
 //!
 //! Not here: rules that involve the rest of a spec (`manager/control`, `manager/settings`), and the labels that skep writes itself.

@@ -36,7 +36,7 @@ table! {
         default: "no route",
         help: "Entry nodes pass HTTPS requests for the host to this port of the tasks.",
         set_by: Some("`--route`"),
-        page: Some("https.md#routes"),
+        page: Some("guides/https.md#routes"),
     };
 
     DISCONNECT_WAIT: u64 = Label {
@@ -50,7 +50,7 @@ table! {
         default: "0s",
         help: "How long a node may be down before its tasks are replaced.",
         set_by: None,
-        page: Some("services.md#nodes"),
+        page: Some("reference/services.md#nodes"),
     };
 
     UPDATE_DEADLINE: u64 = Label {
@@ -64,7 +64,7 @@ table! {
         default: "10m",
         help: "A new task of an update fails its slot if it does not run within this time.",
         set_by: None,
-        page: Some("updates.md"),
+        page: Some("reference/updates.md"),
     };
 
     SCHEDULE: Option<Schedule> = Label {
@@ -78,7 +78,7 @@ table! {
         default: "no schedule",
         help: "Runs a job at these times. The five fields are those of a crontab.",
         set_by: None,
-        page: Some("updates.md#schedules"),
+        page: Some("reference/updates.md#schedules"),
     };
 
     TIME_ZONE: TimeZone = Label {
@@ -92,7 +92,7 @@ table! {
         default: "UTC",
         help: "The time zone of the schedule.",
         set_by: None,
-        page: Some("updates.md#schedules"),
+        page: Some("reference/updates.md#schedules"),
     };
 
     RUN_AT_CREATION: bool = Label {
@@ -106,7 +106,7 @@ table! {
         default: "true",
         help: "Whether a job with a schedule also runs when it is created.",
         set_by: None,
-        page: Some("updates.md#schedules"),
+        page: Some("reference/updates.md#schedules"),
     };
 
     VOLUMES: bool = Label {
@@ -120,7 +120,7 @@ table! {
         default: "not pinned",
         help: "Pins each local named volume to one node. A task runs on that node, or waits for it.",
         set_by: Some("`stack deploy --compose`"),
-        page: Some("volumes.md#pinned-volumes"),
+        page: Some("guides/volumes.md#pinned-volumes"),
     };
 
     SHARED_PATHS: BTreeSet<String> = Label {
@@ -134,7 +134,7 @@ table! {
         default: "bind mounts tie a Compose service to one node",
         help: "Bind mounts that every node has, by their sources or targets. They tie the service to no node.",
         set_by: None,
-        page: Some("compose.md#where-a-service-runs"),
+        page: Some("reference/compose.md#where-a-service-runs"),
     };
 
     BACKUP: Choice = Label {
@@ -148,7 +148,7 @@ table! {
         default: "freeze, or dump if the service has its commands",
         help: "How the volumes that the service writes to are kept consistent while they are saved.",
         set_by: None,
-        page: Some("backups.md"),
+        page: Some("guides/backups.md"),
     };
 
     BACKUP_DUMP: Option<String> = Label {
@@ -162,7 +162,7 @@ table! {
         default: "the files are saved",
         help: "Runs in the task with `sh -c`. Only its output is saved, and none of the volume's files.",
         set_by: None,
-        page: Some("backups.md"),
+        page: Some("guides/backups.md"),
     };
 
     BACKUP_LOAD: Option<String> = Label {
@@ -176,7 +176,7 @@ table! {
         default: "none; a dump needs it",
         help: "Runs in the task with `sh -c` after a restore has emptied the volume. Its input is the dump.",
         set_by: None,
-        page: Some("backups.md"),
+        page: Some("guides/backups.md"),
     };
 
     BACKUP_DUMP_VOLUME: Option<String> = Label {
@@ -190,7 +190,7 @@ table! {
         default: "the only volume that the service writes to",
         help: "The volume that the dump stands for. The service's other volumes are frozen.",
         set_by: None,
-        page: Some("backups.md"),
+        page: Some("guides/backups.md"),
     };
 
     BACKUP_SCHEDULE: Option<String> = Label {
@@ -204,7 +204,7 @@ table! {
         default: "the swarm's schedule",
         help: "When the service's volumes are saved, in the time zone of the swarm's backups.",
         set_by: None,
-        page: Some("backups.md"),
+        page: Some("guides/backups.md"),
     };
 
     BACKUP_KEEP: Option<Retention> = Label {
@@ -218,7 +218,7 @@ table! {
         default: "the swarm's retention",
         help: "How many good copies of the service's volumes stay.",
         set_by: None,
-        page: Some("backups.md"),
+        page: Some("guides/backups.md"),
     };
 
     BACKUP_MAX_PAUSE: Option<u64> = Label {
@@ -232,7 +232,7 @@ table! {
         default: "15s, and 5m with `stop`",
         help: "A backup fails if the service would be frozen or stopped for longer.",
         set_by: None,
-        page: Some("backups.md"),
+        page: Some("guides/backups.md"),
     };
 
     BACKUP_PATHS: BTreeSet<String> = Label {
@@ -246,7 +246,7 @@ table! {
         default: "only paths below the project's directory",
         help: "Claimed bind mounts that are saved too, by their sources or targets.",
         set_by: None,
-        page: Some("backups.md"),
+        page: Some("guides/backups.md"),
     };
 
     BACKUP_EXCLUDE: BTreeSet<String> = Label {
@@ -260,7 +260,7 @@ table! {
         default: "nothing is left out",
         help: "Volumes and bind mounts that get no backup, by their sources or targets.",
         set_by: None,
-        page: Some("backups.md"),
+        page: Some("guides/backups.md"),
     };
 
     SECRET_ARCHIVES: bool = Label {
@@ -274,7 +274,7 @@ table! {
         default: "false",
         help: "The secrets with the targets `PATH/.skep-archive-N` hold a directory, which a container gets at `PATH`.",
         set_by: Some("`stack deploy --compose`"),
-        page: Some("compose.md#mounted-files"),
+        page: Some("reference/compose.md#mounted-files"),
     };
 
     DISPOSABLE_VOLUMES: BTreeSet<String> = Label {
@@ -288,7 +288,7 @@ table! {
         default: "no volume is disposable",
         help: "Volumes that may be empty in each new task. They are not pinned.",
         set_by: None,
-        page: Some("compose.md#where-a-service-runs"),
+        page: Some("reference/compose.md#where-a-service-runs"),
     };
 
     DOCKER_SOCKET: bool = Label {
@@ -302,7 +302,7 @@ table! {
         default: "full access",
         help: "A task that mounts the Docker socket can only read through it.",
         set_by: None,
-        page: Some("security.md#a-read-only-docker-socket"),
+        page: Some("reference/security.md#a-read-only-docker-socket"),
     };
 
     DEVICES: Vec<Device> = Label {
@@ -316,7 +316,7 @@ table! {
         default: "no devices",
         help: "Gives a container these devices. Its task goes only to a node that has them all.",
         set_by: Some("`--device`; `devices` with `--compose`"),
-        page: Some("volumes.md#devices-and-privileges"),
+        page: Some("guides/volumes.md#devices-and-privileges"),
     };
 
     PRIVILEGED: bool = Label {
@@ -330,7 +330,7 @@ table! {
         default: "false",
         help: "Makes a container privileged, which gives it root on its node.",
         set_by: Some("`--privileged`; `privileged` with `--compose`"),
-        page: Some("volumes.md#devices-and-privileges"),
+        page: Some("guides/volumes.md#devices-and-privileges"),
     };
 
     SHM_SIZE: Option<u64> = Label {
@@ -344,7 +344,7 @@ table! {
         default: "that of the node's executor",
         help: "The size of a container's `/dev/shm`.",
         set_by: Some("`--shm-size`; `shm_size` with `--compose`"),
-        page: Some("volumes.md#devices-and-privileges"),
+        page: Some("guides/volumes.md#devices-and-privileges"),
     };
 
     PORT_ADDRESSES: BTreeSet<PortAddress> = Label {
@@ -358,7 +358,7 @@ table! {
         default: "the node's addresses for published ports",
         help: "A container's port in host mode listens only at this address.",
         set_by: Some("an address in `ports` with `--compose`"),
-        page: Some("compose.md"),
+        page: Some("reference/compose.md"),
     };
 
     DRAIN: Option<u64> = Label {
@@ -372,7 +372,7 @@ table! {
         default: "the node's limit of 2s",
         help: "How long a stopping task may keep its open TCP connections, at most 1h.",
         set_by: None,
-        page: Some("updates.md#open-connections"),
+        page: Some("reference/updates.md#open-connections"),
     };
 
     PROXY_PROTOCOL: Option<u8> = Label {
@@ -386,7 +386,7 @@ table! {
         default: "no header",
         help: "Ingress ports pass the client's address to the task in a PROXY header.",
         set_by: None,
-        page: Some("updates.md#published-ports"),
+        page: Some("reference/updates.md#published-ports"),
     };
 
     DNS_UNREADY: bool = Label {
@@ -400,7 +400,7 @@ table! {
         default: "false",
         help: "Whether DNS on overlay networks also lists the tasks that are still starting.",
         set_by: None,
-        page: Some("networking.md#names"),
+        page: Some("reference/networking.md#names"),
     };
 
     DNS_SELF: bool = Label {
@@ -414,7 +414,7 @@ table! {
         default: "false",
         help: "Whether a container resolves the names of its own service to its own address.",
         set_by: Some("`stack deploy --compose`"),
-        page: Some("networking.md#names"),
+        page: Some("reference/networking.md#names"),
     };
 
     VIRTUAL_IPS: BTreeSet<Ipv4Addr> = Label {
@@ -428,7 +428,7 @@ table! {
         default: "any free address",
         help: "The service's virtual address on each network whose subnet has one of these.",
         set_by: Some("`ipv4_address` with `--compose`"),
-        page: Some("compose.md#fixed-addresses"),
+        page: Some("reference/compose.md#fixed-addresses"),
     };
 
     KEEPS_UNHEALTHY: bool = Label {
@@ -442,7 +442,7 @@ table! {
         default: "replace",
         help: "With `keep`, an unhealthy task goes on running, and gets no traffic until it is healthy.",
         set_by: Some("`stack deploy --compose`"),
-        page: Some("compose.md#health"),
+        page: Some("reference/compose.md#health"),
     };
 
     ASKS_FOR_ROLLBACK: Option<bool> = Label {
@@ -456,7 +456,7 @@ table! {
         default: "ask, unless `skep up` has built the image",
         help: "Whether a stack's rollback asks before it puts an older image on the service's data.",
         set_by: None,
-        page: Some("revisions.md#what-a-rollback-asks"),
+        page: Some("guides/revisions.md#what-a-rollback-asks"),
     };
 
     STOPPED: bool = Label {
@@ -470,7 +470,7 @@ table! {
         default: "false",
         help: "A stopped service keeps its spec, but runs no task and follows no schedule.",
         set_by: Some("`stack stop`"),
-        page: Some("stacks.md#stopping-and-starting"),
+        page: Some("reference/stacks.md#stopping-and-starting"),
     };
 
     DEPENDS_ON: BTreeMap<String, bool> = Label {
@@ -484,7 +484,7 @@ table! {
         default: "no order",
         help: "`stack start` waits for these services first, and `stack stop` stops them later.",
         set_by: Some("`depends_on` with `--compose`"),
-        page: Some("stacks.md#stopping-and-starting"),
+        page: Some("reference/stacks.md#stopping-and-starting"),
     };
 
     UP: bool = Label {
@@ -498,7 +498,7 @@ table! {
         default: "false",
         help: "The service has the defaults of `skep up`. A task that is lost with its node is replaced under any restart condition, unless it is of a job and may have run.",
         set_by: Some("`skep up`"),
-        page: Some("deploying.md#defaults"),
+        page: Some("guides/deploying.md#defaults"),
     };
 
     COMPOSE_NAME: bool = Label {
@@ -512,7 +512,7 @@ table! {
         default: "false",
         help: "The service was created under the name that Compose gives its project, so no other project keeps that name.",
         set_by: Some("`stack deploy --compose`"),
-        page: Some("compose.md#names-from-030"),
+        page: Some("reference/compose.md#names-from-030"),
     };
 
     PINNED_BY_SWARM: bool = Label {
@@ -526,7 +526,7 @@ table! {
         default: "false",
         help: "The swarm has added `skep.volumes=pin`. An update that has neither label keeps both.",
         set_by: Some("the swarm's setting `--pin-volumes`"),
-        page: Some("volumes.md#pinned-volumes"),
+        page: Some("guides/volumes.md#pinned-volumes"),
     };
 }
 

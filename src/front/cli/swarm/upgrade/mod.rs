@@ -119,8 +119,9 @@ fn check_and_run(context: &mut CommandContext, args: &UpgradeArgs) -> Ended {
         return Err(failure);
     }
     let level = level.map_or("is not known".to_owned(), |level| format!("is {level}"));
-    let text =
-        format!("upgraded to skep {version}; the feature level {level}\ndocs/upgrading.md lists what has changed");
+    let text = format!(
+        "upgraded to skep {version}; the feature level {level}\ndocs/guides/upgrading.md lists what has changed"
+    );
     conclude(context, &report, &text)
 }
 
@@ -178,7 +179,7 @@ fn save_backup(context: &CommandContext, swarm: &Swarm, version: &str, key: Opti
     };
     let mut text = format!(
         "saved and verified a backup, without volumes and pushed images; {protection}\n\
-         to restore it into an empty data directory (docs/recovery.md):\n    skep backup restore {}{flag}",
+         to restore it into an empty data directory (docs/guides/recovery.md):\n    skep backup restore {}{flag}",
         file.display()
     );
     if number > 1 {
