@@ -67,8 +67,8 @@ jobs:
         working-directory: files
       - name: Take this version's release notes, with links to its manual
         run: |
-          awk -v version="${GITHUB_REF_NAME#v}" '/^## / { wanted = $2 == version; next } wanted' docs/releases/README.md |
-            sed "s|](|]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/|g" >notes.md
+          tail -n +3 "docs/releases/${GITHUB_REF_NAME#v}.md" | sed "s|](#|](${GITHUB_REF_NAME#v}.md#|g" |
+            sed "s|](|]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/releases/|g" >notes.md
           test -s notes.md
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file notes.md files/*
         env:

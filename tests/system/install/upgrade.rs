@@ -39,7 +39,7 @@ fn a_cluster_upgrade_checks_first_stops_at_a_failure_and_goes_on_from_there() {
     assert!(backup.ends_with("-1.skep\n600"), "{backup}");
 
     let done = m2.sh("cat /run/daemon.pid").ok();
-    says(&upgrade(all), 0, &["handing leadership over", "from before the first run", "docs/guides/upgrading.md"]);
+    says(&upgrade(all), 0, &["handing leadership over", "from before the first run", "docs/releases/"]);
     assert_eq!(hosts.each_ref().map(runs_new_binary), [true; 4]);
     assert_eq!((pids("^sleep 1000"), m2.sh("cat /run/daemon.pid").ok()), (tasks, done));
     assert_eq!(w.sh("cat /etc/skep/options; ! ls -A /run/root | grep skep").ok(), options);

@@ -119,9 +119,7 @@ fn check_and_run(context: &mut CommandContext, args: &UpgradeArgs) -> Ended {
         return Err(failure);
     }
     let level = level.map_or("is not known".to_owned(), |level| format!("is {level}"));
-    let text = format!(
-        "upgraded to skep {version}; the feature level {level}\ndocs/guides/upgrading.md lists what has changed"
-    );
+    let text = format!("upgraded to skep {version}; the feature level {level}\ndocs/releases/ lists what has changed");
     conclude(context, &report, &text)
 }
 
