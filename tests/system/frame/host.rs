@@ -15,7 +15,8 @@ use tempfile::TempDir;
 use super::{Network, OUTSIDE, REGISTRY, Runtime};
 use crate::command::{Ended, PATIENCE, eventually, run_within};
 
-/// Its `/etc` is a copy that a test may change. `/run`, `/var/tmp` and `/dev/shm` are empty.
+/// Its `/etc` is a copy that a test may change. `/run`, `/var/tmp` and `/dev/shm` are empty. Its `/srv` is its own, and
+/// outlasts a reboot.
 ///
 /// A script runs as root in [`Self::path`], which is also its home. It has `skep` in its `PATH`, with the data directory `data`.
 pub struct Host {
@@ -290,6 +291,7 @@ fn boot(name: &str, dir: &Path, runtime: Runtime) -> (Child, u32) {
     };
     let script = format!(
         r#"for dir in /run /var/tmp /dev/shm; do mount -t tmpfs tmpfs $dir; done; chmod 755 /run
+        mkdir -p .srv; mount --bind .srv /srv
         mkdir -p /run/.etc/upper /run/.etc/work
         mount -t overlay -o lowerdir=/etc,upperdir=/run/.etc/upper,workdir=/run/.etc/work overlay /etc
         rm -rf /etc/resolv.conf /etc/skep /etc/docker; mkdir /etc/docker
