@@ -35,6 +35,7 @@ mod history;
 mod https;
 mod install;
 mod isolation;
+mod life;
 mod mounted_files;
 mod moves;
 mod moving;

@@ -106,6 +106,22 @@ impl Lan {
         host
     }
 
+    /// A host in a subnet of its own: the first has 10.90.1.1, the next 10.90.2.1. [`Self::outside`] becomes their router.
+    #[track_caller]
+    pub fn routed_host(&self, name: &str, runtime: Runtime) -> Host {
+        self.hosts.set(self.hosts.get() + 1);
+        let host = Host::start(name, Ipv4Addr::new(10, 90, self.hosts.get(), 1), runtime);
+        // A bridge without a fixed link address takes that of a new port, and the hosts would lose their router.
+        let route = format!(
+            "ip link set lan address 02:00:00:90:00:fe; ip address add {}/24 dev lan
+             sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.lan.send_redirects=0",
+            gateway(&host)
+        );
+        self.outside.sh(&route).ok();
+        self.plug_in(&host);
+        host
+    }
+
     /// Cuts the host's power and boots it. It keeps the files below [`Host::path`], and starts no program.
     #[track_caller]
     pub fn reboot(&self, host: &mut Host) {
@@ -133,7 +149,8 @@ impl Lan {
     #[track_caller]
     fn plug_in(&self, host: &Host) {
         self.connect(host, "eth0");
-        host.sh(&format!("ip address add {}/24 dev eth0; ip route add default via {OUTSIDE}", host.address)).ok();
+        host.sh(&format!("ip address add {}/24 dev eth0; ip route add default via {}", host.address, gateway(host)))
+            .ok();
     }
 
     /// Gives a host a link to the bridge, without an address. The bridge's end is named `HOST-LINK`.
@@ -163,6 +180,10 @@ impl Lan {
         self.outside.sh(&build).ok();
         format!("{REGISTRY}/{name}")
     }
+}
+
+fn gateway(host: &Host) -> Ipv4Addr {
+    Ipv4Addr::new(10, 90, host.address.octets()[2], 254)
 }
 
 const OUTSIDE: Ipv4Addr = Ipv4Addr::new(10, 90, 0, 254);

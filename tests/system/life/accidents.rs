@@ -1,0 +1,54 @@
+//! The steps that happen to a node, and from which the swarm must recover by itself.
+
+use super::judges::{Finding, RECOVERY, Verdict, require, within};
+use super::play::Life;
+use crate::frame::Host;
+
+impl Life<'_> {
+    pub fn kill_container(&self, service: &str) -> Verdict {
+        self.kill(service)?;
+        self.judge_site("a killed container is replaced", RECOVERY)
+    }
+
+    pub fn hide_uploads(&self) -> Verdict {
+        let (node, path) = self.uploads()?;
+        let tasks = || node.rows("service ps --timeout 1m shop_web");
+        let earlier = tasks();
+        self.world.run(node, &format!("mv {path} /srv/hidden")).ok();
+        self.kill("web")?;
+        within(RECOVERY, "the next task starts, or says why it cannot", || {
+            let mut later = tasks();
+            later.retain(|task| earlier.iter().all(|old| old["id"] != task["id"]));
+            let has_error = later.iter().any(|task| task["error"].as_str().is_some_and(|error| !error.is_empty()));
+            let has_started = later.iter().any(|task| task["state"] == "running");
+            if has_error || has_started { Ok(()) } else { Err(format!("the new tasks are {later:?}")) }
+        })?;
+        let is_missing = node.sh(&format!("test ! -e {path}")).code == Some(0);
+        require(is_missing, "no task starts on a path that has vanished", format!("{} has a new {path}", node.name))?;
+        self.world.run(node, &format!("mv -T /srv/hidden {path}")).ok();
+        self.judge_site("a service returns with its path", RECOVERY)
+    }
+
+    /// Returns the node and the path of the uploads, as `volume ls` tells them to an admin.
+    pub fn uploads(&self) -> Verdict<(&Host, String)> {
+        let claims = self.world.nodes[0].rows("volume ls --timeout 1m");
+        let found = claims.iter().find_map(|claim| {
+            let path = claim["name"].as_str()?.strip_prefix("shop:")?;
+            let node = self.world.nodes.iter().find(|node| claim["node"] == node.name)?;
+            Some((node, path.to_owned()))
+        });
+        found.ok_or_else(|| Finding { rule: "the uploads have a claim", evidence: format!("{claims:?}") })
+    }
+
+    fn kill(&self, service: &str) -> Verdict {
+        let filter = format!("--filter label=com.docker.swarm.service.name=shop_{service}");
+        let containers: Vec<_> = self.world.nodes.iter().flat_map(|node| node.containers(&filter)).collect();
+        let evidence = format!("{service} has {}", containers.len());
+        require(containers.len() == 1, "a service with data has one container", evidence)?;
+        let node = containers[0].host;
+        let pid = containers[0].pid();
+        self.world.run(node, &format!("kill -KILL {pid}  # the container of shop_{service}")).ok();
+        node.until(&format!("test ! -e /proc/{pid}"));
+        Ok(())
+    }
+}

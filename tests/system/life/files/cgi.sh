@@ -1,0 +1,12 @@
+# shellcheck shell=sh
+# Functions of the CGI programs. The application and the store each get a copy.
+
+# httpd resets a connection whose request was not read to its end.
+[ "$REQUEST_METHOD" != POST ] || read -r _
+
+answer() { printf 'Content-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s' "${#1}" "$1"; }
+
+fail() { printf 'Status: 500 Error\r\nContent-Length: %d\r\n\r\n%s' "${#1}" "$1"; }
+
+# ask SERVICE REQUEST
+ask() { timeout 3 wget -qO- "http://$1:8000/cgi-bin/$2" 2>&1; }

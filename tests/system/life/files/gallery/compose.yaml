@@ -1,0 +1,8 @@
+# A second stack, which mounts the uploads of the shop by their path on the node.
+name: gallery
+services:
+  web:
+    image: registry.test:5000/store:1
+    restart: always
+    labels: {skep.route: "gallery.internal:8000"}
+    volumes: ["${UPLOADS}:/var/lib/store/data"]

@@ -1,0 +1,2 @@
+FROM registry.test:5000/box
+COPY app /app

@@ -1,0 +1,83 @@
+//! Plays steps on new machines, until one breaks a rule.
+
+use std::path::Path;
+use std::time::Instant;
+
+use super::Options;
+use super::judges::{Finding, Verdict};
+use super::model::Model;
+use super::steps::{Action, Actor, Change, Step};
+use super::visitor::Visitor;
+use super::world::World;
+use crate::frame::Https;
+
+pub struct Life<'a> {
+    pub options: &'a Options,
+    pub model: Model,
+    pub visitor: Visitor,
+    /// A client for each of the world's nodes, from the first deploy on.
+    pub entries: Vec<Https>,
+    pub world: World,
+}
+
+pub struct Failure {
+    pub finding: Finding,
+    /// How many steps had begun after the first deploy.
+    pub begun: usize,
+    pub commands: Vec<String>,
+}
+
+/// Returns `None` if the life has passed or was skipped. `name` begins each line of progress.
+pub fn play(options: &Options, name: &str, steps: &[Step], logs: &Path) -> Option<Failure> {
+    let world = World::start(logs)?;
+    let mut life = Life { options, model: Model::begin(), visitor: Visitor::default(), entries: Vec::new(), world };
+    if let Err(finding) = life.begin() {
+        return Some(life.fail(finding, 0));
+    }
+    for (index, step) in steps.iter().enumerate() {
+        let Step { number, action, actor } = step;
+        let title = format!("step {number}: {action:?}, {:?} in {}", actor.role, actor.checkout);
+        life.world.note(&title);
+        let began = Instant::now();
+        let verdict = life.take(*step);
+        println!("{name}, {title} ({} s)", began.elapsed().as_secs());
+        if let Err(finding) = verdict {
+            return Some(life.fail(finding, index + 1));
+        }
+    }
+    println!("{name} has passed, with {} rows", life.visitor.acknowledged("db").len());
+    None
+}
+
+impl Life<'_> {
+    fn begin(&mut self) -> Verdict {
+        self.create(Actor::FIRST)?;
+        self.visitor.start(&self.entries);
+        self.judge_data()?;
+        self.judge_jobs()
+    }
+
+    fn take(&mut self, Step { number, action, actor }: Step) -> Verdict {
+        let live = self.model.live;
+        match action {
+            Action::Deploy(change) => self.deploy(actor, change.apply(live, number), "up"),
+            Action::DeployWithoutRollback(change) => self.deploy(actor, change.apply(live, number), "up --no-rollback"),
+            Action::DeployWithoutBuild => self.deploy(actor, Change::Variable.apply(live, number), "up --no-build"),
+            Action::RollBack => self.roll_back(actor),
+            Action::RemoveAndDeploy => self.remove_and_deploy(actor),
+            Action::Restart => self.restart(actor),
+            Action::ToggleGallery => self.toggle_gallery(),
+            Action::SendInvoices => self.send_invoices(actor),
+            Action::KillContainer(service) => self.kill_container(service),
+            Action::HideUploads => self.hide_uploads(),
+        }?;
+        self.judge_data()?;
+        self.judge_jobs()
+    }
+
+    fn fail(self, finding: Finding, begun: usize) -> Failure {
+        self.world.note(&format!("broken: {}: {}", finding.rule, finding.evidence));
+        self.world.save_logs();
+        Failure { finding, begun, commands: self.world.commands() }
+    }
+}

@@ -1,0 +1,178 @@
+//! The steps of a life, and their generator.
+//!
+//! Each step begins and ends with a site that works, and states its change relative to what runs. Any selection of steps is
+//! therefore a life too, which shrinking relies on.
+
+use super::project::{CHECKOUTS, MOVED_VOLUME, Quirk, Version};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// The position in the whole life, from 1. It is also the value of what the step changes.
+    pub number: usize,
+    pub action: Action,
+    pub actor: Actor,
+}
+
+/// Who runs a command on the laptop, and in which directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Actor {
+    pub role: Role,
+    pub checkout: &'static str,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Admin,
+    Deployer,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    Deploy(Change),
+    DeployWithoutRollback(Change),
+    /// Changes a variable with `--no-build`, which must keep the code that runs.
+    DeployWithoutBuild,
+    RollBack,
+    RemoveAndDeploy,
+    Restart,
+    /// Deploys the stack that shares the uploads, or removes it if it runs.
+    ToggleGallery,
+    /// Runs the yearly job by hand.
+    SendInvoices,
+    KillContainer(&'static str),
+    /// Takes the uploads away from their node while `web` restarts, and then puts them back.
+    HideUploads,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    Nothing,
+    Code(Quirk),
+    Variable,
+    SharedVariable,
+    DatabaseImage,
+    /// A rollback of this has to ask, because the newer database has opened the data.
+    DatabaseImageAndCode(Quirk),
+    MovedVolume,
+}
+
+impl Actor {
+    pub const FIRST: Self = Self { role: Role::Admin, checkout: CHECKOUTS[0] };
+
+    pub fn as_admin(self) -> Self {
+        Self { role: Role::Admin, ..self }
+    }
+}
+
+impl Change {
+    pub fn apply(self, old: Version, number: usize) -> Version {
+        let database = if old.database == 1 { 2 } else { 1 };
+        match self {
+            Self::Nothing => old,
+            Self::Code(quirk) => Version { code: number, quirk, ..old },
+            Self::Variable => Version { variable: number, ..old },
+            Self::SharedVariable => Version { shared: number, ..old },
+            Self::DatabaseImage => Version { database, ..old },
+            Self::DatabaseImageAndCode(quirk) => Version { code: number, quirk, database, ..old },
+            Self::MovedVolume => Version { database: MOVED_VOLUME, ..old },
+        }
+    }
+}
+
+/// Returns the first `count` steps of a seed's life.
+pub fn generate(seed: u64, count: usize) -> Vec<Step> {
+    let mut random = Random(seed);
+    let mut actor = Actor::FIRST;
+    let mut steps = Vec::new();
+    for number in 1..=count {
+        // An actor stays for some steps, so that a fault of one role or checkout does not end every life at its start.
+        if random.pick(&[(1, true), (2, false)]) {
+            actor.role = random.pick(&[(1, Role::Admin), (1, Role::Deployer)]);
+            actor.checkout = random.pick(&CHECKOUTS.map(|checkout| (1, checkout)));
+        }
+        steps.push(Step { number, action: random.pick(ACTIONS), actor });
+    }
+    steps
+}
+
+/// SplitMix64, by Steele, Lea and Flood. A generator from a crate could change the lives with its next version.
+struct Random(u64);
+
+impl Random {
+    fn draw(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut bits = self.0;
+        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        bits ^ (bits >> 31)
+    }
+
+    /// Each choice comes after its weight.
+    fn pick<T: Copy>(&mut self, choices: &[(u64, T)]) -> T {
+        let mut rest = self.draw() % choices.iter().map(|(weight, _)| weight).sum::<u64>();
+        for &(weight, choice) in choices {
+            if rest < weight {
+                return choice;
+            }
+            rest -= weight;
+        }
+        unreachable!("the draw is below the sum of the weights")
+    }
+}
+
+const ACTIONS: &[(u64, Action)] = &[
+    (3, Action::Deploy(Change::Nothing)),
+    (5, Action::Deploy(Change::Code(Quirk::None))),
+    (2, Action::Deploy(Change::Code(Quirk::MigratesSlowly))),
+    (1, Action::Deploy(Change::Code(Quirk::MigrationFails))),
+    (1, Action::Deploy(Change::Code(Quirk::Crashes("web")))),
+    (1, Action::Deploy(Change::Code(Quirk::Crashes("api")))),
+    (1, Action::Deploy(Change::Code(Quirk::ListensElsewhere("web")))),
+    (1, Action::Deploy(Change::Code(Quirk::ListensElsewhere("api")))),
+    (2, Action::Deploy(Change::Variable)),
+    (2, Action::Deploy(Change::SharedVariable)),
+    (2, Action::Deploy(Change::DatabaseImage)),
+    (1, Action::Deploy(Change::DatabaseImageAndCode(Quirk::Crashes("web")))),
+    (2, Action::Deploy(Change::MovedVolume)),
+    (1, Action::DeployWithoutRollback(Change::Code(Quirk::Crashes("web")))),
+    (2, Action::DeployWithoutBuild),
+    (4, Action::RollBack),
+    (2, Action::RemoveAndDeploy),
+    (2, Action::Restart),
+    (3, Action::ToggleGallery),
+    (3, Action::SendInvoices),
+    (1, Action::KillContainer("web")),
+    (1, Action::KillContainer("db")),
+    (1, Action::KillContainer("queue")),
+    (2, Action::HideUploads),
+];
+
+#[test]
+fn a_seed_fixes_its_steps_whatever_the_length_of_the_life() {
+    assert_eq!(generate(7, 30)[..12], generate(7, 12));
+    assert_ne!(generate(7, 12), generate(8, 12));
+}
+
+#[test]
+fn the_ten_default_lives_have_every_action_and_deploys_by_every_actor() {
+    let steps: Vec<Step> = (1..=10).flat_map(|seed| generate(seed, 30)).collect();
+    for (_, action) in ACTIONS {
+        assert!(steps.iter().any(|step| step.action == *action), "{action:?}");
+    }
+    for role in [Role::Admin, Role::Deployer] {
+        for checkout in CHECKOUTS {
+            let actor = Actor { role, checkout };
+            assert!(steps.iter().any(|step| step.actor == actor && matches!(step.action, Action::Deploy(_))));
+        }
+    }
+}
+
+#[test]
+fn every_change_shows_in_the_answers_of_the_site() {
+    for (_, action) in ACTIONS {
+        if let Action::Deploy(change) = *action {
+            let is_same = change.apply(Version::FIRST, 1).answers() == Version::FIRST.answers();
+            assert_eq!(is_same, change == Change::Nothing, "{change:?}");
+        }
+    }
+}

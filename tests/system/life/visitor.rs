@@ -1,0 +1,69 @@
+//! The client that writes numbered rows all through a life, at each entry node in turn.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use crate::frame::Https;
+
+/// It ends when it is dropped.
+#[derive(Default)]
+pub struct Visitor(Arc<Mutex<Seen>>);
+
+#[derive(Clone, Debug)]
+pub struct FailedRequest {
+    pub service: &'static str,
+    pub began: Instant,
+    pub took: Duration,
+    pub error: String,
+}
+
+impl Visitor {
+    pub fn start(&self, entries: &[Https]) {
+        self.visit(entries.to_vec(), "web", "write");
+        self.visit(entries.to_vec(), "api", "version");
+    }
+
+    /// Returns the rows that `uploads`, `db` or `queue` has acknowledged.
+    pub fn acknowledged(&self, place: &str) -> BTreeSet<usize> {
+        self.0.lock().unwrap().rows.get(place).cloned().unwrap_or_default()
+    }
+
+    pub fn failures_since(&self, time: Instant) -> Vec<FailedRequest> {
+        self.0.lock().unwrap().failures.iter().filter(|failure| failure.began >= time).cloned().collect()
+    }
+
+    fn visit(&self, entries: Vec<Https>, service: &'static str, program: &'static str) {
+        let seen = Arc::downgrade(&self.0);
+        std::thread::spawn(move || {
+            for (row, entry) in entries.iter().cycle().enumerate() {
+                let began = Instant::now();
+                let answer = entry.post(&format!("{service}.internal/cgi-bin/{program}?{row}"));
+                let Some(seen) = seen.upgrade() else { return };
+                match answer {
+                    Ok(places) if program == "write" => {
+                        for place in places.split_whitespace() {
+                            seen.lock().unwrap().rows.entry(place.to_owned()).or_default().insert(row);
+                        }
+                    }
+                    Ok(_) => {}
+                    Err(error) => {
+                        let failure = FailedRequest { service, began, took: began.elapsed(), error: error.to_string() };
+                        seen.lock().unwrap().failures.push(failure);
+                    }
+                }
+                // Otherwise the two threads would keep each other alive.
+                drop(seen);
+                std::thread::sleep(PAUSE);
+            }
+        });
+    }
+}
+
+#[derive(Default)]
+struct Seen {
+    rows: BTreeMap<String, BTreeSet<usize>>,
+    failures: Vec<FailedRequest>,
+}
+
+const PAUSE: Duration = Duration::from_secs(1);

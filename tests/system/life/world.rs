@@ -1,0 +1,122 @@
+//! The machines of a life, and the record of the commands that it runs on them.
+
+use std::cell::RefCell;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use super::project;
+use super::steps::{Actor, Role};
+use crate::command::Ended;
+use crate::frame::{Host, Https, Lan, Runtime};
+use crate::needs;
+
+/// Three managers with ufw and a laptop with Docker, each in its own subnet.
+pub struct World {
+    pub nodes: Vec<Host>,
+    pub laptop: Host,
+    pub lan: Lan,
+    commands: RefCell<Vec<String>>,
+    logs: PathBuf,
+    transcript: File,
+}
+
+impl World {
+    /// Replaces the directory `logs`. Returns `None` if the machine lacks root or a program.
+    pub fn start(logs: &Path) -> Option<Self> {
+        let mut lan = ["docker", "dockerd", "haproxy", "ufw"].into_iter().all(needs::tool).then(Lan::start)??;
+        lan.outside.patience = PATIENCE;
+        let host = |name, runtime| {
+            let mut host = lan.routed_host(name, runtime);
+            host.patience = PATIENCE;
+            host
+        };
+        let nodes = Vec::from(["m1", "m2", "m3"].map(|name| host(name, Runtime::Crun)));
+        let laptop = host("laptop", Runtime::Runc);
+        for node in &nodes {
+            node.sh(FIREWALL).ok();
+        }
+        let first = &nodes[0];
+        first.start_node(first.container_flags());
+        for node in &nodes[1..] {
+            node.join(first, "manager", node.container_flags());
+        }
+        first.until_eq(3, || first.rows("members").iter().filter(|member| member["role"] == "voter").count());
+        first.skep("https enable --timeout 2m").ok();
+        laptop.write("admin", first.skep("user add op --role admin").ok());
+        laptop.write("deployer", first.skep("user add ci --role deployer --stack shop").ok());
+        laptop.start_engine_with("--bridge none --iptables=false");
+        project::install(&lan, &laptop);
+
+        let _ = fs::remove_dir_all(logs);
+        fs::create_dir_all(logs).unwrap();
+        let transcript = File::create(logs.join("commands.log")).unwrap();
+        Some(Self { nodes, laptop, lan, commands: RefCell::default(), logs: logs.to_owned(), transcript })
+    }
+
+    /// Returns a client of each entry node. The swarm has its private root only after the first deploy.
+    pub fn entries(&self) -> Vec<Https> {
+        let outside = &self.lan.outside;
+        outside.write("root.pem", self.nodes[0].until("skep cert root"));
+        let root = outside.path().join("root.pem");
+        let entry = |node: &Host| {
+            let mut entry = Https::new(outside, node.address, root.to_str().unwrap());
+            // An entry node may hold a request for 30 s.
+            entry.timeout = Duration::from_secs(40);
+            entry
+        };
+        self.nodes.iter().map(entry).collect()
+    }
+
+    /// Runs a script of a step, and records it.
+    pub fn run(&self, host: &Host, script: &str) -> Ended {
+        let command = format!("{}$ {script}", host.name);
+        self.note(&command);
+        let ended = host.sh(&format!("unset SKEP_DATA_DIR; {script}"));
+        let code = ended.code.unwrap_or(-1);
+        self.note(&format!("exit {code} after {:.1?}\n{}{}", ended.took, ended.stdout, ended.stderr));
+        self.commands.borrow_mut().push(if code == 0 { command } else { format!("{command}  # exits with {code}") });
+        ended
+    }
+
+    /// Runs a command of `skep` on the laptop, and records it.
+    pub fn skep(&self, actor: Actor, line: &str) -> Ended {
+        let key = match actor.role {
+            Role::Admin => "admin",
+            Role::Deployer => "deployer",
+        };
+        self.run(&self.laptop, &format!("cd {}; SKEP_CONTEXT=$(cat ~/{key}) skep {line}", actor.checkout))
+    }
+
+    /// Adds a text to the transcript, with the time in the format of the nodes' logs.
+    pub fn note(&self, text: &str) {
+        writeln!(&self.transcript, "{} {text}", humantime::format_rfc3339_millis(SystemTime::now())).unwrap();
+    }
+
+    pub fn commands(&self) -> Vec<String> {
+        self.commands.borrow().clone()
+    }
+
+    /// Saves the logs of the nodes, and what the swarm says about itself.
+    pub fn save_logs(&self) {
+        for node in &self.nodes {
+            fs::write(self.logs.join(format!("{}.log", node.name)), node.log("node")).unwrap();
+        }
+        let mut state = String::new();
+        for line in ["stack ps shop", "stack history shop", "volume ls", "route ls", "stack logs -t -n 5 shop"] {
+            state += &format!("$ skep {line}\n{}\n", self.nodes[0].skep(&format!("{line} 2>&1")).stdout);
+        }
+        fs::write(self.logs.join("state.log"), state).unwrap();
+    }
+}
+
+/// Many lives share the processors.
+const PATIENCE: Duration = Duration::from_secs(400);
+/// These are the ports that the manual says to open. The nodes lie in 10.90.0.0/22, and the laptop does not.
+const FIREWALL: &str = "sed -i 's/^IPV6=.*/IPV6=no/; /^IPT_SYSCTL/d' /etc/default/ufw
+    sed -i 's/^LOGLEVEL=.*/LOGLEVEL=off/' /etc/ufw/ufw.conf
+    ufw allow 80,443,4242/tcp
+    ufw allow proto udp from 10.90.0.0/22 to any port 4789,20000:29999
+    ufw allow proto tcp from 10.90.0.0/22 to any port 20000:29999
+    ufw --force enable";
