@@ -1,8 +1,9 @@
 //! Invents values of any type that can be deserialized, so that no list of variants can be incomplete.
 //!
 //! Each option is `Some`, each collection has one item, and each enum takes its variants in turn. Neighbouring fields get
-//! different values, so that a change of their order shows.
+//! different values, so that a change of their order shows. JSON names its fields and leaves some out, so it has other [`Shape`]s.
 
+use std::any::type_name;
 use std::collections::BTreeMap;
 
 use serde::de::value::{Error, U32Deserializer};
@@ -10,15 +11,35 @@ use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
+use crate::base::types::workload::https::Cidr;
+
 #[derive(Default)]
 pub struct Inventor {
+    shape: Shape,
     number: u8,
     flag: bool,
+    /// The next string is parsed as a network.
+    wants_network: bool,
     /// By the type name of each enum that was met: how many values it has had, and how many variants it has.
     enums: BTreeMap<&'static str, (usize, usize)>,
 }
 
+#[derive(Clone, Copy, Default, PartialEq)]
+pub enum Shape {
+    /// Flags are set and clear in turn.
+    #[default]
+    Alternating,
+    /// Every flag is set, so that no field is left out.
+    Full,
+    /// Flags are clear, and options, collections and strings are empty.
+    Sparse,
+}
+
 impl Inventor {
+    pub fn new(shape: Shape) -> Self {
+        Self { shape, ..Self::default() }
+    }
+
     /// At least one value. Together with the earlier values they have every variant of every enum in `T`.
     pub fn values<T: DeserializeOwned>(&mut self) -> Vec<T> {
         let mut values = Vec::new();
@@ -41,6 +62,30 @@ impl Inventor {
         self.number = self.number % 31 + 1;
         self.number
     }
+
+    fn flag(&mut self) -> bool {
+        self.flag = !self.flag;
+        match self.shape {
+            Shape::Alternating => self.flag,
+            Shape::Full => true,
+            Shape::Sparse => false,
+        }
+    }
+
+    fn string(&mut self) -> String {
+        if self.wants_network {
+            format!("10.0.{}.0/24", self.number())
+        } else if self.shape == Shape::Sparse {
+            String::new()
+        } else {
+            format!("s{}", self.number())
+        }
+    }
+
+    /// Returns the number of items in a collection or an option.
+    fn length(&self) -> usize {
+        usize::from(self.shape != Shape::Sparse)
+    }
 }
 
 type Invented<'de, V> = Result<<V as Visitor<'de>>::Value, Error>;
@@ -60,24 +105,24 @@ impl<'de> Deserializer<'de> for &mut Inventor {
 
     methods! { self, visitor;
         deserialize_any() => visitor.visit_u8(self.number());
-        deserialize_bool() => { self.flag = !self.flag; visitor.visit_bool(self.flag) };
+        deserialize_bool() => visitor.visit_bool(self.flag());
         deserialize_str() => self.deserialize_string(visitor);
-        deserialize_string() => visitor.visit_string(format!("s{}", self.number()));
+        deserialize_string() => visitor.visit_string(self.string());
         deserialize_bytes() => self.deserialize_byte_buf(visitor);
         deserialize_byte_buf() => visitor.visit_byte_buf(format!("b{}", self.number()).into_bytes());
-        deserialize_option() => visitor.visit_some(self);
+        deserialize_option() => if self.length() == 0 { visitor.visit_none() } else { visitor.visit_some(self) };
         deserialize_unit() => visitor.visit_unit();
         deserialize_unit_struct(_: &'static str) => visitor.visit_unit();
         deserialize_newtype_struct(_: &'static str) => visitor.visit_newtype_struct(self);
-        deserialize_seq() => self.deserialize_tuple(1, visitor);
+        deserialize_seq() => visitor.visit_seq(Items { left: self.length(), inventor: self });
         deserialize_tuple(left: usize) => visitor.visit_seq(Items { inventor: self, left });
         deserialize_tuple_struct(_: &'static str, length: usize) => self.deserialize_tuple(length, visitor);
         deserialize_struct(_: &'static str, fields: Names) => self.deserialize_tuple(fields.len(), visitor);
-        deserialize_map() => visitor.visit_map(Items { inventor: self, left: 1 });
+        deserialize_map() => visitor.visit_map(Items { left: self.length(), inventor: self });
     }
 
     fn deserialize_enum<V: Visitor<'de>>(self, _: &'static str, names: Names, visitor: V) -> Invented<'de, V> {
-        let (uses, variants) = self.enums.entry(std::any::type_name::<V::Value>()).or_insert((0, names.len()));
+        let (uses, variants) = self.enums.entry(type_name::<V::Value>()).or_insert((0, names.len()));
         let index = (*uses % *variants) as u32;
         *uses += 1;
         visitor.visit_enum(Variant { inventor: self, index })
@@ -99,6 +144,7 @@ impl<'de> SeqAccess<'de> for Items<'_> {
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
         let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
         self.left = left;
+        self.inventor.wants_network = type_name::<S::Value>().contains(type_name::<Cidr>());
         seed.deserialize(&mut *self.inventor).map(Some)
     }
 }

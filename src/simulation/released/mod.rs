@@ -3,17 +3,24 @@
 //! `tests/golden/VERSION` holds what [`record_this_version`] wrote when it was compiled with the source of that release. Those
 //! files never change. Each line is a [`Sample`].
 
+mod extensible;
+mod history;
 mod invent;
 mod reports;
+mod repositories;
 mod stored;
 mod wire;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use serde_json::Value;
+use tempfile::TempDir;
 
-const RELEASES: [&str; 1] = ["0.3.0"];
+const RELEASES: [&str; 2] = ["0.3.0", "0.4.0"];
+/// These releases have records, contexts, a history of events and backup repositories.
+const RELEASES_FROM_LEVEL_5: &[&str] = RELEASES.split_at(1).1;
 
 /// A line has the three fields in this order, with the bytes in hexadecimal.
 struct Sample {
@@ -34,6 +41,10 @@ fn record_this_version() {
         ("listings", stored::listings()),
         ("descriptions", reports::descriptions()),
         ("statuses", reports::statuses()),
+        ("extensible", extensible::samples()),
+        ("events", history::record(&dir)),
+        ("parts", repositories::parts()),
+        ("copies", repositories::record(&dir)),
     ];
     for (file, samples) in files {
         let lines = samples.iter().map(|it| format!("{} {} {}\n", it.name, hex(&it.bytes), it.meaning));
@@ -60,6 +71,14 @@ impl Sample {
 
 fn directory(release: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release)
+}
+
+/// Copies a directory of a release into a temporary one, for code that writes where it reads.
+fn scratch_copy(release: &str, name: &str) -> TempDir {
+    let scratch = tempfile::tempdir().unwrap();
+    let status = Command::new("cp").arg("-r").arg(directory(release).join(name)).arg(scratch.path()).status();
+    assert!(status.unwrap().success(), "cannot copy {release}/{name}");
+    scratch
 }
 
 fn recorded(release: &str, file: &str) -> Vec<Sample> {

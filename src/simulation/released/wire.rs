@@ -13,6 +13,7 @@ use super::invent::Inventor;
 use super::{Sample, of_all_releases};
 use crate::base::codec::envelope;
 use crate::base::types::api::*;
+use crate::base::types::workload::change::TaskEdit;
 use crate::base::types::workload::stream::{Message, Usage};
 use crate::base::types::workload::wire::*;
 use crate::transport::stream::{self, Stream};
@@ -76,6 +77,7 @@ fn formats() -> Vec<(&'static str, Box<dyn Format>)> {
         ("report", version_1::<ReportRequest>()),
         ("session", version_1::<SessionRequest>()),
         ("session-item", version_1::<SessionItem>()),
+        ("task-edit", version_2::<TaskEdit>()),
     ]
 }
 
