@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::config::ImageConfig;
 use super::error::PullError;
-use super::platform::Platform;
 use super::pushed::Pushed;
 use super::settings::SettingsDirs;
 use super::source::{KeptManifests, Source};
+use crate::base::image::platform::Platform;
 use crate::base::types::object::Sensitive;
 
 /// Docker Hub counts it as a pull.

@@ -7,10 +7,10 @@ use std::path::Component;
 use super::archive::Archive;
 use super::config::ImageConfig;
 use super::manifest::{self, ConfigBlob, Manifest};
-use super::platform::Platform;
 use super::saved::Saved;
 use super::{challenge, layer, transport};
 use crate::base::image::digest::Digest;
+use crate::base::image::platform::Platform;
 use crate::base::image::reference::Reference;
 
 /// Reads `text` as a name, a challenge and a redirect. Both forms of a name mean what the name does.

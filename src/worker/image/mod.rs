@@ -16,7 +16,6 @@
 //! |---|---|
 //! | `error` | why a pull or a look-up failed |
 //! | `json` | reads JSON as Go does |
-//! | `platform` | which images this machine runs |
 //! | `config` | an image's defaults for its containers |
 //! | `manifest` | indexes, manifests and configuration blobs |
 //! | `layout` | the store's directories |
@@ -55,7 +54,6 @@ mod layer;
 mod layout;
 mod manifest;
 mod pack;
-mod platform;
 mod pull;
 mod pushed;
 mod registry;
@@ -69,6 +67,7 @@ mod tests;
 mod tls;
 mod transport;
 
+pub use crate::base::image::platform::Platform;
 pub use config::ImageConfig;
 pub use credentials::{entries_for, stored_registry_auth};
 pub use declared::{config_in_registry, config_of_pushed};
@@ -77,7 +76,6 @@ pub use job::{LayerJob, Layers, decompressed, run_job};
 pub use layer::volume::unpack_volume;
 pub use layout::layer_dir;
 pub use pack::pack_volume;
-pub use platform::Platform;
 pub use pushed::{Export, Pushed};
 pub use saved::{Built, KnownLayers, Saved, SavedImage};
 pub use settings::SettingsDirs;

@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::error::{PullError, cannot};
 use super::manifest::{self, ConfigBlob, Descriptor, MAX_MANIFEST_BYTES, Manifest};
-use super::platform::Platform;
 use super::registry::Patience;
 use super::source::Chosen;
 use crate::base::image::digest::{Digest, Hasher};
+use crate::base::image::platform::Platform;
 use crate::base::sys::time::monotonic;
 use crate::base::types::workload::stream::{Message, Request};
 use crate::base::types::{Code, Status};

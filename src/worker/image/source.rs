@@ -8,12 +8,12 @@ use ureq::http::Method;
 
 use super::error::{PullError, printable};
 use super::manifest::{self, ACCEPT, ConfigBlob, Descriptor, MAX_MANIFEST_BYTES, Manifest};
-use super::platform::Platform;
 use super::registry::{Patience, Registry};
 use super::settings::{Endpoint, PullSettings, SettingsDirs};
 use super::transport::header;
 use crate::base::image::digest::Digest;
 use crate::base::image::login::Login;
+use crate::base::image::platform::Platform;
 use crate::base::image::reference::Reference;
 use crate::base::sys::mutex::lock;
 use crate::base::sys::time::monotonic;

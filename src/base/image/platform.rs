@@ -4,8 +4,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::error::printable;
-
 /// In Go's words, as images have them: `linux`, `arm64`, `v8`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -70,7 +68,9 @@ impl Platform {
 impl fmt::Display for Platform {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let variant = self.variant.iter().filter(|it| !it.is_empty()).map(|it| format!("/{it}")).collect::<String>();
-        f.write_str(&printable(&format!("{}/{}{variant}", self.os, self.architecture)))
+        // The words come from a registry.
+        let text = format!("{}/{}{variant}", self.os, self.architecture).replace(char::is_control, " ");
+        write!(f, "{text:.100}")
     }
 }
 
