@@ -3,6 +3,7 @@
 //! Not here: registries and layers (`worker::image`), and the images that were pushed (`manager::images`).
 
 pub mod digest;
+pub mod emulation;
 pub mod login;
 pub mod platform;
 pub mod reference;

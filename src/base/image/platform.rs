@@ -1,8 +1,10 @@
-//! Which images this machine runs.
+//! The platforms of images, and which of them a machine runs.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+use crate::base::types::object;
 
 /// In Go's words, as images have them: `linux`, `arm64`, `v8`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +31,54 @@ impl Platform {
         });
         let variant = variant.or_else(|| amd64_level().map(|level| format!("v{level}")));
         Self { architecture: architecture.to_owned(), os: "linux".to_owned(), variant }
+    }
+
+    /// Returns the best platform that a kernel with this `uname -m` may run. That word does not give the level of x86-64.
+    pub fn of_machine(machine: &str) -> Self {
+        let architecture = match machine {
+            "x86_64" => "amd64/v4",
+            "armv8l" => "arm/v8",
+            "armv7l" => "arm/v7",
+            "armv6l" => "arm/v6",
+            "i586" | "i686" | "x86" => "386",
+            "loongarch64" => "loong64",
+            other => normal_architecture(other),
+        };
+        Self::parse(&format!("linux/{architecture}"))
+    }
+
+    /// Returns the platform of a node with this `uname -m`. A 32-bit system may have a 64-bit kernel, so the binary counts too.
+    pub fn native(machine: &str) -> Self {
+        let kernel = Self::of_machine(machine);
+        if kernel.rank(&Self::own()).is_some() { Self::own() } else { kernel }
+    }
+
+    /// Returns the variant of this platform for which base images are commonly built.
+    pub fn baseline(&self) -> Self {
+        let (architecture, version) = self.normal();
+        let variant = (architecture == "arm").then(|| format!("v{}", version.min(7)));
+        Self { architecture: architecture.to_owned(), os: self.os.clone(), variant }
+    }
+
+    /// Returns it as an entry of a placement, in the form that `manager::constraint::platforms` describes.
+    pub fn entry(&self) -> object::Platform {
+        let architecture = match self.normal() {
+            (name @ "arm", version @ 5..=8) | (name @ "amd64", version @ 2..=4) => format!("{name}/v{version}"),
+            (name, _) => format!("{name:.32}"),
+        };
+        let os = if self.os == "linux" { String::new() } else { format!("{:.32}", self.os) };
+        object::Platform { architecture, os }
+    }
+
+    /// Reads what [`Self::entry`] writes for Linux.
+    pub fn of_entry(entry: &object::Platform) -> Option<Self> {
+        let name = entry.architecture.to_lowercase();
+        (entry.os.is_empty() && !name.is_empty()).then(|| Self::of_machine(normal_architecture(&name)))
+    }
+
+    /// Whether an emulator of this platform runs the image. One for 64 bits runs no programs for 32.
+    pub fn emulates(&self, image: &Self) -> bool {
+        self.normal().0 == image.normal().0 && self.rank(image).is_some()
     }
 
     /// Reads what [`Display`](std::fmt::Display) writes.

@@ -2,13 +2,16 @@
 //!
 //! Values compare ignoring case. A label that a node lacks has the empty value, so `==` fails and `!=` holds.
 
+pub mod platforms;
+
 use std::borrow::Cow;
 use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::base::types::object::{Node, Platform, TaskSpec};
+pub use self::platforms::has_platform;
+use crate::base::types::object::{Node, TaskSpec};
 
 /// One condition on a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,14 +132,6 @@ impl fmt::Display for Key {
 
 /// The keys, for hints.
 pub const KEYS: &str = "node.id, node.hostname, node.ip, node.role, node.platform.os, node.platform.arch, node.labels.NAME, engine.labels.NAME";
-
-/// Whether the node has one of the platforms of a spec, or the spec names none.
-pub fn has_platform(spec: &TaskSpec, node: &Node) -> bool {
-    let platforms: &[Platform] = spec.placement.as_ref().map_or(&[], |placement| &placement.platforms);
-    let fits = |wanted: &str, actual: &str| wanted.is_empty() || wanted.eq_ignore_ascii_case(actual);
-    let (os, actual) = (&node.description.os, architecture(&node.description.architecture));
-    platforms.is_empty() || platforms.iter().any(|it| fits(&it.os, os) && fits(architecture(&it.architecture), actual))
-}
 
 /// The IP address or host name at which others reach a node, without port and brackets.
 pub fn host(node: &Node) -> &str {

@@ -7,7 +7,7 @@ use crate::base::types::NodeId;
 use crate::base::types::duration::short_duration;
 use crate::base::types::labels::{self, DEVICES};
 use crate::base::types::object::{
-    Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, PublishMode, Service, Task,
+    Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, PublishMode, Service, Task, TaskSpec,
 };
 use crate::base::types::workload::DOCKER_EXECUTOR;
 use crate::base::types::workload::devices::Device;
@@ -19,7 +19,7 @@ use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::volumes::{self as volume_types, Claim};
 use crate::consensus::store::State;
 use crate::manager::allocator::port_name;
-use crate::manager::constraint::{Constraint, has_platform};
+use crate::manager::constraint::{Constraint, has_platform, platforms};
 use crate::manager::encryption;
 use crate::manager::images::names;
 use crate::manager::volumes::{self, Ties};
@@ -43,10 +43,13 @@ pub struct Needs<'a> {
 }
 
 /// The first thing that keeps a task off a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Obstacle<'a> {
     Constraint(&'a Constraint),
-    Platform,
+    /// The node runs none of the platforms of this spec.
+    Platform(&'a TaskSpec),
+    /// The node cannot run the image of this service, which shares a volume with the task.
+    OtherPlatform(&'a str),
     /// The node does not have this claim.
     Volume(&'a Claim),
     VolumeInUse(&'a str),
@@ -151,8 +154,18 @@ impl<'a> Needs<'a> {
         let of_other = || self.others_constraints.iter().find(|(_, constraint)| !constraint.holds(node));
         elsewhere
             .or_else(|| self.constraints.iter().find(|constraint| !constraint.holds(node)).map(Obstacle::Constraint))
-            .or_else(|| (!has_platform(&self.task.spec, node)).then_some(Obstacle::Platform))
+            .or_else(|| (!has_platform(&self.task.spec, node)).then_some(Obstacle::Platform(&self.task.spec)))
             .or_else(|| of_other().map(|(service, _)| Obstacle::OtherService(service)))
+            .or_else(|| self.other_platform(node))
+    }
+
+    /// This only guides the first claim. Afterwards a wrong image of the other service must not keep this one down.
+    fn other_platform(&self, node: &Node) -> Option<Obstacle<'_>> {
+        if !self.ties.claims.is_empty() {
+            return None;
+        }
+        let other = self.ties.others.iter().find(|other| !has_platform(&other.spec.task, node))?;
+        Some(Obstacle::OtherPlatform(&other.spec.annotations.name))
     }
 
     fn unusable_volume(&self, node: &Node) -> Option<Obstacle<'_>> {
@@ -232,7 +245,7 @@ impl Obstacle<'_> {
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Constraint(_) => "scheduling constraints not satisfied",
-            Self::Platform => "unsupported platform",
+            Self::Platform(_) | Self::OtherPlatform(_) => "unsupported platform",
             Self::Volume(_) => "its pinned volumes are on different nodes",
             Self::VolumeInUse(_) => "an earlier task still has its pinned volume",
             Self::VolumeHeld(_) => "its volume is being moved, imported, restored or saved",
@@ -283,7 +296,8 @@ impl Obstacle<'_> {
         let cpus = |nano_cpus: &i64| *nano_cpus as f64 / 1e9;
         match self {
             Self::Constraint(constraint) => format!("{lacks} {constraint}"),
-            Self::Platform => format!("{has} another platform"),
+            Self::Platform(spec) => format!("{has} another platform than the image's {}", platforms::describe(spec)),
+            Self::OtherPlatform(name) => format!("cannot run the image of {name}, which shares a volume"),
             Self::Volume(claim) => format!("{lacks} volume {}, which is pinned to {}", claim.name, claim.hostname),
             Self::VolumeInUse(name) => format!("still {has} an earlier task with volume {name}"),
             Self::VolumeHeld(name) => format!("{is} busy with a move, an import, a restore or a backup of {name}"),

@@ -1,5 +1,7 @@
 //! What a node tells others about itself.
 
+use crate::base::image::emulation::emulated;
+use crate::base::image::platform::Platform;
 use crate::base::pki;
 use crate::base::types::api::{FEATURE_LEVEL, Hello, PROTOCOL};
 use crate::base::types::object::NodeDescription;
@@ -30,6 +32,11 @@ pub fn describe_machine(name: Option<&str>) -> NodeDescription {
         ..NodeDescription::default()
     };
     description.state_feature_level();
+    let native = Platform::native(&description.architecture);
+    description.update_facts(|facts| {
+        facts.platforms.native = Some(native.to_string());
+        facts.platforms.emulated = emulated().iter().map(Platform::to_string).collect();
+    });
     description
 }
 

@@ -82,7 +82,11 @@ fn each_filter_keeps_a_task_off_a_node_and_says_so() {
         (one.clone().placement(|it| it.max_replicas = 1), 1, "the 1 replicas that --replicas-max-per-node allows"),
         (one.clone().publish(PublishMode::Host, 80), 1, "has port 80/tcp in use"),
         (one.clone().reserve(|it| it.nano_cpus = 500_000_000), 0, "has 0 CPUs of the 0.5 needed"),
-        (one.clone().placement(|it| it.platforms = vec![platform]), 0, "has another platform"),
+        (
+            one.clone().placement(|it| it.platforms = vec![platform]),
+            0,
+            "has another platform than the image's linux/arm64",
+        ),
         (
             one.with(|it| it.task.runtime = Runtime::Generic { kind: "wasm".into(), payload: vec![] }),
             0,

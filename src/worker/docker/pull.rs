@@ -12,7 +12,9 @@ use super::engine::{Engine, EngineError, if_found, text};
 use super::load;
 use super::table::Shared;
 use crate::base::http::{Query, Request, encode_path};
+use crate::base::image::emulation::emulated;
 use crate::base::image::login::is_for_registry;
+use crate::base::image::platform::Platform;
 use crate::base::image::reference::Reference;
 use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic};
@@ -34,6 +36,8 @@ pub struct Pull {
     credentials: Sensitive,
     /// For a pushed image: its tag on the engine, and its digest.
     pushed: Option<(String, String)>,
+    /// The engine pulls an image that needs an emulator only if it is asked for that platform.
+    platform: Option<Platform>,
     progress: Mutex<Progress>,
     /// The tasks to wake when it ends.
     tasks: Mutex<Vec<ObjectId>>,
@@ -54,6 +58,7 @@ impl Pulls {
 
     /// Joins a pull of the spec's image that is under way, or begins one.
     pub fn join(&self, shared: &Arc<Shared>, engine: &Arc<Engine>, task: &Task, spec: &ContainerSpec) -> Arc<Pull> {
+        let platform = emulated_platform(task);
         let (pushed, task) = (load::tag(task).zip(pushed::digest_of(task).map(str::to_owned)), task.id);
         let mut pulls = lock(&self.pulls);
         pulls.retain(|pull| pull.upgrade().is_some_and(|pull| matches!(pull.progress(), Progress::Pulling(_))));
@@ -68,6 +73,7 @@ impl Pulls {
             image: spec.image.clone(),
             credentials: spec.registry_auth.clone(),
             pushed,
+            platform,
             progress: Mutex::new(Progress::Pulling(format!("pulling {}", spec.image))),
             tasks: Mutex::new(vec![task]),
         });
@@ -98,7 +104,10 @@ impl Pull {
             return Err(refused(pushed::NOT_PUSHED.to_owned()));
         }
         let (name, tag) = split_reference(&self.image);
-        let query = Query::default().with("fromImage", name).with("tag", tag);
+        let mut query = Query::default().with("fromImage", name).with("tag", tag);
+        if let Some(platform) = &self.platform {
+            query = query.with("platform", platform.to_string().as_str());
+        }
         let request = Request::new("POST", format!("/images/create?{query}"));
         // The engine sends a login to any registry.
         if Reference::parse(&self.image).is_ok_and(|it| !is_for_registry(&self.credentials, &it.registry)) {
@@ -140,6 +149,16 @@ pub fn ahead(
             Progress::Done | Progress::Failed(_) => ControlFlow::Break(Ok(())),
         }
     })
+}
+
+/// Returns the platform of a task's image that this node emulates, if it runs none of them natively.
+fn emulated_platform(task: &Task) -> Option<Platform> {
+    let entries = &task.spec.placement.as_ref()?.platforms;
+    let offered = || entries.iter().filter_map(Platform::of_entry);
+    if offered().any(|image| Platform::own().rank(&image).is_some()) {
+        return None;
+    }
+    offered().find(|image| emulated().iter().any(|emulator| emulator.emulates(image)))
 }
 
 fn run_load(
@@ -271,8 +290,14 @@ mod tests {
         let login = base64::encode(br#"{"password":"hunter2","serveraddress":"https://index.docker.io/v1/"}"#);
         let has_login = |image: &str| {
             let (image, credentials) = (image.to_owned(), Sensitive(login.clone().into_bytes()));
-            let pull =
-                Pull { image, credentials, pushed: None, progress: Progress::Done.into(), tasks: Mutex::default() };
+            let pull = Pull {
+                image,
+                credentials,
+                pushed: None,
+                platform: None,
+                progress: Progress::Done.into(),
+                tasks: Mutex::default(),
+            };
             pull.request().map(|request| request.headers.get("X-Registry-Auth").is_some())
         };
         assert_eq!(["team/app", "other.test/team/app"].map(has_login), [Ok(true), Ok(false)]);

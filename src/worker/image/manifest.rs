@@ -7,6 +7,7 @@ use super::config::{ImageConfig, nullable};
 use super::error::{PullError, printable};
 use super::json;
 use crate::base::image::digest::Digest;
+use crate::base::image::emulation::emulated;
 use crate::base::image::platform::Platform;
 
 /// Without all four, a registry answers 404 or chooses a platform itself.
@@ -62,11 +63,14 @@ impl Manifest {
     }
 }
 
-/// The entry of an index that suits `own` best. One without a platform comes last.
+/// The entry of an index that suits `own` best. One without a platform comes next, and one that needs an emulator last.
 pub fn choose<'a>(entries: &'a [Descriptor], own: &Platform) -> Result<&'a Descriptor, PullError> {
     let rank = |entry: &Descriptor| entry.platform.as_ref().map_or(Some(usize::MAX), |it| own.rank(it));
     let best = entries.iter().filter_map(|entry| Some((rank(entry)?, entry))).min_by_key(|(rank, _)| *rank);
-    best.map(|(_, entry)| entry).ok_or_else(|| {
+    let by_emulator = |emulator: &Platform| {
+        entries.iter().find(|entry| entry.platform.as_ref().is_some_and(|image| emulator.emulates(image)))
+    };
+    best.map(|(_, entry)| entry).or_else(|| emulated().iter().find_map(by_emulator)).ok_or_else(|| {
         let others = printable(&Vec::from_iter(platforms(entries).iter().map(Platform::to_string)).join(", "));
         PullError::NotFound(format!("the image is not built for {own}, only for [{others}]"))
     })

@@ -27,6 +27,7 @@ pub(crate) struct NodeFacts {
     pub is_shutting_down: bool,
     /// The node runs built-in containers, and has no program for `--init`.
     pub lacks_init: bool,
+    pub platforms: NodePlatforms,
 
     // The facts of 0.3.0. `NodeDescription` also has a method that reads each one alone, for loops over nodes or tasks.
     /// Of the node's build. Releases below level 3 do not state it.
@@ -58,6 +59,15 @@ pub(crate) struct NodeFacts {
     /// The leader sets it, whatever the node has stated.
     #[serde(skip)]
     pub address_check: AddressCheck,
+}
+
+/// The images that a node can run. Each text is a platform, such as `linux/arm/v7`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodePlatforms {
+    /// The node also runs what this platform falls back on. A node below feature level 6 states none.
+    pub native: Option<String>,
+    pub emulated: Vec<String>,
 }
 
 /// Whether a node can run the tasks of an executor.
@@ -109,6 +119,11 @@ impl NodeDescription {
     /// [`NodeFacts::lacks_init`] alone.
     pub(crate) fn lacks_init(&self) -> bool {
         self.json_facts().lacks_init
+    }
+
+    /// Returns [`NodeFacts::platforms`] alone.
+    pub(crate) fn platforms(&self) -> NodePlatforms {
+        self.json_facts().platforms
     }
 
     pub(super) fn entries(&self, wanted: &'static str) -> impl Iterator<Item = &str> {

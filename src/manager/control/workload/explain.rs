@@ -17,6 +17,7 @@ use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
 use crate::manager::allocator::{TaskPorts, fixed_address, links, networks, port_name};
 use crate::manager::backup::standby;
+use crate::manager::constraint::has_platform;
 use crate::manager::https::judge;
 use crate::manager::orchestrator::progress::{self, CrashLoop, Holdup};
 use crate::manager::scheduler::{self, Loads, Needs, Obstacle};
@@ -70,6 +71,12 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Findings
         Convergence::Converging { .. } => summary.push_str(&format!(", {} updated", counts.up_to_date)),
         Convergence::Failed { reason, .. } => explainer.add(None, reason),
         Convergence::Converged => {}
+    }
+    if service.spec.mode.is_global() && counts.desired > 0 {
+        let unfit = state.nodes().filter(|node| !has_platform(&service.spec.task, node)).count();
+        if unfit > 0 {
+            summary.push_str(&format!("; of the nodes, {}", Obstacle::Platform(&service.spec.task).describe(unfit, 0)));
+        }
     }
     if service.spec.mode.is_global() && counts.desired == 0 {
         let (spec, service_annotations) = (service.spec.task.clone(), service.spec.annotations.clone());
