@@ -237,7 +237,7 @@ fn secret(project: &Project, fields: &mut Fields) -> Result<(String, BuildSecret
     }
 }
 
-fn platform(text: &str) -> Result<String, String> {
+pub(super) fn platform(text: &str) -> Result<String, String> {
     let is_word =
         |part: &str| !part.is_empty() && part.chars().all(|it| it.is_ascii_alphanumeric() || "_.".contains(it));
     match text.strip_prefix("linux/").filter(|rest| rest.splitn(2, '/').all(is_word)) {

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::existing::{self, Surroundings};
+use super::images::placement;
 use super::node::Warnings;
 use super::plan::{DeployPlan, Existing, Operation, Step, StoredData};
-use super::storage::{self, Facts, NewClaim, StoragePlan};
+use super::storage::{self, Facts, ImageFindings, NewClaim, StoragePlan};
 use super::{DataSpec, NAMESPACE_LABEL, Stack, role, travel, up};
 use crate::base::sys::order::Order as _;
 use crate::base::types::api::{Filter, Write};
@@ -58,13 +59,17 @@ impl Swarm<'_> {
             networks: self.client.networks(&all, false, self.timeout)?,
             data: self.stored_data(stack)?,
         };
-        let (mut facts, has_unknown_image) = self.name_image_volumes(stack, &existing.services, warnings)?;
+        let (mut facts, images) = self.name_image_volumes(stack, &existing.services, warnings)?;
+        let has_unknown_image = images.has_unknown_image;
+        let nodes = self.nodes_for_platforms()?;
+        placement::limit_stack(stack, &existing.services, nodes.as_deref(), warnings).map_err(ClientError::Refused)?;
         facts.is_of_deployer = user.is_some();
         existing::adapt(stack, &existing.services, &existing.networks, &surroundings, warnings)
             .map_err(ClientError::Refused)?;
         self.check_entry_ports(stack, &existing.services)?;
         // Those two steps may have added volumes and pins.
         facts.ask(self.client, stack, &existing.services, self.timeout);
+        images.check(&facts).map_err(ClientError::Refused)?;
         let storage = StoragePlan::new(stack, &existing.services, &facts, options.skips_silent_nodes, warnings);
         let mut plan = DeployPlan::new(stack, &existing, options.prunes, warnings)
             .map_err(|status| ClientError::Refused(role::explain_missing(user.as_ref(), status)))?;
@@ -108,13 +113,12 @@ impl Swarm<'_> {
         self.name_image_volumes(stack, &services, warnings).map(drop)
     }
 
-    /// Also returns whether the image of a new service is unknown.
     fn name_image_volumes(
         &mut self,
         stack: &mut Stack,
         services: &[Service],
         warnings: &mut Warnings,
-    ) -> Result<(Facts, bool), ClientError> {
+    ) -> Result<(Facts, ImageFindings), ClientError> {
         let mut facts = Facts::read(self.client, stack, self.timeout)?;
         facts.ask(self.client, stack, services, self.timeout);
         if let Some(project) = facts.of_project(stack, services).filter(|it| !it.image_digests.is_empty()) {
@@ -125,8 +129,8 @@ impl Swarm<'_> {
             }
             storage::keep_images(stack, project, &pushed, warnings);
         }
-        let has_unknown_image = storage::name_image_volumes(stack, services, &facts, warnings);
-        Ok((facts, has_unknown_image))
+        let findings = storage::name_image_volumes(stack, services, &facts, warnings);
+        Ok((facts, findings))
     }
 
     /// Brings the data of anonymous volumes along, and makes the claims. Running it again repeats nothing.

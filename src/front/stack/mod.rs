@@ -28,6 +28,7 @@ mod existing;
 mod expand;
 mod fields;
 mod guards;
+pub mod images;
 mod load;
 mod merge;
 mod node;
@@ -139,8 +140,10 @@ pub struct Stack {
     directory: Option<String>,
     /// Of the bind mounts of all profiles.
     written_sources: Vec<PathBuf>,
-    /// The `VOLUME` paths of the images that a registry has told of.
-    pub image_volumes: BTreeMap<String, Vec<String>>,
+    /// What a builder, a manager or a registry has told of the images.
+    pub known_images: images::KnownImages,
+    /// The keys are the names of the services. It is empty outside Compose's dialect.
+    pub image_keys: BTreeMap<String, images::ImageKeys>,
     /// In Compose's dialect, in the order of `depends_on`.
     pub images: Vec<BuiltImage>,
     /// See [`Project::is_up`].
@@ -191,6 +194,10 @@ struct ServiceDefinition {
 impl Stack {
     pub fn is_compose(&self) -> bool {
         self.dialect == Dialect::Compose
+    }
+
+    pub const fn is_up(&self) -> bool {
+        self.is_up
     }
 
     pub fn specs_mut(&mut self) -> impl Iterator<Item = &mut ServiceSpec> {

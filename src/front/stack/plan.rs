@@ -457,7 +457,7 @@ fn carry_over(old: &ServiceSpec, new: &mut ServiceSpec) {
 }
 
 /// Keeps the digest to which an earlier deploy has pinned a stack's image, unless the tag has been resolved to another.
-/// The platforms that Docker's client stores with a digest stay too. A digest that the old file named is not kept.
+/// The platforms that were stored with the digest stay too. A digest that the old file named is not kept.
 pub fn keep_digest(old: &ServiceSpec, new: &mut ServiceSpec) {
     let (Some(old_container), Runtime::Container(container)) = (old.task.container(), &mut new.task.runtime) else {
         return;

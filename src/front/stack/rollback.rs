@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use super::images::{KnownImages, image_of, volumes};
 use super::node::{Location, Warnings};
 use super::plan::{Change, DeployPlan, Existing, Operation, Step};
 use super::travel::SOURCE_LABEL;
@@ -39,6 +40,8 @@ pub(super) struct Present {
     pub configs: BTreeMap<ObjectId, Annotations>,
     /// For each task of the stack that has ever started: its service, its image, and whether it runs.
     pub started: BTreeSet<(String, String, bool)>,
+    /// The images of the last good revision, for the services to which a failed deploy has added a volume.
+    pub images: KnownImages,
 }
 
 impl Swarm<'_> {
@@ -80,6 +83,11 @@ impl Swarm<'_> {
                 (it.task.service_annotations.name.clone(), image, it.task.status.state == TaskState::Running)
             })?);
         }
+        if history.last_good() == Some(to) {
+            let outgrown = specs.iter().filter(|it| present.has_added_volume(&it.spec));
+            let containers: Vec<_> = outgrown.filter_map(|it| it.spec.task.container().cloned()).collect();
+            present.images = Swarm { client, timeout }.read_former_images(&history.stack, &containers)?;
+        }
         let mut rollback = Rollback::new(history, to, specs, &present, warnings).map_err(ClientError::Refused)?;
         // The leader would refuse too, but only after the steps before it.
         if let Some(user) = client.restricted_user(timeout)? {
@@ -91,6 +99,13 @@ impl Swarm<'_> {
 }
 
 impl Present {
+    /// Whether the service now has a volume that skep has named, and that `former` lacks.
+    fn has_added_volume(&self, former: &ServiceSpec) -> bool {
+        let own = self.services.iter().map(|it| &it.service.spec).filter(|it| name(it) == name(former));
+        own.flat_map(volumes::mounts)
+            .any(|it| volumes::has_given_name(former, it) && !volumes::mounts(former).contains(it))
+    }
+
     fn into_existing(self) -> Existing {
         let secrets = self.secrets.iter().map(|it| (Kind::Secret, it.id, it.spec.annotations.clone()));
         let data = secrets.chain(self.configs.into_iter().map(|(id, annotations)| (Kind::Config, id, annotations)));
@@ -137,7 +152,7 @@ impl Rollback {
             if !is_kept {
                 let old = old.map(|it| &it.service.spec);
                 risks.extend(planner.revived_secrets(spec, old));
-                risks.extend(old.map(|old| abandoned_data(spec, old)).unwrap_or_default());
+                risks.extend(old.map(|old| abandoned_data(spec, old, &present.images)).unwrap_or_default());
                 risks.extend(planner.older_image(spec, old, &leaving));
                 written.insert(step.name.clone(), Condition::Healthy);
             }
@@ -296,14 +311,24 @@ impl Planner<'_> {
 }
 
 /// A deploy may have moved the data of an anonymous volume into a named one. The older spec would start on an empty volume.
-fn abandoned_data(new: &ServiceSpec, old: &ServiceSpec) -> Vec<String> {
+/// A volume that only the image of a failed deploy has declared holds nothing that the older image reads.
+fn abandoned_data(new: &ServiceSpec, old: &ServiceSpec, images: &KnownImages) -> Vec<String> {
     let choice = [old, new].into_iter().find_map(|spec| ASKS_FOR_ROLLBACK.of(&spec.annotations.labels));
     if choice == Some(false) || never_runs(new) {
         return Vec::new();
     }
     let mounts = Vec::from_iter(new.task.container().into_iter().flat_map(|it| &it.mounts));
     let abandoned = data_of(old).into_iter().filter(|source| mounts.iter().all(|mount| mount.source != *source));
-    abandoned.map(|source| format!("{} runs without the data in {source}", name(new))).collect()
+    let is_of_failed_image = |source: &str| {
+        let Some(declared) = volumes::declared(images, new) else { return false };
+        let mut given =
+            volumes::mounts(old).iter().filter(|it| it.source == source && volumes::has_given_name(old, it));
+        given.any(|it| !volumes::has_path(declared, &it.target) && mounts.iter().all(|own| own.target != it.target))
+    };
+    abandoned
+        .filter(|source| !is_of_failed_image(source))
+        .map(|source| format!("{} runs without the data in {source}", name(new)))
+        .collect()
 }
 
 fn never_runs(spec: &ServiceSpec) -> bool {
@@ -349,10 +374,6 @@ fn is_same_image(one: &str, other: &str) -> bool {
 
 fn name(spec: &ServiceSpec) -> &str {
     &spec.annotations.name
-}
-
-fn image_of(spec: &ServiceSpec) -> &str {
-    spec.task.container().map_or("", |container| &container.image)
 }
 
 fn unusable(why: String) -> Status {

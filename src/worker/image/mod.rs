@@ -70,7 +70,7 @@ mod transport;
 pub use crate::base::image::platform::Platform;
 pub use config::ImageConfig;
 pub use credentials::{entries_for, stored_registry_auth};
-pub use declared::{config_in_registry, config_of_pushed};
+pub use declared::{config_of_pushed, declared_in_registry};
 pub use error::PullError;
 pub use job::{LayerJob, Layers, decompressed, run_job};
 pub use layer::volume::unpack_volume;

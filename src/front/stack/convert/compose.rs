@@ -24,14 +24,10 @@ impl Converter<'_> {
     /// Call it after the spec has its container and its ports.
     pub(super) fn compose(&mut self, key: &str, fields: &mut Fields, spec: &mut ServiceSpec) -> Result<(), Status> {
         fields.refuse(REFUSED_KEYS)?;
-        // It chooses the platform of a build.
-        let is_built = self.project.is_up && fields.get("build").is_some();
-        for key in IGNORED_KEYS {
-            match (is_built, *key) {
-                (true, "platform") => _ = fields.get("platform"),
-                _ => fields.ignore_because(&[*key], "has no effect in skep", self.warnings),
-            }
-        }
+        fields.ignore_because(IGNORED_KEYS, "has no effect in skep", self.warnings);
+        // `images` reads these two.
+        fields.get("platform");
+        fields.get("pull_policy");
         // `order` reads the first, `networks` the next three, and the last has no effect in Compose either.
         ["depends_on", "container_name", "network_mode", "links", "expose"]
             .into_iter()
@@ -294,8 +290,6 @@ pub(super) const IGNORED_KEYS: &[&str] = &[
     "mac_address",
     "oom_kill_disable",
     "pid",
-    "platform",
-    "pull_policy",
     "storage_opt",
     "userns_mode",
     "uts",

@@ -62,7 +62,8 @@ pub fn stack(
     converter.warn_of_unused_declarations();
     let specs = Vec::from_iter(services.iter().filter(|it| it.is_compose).map(|it| (it.key.as_str(), &it.spec)));
     let images = build::images(project, name, &specs, converter.warnings)?;
-    Ok(Stack { images, ..converter.finish(services)? })
+    let image_keys = super::images::read_keys(project, &specs, converter.warnings)?;
+    Ok(Stack { images, image_keys, ..converter.finish(services)? })
 }
 
 struct Converter<'a> {
@@ -156,7 +157,8 @@ impl<'a> Converter<'a> {
         distinct(own_networks.map(|it| (Kind::Network, &it.name, &it.location)))?;
         distinct(data.iter().filter(|it| it.spec.is_some()).map(|it| (it.kind, &it.name, &it.location)))?;
         distinct(services.iter().map(|it| (Kind::Service, &it.spec.annotations.name, &it.location)))?;
-        let (name, dialect, image_volumes) = (self.stack.to_owned(), self.project.dialect, BTreeMap::new());
+        let name = self.stack.to_owned();
+        let dialect = self.project.dialect;
         let directory = (dialect == Dialect::Compose).then(|| self.project.directory.display().to_string());
         let written_sources = self.project.written_sources.clone();
         Ok(Stack {
@@ -169,7 +171,8 @@ impl<'a> Converter<'a> {
             dialect,
             directory,
             written_sources,
-            image_volumes,
+            known_images: BTreeMap::new(),
+            image_keys: BTreeMap::new(),
             images: Vec::new(),
             is_up: self.project.is_up,
         })

@@ -90,6 +90,8 @@ impl Facts {
                 let resolved = spec.task.container().map(|it| &it.image);
                 query.images.extend(resolved.into_iter().chain(spec.annotations.labels.get(IMAGE_LABEL)).cloned());
             }
+            let deployed = stack.services.iter().filter_map(|it| old_spec(services, it)?.task.container());
+            query.images.extend(deployed.filter(|it| !it.is_host()).map(|it| it.image.clone()));
         }
         let names = query.sources.iter().filter(|name| !name.starts_with('/'));
         let has_news = names.clone().any(|name| self.claim(name).is_none())

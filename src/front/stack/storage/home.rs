@@ -10,7 +10,7 @@ use crate::base::types::workload::volumes;
 use crate::base::types::{Code, NodeId, Status};
 use crate::front::stack::ServiceDefinition;
 use crate::front::stack::node::Warnings;
-use crate::manager::constraint::{Constraint, has_platform};
+use crate::manager::constraint::{Constraint, has_platform, platforms};
 use crate::manager::scheduler::Obstacle;
 use crate::manager::volumes::names;
 use crate::manager::volumes::search::{Whereabouts, is_released, rival, stop_command, takes_tasks};
@@ -82,7 +82,7 @@ impl Situation<'_> {
         } else if node.description.executor(task.executor()) == ExecutorState::Missing {
             Some(Obstacle::NoExecutor(task.executor()).predicate(1, 0))
         } else {
-            (!has_platform(task, node)).then(|| "has another platform".to_owned())
+            (!has_platform(task, node)).then(|| Obstacle::Platform(task).predicate(1, 0))
         }
     }
 
@@ -315,7 +315,12 @@ impl Situation<'_> {
                 let sources = [old, &service.spec]
                     .map(|it| it.task.container().map(|it| it.mounts.iter().map(|it| &it.source).collect::<Vec<_>>()));
                 let was_tied = now.is_empty() && before.iter().all(|it| it.starts_with(NODE_CONSTRAINT));
-                (before == now || was_tied) && devices[0] == devices[1] && sources[0] == sources[1]
+                let had_platforms = platforms::of_spec(&old.task);
+                let has_same_platforms = had_platforms == platforms::of_spec(&service.spec.task);
+                has_same_platforms
+                    && (before == now || was_tied)
+                    && devices[0] == devices[1]
+                    && sources[0] == sources[1]
             })
         };
         self.members(group).all(keeps)

@@ -27,7 +27,7 @@ mod versions;
 pub(super) use facts::Facts;
 pub(super) use owners::DIRECTORY_LABEL;
 pub use rows::MountRow;
-pub(super) use unnamed::{name_image_volumes, name_volume};
+pub(super) use unnamed::{ImageFindings, name_image_volumes, name_volume};
 pub(super) use versions::keep_images;
 
 use super::node::{Location, Warnings};
@@ -43,7 +43,7 @@ pub struct StoragePlan {
     pub is_notable: bool,
     /// With any of these, nothing may be written.
     pub refusals: Vec<Status>,
-    /// Neither a registry nor a node has told which volumes the image of a new service declares.
+    /// Neither a registry nor a node has told which volumes a new image declares.
     pub has_unknown_image: bool,
     pub(super) adoptions: Vec<(NodeId, Adoption)>,
     pub(super) claims: Vec<NewClaim>,

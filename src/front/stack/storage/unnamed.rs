@@ -2,16 +2,48 @@
 
 use std::path::Path;
 
-use super::sources::{Group, Source};
+use super::sources::{Group, Source, claimable};
 use super::{Facts, Situation, old_spec};
-use crate::base::types::NodeId;
-use crate::base::types::object::{
-    ContainerSpec, Mount, MountKind, Runtime, Service, ServiceMode, ServiceSpec, VolumeOptions,
-};
+use crate::base::types::object::{Mount, MountKind, Service, ServiceMode, ServiceSpec};
 use crate::base::types::workload::survey::{Adoption, AnonymousVolume};
-use crate::base::types::workload::volumes::{self, STACK_LABEL};
+use crate::base::types::workload::volumes::STACK_LABEL;
+use crate::base::types::{Code, NodeId, Status};
+use crate::front::stack::images::volumes::{self, Difference};
+use crate::front::stack::images::{KnownImages, image_of, keeps_image};
 use crate::front::stack::node::Warnings;
 use crate::front::stack::{IMAGE_LABEL, ServiceDefinition, Stack};
+
+/// What the `VOLUME`s of a stack's images mean for its deploy.
+#[derive(Default)]
+pub struct ImageFindings {
+    /// Nobody has told which volumes a new image declares.
+    pub has_unknown_image: bool,
+    /// Each refusal holds unless all these volumes or paths are empty.
+    moves: Vec<(Status, Vec<String>)>,
+}
+
+impl ImageFindings {
+    /// Refuses an image that would leave data behind. Call it after the nodes were asked for the volumes that got a name.
+    pub fn check(&self, facts: &Facts) -> Result<(), Status> {
+        let is_empty = |name: &String| {
+            let is_silent = facts.claim(name).is_some_and(|claim| facts.found(claim.node, name).is_none());
+            !is_silent && facts.copies(name).next().is_some() && facts.copies(name).all(|(_, copy)| copy.is_empty)
+        };
+        match self.moves.iter().find(|(_, names)| names.is_empty() || !names.iter().all(is_empty)) {
+            Some((refusal, _)) => Err(refusal.clone()),
+            None => Ok(()),
+        }
+    }
+
+    fn add_moves(&mut self, stack: &str, service: &ServiceDefinition, old: &ServiceSpec, difference: &Difference) {
+        for left in &difference.left {
+            let error = service.location.error(difference.reason(&service.spec, left));
+            let hint = hint(stack, service, left, &difference.added);
+            let names = claimable(old).into_iter().filter(|(.., mount)| mount == left).map(|(_, name, _)| name);
+            self.moves.push((Status { code: Code::FailedPrecondition, ..error }.with_hint(hint), names.collect()));
+        }
+    }
+}
 
 /// Gives a volume without a name one for each slot. Data is found by these names, so the rule never changes.
 pub fn name_volume(mount: &mut Mount, service: &str) {
@@ -21,39 +53,51 @@ pub fn name_volume(mount: &mut Mount, service: &str) {
     }
 }
 
-/// Names and pins each `VOLUME` of an image that the file does not list. A service that exists keeps those that it has, and
-/// gets a warning for the others: a pin would change how it is updated and where it runs. Returns whether the image of a new
-/// service is unknown.
-pub fn name_image_volumes(stack: &mut Stack, services: &[Service], facts: &Facts, warnings: &mut Warnings) -> bool {
-    let mut has_unknown_image = false;
-    let is_replicated = |it: &&mut ServiceDefinition| matches!(it.spec.mode, ServiceMode::Replicated { .. });
-    for service in stack.services.iter_mut().filter(|it| it.is_compose).filter(is_replicated) {
-        let (old, name) = (old_spec(services, service), service.spec.annotations.name.clone());
-        let kept = old.and_then(|old| old.task.container()).into_iter().flat_map(|it| &it.mounts);
-        let kept = Vec::from_iter(kept.filter(|it| it.source == named(&it.target, &name).source).map(|it| &it.target));
-        let declared = image_volumes(&service.spec, &stack.image_volumes, facts);
-        has_unknown_image |= old.is_none() && declared.is_none();
-        for target in kept.iter().copied().chain(declared.into_iter().flatten()) {
-            let (mount, labels) = (named(target, &name), &mut service.spec.annotations.labels);
-            let Runtime::Container(container) = &mut service.spec.task.runtime else { break };
-            let is_at = |other: &Mount| Path::new(&other.target) == Path::new(&mount.target);
-            let is_mounted = container.mounts.iter().chain(&service.travelled).any(is_at);
-            let is_scratch = SCRATCH.iter().any(|it| Path::new(&mount.target).starts_with(it));
-            if is_mounted || is_scratch || volumes::is_disposable(labels, &mount) || !is_path(container, &mount) {
-                continue;
+/// Names and pins each new `VOLUME` of an image that the file does not list. A service keeps the names that it has. For a path
+/// that it has had without a name it gets a warning, because a pin would change how it is updated and where it runs.
+pub fn name_image_volumes(
+    stack: &mut Stack,
+    services: &[Service],
+    facts: &Facts,
+    warnings: &mut Warnings,
+) -> ImageFindings {
+    let mut findings = ImageFindings::default();
+    for service in &mut stack.services {
+        let old = old_spec(services, service);
+        let is_new_image = old.is_none_or(|old| !keeps_image(old, &service.spec));
+        let declared =
+            image_volumes(&service.spec, &stack.known_images, facts).or_else(|| volumes_of_tag(service, old, facts));
+        let next = declared.unwrap_or_default();
+        let mut added = unlisted(service, next);
+        match old {
+            Some(old) if is_new_image && (service.is_compose || volumes::is_guarded(old)) => {
+                let difference = Difference::new(old, image_volumes(old, &stack.known_images, facts), next, &added);
+                findings.add_moves(&stack.name, service, old, &difference);
+                for warning in difference.hidden_files(old) {
+                    warnings.push(warning);
+                }
+                added = difference.added;
             }
-            if old.is_none() || kept.contains(&&mount.target) {
-                container.mounts.push(mount);
-                labels.entry(volumes::LABEL.to_owned()).or_insert_with(|| volumes::PIN.to_owned());
-            } else {
-                warnings.push(format!(
-                    "{name}: what its image keeps in {target:.200} is lost with each task; list that path under volumes, \
-                     and the next deploy brings the data along, or name it in the label skep.volumes.disposable"
-                ));
-            }
+            Some(_) => added.clear(),
+            None => {}
+        }
+        if !gets_names(service) {
+            continue;
+        }
+        findings.has_unknown_image |= is_new_image && declared.is_none();
+        if let Some(old) = old {
+            keep_names(service, old);
+        }
+        volumes::add_named(&mut service.spec, &added);
+        for target in unlisted(service, next) {
+            warnings.push(format!(
+                "{}: what its image keeps in {target:.200} is lost with each task; list that path under volumes, \
+                 and the next deploy brings the data along, or name it in the label skep.volumes.disposable",
+                service.spec.annotations.name
+            ));
         }
     }
-    has_unknown_image
+    findings
 }
 
 impl Situation<'_> {
@@ -89,31 +133,67 @@ impl Situation<'_> {
     }
 }
 
-/// `None` if neither a registry nor a node has told of the image.
-fn image_volumes<'a>(
-    spec: &ServiceSpec,
-    of_registries: &'a std::collections::BTreeMap<String, Vec<String>>,
+const fn gets_names(service: &ServiceDefinition) -> bool {
+    service.is_compose && matches!(service.spec.mode, ServiceMode::Replicated { .. })
+}
+
+/// A volume that the file now mounts by its name has left its former path.
+fn keep_names(service: &mut ServiceDefinition, old: &ServiceSpec) {
+    let is_listed = |mount: &Mount| volumes::mounts(&service.spec).iter().any(|it| it.source == mount.source);
+    let kept = volumes::mounts(old).iter().filter(|it| volumes::has_given_name(old, it) && !is_listed(it));
+    let targets: Vec<String> = kept.map(|mount| mount.target.clone()).collect();
+    let targets = unlisted(service, &targets);
+    volumes::add_named(&mut service.spec, &targets);
+}
+
+fn unlisted(service: &ServiceDefinition, paths: &[String]) -> Vec<String> {
+    let mut paths = volumes::unlisted(&service.spec, paths);
+    paths.retain(|path| service.travelled.iter().all(|mount| Path::new(&mount.target) != Path::new(path)));
+    paths
+}
+
+/// Says what to write for an image that has the paths `added` in place of that of `left`.
+fn hint(stack: &str, service: &ServiceDefinition, left: &Mount, added: &[String]) -> String {
+    let Mount { source, target, .. } = left;
+    let key = &service.key;
+    let path = &added[0];
+    let own_key = source.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_'));
+    let to_keep = match own_key {
+        _ if volumes::has_given_name(&service.spec, left) => format!(
+            "write `- {key}-data:{path}` under the service's volumes, and `{key}-data: {{name: '{source}'}}` under the \
+             top-level volumes"
+        ),
+        Some(volume) if !volume.contains("{{") => {
+            format!("write `- {volume}:{path}` in place of the mount at {target}")
+        }
+        _ => format!("change the target of that mount from `{target}` to `{path}`"),
+    };
+    let to_leave = match gets_names(service) {
+        true => format!("add `- {}` under the service's volumes", added.join("` and `- ")),
+        false => format!("mount another volume at {}", added.join(" and ")),
+    };
+    format!("if the new version can read that data, {to_keep}; to start empty, {to_leave}")
+}
+
+/// Returns `None` if neither a registry nor a node has told of the image.
+fn image_volumes<'a>(spec: &ServiceSpec, known: &'a KnownImages, facts: &'a Facts) -> Option<&'a [String]> {
+    volumes::declared(known, spec).or_else(|| volumes_on_nodes(image_of(spec), facts))
+}
+
+/// What a node has under the bare tag stands in for the digest, except in an update: there it is the former image.
+fn volumes_of_tag<'a>(
+    service: &ServiceDefinition,
+    old: Option<&ServiceSpec>,
     facts: &'a Facts,
-) -> Option<&'a Vec<String>> {
-    let resolved = &spec.task.container()?.image;
-    let of_node = |image: &String| facts.surveys.values().find_map(|survey| survey.image_volumes.get(image));
-    of_registries
-        .get(resolved)
-        .or_else(|| of_node(resolved))
-        .or_else(|| of_node(spec.annotations.labels.get(IMAGE_LABEL)?))
+) -> Option<&'a [String]> {
+    let of_tag = || volumes_on_nodes(service.spec.annotations.labels.get(IMAGE_LABEL)?, facts);
+    match old {
+        Some(old) if keeps_image(old, &service.spec) => volumes_on_nodes(image_of(old), facts).or_else(of_tag),
+        Some(_) => None,
+        None => of_tag(),
+    }
 }
 
-fn named(target: &str, service: &str) -> Mount {
-    let (kind, target) = (MountKind::Volume(VolumeOptions::default()), target.trim_end_matches('/').to_owned());
-    let mut mount = Mount { kind, source: String::new(), target, read_only: false, consistency: Default::default() };
-    name_volume(&mut mount, service);
-    mount
+fn volumes_on_nodes<'a>(image: &str, facts: &'a Facts) -> Option<&'a [String]> {
+    facts.surveys.values().find_map(|survey| survey.image_volumes.get(image)).map(Vec::as_slice)
 }
-
-/// An image may declare anything, and a target is a template.
-fn is_path(container: &ContainerSpec, mount: &Mount) -> bool {
-    !container.is_host() && mount.target.starts_with('/') && !mount.target.contains("{{")
-}
-
-/// Images declare these for speed, and keep nothing in them.
-const SCRATCH: [&str; 5] = ["/tmp", "/var/tmp", "/run", "/var/run", "/sys"];

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::args::{ChangeArgs, CreateArgs, UpdateArgs};
-use super::spec::{Edit, networks, pin};
+use super::spec::{Edit, image, networks, pin};
 use super::wait::{Goal, Target, Waiter};
 use super::{CommandError, cannot, data, pinned, sites};
 use crate::base::sys::time::monotonic;
@@ -29,8 +29,12 @@ pub fn create(
 ) -> Result<(), CommandError> {
     let resolves = !args.flags.settings.container.no_resolve_image;
     let name = spec.annotations.name.clone();
-    let unresolved =
-        pin::pin(context, resolves.then_some(&mut spec), false).map_err(cannot("create service", &name))?;
+    let asking = pin::Asking::of_service(resolves, args.change.wait.quiet);
+    let mut unresolved = Vec::new();
+    if resolves {
+        unresolved = pin::pin(context, [&mut spec], asking).map_err(cannot("create service", &name))?;
+        unresolved.extend(image::follow(context, None, &mut spec, asking).map_err(cannot("create service", &name))?);
+    }
     warnings.iter().chain(&unresolved).for_each(|warning| warn(context.out.json, warning));
     let applied = networks::apply(&mut spec, &[], &args.flags.additions.network, |name| network_id(context, name));
     applied.map_err(cannot("create service", &name))?.iter().for_each(|warning| warn(context.out.json, warning));
@@ -84,9 +88,12 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         let mut warnings = edit.apply(&mut service.spec)?;
         data::follow(context, Some(&read), &mut service.spec)?;
         warnings.extend(login::warning(&read, &service.spec));
-        if args.flags.image.is_some() && !args.flags.settings.container.no_resolve_image {
-            warnings.extend(pin::pin_or_keep(context, &mut service.spec, stored_image)?);
+        let resolves = !args.flags.settings.container.no_resolve_image;
+        let asking = pin::Asking::of_service(resolves, args.change.wait.quiet);
+        if args.flags.image.is_some() && resolves {
+            warnings.extend(pin::pin_or_keep(context, &mut service.spec, stored_image, asking)?);
         }
+        warnings.extend(image::follow(context, Some(&read), &mut service.spec, asking)?);
         let (removed, added) = (&args.flags.removals.network_rm, &args.flags.additions.network);
         warnings.extend(networks::apply(&mut service.spec, removed, added, |name| network_id(context, name))?);
         let published = service.spec.endpoint.clone().filter(|_| !args.flags.additions.publish.is_empty());

@@ -8,13 +8,12 @@ use super::former::Reading;
 use super::lease::Lease;
 use super::observer::{Observer, Report};
 use super::steps::{self, Run, Stopped};
-use super::{history, mounts, rollback, tasks_of, with_warnings};
-use crate::base::types::api::Filter;
-use crate::base::types::object::{Runtime, ServiceSpec};
+use super::{history, mounts, resolve, rollback, tasks_of, with_warnings};
+use crate::base::types::object::Runtime;
 use crate::base::types::workload::revision::{DeployOutcome, Purpose};
 use crate::base::types::{Code, Kind};
 use crate::front::cli::workload::image::push::repeatable;
-use crate::front::cli::workload::service::spec::{image_volumes, pin, registry};
+use crate::front::cli::workload::service::spec::registry;
 use crate::front::cli::workload::service::wait::{Waiter, is_transient};
 use crate::front::cli::workload::service::{CommandError, WaitArgs, pinned};
 use crate::front::command::context::CommandContext;
@@ -22,9 +21,7 @@ use crate::front::command::escape::clean;
 use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::output::warn;
 use crate::front::install::firewall::warn_of_closed_ports;
-use crate::front::stack::{
-    Action, Condition, DeployOptions, DeployPlan, IMAGE_LABEL, Stack, Step, Swarm, Warnings, stack_labels,
-};
+use crate::front::stack::{Action, Condition, DeployOptions, DeployPlan, Stack, Step, Swarm, Warnings};
 use crate::transport::client::ClientError;
 
 #[derive(Clone, Copy, Default)]
@@ -59,8 +56,7 @@ pub fn deploy(
     options: Options,
     observer: &mut dyn Observer,
 ) -> Result<Option<u64>, CommandError> {
-    pin_images(context, stack, args)?;
-    look_up_image_volumes(context, stack, args)?;
+    resolve::images(context, stack, args)?;
     let name = stack.name.clone();
     let cannot = |failure: Failure| failure.while_attempting(|| format!("cannot deploy stack {name}"));
     if args.dry_run {
@@ -132,42 +128,6 @@ fn settle_storage(context: &mut CommandContext, lease: &Lease, plan: DeployPlan)
         lease.write(context, |client, _| Swarm { client, timeout }.settle_storage(&plan.storage))?;
     }
     Ok(plan)
-}
-
-/// With `--resolve-image changed`, an image that the last deploy has named too keeps its digest.
-fn pin_images(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> Result<(), Failure> {
-    let deployed = match args.resolve_image.as_deref() {
-        Some("never") => return Ok(()),
-        Some("changed") => {
-            let filter = Filter { labels: stack_labels(Some(&stack.name)), ..Filter::default() };
-            context.client.services(&filter, false, context.timeout)?
-        }
-        _ => Vec::new(),
-    };
-    let key = |spec: &ServiceSpec| (spec.annotations.name.clone(), spec.annotations.labels.get(IMAGE_LABEL).cloned());
-    let deployed = BTreeSet::from_iter(deployed.iter().map(|summary| key(&summary.service.spec)));
-    let warnings = pin::pin(
-        context,
-        stack.specs_mut().filter(|spec| !deployed.contains(&key(spec))),
-        args.resolve_image.is_some(),
-    )?;
-    warnings.iter().for_each(|warning| warn(context.out.json, warning));
-    Ok(())
-}
-
-/// Only for new services: the nodes have the images of the others, and Docker Hub counts each look-up as a pull.
-fn look_up_image_volumes(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> Result<(), Failure> {
-    if !stack.is_compose() {
-        return Ok(());
-    }
-    let filter = Filter { labels: stack_labels(Some(&stack.name)), ..Filter::default() };
-    let deployed = context.client.services(&filter, false, context.timeout)?;
-    let new = stack
-        .specs_mut()
-        .filter(|spec| !deployed.iter().any(|it| it.service.spec.annotations.name == spec.annotations.name));
-    let containers = Vec::from_iter(new.filter_map(|spec| spec.task.container().cloned()));
-    stack.image_volumes.extend(image_volumes::image_volumes(context, &containers, args.resolve_image.as_deref())?);
-    Ok(())
 }
 
 /// Goes on after a refusal, such as of a network that another stack uses, and fails at the end.

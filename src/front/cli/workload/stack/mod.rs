@@ -8,6 +8,7 @@ mod history;
 mod lease;
 mod mounts;
 mod observer;
+mod resolve;
 mod rollback;
 mod steps;
 mod switch;

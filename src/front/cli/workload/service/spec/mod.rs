@@ -9,7 +9,7 @@
 
 pub mod environment;
 mod flags;
-pub mod image_volumes;
+pub mod image;
 mod lists;
 pub mod networks;
 pub mod pin;

@@ -3,14 +3,29 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::base::sys::thread;
-use crate::base::sys::time::monotonic;
 use crate::base::types::object::{ContainerSpec, Runtime, ServiceSpec};
 use crate::base::types::workload::image::{added_digest, is_pinned, pinned};
 use crate::base::types::workload::pushed;
+use crate::front::cli::workload::service::progress::Progress;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::Failure;
+use crate::front::stack::images::lookup::{NAMES_AT_ONCE, ask_at_once};
 use crate::worker::image::resolve_digest;
+
+/// How a command looks up images. The managers are always asked for pushed ones.
+#[derive(Clone, Copy)]
+pub struct Asking {
+    pub asks_registries: bool,
+    /// A slow look-up shows no progress.
+    pub is_quiet: bool,
+}
+
+impl Asking {
+    /// `resolves` is false with `--no-resolve-image`.
+    pub fn of_service(resolves: bool, is_quiet: bool) -> Self {
+        Self { asks_registries: resolves && !is_off(), is_quiet }
+    }
+}
 
 /// Whether `SKEP_RESOLVE_IMAGE=never` turns the look-ups in registries off, as on a machine that reaches no registry.
 pub fn is_off() -> bool {
@@ -18,14 +33,14 @@ pub fn is_off() -> bool {
 }
 
 /// Adds a digest to each image that has none: that of a pushed image, or else its registry's. Returns a warning for each
-/// image that stays as it is. A look-up that a flag has demanded is made whatever the environment says.
+/// image that stays as it is.
 pub fn pin<'a>(
     context: &mut CommandContext,
     specs: impl IntoIterator<Item = &'a mut ServiceSpec>,
-    is_demanded: bool,
+    asking: Asking,
 ) -> Result<Vec<String>, Failure> {
     let mut containers = Vec::from_iter(specs.into_iter().filter_map(unpinned));
-    for some in containers.chunks_mut(LOOKUPS_AT_ONCE) {
+    for some in containers.chunks_mut(NAMES_AT_ONCE) {
         let found = context.client.find_images(some.iter().map(|it| it.image.clone()).collect(), context.timeout)?;
         for (container, image) in some.iter_mut().zip(found) {
             image.into_iter().for_each(|image| container.image = pinned(&container.image, &image.digest));
@@ -34,27 +49,18 @@ pub fn pin<'a>(
     containers.retain(|container| !is_pinned(&container.image));
     let missing = containers.extract_if(.., |container| pushed::is_reserved(&container.image));
     let mut warnings = Vec::from_iter(missing.map(|it| format!("cannot find {}: {}", it.image, pushed::NOT_PUSHED)));
-    containers.retain(|_| is_demanded || !is_off());
-    warnings.extend(ask_registries(containers));
+    if asking.asks_registries {
+        warnings.extend(ask_registries(containers, Progress::new(asking.is_quiet || context.out.json)));
+    }
     Ok(warnings)
 }
 
-/// All look-ups run at once and share one deadline. One that hangs, as in DNS, ends with the process.
-fn ask_registries(mut containers: Vec<&mut ContainerSpec>) -> Vec<String> {
-    let wanted = BTreeMap::from_iter(containers.iter().map(|it| (it.image.clone(), it.registry_auth.clone())));
-    let (deadline, (sender, answers)) = (monotonic() + TIMEOUT + GRACE, std::sync::mpsc::sync_channel(wanted.len()));
-    let mut digests = BTreeMap::new();
-    for (name, credentials) in wanted {
-        let sender = sender.clone();
-        digests.insert(name.clone(), Err(format!("its registry did not answer within {} s", TIMEOUT.as_secs())));
-        // Without a thread, the look-up counts as unanswered.
-        let _ = thread::spawn("resolve", move || {
-            let digest = resolve_digest(&name, &credentials, TIMEOUT).map_err(|error| error.to_string());
-            let _ = sender.send((name, digest));
-        });
-    }
-    drop(sender);
-    digests.extend(std::iter::from_fn(|| answers.recv_timeout(deadline.since(monotonic())).ok()));
+fn ask_registries(mut containers: Vec<&mut ContainerSpec>, mut progress: Progress) -> Vec<String> {
+    let wanted: BTreeMap<_, _> = containers.iter().map(|it| (it.image.clone(), it.registry_auth.clone())).collect();
+    let digests = ask_at_once(wanted, TIMEOUT, &mut |text| progress.show(text, Vec::new), |name, login| {
+        resolve_digest(name, &login, TIMEOUT).map_err(|error| error.to_string())
+    });
+    progress.clear();
     for container in &mut containers {
         if let Some(Ok(digest)) = digests.get(&container.image) {
             container.image = pinned(&container.image, &digest.to_string());
@@ -72,8 +78,9 @@ pub fn pin_or_keep(
     context: &mut CommandContext,
     spec: &mut ServiceSpec,
     stored: String,
+    asking: Asking,
 ) -> Result<Vec<String>, Failure> {
-    let warnings = pin(context, [&mut *spec], false)?;
+    let warnings = pin(context, [&mut *spec], asking)?;
     if let Some(container) = unpinned(spec).filter(|it| !is_off() && added_digest(&it.image, &stored).is_some()) {
         container.image = stored;
     }
@@ -87,8 +94,4 @@ fn unpinned(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec> {
     }
 }
 
-/// So many names of the greatest length fit into a query.
-pub(super) const LOOKUPS_AT_ONCE: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// For the error of a look-up that has run out of time, which names the mirror or the proxy.
-const GRACE: Duration = Duration::from_millis(200);

@@ -68,7 +68,7 @@ impl Builder {
             }
         }
         Err(Failure::internal(format!("no engine on this machine can build images ({})", causes.join("; ")))
-            .with_hint("install or start Docker or Podman; --no-build deploys the images that were pushed last"))
+            .with_hint("install or start Docker or Podman; --no-build keeps the images that are deployed"))
     }
 
     fn probe(program: &str) -> Result<Self, String> {
@@ -106,13 +106,21 @@ impl Builder {
             let tag = own_tag(names[0]);
             let mut invocation = render(&builder.flags, build, platform, &[&[tag.as_str()][..], names].concat())?;
             extra.into_iter().for_each(|flag| invocation.arguments.insert(1, flag.to_owned()));
+            let mut base = None;
             let keep = |line: &str| {
+                base = base.take().or_else(|| foreign_base(line, platform));
                 each_line(line);
                 last_lines.drain(..usize::from(last_lines.len() == KEPT_LINES));
                 last_lines.push_back(line.to_owned());
             };
             if builder.run(invocation, keep)? {
-                return builder.inspect(tag);
+                let image = builder.inspect(tag)?;
+                let Some(base) = base else { return Ok(image) };
+                return Err(Failure::internal(format!("the build for {platform} has got a base image for {base}"))
+                    .with_hint(format!(
+                        "use a base that exists for {platform}, or give the service `platform: {base}`; a stage from \
+                         which only files are copied can begin with `FROM --platform={base}`"
+                    )));
             }
             let hint = hint(&last_lines.make_contiguous().join("\n"), platform, &builder.flags);
             Err(Failure::internal(format!("`{} build` has failed for {platform}", builder.program)).with_hint(hint))
@@ -144,6 +152,12 @@ impl Builder {
         let tag = own_tag(pushed_name);
         self.ask(&["tag", name, &tag]).ok()?;
         self.inspect(tag).ok()
+    }
+
+    /// Makes `name` stand for the image.
+    pub fn rename(&self, image: &LocalImage, name: &str) -> Result<(), Failure> {
+        let failure = |why| Failure::internal(format!("`{} tag` has failed for {name}: {why}", self.program));
+        self.ask(&["tag", &image.tag, name]).map(drop).map_err(failure)
     }
 
     /// Passes the archive of an image to `read`.
@@ -312,9 +326,24 @@ fn readable(line: &str) -> String {
     String::from_iter([first].into_iter().chain(rest)).replace('\t', " ").trim_end().to_owned()
 }
 
+/// Returns the platform of a base image that does not run on `platform`, if this line of a builder warns of one.
+///
+/// BuildKit and Buildah go on after that warning, and label the result with the platform that was asked for.
+fn foreign_base(line: &str, platform: &str) -> Option<Platform> {
+    let between = |before: &str, after: char| Some(Platform::parse(line.split_once(before)?.1.split_once(after)?.0));
+    let (base, expected) = match line.contains("InvalidBaseImagePlatform") {
+        true => (between("pulled with platform \"", '"')?, between("expected \"", '"')?),
+        false => (between("WARNING: image platform (", ')')?, between("the expected platform (", ')')?),
+    };
+    let is_of_target = expected.baseline() == Platform::parse(platform).baseline();
+    (is_of_target && expected.rank(&base.baseline()).is_none()).then_some(base)
+}
+
+/// Warnings may come before the error, and advice after it.
 fn complaint(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stderr);
-    let line = text.lines().map(str::trim).find(|line| !line.is_empty());
+    let lines = || text.lines().map(str::trim).filter(|line| !line.is_empty());
+    let line = lines().find(|line| line.to_lowercase().starts_with("error")).or_else(|| lines().next());
     line.map_or_else(|| output.status.to_string(), |line| format!("{line:.300}"))
 }
 
@@ -389,6 +418,18 @@ mod tests {
         assert!(line(CLASSIC, &build).unwrap_err().ends_with("does not support secrets"));
         build.secrets.extend([variable(None)]);
         assert!(line(PODMAN, &build).unwrap_err().contains("TOKEN of the secret a is not set"));
+    }
+
+    #[test]
+    fn a_base_that_does_not_run_on_the_platform_is_noticed() {
+        for line in [
+            r#" - InvalidBaseImagePlatform: Base image a was pulled with platform "BASE", expected "linux/arm64" for"#,
+            "WARNING: image platform (BASE) does not match the expected platform (linux/arm64)",
+        ] {
+            let check = |base: &str| foreign_base(&line.replace("BASE", base), "linux/arm64");
+            assert_eq!(check("linux/amd64"), Some(Platform::parse("linux/amd64")));
+            assert_eq!(check("linux/arm/v7"), None);
+        }
     }
 
     #[test]

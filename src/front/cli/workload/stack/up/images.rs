@@ -1,6 +1,6 @@
 //! Builds and pushes the images of a stack, and puts their digests into its specs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -10,15 +10,20 @@ use super::store::{Name, Store};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{Node, ServiceSpec};
 use crate::base::types::size::binary_size;
-use crate::base::types::workload::pushed::{self, PushedImage};
+use crate::base::types::workload::image::added_digest;
+use crate::base::types::workload::pushed::{self, PushedImage, Version};
 use crate::base::types::{Code, Kind, Object};
 use crate::front::cli::workload::service::cannot;
 use crate::front::cli::workload::service::progress::Board;
+use crate::front::cli::workload::stack::change::swarm;
+use crate::front::cli::workload::stack::{history, services_of};
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::Failure;
 use crate::front::command::output::{tell, tell_json, warn};
+use crate::front::stack::images::{Declared, image_of};
 use crate::front::stack::{BuildSecret, BuiltImage, Stack};
-use crate::manager::constraint::Constraint;
+use crate::manager::constraint::{Constraint, platforms::of_node};
+use crate::transport::client::ClientError;
 use crate::worker::image::Platform;
 use crate::worker::oci::targets::volume_targets;
 
@@ -27,7 +32,7 @@ struct Group {
     images: Vec<BuiltImage>,
     names: Vec<Name>,
     platforms: Vec<String>,
-    /// Empty if the versions that were pushed last are deployed.
+    /// It has an image for each platform, or none if a version that the swarm has is deployed.
     local: Vec<LocalImage>,
 }
 
@@ -39,7 +44,7 @@ pub fn provide(
     board: &mut Board,
 ) -> Result<Vec<Value>, Failure> {
     let (json, mut groups, mut rows) = (context.out.json, groups(context, stack, args)?, Vec::new());
-    let mut wanted = Vec::from_iter(groups.iter_mut().filter(|it| !args.no_build || it.names[0].versions.is_empty()));
+    let wanted: Vec<_> = groups.iter_mut().filter(|it| !args.no_build || it.names[0].versions.is_empty()).collect();
     let mut builder = None;
     if args.no_build {
         for group in wanted {
@@ -52,41 +57,80 @@ pub fn provide(
             .iter()
             .try_for_each(|group| group.check(builder, json).map_err(cannot("build", &group.images[0].key)))?;
         board.begin(format!("building the images of {}", stack.name));
-        wanted.iter_mut().try_for_each(|group| group.build(builder, board, args, json))?;
+        for index in 0..groups.len() {
+            let (earlier, rest) = groups.split_at_mut(index);
+            rest[0].build(builder, earlier, board, args, json)?;
+        }
+        for group in &groups {
+            group.stand_for(builder, &Platform::own())?;
+        }
     }
+    let deployed = if args.no_build { Deployed::read(context, &stack.name)? } else { Deployed::default() };
     for group in &groups {
-        let (first, service) = (&group.images[0], &group.images[0].services[0]);
-        let (version, mut sent_bytes, state) = match builder.as_ref().filter(|_| !group.local.is_empty()) {
-            Some(builder) => {
-                let show = &mut |state: String| board.set_if_live(service, &state);
-                let mut store = Store { context: &mut *context, builder, is_dry_run: args.dry_run, show };
-                let stored = store.store(&group.local, &group.names).map_err(cannot("push", &first.name))?;
-                let size_bytes = stored.version.blobs.iter().map(|blob| blob.size).sum();
-                let state = match (stored.is_new, args.dry_run) {
-                    (false, _) => "its image is unchanged".to_owned(),
-                    (true, true) => "its image would be pushed".to_owned(),
-                    (true, false) => {
-                        format!("pushed {} of {}", binary_size(stored.sent_bytes), binary_size(size_bytes))
-                    }
-                };
-                (stored.version, stored.sent_bytes, state)
-            }
-            None => (group.names[0].versions[0].clone(), 0, "gets the image that was pushed last".to_owned()),
-        };
-        board.set(service, &state, false);
-        for image in &group.images {
-            let reference = stack.use_image(image, Some(&version.digest));
-            stack.image_volumes.extend(group.local.first().map(|local| (reference, volume_targets(&local.volumes))));
-            rows.push(json!({
-                "name": image.name,
-                "digest": version.digest,
-                "platforms": version.platforms,
-                "services": image.services,
-                "sent_bytes": std::mem::take(&mut sent_bytes),
-            }));
+        match &builder {
+            Some(builder) if !group.local.is_empty() => rows.extend(group.push(context, stack, builder, args, board)?),
+            _ => rows.extend(deployed.keep(stack, &group.images[0], &group.names[0].versions, board)),
         }
     }
     Ok(rows)
+}
+
+/// What a stack runs, for `--no-build`.
+#[derive(Default)]
+struct Deployed {
+    specs: Vec<ServiceSpec>,
+    /// The time at which its last deploy or rollback began.
+    began_ms: u64,
+}
+
+impl Deployed {
+    fn read(context: &mut CommandContext, stack: &str) -> Result<Self, Failure> {
+        let specs = services_of(context, Some(stack))?.into_iter().map(|it| it.service.spec).collect();
+        let began_ms = match history::read(context, stack) {
+            Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => 0,
+            read => read?.revisions.last().map_or(0, |revision| revision.began.0),
+        };
+        Ok(Self { specs, began_ms })
+    }
+
+    /// Leaves each service of `image` on the version that it has, and returns a row for each version.
+    ///
+    /// The newest version may be one that was rolled back. It is meant only if it was pushed after the last deploy.
+    fn keep(&self, stack: &mut Stack, image: &BuiltImage, versions: &[Version], board: &mut Board) -> Vec<Value> {
+        let running = |service: &String| {
+            let spec = self.specs.iter().find(|spec| spec.annotations.name == *service)?;
+            let digest = added_digest(&image.name, image_of(spec))?;
+            versions.iter().position(|version| version.digest == digest)
+        };
+        let mut users = BTreeMap::<usize, Vec<String>>::new();
+        for service in &image.services {
+            let kept = running(service).or_else(|| image.services.iter().find_map(running));
+            let index = if versions[0].pushed_ms > self.began_ms { 0 } else { kept.unwrap_or(0) };
+            if index > 0 {
+                board.set(service, "keeps the deployed image, and not the one that was pushed last", false);
+            } else if kept != Some(0) {
+                board.set(service, "gets the image that was pushed last", false);
+            }
+            users.entry(index).or_default().push(service.clone());
+        }
+        let mut rows = Vec::new();
+        for (index, services) in users {
+            let image = BuiltImage { services, ..image.clone() };
+            stack.use_image(&image, Some(&versions[index].digest));
+            rows.push(row(&image, &versions[index], 0));
+        }
+        rows
+    }
+}
+
+fn row(image: &BuiltImage, version: &Version, sent_bytes: u64) -> Value {
+    json!({
+        "name": image.name,
+        "digest": version.digest,
+        "platforms": version.platforms,
+        "services": image.services,
+        "sent_bytes": sent_bytes,
+    })
 }
 
 fn groups(context: &mut CommandContext, stack: &mut Stack, args: &UpArgs) -> Result<Vec<Group>, Failure> {
@@ -109,13 +153,15 @@ fn groups(context: &mut CommandContext, stack: &mut Stack, args: &UpArgs) -> Res
     let as_node = |object: Object| if let Object::Node(node) = object { Some(*node) } else { None };
     let nodes = context.client.list_as(Kind::Node, &Filter::default(), false, context.timeout, as_node)?;
     let nodes = Vec::from_iter(nodes.into_iter().flatten());
+    let places_by_platform = swarm(context).nodes_for_platforms()?.is_some();
     for group in &mut groups {
         let runs_it = |spec: &&ServiceSpec| group.images.iter().any(|it| it.services.contains(&spec.annotations.name));
         let needed = platforms(&Vec::from_iter(stack.specs_mut().map(|spec| &*spec).filter(runs_it)), &nodes);
         let BuiltImage { key, build, .. } = &group.images[0];
         let runs = |node: &str, built: &str| Platform::parse(node).rank(&Platform::parse(built)).is_some();
-        let is_left_out =
-            |node: &&String| !build.platforms.is_empty() && !build.platforms.iter().any(|it| runs(node, it));
+        let is_left_out = |node: &&String| {
+            !places_by_platform && !build.platforms.is_empty() && !build.platforms.iter().any(|it| runs(node, it))
+        };
         for platform in needed.iter().filter(is_left_out) {
             let advice = "add that platform, or a constraint on node.platform.arch";
             warn(context.out.json, &format!("{key} may be placed on {platform}, for which it is not built; {advice}"));
@@ -138,19 +184,8 @@ fn platforms(specs: &[&ServiceSpec], nodes: &[Node]) -> BTreeSet<String> {
     if fitting.is_empty() { nodes.iter().filter_map(platform).collect() } else { fitting }
 }
 
-/// A node names its processor as `uname -m` does.
 fn platform(node: &Node) -> Option<String> {
-    let architecture = match node.description.architecture.as_str() {
-        "" => return None,
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        "armv7l" | "armv8l" => "arm/v7",
-        "armv6l" => "arm/v6",
-        "i386" | "i586" | "i686" | "x86" => "386",
-        "loongarch64" => "loong64",
-        other => other,
-    };
-    Some(format!("linux/{architecture}"))
+    of_node(node).map(|platform| platform.to_string())
 }
 
 impl Group {
@@ -173,13 +208,42 @@ impl Group {
         builder.check(build).map(|warnings| warnings.iter().for_each(|warning| warn(json, warning)))
     }
 
-    fn build(&mut self, builder: &mut Builder, board: &mut Board, args: &UpArgs, json: bool) -> Result<(), Failure> {
-        let BuiltImage { key, name, services, build, .. } = &self.images[0];
-        // The Dockerfile of a later service may begin with such a name.
+    /// Returns the names of the image on this machine. The Dockerfile of a later service may begin with one of them.
+    fn local_names(&self) -> Vec<String> {
         let named = self.images.iter().filter(|it| it.is_named && !it.local_name.contains('@'));
-        let names = Vec::from_iter([name.as_str()].into_iter().chain(named.map(|it| it.local_name.as_str())));
+        [&self.images[0].name].into_iter().chain(named.map(|it| &it.local_name)).cloned().collect()
+    }
+
+    /// Points the local names at the image that suits `platform` best. In an engine, a name holds one build at a time.
+    fn stand_for(&self, builder: &Builder, platform: &Platform) -> Result<(), Failure> {
+        let built = self.platforms.iter().zip(&self.local);
+        let ranked = built.filter_map(|(own, image)| Some((platform.rank(&Platform::parse(own))?, image)));
+        if self.local.len() > 1
+            && let Some((_, image)) = ranked.min_by_key(|(rank, _)| *rank)
+        {
+            for name in self.local_names() {
+                builder.rename(image, &name)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn build(
+        &mut self,
+        builder: &mut Builder,
+        earlier: &[Self],
+        board: &mut Board,
+        args: &UpArgs,
+        json: bool,
+    ) -> Result<(), Failure> {
+        let BuiltImage { key, services, build, .. } = &self.images[0];
+        let names = self.local_names();
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
         for platform in &self.platforms {
             board.set(&services[0], &format!("building for {platform}"), true);
+            for base in earlier {
+                base.stand_for(builder, &Platform::parse(platform)).map_err(cannot("build", key))?;
+            }
             match builder.build(build, platform, &names, |line| board.output(&services[0], line)) {
                 Ok(image) => self.local.push(image),
                 Err(failed) => {
@@ -195,6 +259,40 @@ impl Group {
         }
         board.set(&services[0], "built", false);
         Ok(())
+    }
+
+    /// Brings the local images to the managers, and gives the services their digest. Returns a row for each name.
+    fn push(
+        &self,
+        context: &mut CommandContext,
+        stack: &mut Stack,
+        builder: &Builder,
+        args: &UpArgs,
+        board: &mut Board,
+    ) -> Result<Vec<Value>, Failure> {
+        let first = &self.images[0];
+        let service = &first.services[0];
+        let show = &mut |state: String| board.set_if_live(service, &state);
+        let mut store = Store { context, builder, is_dry_run: args.dry_run, show };
+        let mut stored = store.store(&self.local, &self.names).map_err(cannot("push", &first.name))?;
+        let size_bytes = stored.version.blobs.iter().map(|blob| blob.size).sum();
+        let state = match (stored.is_new, args.dry_run) {
+            (false, _) => "its image is unchanged".to_owned(),
+            (true, true) => "its image would be pushed".to_owned(),
+            (true, false) => format!("pushed {} of {}", binary_size(stored.sent_bytes), binary_size(size_bytes)),
+        };
+        board.set(service, &state, false);
+        let declared = Declared {
+            platforms: stored.version.platforms.iter().map(|it| Platform::parse(it)).collect(),
+            volumes: Some(volume_targets(&self.local[0].volumes)),
+        };
+        let mut rows = Vec::new();
+        for image in &self.images {
+            let reference = stack.use_image(image, Some(&stored.version.digest));
+            stack.known_images.insert(reference, declared.clone());
+            rows.push(row(image, &stored.version, std::mem::take(&mut stored.sent_bytes)));
+        }
+        Ok(rows)
     }
 
     fn take_existing(&mut self, builder: Option<&mut Builder>) -> Result<(), Failure> {

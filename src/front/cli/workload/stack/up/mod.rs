@@ -30,7 +30,6 @@ use crate::base::types::object::Runtime;
 use crate::base::types::user::UserRole;
 use crate::base::types::workload::image;
 use crate::front::cli::workload::service::progress::Board;
-use crate::front::cli::workload::service::spec::pin;
 use crate::front::cli::workload::service::{CommandError, WaitArgs, cannot};
 use crate::front::command::args::Common;
 use crate::front::command::context::CommandContext;
@@ -52,7 +51,7 @@ pub struct UpArgs {
     /// Include the services of this profile; may be repeated [default: $COMPOSE_PROFILES]
     #[arg(long, value_name = "NAME")]
     profile: Vec<String>,
-    /// Build nothing, and deploy the images that were pushed last
+    /// Build nothing, and keep the images that are deployed
     #[arg(long)]
     no_build: bool,
     /// The program that builds [default: docker, or else podman]
@@ -76,6 +75,9 @@ pub struct UpArgs {
     /// Send the registry credentials of `docker login` to the nodes
     #[arg(long)]
     with_registry_auth: bool,
+    /// When to ask registries for newer images [default: each service's pull_policy, or else missing]
+    #[arg(long, value_name = "WHEN", value_parser = ["always", "missing", "never", "policy"], conflicts_with = "resolve_image")]
+    pull: Option<String>,
     /// Which tags of registries to resolve to digests [default: changed, or never if SKEP_RESOLVE_IMAGE says so]
     #[arg(long, value_name = "WHEN", value_parser = ["always", "changed", "never"])]
     resolve_image: Option<String>,
@@ -135,8 +137,11 @@ impl UpArgs {
             detach: None,
             wait: WaitArgs { quiet: self.quiet, fail_fast: false },
             with_registry_auth: self.with_registry_auth,
-            // A tag that has moved in its registry is no change of the source.
-            resolve_image: self.resolve_image.clone().or_else(|| (!pin::is_off()).then(|| "changed".to_owned())),
+            resolve_image: match self.pull.as_deref() {
+                None | Some("policy") => self.resolve_image.clone(),
+                Some("missing") => Some("changed".to_owned()),
+                Some(when) => Some(when.to_owned()),
+            },
         }
     }
 }

@@ -68,7 +68,7 @@ impl Store<'_> {
         skipped.retain(|_, layer| versions().any(|version| version.blobs.contains(&layer.blob)));
         // A manager may lack a layer that a version lists, as after a restore.
         for skipped in [skipped, KnownLayers::new()] {
-            (self.show)("reading the image".to_owned());
+            (self.show)("saving the image".to_owned());
             let (saved, version, memory) = self.save(images, &skipped)?;
             memory.write(&names[0].name);
             for version in versions().find(|it| has(it, &memory.fingerprint)).into_iter().chain([&version]) {
@@ -124,6 +124,7 @@ impl Store<'_> {
 
     /// Returns the bytes that were sent, or `None` as [`Self::put`] does.
     fn send(&mut self, saved: &Saved, version: &Version) -> Result<Option<u64>, Failure> {
+        (self.show)("asking which layers the managers lack".to_owned());
         let (stream, missing) = offer(self.context, version)?;
         if missing.iter().any(|digest| saved.open(digest).is_none()) {
             return Ok(None);

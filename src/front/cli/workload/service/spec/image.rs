@@ -1,0 +1,104 @@
+//! Fits a single service to its new image, by the rules of a deploy (`front::stack::images`).
+
+use super::pin::Asking;
+use crate::base::types::Code;
+use crate::base::types::object::{ContainerSpec, MountKind, Node, ServiceMode, ServiceSpec};
+use crate::front::cli::workload::service::progress::Progress;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
+use crate::front::stack::images::volumes::{self, Difference};
+use crate::front::stack::images::{KnownImages, image_of, placement};
+use crate::front::stack::{Swarm, is_of_compose};
+use crate::manager::constraint::has_platform;
+
+/// Gives a spec the platforms and the new volumes of its image, unless `old` has the same one. Returns warnings.
+pub fn follow(
+    context: &mut CommandContext,
+    old: Option<&ServiceSpec>,
+    spec: &mut ServiceSpec,
+    asking: Asking,
+) -> Result<Vec<String>, Failure> {
+    if old.is_some_and(|old| image_of(old) == image_of(spec)) {
+        return Ok(Vec::new());
+    }
+    let mut known = KnownImages::new();
+    // The platforms of the former image must not outlast it.
+    placement::limit(spec, None, &known)?;
+    let mut warnings = read(context, spec.task.container().cloned().as_slice(), asking, &mut known)?;
+    if known.is_empty() {
+        return Ok(warnings);
+    }
+    let mut swarm = Swarm { client: &mut context.client, timeout: context.timeout };
+    if let Some(nodes) = swarm.nodes_for_platforms()? {
+        placement::limit(spec, None, &known)?;
+        placement::check(spec, &nodes, placement::OTHER_IMAGE)?;
+        check_nodes_of_data(context, spec, &nodes)?;
+    }
+    if let Some(old) = old.filter(|old| volumes::is_guarded(old)) {
+        warnings.extend(follow_volumes(context, old, spec, asking, known)?);
+    }
+    Ok(warnings)
+}
+
+/// As [`Swarm::read_images`], and shows a wait.
+pub fn read(
+    context: &mut CommandContext,
+    containers: &[ContainerSpec],
+    asking: Asking,
+    known: &mut KnownImages,
+) -> Result<Vec<String>, Failure> {
+    let mut progress = Progress::new(asking.is_quiet || context.out.json);
+    let mut swarm = Swarm { client: &mut context.client, timeout: context.timeout };
+    let read = swarm.read_images(containers, asking.asks_registries, known, &mut |text| progress.show(text, Vec::new));
+    progress.clear();
+    Ok(read?)
+}
+
+/// An update would stop the task on such a node, and then find no node for the next one.
+fn check_nodes_of_data(context: &mut CommandContext, spec: &ServiceSpec, nodes: &[Node]) -> Result<(), Failure> {
+    let unfit: Vec<&Node> = nodes.iter().filter(|node| !has_platform(&spec.task, node)).collect();
+    if unfit.is_empty() || volumes::mounts(spec).is_empty() {
+        return Ok(());
+    }
+    for volume in context.client.volumes(false, context.timeout)? {
+        let claim = &volume.claim;
+        if volume.services.contains(&spec.annotations.name) && unfit.iter().any(|node| node.id == claim.node) {
+            let why = format!("{} is pinned to {}, which cannot run the image", claim.name, claim.hostname);
+            let hint = format!("use an image for that node, or run `skep volume move {} NODE` first", claim.name);
+            return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(hint));
+        }
+    }
+    Ok(())
+}
+
+fn follow_volumes(
+    context: &mut CommandContext,
+    old: &ServiceSpec,
+    spec: &mut ServiceSpec,
+    asking: Asking,
+    mut known: KnownImages,
+) -> Result<Vec<String>, Failure> {
+    let next = volumes::declared(&known, spec).unwrap_or_default().to_vec();
+    let unlisted = volumes::unlisted(spec, &next);
+    if unlisted.is_empty() {
+        return Ok(Vec::new());
+    }
+    read(context, old.task.container().cloned().as_slice(), asking, &mut known)?;
+    let difference = Difference::new(old, volumes::declared(&known, old), &next, &unlisted);
+    if let Some(left) = difference.left.first() {
+        let kind = if matches!(left.kind, MountKind::Bind(_)) { "type=bind," } else { "" };
+        let hint = format!(
+            "if the new version can read that data, add `--mount-rm {} --mount-add '{kind}src={},dst={path}'`; to start \
+             empty, add `--mount-add src={}-new,dst={path}`",
+            left.target,
+            left.source,
+            spec.annotations.name,
+            path = difference.added[0]
+        );
+        return Err(Failure::refused(Code::FailedPrecondition, difference.reason(spec, left)).with_hint(hint));
+    }
+    if is_of_compose(spec) && matches!(spec.mode, ServiceMode::Replicated { .. }) {
+        volumes::add_named(spec, &difference.added);
+    }
+    Ok(difference.hidden_files(old))
+}

@@ -1,0 +1,73 @@
+//! Pins the images of a stack to digests, and reads what the new ones declare.
+
+use super::args::DeployArgs;
+use super::change::swarm;
+use super::services_of;
+use crate::base::types::object::ServiceSpec;
+use crate::front::cli::workload::service::spec::{image, pin};
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::warn;
+use crate::front::stack::images::{PullPolicy, image_of};
+use crate::front::stack::{IMAGE_LABEL, Stack};
+
+pub fn images(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> Result<(), Failure> {
+    let deployed = services_of(context, Some(&stack.name))?;
+    let deployed: Vec<ServiceSpec> = deployed.into_iter().map(|summary| summary.service.spec).collect();
+    let flag = args.resolve_image.as_deref().map(|when| match when {
+        "always" => PullPolicy::Always,
+        "never" => PullPolicy::Never,
+        _ => PullPolicy::Missing,
+    });
+    let asking = pin::Asking {
+        asks_registries: flag.map_or_else(|| !pin::is_off(), |policy| policy != PullPolicy::Never),
+        is_quiet: args.wait.quiet,
+    };
+    let mut warnings = Vec::new();
+    if flag != Some(PullPolicy::Never) {
+        warnings = pin_tags(context, stack, &deployed, flag, asking)?;
+    }
+    if stack.specs_mut().any(|spec| image_of(spec) != "host") {
+        let nodes = swarm(context).nodes_for_platforms()?.unwrap_or_default();
+        let unread = stack.unread_images(&deployed, &nodes);
+        warnings.extend(image::read(context, &unread, asking, &mut stack.known_images)?);
+        // A registry may have deleted a former image. That is worth no warning, because the nodes have it.
+        image::read(context, &stack.replaced_images(&deployed), asking, &mut stack.known_images)?;
+    }
+    for warning in warnings {
+        warn(context.out.json, &warning);
+    }
+    Ok(())
+}
+
+/// The flag comes before a service's `pull_policy`. Returns warnings.
+fn pin_tags(
+    context: &mut CommandContext,
+    stack: &mut Stack,
+    deployed: &[ServiceSpec],
+    flag: Option<PullPolicy>,
+    asking: pin::Asking,
+) -> Result<Vec<String>, Failure> {
+    // For `skep up`, a tag that has moved in its registry is no change of the source.
+    let default = if stack.is_up() { PullPolicy::Missing } else { PullPolicy::Always };
+    let keys = stack.image_keys.clone();
+    let mut due = Vec::new();
+    let mut only_pushed = Vec::new();
+    for spec in stack.specs_mut() {
+        let own = &spec.annotations;
+        let is_deployed = deployed
+            .iter()
+            .map(|old| &old.annotations)
+            .any(|old| old.name == own.name && old.labels.get(IMAGE_LABEL) == own.labels.get(IMAGE_LABEL));
+        match flag.or_else(|| keys.get(&own.name)?.pull_policy).unwrap_or(default) {
+            PullPolicy::Always => due.push(spec),
+            PullPolicy::Missing if !is_deployed => due.push(spec),
+            // `pull_policy` is about registries. Whoever has pushed a name again means the new image.
+            _ if flag.is_none() => only_pushed.push(spec),
+            PullPolicy::Missing | PullPolicy::Never => {}
+        }
+    }
+    let mut warnings = pin::pin(context, only_pushed, pin::Asking { asks_registries: false, ..asking })?;
+    warnings.extend(pin::pin(context, due, asking)?);
+    Ok(warnings)
+}

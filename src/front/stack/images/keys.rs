@@ -1,0 +1,74 @@
+//! Reads the keys `platform` and `pull_policy` of a Compose project's services.
+
+use std::collections::BTreeMap;
+
+use crate::base::image::platform::Platform;
+use crate::base::types::Status;
+use crate::base::types::object::ServiceSpec;
+use crate::front::stack::node::Warnings;
+use crate::front::stack::{Project, build, fields};
+use crate::front::syntax::values;
+
+#[derive(Clone, Debug, Default)]
+pub struct ImageKeys {
+    pub platform: Option<Platform>,
+    pub pull_policy: Option<PullPolicy>,
+}
+
+/// When a deploy asks the registry which digest a tag has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PullPolicy {
+    Always,
+    /// It asks for a new service, and for one whose `image` has changed.
+    Missing,
+    Never,
+}
+
+/// `services` are the keys and specs. The result is by the services' names.
+pub fn read_keys(
+    project: &Project,
+    services: &[(&str, &ServiceSpec)],
+    warnings: &mut Warnings,
+) -> Result<BTreeMap<String, ImageKeys>, Status> {
+    let mut all = BTreeMap::new();
+    for (key, spec) in services {
+        let Some(service) = project.root.get("services").and_then(|services| services.get(key)) else { continue };
+        let keys = fields::read_some(service, |fields| {
+            Ok(ImageKeys {
+                platform: fields.parse("platform", platform)?.filter(|it| !it.architecture.is_empty()),
+                pull_policy: fields.parse("pull_policy", pull_policy)?,
+            })
+        })?;
+        if let Some(node) = service.get("pull_policy")
+            && keys.pull_policy == Some(PullPolicy::Always)
+            && project.is_up
+            && service.get("build").is_some()
+        {
+            warnings.add(&node.location, "has no effect on an image that is built; `build.pull: true` pulls its base");
+        }
+        all.insert(spec.annotations.name.clone(), keys);
+    }
+    Ok(all)
+}
+
+/// Docker also takes an architecture alone, and a system alone.
+fn platform(text: &str) -> Result<Platform, String> {
+    let text = text.to_lowercase();
+    if text == "linux" {
+        return Ok(Platform::parse(&text));
+    }
+    let whole = if text.contains('/') { text } else { format!("linux/{text}") };
+    Ok(Platform::parse(&build::platform(&whole)?))
+}
+
+/// A look-up of a digest costs no pull, so the policies with a period ask at every deploy.
+fn pull_policy(text: &str) -> Result<PullPolicy, String> {
+    let is_period = |period: &str| values::duration_ms(&period.replace('w', "d")).is_ok();
+    match text {
+        "always" | "daily" | "weekly" | "refresh" => Ok(PullPolicy::Always),
+        "missing" | "if_not_present" | "build" => Ok(PullPolicy::Missing),
+        "never" => Ok(PullPolicy::Never),
+        _ if text.strip_prefix("every_").is_some_and(is_period) => Ok(PullPolicy::Always),
+        _ => Err("expected always, missing, never, build, daily, weekly or every_DURATION".to_owned()),
+    }
+}

@@ -1,0 +1,150 @@
+//! Reads the platforms and the `VOLUME` paths of images, from the managers or from registries.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::time::Duration;
+
+use super::{Declared, KnownImages};
+use crate::base::image::platform::Platform;
+use crate::base::sys::thread;
+use crate::base::sys::time::monotonic;
+use crate::base::types::object::ContainerSpec;
+use crate::base::types::workload::TaskFilter;
+use crate::base::types::workload::image::{is_pinned, without_digest};
+use crate::base::types::workload::survey::{self, Query};
+use crate::front::stack::{Swarm, stack_labels};
+use crate::transport::client::ClientError;
+use crate::worker::executor::access::ManagerSlot;
+use crate::worker::image::{Pushed, config_of_pushed, declared_in_registry};
+use crate::worker::oci::targets::volume_targets;
+
+/// The results by the names of images. An error is a reason for people.
+pub type Answers<T> = BTreeMap<String, Result<T, String>>;
+
+impl Swarm<'_> {
+    /// Adds the images of `containers` to `known`, and returns a warning for each registry's image that could not be read.
+    ///
+    /// A registry is asked only for an image with a digest, so one that has given no digest is not waited for again.
+    pub fn read_images(
+        &mut self,
+        containers: &[ContainerSpec],
+        asks_registries: bool,
+        known: &mut KnownImages,
+        show: &mut dyn FnMut(&str),
+    ) -> Result<Vec<String>, ClientError> {
+        let containers = containers.iter().filter(|it| !it.is_host() && !known.contains_key(&it.image));
+        let logins: BTreeMap<_, _> = containers.map(|it| (it.image.clone(), it.registry_auth.clone())).collect();
+        let names: Vec<String> = logins.keys().cloned().collect();
+        let mut pushed = Vec::new();
+        for some in names.chunks(NAMES_AT_ONCE) {
+            pushed.extend(self.client.find_images(some.to_vec(), self.timeout)?);
+        }
+        let manager = ManagerSlot::default();
+        manager.set(self.client.dialer());
+        let mut wanted = BTreeMap::new();
+        for ((name, login), pushed) in logins.into_iter().zip(pushed) {
+            if pushed.is_some() || asks_registries && is_pinned(&name) && !name.starts_with("sha256:") {
+                wanted.insert(name, (login, pushed, manager.clone()));
+            }
+        }
+        let answers = ask_at_once(wanted, TIMEOUT, show, |name, (login, pushed, manager)| {
+            let Some(image) = pushed else {
+                let (platforms, config) = declared_in_registry(name, &login, TIMEOUT).map_err(|it| it.to_string())?;
+                return Ok(Declared { platforms, volumes: Some(volume_targets(&config.volumes)) });
+            };
+            let config = Pushed::new(manager, &image.digest)
+                .and_then(|source| config_of_pushed(&source, image.platforms.first().map(String::as_str)));
+            Ok(Declared {
+                platforms: image.platforms.iter().map(|it| Platform::parse(it)).collect(),
+                volumes: config.ok().map(|config| volume_targets(&config.volumes)),
+            })
+        });
+        let mut warnings = Vec::new();
+        for (name, answer) in answers {
+            match answer {
+                Ok(declared) => {
+                    known.insert(name, declared);
+                }
+                Err(why) => {
+                    warnings.push(format!("cannot read the platforms and volumes of {}: {why}", without_digest(&name)));
+                }
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// Returns the volumes of images that the stack has run. Its nodes are asked first, because they need no login.
+    pub(in crate::front::stack) fn read_former_images(
+        &mut self,
+        stack: &str,
+        containers: &[ContainerSpec],
+    ) -> Result<KnownImages, ClientError> {
+        let mut known = KnownImages::new();
+        if containers.is_empty() {
+            return Ok(known);
+        }
+        let filter = TaskFilter { labels: stack_labels(Some(stack)), ..TaskFilter::default() };
+        let nodes = self.client.tasks_as(&filter, false, self.timeout, |it| it.task.node_id)?;
+        let levels = nodes.into_iter().flatten().map(|node| (node, survey::LEVEL)).collect();
+        let images = containers.iter().map(|it| it.image.clone()).collect();
+        let query = Query { stack: Some(stack.to_owned()), images, ..Query::default() };
+        for (_, answer) in self.client.dialer().survey(&query, &levels, TIMEOUT) {
+            for (image, paths) in answer.unwrap_or_default().image_volumes {
+                known.insert(image, Declared { platforms: Vec::new(), volumes: Some(paths) });
+            }
+        }
+        self.read_images(containers, true, &mut known, &mut |_| {})?;
+        Ok(known)
+    }
+}
+
+/// Calls `ask` for each image on a thread of its own. `show` is told which image is waited for.
+///
+/// All calls share one deadline. One that hangs, as in DNS, ends with the process.
+pub fn ask_at_once<Q: Send + 'static, T: Send + 'static>(
+    wanted: BTreeMap<String, Q>,
+    timeout: Duration,
+    show: &mut dyn FnMut(&str),
+    ask: fn(&str, Q) -> Result<T, String>,
+) -> Answers<T> {
+    let began = monotonic();
+    let deadline = began + timeout + GRACE;
+    let (sender, receiver) = sync_channel(wanted.len());
+    let mut open: Vec<String> = wanted.keys().cloned().collect();
+    for (name, question) in wanted {
+        let sender = sender.clone();
+        // Without a thread, the image counts as unanswered.
+        let _ = thread::spawn("resolve", move || {
+            let answer = ask(&name, question);
+            let _ = sender.send((name, answer));
+        });
+    }
+    drop(sender);
+    let mut answers = Answers::new();
+    let mut show_at = began + SHOW_PERIOD;
+    while !open.is_empty() {
+        match receiver.recv_timeout(show_at.min(deadline).since(monotonic())) {
+            Ok((name, answer)) => {
+                open.retain(|other| *other != name);
+                answers.insert(name, answer);
+            }
+            Err(RecvTimeoutError::Timeout) if monotonic() < deadline => {
+                show(&format!("looking up {} ({}s)", without_digest(&open[0]), monotonic().since(began).as_secs()));
+                show_at = monotonic() + SHOW_PERIOD;
+            }
+            Err(_) => break,
+        }
+    }
+    for name in open {
+        answers.insert(name, Err(format!("its registry did not answer within {} s", timeout.as_secs())));
+    }
+    answers
+}
+
+/// So many names of the greatest length fit into a query.
+pub const NAMES_AT_ONCE: usize = 64;
+/// It is for a token, an index, a manifest and a configuration.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The error of a look-up that has run out of time is worth this wait, because it names the mirror or the proxy.
+const GRACE: Duration = Duration::from_millis(200);
+const SHOW_PERIOD: Duration = Duration::from_secs(1);

@@ -1,0 +1,86 @@
+//! What an image means for its service: the nodes that can run it, and the paths in which it keeps data.
+//!
+//! Both are read whenever the digest of a service changes, by a deploy and by `service create` and `update`. A service whose
+//! image stays keeps what it has, so that an unchanged deploy replaces no task and costs no pull at Docker Hub.
+//!
+//! | file | job |
+//! |---|---|
+//! | `keys` | reads `platform` and `pull_policy` |
+//! | `lookup` | asks the managers and the registries |
+//! | `placement` | limits a service to the platforms of its image |
+//! | `volumes` | names the `VOLUME`s of an image, and notices one that has moved |
+
+mod keys;
+pub mod lookup;
+pub mod placement;
+pub mod volumes;
+
+use std::collections::BTreeMap;
+
+pub(super) use keys::read_keys;
+pub use keys::{ImageKeys, PullPolicy};
+
+use super::{Stack, keep_digest};
+use crate::base::image::platform::Platform;
+use crate::base::types::object::{ContainerSpec, Node, ServiceSpec};
+
+/// What is known of an image without its layers.
+#[derive(Clone, Debug, Default)]
+pub struct Declared {
+    /// It is empty if the image names none.
+    pub platforms: Vec<Platform>,
+    /// The `VOLUME` paths, unless its configuration could not be read.
+    pub volumes: Option<Vec<String>>,
+}
+
+/// The keys are the images as specs name them.
+pub type KnownImages = BTreeMap<String, Declared>;
+
+impl Stack {
+    /// Returns the containers whose images a plan must know, and does not know yet.
+    pub fn unread_images(&self, deployed: &[ServiceSpec], nodes: &[Node]) -> Vec<ContainerSpec> {
+        let mut unread = Vec::new();
+        for service in &self.services {
+            let mut spec = service.spec.clone();
+            if let Some(old) = deployed.iter().find(|it| it.annotations.name == spec.annotations.name) {
+                keep_digest(old, &mut spec);
+                let chosen = self.image_keys.get(&spec.annotations.name).and_then(|keys| keys.platform.as_ref());
+                if image_of(old) == image_of(&spec) && !placement::may_change(old, chosen, nodes) {
+                    continue;
+                }
+            }
+            unread.extend(spec.task.container().filter(|it| !self.known_images.contains_key(&it.image)).cloned());
+        }
+        unread
+    }
+
+    /// Returns the deployed containers whose `VOLUME`s must be compared with those of their next images.
+    pub fn replaced_images(&self, deployed: &[ServiceSpec]) -> Vec<ContainerSpec> {
+        let mut replaced = Vec::new();
+        for spec in self.services.iter().map(|service| &service.spec) {
+            if let Some(old) = deployed.iter().find(|it| it.annotations.name == spec.annotations.name)
+                && !keeps_image(old, spec)
+                && (self.is_compose() || volumes::is_guarded(old))
+                && volumes::declared(&self.known_images, spec).is_some_and(|it| !volumes::unlisted(spec, it).is_empty())
+            {
+                replaced.extend(old.task.container().cloned());
+            }
+        }
+        replaced
+    }
+}
+
+/// Whether a deploy of `new` leaves the service on the image that it has.
+pub fn keeps_image(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let mut new = new.clone();
+    keep_digest(old, &mut new);
+    image_of(old) == image_of(&new)
+}
+
+pub fn image_of(spec: &ServiceSpec) -> &str {
+    spec.task.container().map_or("", |container| &container.image)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

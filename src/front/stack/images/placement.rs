@@ -1,0 +1,147 @@
+//! Limits a service to the platforms of its image, and refuses an image that no node can run.
+
+use std::collections::BTreeSet;
+
+use super::{KnownImages, image_of, keeps_image};
+use crate::base::image::platform::Platform;
+use crate::base::types::api::Filter;
+use crate::base::types::object::{self, Node, Service, ServiceMode, ServiceSpec};
+use crate::base::types::workload::image::{is_pinned, without_digest};
+use crate::base::types::{Code, Kind, Object, Status};
+use crate::front::stack::node::Warnings;
+use crate::front::stack::{Stack, Swarm, keep_digest};
+use crate::manager::constraint::{Constraint, has_platform, platforms};
+use crate::transport::client::ClientError;
+
+impl Swarm<'_> {
+    /// Returns the nodes, unless the swarm's feature level is too low to place tasks by their images.
+    pub fn nodes_for_platforms(&mut self) -> Result<Option<Vec<Node>>, ClientError> {
+        let mut nodes = Vec::new();
+        for kind in [Kind::Cluster, Kind::Node] {
+            for object in self.client.list(kind, &Filter::default(), false, self.timeout)? {
+                match object {
+                    Object::Cluster(cluster) if cluster.feature_level < platforms::LEVEL => return Ok(None),
+                    Object::Node(node) => nodes.push(*node),
+                    _ => {}
+                }
+            }
+        }
+        Ok(Some(nodes))
+    }
+}
+
+/// Gives each service of a stack its platforms. `nodes` are those of [`Swarm::nodes_for_platforms`].
+pub fn limit_stack(
+    stack: &mut Stack,
+    services: &[Service],
+    nodes: Option<&[Node]>,
+    warnings: &mut Warnings,
+) -> Result<(), Status> {
+    for service in &mut stack.services {
+        let spec = &mut service.spec;
+        let chosen = stack.image_keys.get(&spec.annotations.name).and_then(|keys| keys.platform.as_ref());
+        let old = services.iter().map(|it| &it.spec).find(|it| it.annotations.name == spec.annotations.name);
+        let kept = old.filter(|old| keeps_image(old, spec));
+        if let Some(old) = kept {
+            keep_digest(old, spec);
+        }
+        let Some(nodes) = nodes else {
+            if chosen.is_some() {
+                warnings.add(&service.location, "platform limits the nodes only when every manager is upgraded");
+            }
+            continue;
+        };
+        if let Some(old) = kept {
+            let is_unreadable = is_pinned(image_of(spec)) && !stack.known_images.contains_key(image_of(spec));
+            if !may_change(old, chosen, nodes) || chosen.is_none() && is_unreadable {
+                set(spec, platforms::of_spec(&old.task).to_vec());
+                if chosen.is_some_and(|chosen| !is_limited(old) && excludes_a_node(chosen, nodes)) {
+                    warnings.add(&service.location, "platform limits the nodes from the service's next image on");
+                }
+                continue;
+            }
+        }
+        let locate = |it: Status| Status { code: it.code, ..service.location.error(it.message) }.with_hint(it.hint);
+        limit(spec, chosen, &stack.known_images).map_err(locate)?;
+        if kept.is_none_or(|old| platforms::of_spec(&old.task) != platforms::of_spec(&spec.task)) {
+            let remedy = if chosen.is_some() { "remove `platform` from the service" } else { OTHER_IMAGE };
+            check(spec, nodes, remedy).map_err(locate)?;
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the platforms of a spec by the `chosen` one, or else by those of its image.
+pub fn limit(spec: &mut ServiceSpec, chosen: Option<&Platform>, known: &KnownImages) -> Result<(), Status> {
+    let image = image_of(spec);
+    // A bare tag may come to mean an image with other platforms.
+    let declared = if is_pinned(image) { known.get(image) } else { None };
+    let offered = declared.map_or(&[][..], |it| &it.platforms);
+    let mut entries = Vec::new();
+    for platform in offered {
+        if !entries.contains(&platform.entry()) && entries.len() < MAX_PLATFORMS {
+            entries.push(platform.entry());
+        }
+    }
+    set(spec, entries);
+    let Some(chosen) = chosen else { return Ok(()) };
+    if !offered.is_empty() && offered.iter().all(|it| chosen.rank(it).is_none()) {
+        let image = without_digest(image_of(spec));
+        let why = format!("platform is {chosen}, and {image} exists only for {}", platforms::describe(&spec.task));
+        return Err(Status::new(Code::FailedPrecondition, why).with_hint("remove `platform` from the service"));
+    }
+    set(spec, vec![chosen.entry()]);
+    Ok(())
+}
+
+/// Refuses a spec whose platforms rule out each node that its constraints admit. `remedy` begins the hint.
+pub fn check(spec: &ServiceSpec, nodes: &[Node], remedy: &str) -> Result<(), Status> {
+    let constraints = Constraint::of(&spec.task);
+    let admitted = || nodes.iter().filter(|node| constraints.iter().all(|it| it.holds(node)));
+    if spec.mode == (ServiceMode::Replicated { replicas: 0 }) || admitted().any(|it| has_platform(&spec.task, it)) {
+        return Ok(());
+    }
+    let present: BTreeSet<String> = admitted().filter_map(platforms::of_node).map(|it| it.to_string()).collect();
+    if present.is_empty() {
+        return Ok(());
+    }
+    let why = format!(
+        "{} needs {}, and the nodes that may run {} are {}",
+        without_digest(image_of(spec)),
+        platforms::describe(&spec.task),
+        spec.annotations.name,
+        present.into_iter().collect::<Vec<_>>().join(" and ")
+    );
+    let hint = format!("{remedy}; or install qemu-user-static on a node, and restart skep there");
+    Err(Status::new(Code::FailedPrecondition, why).with_hint(hint))
+}
+
+/// Whether the key `platform` may have been added, changed or removed while the image has stayed.
+///
+/// A service of an earlier release has no platforms. It gets them with its next image, because they could move its tasks.
+pub(super) fn may_change(old: &ServiceSpec, chosen: Option<&Platform>, nodes: &[Node]) -> bool {
+    let entries = platforms::of_spec(&old.task);
+    is_limited(old)
+        && match chosen {
+            Some(chosen) => entries != [chosen.entry()],
+            None => entries.len() == 1 && nodes.iter().any(|node| !has_platform(&old.task, node)),
+        }
+}
+
+fn is_limited(spec: &ServiceSpec) -> bool {
+    platforms::of_spec(&spec.task).iter().any(|entry| Platform::of_entry(entry).is_some())
+}
+
+fn excludes_a_node(chosen: &Platform, nodes: &[Node]) -> bool {
+    nodes.iter().filter_map(platforms::of_node).any(|own| own.rank(chosen).is_none())
+}
+
+fn set(spec: &mut ServiceSpec, entries: Vec<object::Platform>) {
+    if platforms::of_spec(&spec.task) != entries {
+        spec.task.placement.get_or_insert_default().platforms = entries;
+    }
+}
+
+pub const OTHER_IMAGE: &str = "use an image that is built for those nodes";
+/// Each task has a copy of the list, and an index may have any length.
+const MAX_PLATFORMS: usize = 32;

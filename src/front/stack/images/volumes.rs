@@ -1,0 +1,143 @@
+//! Names the `VOLUME`s of an image, and notices an image that keeps its data at another path than the one before it.
+
+use std::path::Path;
+
+use super::{KnownImages, image_of};
+use crate::base::types::object::{Mount, MountKind, Runtime, ServiceSpec, VolumeOptions};
+use crate::base::types::workload::image::without_digest;
+use crate::base::types::workload::volumes::{self, system};
+use crate::front::stack::is_of_compose;
+use crate::front::stack::storage::name_volume;
+
+/// How the next image of a service differs from the one that it runs. It has only paths that the user does not mount.
+#[derive(Debug, Default)]
+pub struct Difference {
+    /// Only the next image declares these.
+    pub added: Vec<String>,
+    /// The service's mounts of data at paths that only the former image declares. It is empty if `added` is.
+    pub left: Vec<Mount>,
+}
+
+impl Difference {
+    /// `unlisted` are those of `next` that the new spec does not mount. If the `former` paths are unknown, any mount may be one.
+    pub fn new(old: &ServiceSpec, former: Option<&[String]>, next: &[String], unlisted: &[String]) -> Self {
+        let was_declared = |path: &str| match former {
+            Some(former) => has_path(former, path),
+            None => mounts(old).iter().any(|mount| Path::new(&mount.target) == Path::new(path)),
+        };
+        let added: Vec<String> = unlisted.iter().filter(|path| !was_declared(path)).cloned().collect();
+        if added.is_empty() {
+            return Self::default();
+        }
+        let is_left = |mount: &&Mount| match former {
+            Some(former) => former.iter().any(|it| !has_path(next, it) && Path::new(&mount.target).starts_with(it)),
+            None => !has_path(next, &mount.target),
+        };
+        Self { added, left: data_mounts(old).filter(is_left).cloned().collect() }
+    }
+
+    /// Says why `new` is refused, for one of the mounts that are `left`.
+    pub fn reason(&self, new: &ServiceSpec, left: &Mount) -> String {
+        format!(
+            "{} would start without its data: that is in {} at {}, and the new image {} has its VOLUME at {:.200}",
+            new.annotations.name,
+            left.source,
+            left.target,
+            without_digest(image_of(new)),
+            self.added.join(" and ")
+        )
+    }
+
+    /// Returns a warning for each new volume inside a mount that the service had before.
+    pub fn hidden_files(&self, old: &ServiceSpec) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for path in &self.added {
+            let is_above = |it: &&Mount| Path::new(path).parent().is_some_and(|parent| parent.starts_with(&it.target));
+            if let Some(Mount { source, .. }) = data_mounts(old).find(is_above) {
+                let name = &old.annotations.name;
+                warnings.push(format!("{name}: the image's new VOLUME {path:.200} hides what {source} has there"));
+            }
+        }
+        warnings
+    }
+}
+
+/// Whether skep answers for the data of this service. Any other one has its volumes as in Swarm.
+pub fn is_guarded(spec: &ServiceSpec) -> bool {
+    is_of_compose(spec) || volumes::is_pinned(&spec.annotations.labels)
+}
+
+/// Returns the `VOLUME` paths of a spec's image, if they are known.
+pub fn declared<'a>(known: &'a KnownImages, spec: &ServiceSpec) -> Option<&'a [String]> {
+    known.get(image_of(spec))?.volumes.as_deref()
+}
+
+/// Returns those of `paths` that may hold data, and at which the spec mounts nothing.
+pub fn unlisted(spec: &ServiceSpec, paths: &[String]) -> Vec<String> {
+    if spec.task.container().is_none_or(|container| container.is_host()) {
+        return Vec::new();
+    }
+    let is_unlisted = |path: &&String| {
+        let mount = named(path, &spec.annotations.name);
+        // An image may declare anything, and a target is a template.
+        let is_path = mount.target.starts_with('/') && !path.contains("{{");
+        let is_mounted = mounts(spec).iter().any(|other| Path::new(&other.target) == Path::new(path));
+        is_path && !is_mounted && !is_scratch(path) && !volumes::is_disposable(&spec.annotations.labels, &mount)
+    };
+    paths.iter().filter(is_unlisted).cloned().collect()
+}
+
+/// Mounts a pinned volume for each slot at each of `paths` that is [`unlisted`].
+pub fn add_named(spec: &mut ServiceSpec, paths: &[String]) {
+    for path in unlisted(spec, paths) {
+        let mount = named(&path, &spec.annotations.name);
+        if let Runtime::Container(container) = &mut spec.task.runtime
+            && !container.mounts.contains(&mount)
+        {
+            container.mounts.push(mount);
+            spec.annotations.labels.entry(volumes::LABEL.to_owned()).or_insert_with(|| volumes::PIN.to_owned());
+        }
+    }
+}
+
+/// Whether skep has made the name of this mount of `spec`.
+pub fn has_given_name(spec: &ServiceSpec, mount: &Mount) -> bool {
+    mount.source == named(&mount.target, &spec.annotations.name).source
+}
+
+pub fn mounts(spec: &ServiceSpec) -> &[Mount] {
+    spec.task.container().map_or(&[], |container| &container.mounts)
+}
+
+pub fn has_path(paths: &[String], path: &str) -> bool {
+    paths.iter().any(|other| Path::new(other) == Path::new(path))
+}
+
+fn data_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+    mounts(spec).iter().filter(|mount| {
+        let lasts = match mount.kind {
+            MountKind::Volume(_) | MountKind::Cluster => !mount.source.is_empty(),
+            MountKind::Bind(_) => system::is_data(mount),
+            MountKind::Tmpfs(_) | MountKind::Npipe => false,
+        };
+        let is_disposable = volumes::is_disposable(&spec.annotations.labels, mount) || is_scratch(&mount.target);
+        lasts && !mount.read_only && !is_disposable
+    })
+}
+
+fn named(target: &str, service: &str) -> Mount {
+    let mut mount = Mount {
+        kind: MountKind::Volume(VolumeOptions::default()),
+        source: String::new(),
+        target: target.trim_end_matches('/').to_owned(),
+        read_only: false,
+        consistency: Default::default(),
+    };
+    name_volume(&mut mount, service);
+    mount
+}
+
+/// Images declare these for speed, and keep nothing in them.
+fn is_scratch(path: &str) -> bool {
+    ["/tmp", "/var/tmp", "/run", "/var/run", "/sys"].iter().any(|it| Path::new(path).starts_with(it))
+}
