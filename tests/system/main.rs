@@ -41,6 +41,7 @@ mod moves;
 mod moving;
 mod names;
 mod networks;
+mod next_image;
 mod nodes;
 mod orchestration;
 mod page;

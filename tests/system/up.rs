@@ -57,7 +57,11 @@ fn only_a_change_replaces_tasks(host: &Host, builder: &str) {
     assert_eq!((sent(&up("runner", "")), tasks()), (0, before));
 
     host.write("shop/start", "echo out of cheese; exit 3");
-    run("shop", "").refused(7, &["| out of cheese"]);
+    // The volume of a version that has never worked does not stand in the way of the rollback.
+    host.write("shop/Dockerfile", format!("{DOCKERFILE}VOLUME /cheese"));
+    run("shop", "").refused(7, &["| out of cheese", "was rolled back"]);
+    host.write("shop/Dockerfile", DOCKERFILE);
+    up("shop", "--no-build");
     let image = &host.skep("--json service inspect shop_web").ok();
     assert!(image.contains(second["images"][0]["digest"].as_str().unwrap()), "{image}");
 
