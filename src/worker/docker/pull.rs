@@ -106,7 +106,7 @@ impl Pull {
         let (name, tag) = split_reference(&self.image);
         let mut query = Query::default().with("fromImage", name).with("tag", tag);
         if let Some(platform) = &self.platform {
-            query = query.with("platform", platform.to_string().as_str());
+            query = query.with("platform", platform);
         }
         let request = Request::new("POST", format!("/images/create?{query}"));
         // The engine sends a login to any registry.
