@@ -16,6 +16,7 @@ mod alerts;
 mod audit;
 mod backups;
 mod certificates;
+mod checkouts;
 mod conduct;
 mod contexts;
 mod databases;

@@ -7,7 +7,7 @@ use super::existing::{self, Surroundings};
 use super::images::placement;
 use super::node::Warnings;
 use super::plan::{DeployPlan, Existing, Operation, Step, StoredData};
-use super::storage::{self, Facts, ImageFindings, NewClaim, StoragePlan};
+use super::storage::{self, Facts, ImageFindings, NewClaim, Origin, StoragePlan};
 use super::{DataSpec, NAMESPACE_LABEL, Stack, role, travel, up};
 use crate::base::sys::order::Order as _;
 use crate::base::types::api::{Filter, Write};
@@ -32,6 +32,8 @@ pub struct DeployOptions {
     pub prunes: bool,
     /// Makes first claims although a node cannot be asked for its data.
     pub skips_silent_nodes: bool,
+    /// The client is connected to a control socket of its own machine.
+    pub is_local: bool,
 }
 
 impl Swarm<'_> {
@@ -53,6 +55,8 @@ impl Swarm<'_> {
         let services = Vec::from_iter(services.into_iter().map(|summary| summary.service));
         let surroundings = Surroundings::read(self.client, self.timeout)?;
         travel::pack(stack, &services, surroundings.has_older_node, warnings);
+        let origin = Origin { is_deployer: user.is_some(), is_local: options.is_local };
+        let kept = self.keep_data(stack, &services, origin, warnings)?;
         let mut existing = Existing {
             failed,
             services,
@@ -70,13 +74,15 @@ impl Swarm<'_> {
         // Those two steps may have added volumes and pins.
         facts.ask(self.client, stack, &existing.services, self.timeout);
         images.check(&facts).map_err(ClientError::Refused)?;
-        let storage = StoragePlan::new(stack, &existing.services, &facts, options.skips_silent_nodes, warnings);
+        kept.note_own_files(&mut facts);
+        let mut storage = StoragePlan::new(stack, &existing.services, &facts, options.skips_silent_nodes, warnings);
         let mut plan = DeployPlan::new(stack, &existing, options.prunes, warnings)
             .map_err(|status| ClientError::Refused(role::explain_missing(user.as_ref(), status)))?;
         if let due @ [_, ..] = &Vec::from_iter(&completed & &up::next_to_changes(stack, &plan))[..] {
             existing.failed.extend(due);
             plan = DeployPlan::new(stack, &existing, options.prunes, warnings).map_err(ClientError::Refused)?;
         }
+        kept.complete(&mut storage, stack, &plan.steps, &facts, warnings);
         travel::remove_unused(stack, &existing, &mut plan);
         if let Some(user) = &user {
             role::check(user, stack, &existing, &mut plan).map_err(ClientError::Refused)?;
@@ -135,6 +141,9 @@ impl Swarm<'_> {
 
     /// Brings the data of anonymous volumes along, and makes the claims. Running it again repeats nothing.
     pub fn settle_storage(&mut self, storage: &StoragePlan) -> Result<(), ClientError> {
+        if let Some(record) = &storage.record {
+            self.client.put_record(record, None, self.timeout)?;
+        }
         for (node, adoption) in &storage.adoptions {
             let action = VolumeAction::Adopt(serde_json::json!(adoption).to_string());
             self.client.dialer().ask_for_volumes::<()>(*node, action, self.timeout).map_err(ClientError::Refused)?;

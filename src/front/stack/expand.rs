@@ -2,6 +2,7 @@
 //!
 //! Paths become absolute. Keys are not checked here.
 
+use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use serde_json::json;
@@ -29,6 +30,7 @@ pub struct Expander<'a, 'f> {
     pub warnings: &'a mut Warnings,
     pub env_files: &'a mut EnvFiles<'f>,
     pub dialect: Dialect,
+    pub relative_sources: &'a mut BTreeSet<String>,
 }
 
 impl Expander<'_, '_> {
@@ -56,11 +58,11 @@ impl Expander<'_, '_> {
 
     /// Makes the `device` of a volume absolute if it is a directory to bind. Call it after the merge, because the options of one
     /// volume may come from several files.
-    pub fn bound_devices(&self, root: &mut Node) -> Result<(), Status> {
+    pub fn bound_devices(&mut self, root: &mut Node) -> Result<(), Status> {
         for volume in entries(root, "volumes").filter(|volume| ["", "local"].contains(&text(volume, "driver"))) {
             let options = volume.get("driver_opts").map_or("", |options| text(options, "o"));
             if options.split(',').any(|option| ["bind", "rbind"].contains(&option.trim())) {
-                rewrite(volume, &["driver_opts", "device"], |node| self.path(node))?;
+                rewrite(volume, &["driver_opts", "device"], |node| self.mounted_path(node))?;
             }
         }
         Ok(())
@@ -256,7 +258,7 @@ impl Expander<'_, '_> {
         let is_long = matches!(item.value, Value::Map(_));
         let mut volume = if is_long { item.clone() } else { short_volume(item, self.warnings)? };
         if volume.get("type").is_some_and(|kind| kind.text().ok() == Some("bind")) {
-            rewrite(&mut volume, &["source"], |source| self.path(source))?;
+            rewrite(&mut volume, &["source"], |source| self.mounted_path(source))?;
             // As `docker run -v` does.
             if let (false, Dialect::Compose, Value::Map(keys)) = (is_long, self.dialect, &mut volume.value) {
                 let mut options = keys.get("bind").map(Node::map).transpose()?.cloned().unwrap_or_default();
@@ -265,6 +267,15 @@ impl Expander<'_, '_> {
             }
         }
         Ok(volume)
+    }
+
+    /// Makes the source of a mount absolute, and notes it if it was relative.
+    fn mounted_path(&mut self, node: &Node) -> Result<Node, Status> {
+        let path = self.path(node)?;
+        if !node.text()?.starts_with(['/', '~']) {
+            self.relative_sources.insert(path.text()?.to_owned());
+        }
+        Ok(path)
     }
 
     /// An absolute path stays as it is written.

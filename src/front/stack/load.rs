@@ -1,7 +1,7 @@
 //! From the text of each file to one tree in long form. For Compose, that includes the files that `extends` and `include` name.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 
@@ -23,6 +23,8 @@ pub struct Loader<'a> {
     pub env_files: EnvFiles<'a>,
     /// Each file that another one has named, with the variables of its project.
     pub named: Vec<(Rc<str>, Variables)>,
+    /// The sources of mounts that the files have written as relative paths, made absolute.
+    pub relative_sources: BTreeSet<String>,
     /// The files that `extends` has named in this project, by their paths. Their own `extends` are still open.
     bases: BTreeMap<String, Rc<File>>,
 }
@@ -36,7 +38,16 @@ struct File {
 impl<'a> Loader<'a> {
     pub fn new(files: &'a dyn Files, dialect: Dialect, budget: Budget, warnings: &'a mut Warnings) -> Self {
         let env_files = EnvFiles::new(files, dialect, budget.clone());
-        Self { files, warnings, dialect, budget, env_files, named: Vec::new(), bases: BTreeMap::new() }
+        Self {
+            files,
+            warnings,
+            dialect,
+            budget,
+            env_files,
+            named: Vec::new(),
+            relative_sources: BTreeSet::new(),
+            bases: BTreeMap::new(),
+        }
     }
 
     /// Later documents override earlier ones. `None` without any.
@@ -77,8 +88,8 @@ impl<'a> Loader<'a> {
     }
 
     fn expander<'e>(&'e mut self, directory: &'e Path, variables: &'e Variables) -> Expander<'e, 'a> {
-        let Self { warnings, dialect, env_files, budget, .. } = self;
-        Expander { directory, variables, warnings, env_files, budget, dialect: *dialect }
+        let Self { warnings, dialect, env_files, budget, relative_sources, .. } = self;
+        Expander { directory, variables, warnings, env_files, relative_sources, budget, dialect: *dialect }
     }
 
     fn merge(

@@ -140,6 +140,8 @@ pub struct Stack {
     directory: Option<String>,
     /// Of the bind mounts of all profiles.
     written_sources: Vec<PathBuf>,
+    /// The sources of mounts that the files have written as relative paths, made absolute.
+    relative_sources: BTreeSet<String>,
     /// What a builder, a manager or a registry has told of the images.
     pub known_images: images::KnownImages,
     /// The keys are the names of the services. It is empty outside Compose's dialect.

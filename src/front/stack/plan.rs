@@ -346,7 +346,8 @@ impl<'a> Planner<'a> {
         let networks: Vec<_> = definition.networks.iter().filter_map(|name| self.network_spec(name)).collect();
         check_isolation(&new.spec.task, &networks).map_err(|it| location.error(it.message).with_hint(it.hint))?;
         let old = self.existing.services.iter().find(|it| it.spec.annotations.name.eq_ignore_ascii_case(name));
-        let directory = self.stack.directory.clone().map(|it| (DIRECTORY_LABEL.to_owned(), it));
+        let directory = new.spec.annotations.labels.remove(DIRECTORY_LABEL).or_else(|| self.stack.directory.clone());
+        let directory = directory.map(|it| (DIRECTORY_LABEL.to_owned(), it));
         let Some(old) = old else {
             routes::update_warning(None, &new.spec).into_iter().for_each(|it| warnings.push(it));
             new.spec.annotations.labels.extend(directory);

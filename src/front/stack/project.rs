@@ -22,6 +22,8 @@ pub struct Project {
     pub(super) directory: PathBuf,
     /// Of the bind mounts of all profiles.
     pub(super) written_sources: Vec<PathBuf>,
+    /// The sources of mounts that the files have written as relative paths, made absolute.
+    pub(super) relative_sources: BTreeSet<String>,
     /// In Compose's dialect, the name that it has unless the command gives one.
     own_name: Option<String>,
     /// `x-skep: {context: NAME}` of the last file that has it.
@@ -80,8 +82,19 @@ impl Project {
         let written_sources = travel::written_sources(&root);
         let inactive = remove_inactive(&mut root, &profiles)?;
         let directory = input.directory;
-        let mut project =
-            Self { root, variables, inactive, dialect, directory, written_sources, own_name, context, is_up: false };
+        let relative_sources = std::mem::take(&mut loader.relative_sources);
+        let mut project = Self {
+            root,
+            variables,
+            inactive,
+            dialect,
+            directory,
+            written_sources,
+            relative_sources,
+            own_name,
+            context,
+            is_up: false,
+        };
         if is_compose && naming == Naming::Former {
             let written = project.root.get("name").map(Node::text).transpose()?;
             project.own_name = written.map(str::to_owned).or(project.own_name.take());

@@ -58,7 +58,9 @@ pub(super) fn check_steps(
     let seen = Seen { stack, existing, steps: &plan.steps, own };
     plan.steps.iter().try_for_each(|step| match &step.operation {
         Operation::CreateService(new) | Operation::UpdateService(new) => {
-            fields::check_service(&seen, user, old(step), &new.spec).map_err(at(Some(&new.location)))
+            fields::check_service(&seen, user, old(step), &new.spec)
+                .map_err(|status| explain_checkout(files, old(step), &new.spec, status))
+                .map_err(at(Some(&new.location)))
         }
         Operation::CreateNetwork(spec) => {
             let declared = files.into_iter().flat_map(|it| &it.networks).find(|it| it.name == step.name);
@@ -73,6 +75,26 @@ pub(super) fn check_steps(
         Operation::Remove => old(step).map_or(Ok(()), |spec| fields::check_removal(&seen, user, spec)),
         Operation::Keep | Operation::Relabel { .. } => Ok(()),
     })
+}
+
+/// A mount of code follows the checkout, so another deploy by an admin would not help the next CI run.
+fn explain_checkout(files: Option<&Stack>, old: Option<&ServiceSpec>, new: &ServiceSpec, status: Status) -> Status {
+    let Some((stack, old)) = files.zip(old.and_then(|it| it.task.container())) else { return status };
+    for mount in new.task.container().into_iter().flat_map(|container| &container.mounts) {
+        let is_code = mount.read_only || stack.directory.as_ref() == Some(&mount.source);
+        let before = old.mounts.iter().find(|it| it.target == mount.target && it.source != mount.source);
+        if let Some(before) = before
+            && is_code
+            && before.source.starts_with('/')
+            && stack.relative_sources.contains(&mount.source)
+        {
+            return status.with_hint(format!(
+                "the mount at {} follows the checkout; write its deployed source {} in the file",
+                mount.target, before.source
+            ));
+        }
+    }
+    status
 }
 
 /// Each CI run has another directory, and backups save the bind mounts below the stored one.

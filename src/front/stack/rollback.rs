@@ -21,6 +21,7 @@ use crate::base::types::workload::{Convergence, ServiceSummary, TaskFilter, imag
 use crate::base::types::{Code, Kind, Object, ObjectId, Status};
 use crate::manager::settings::changed_fields;
 use crate::manager::settings::{self, TaskTemplate};
+use crate::manager::volumes::stacks::written_mounts;
 use crate::transport::client::ClientError;
 
 pub struct Rollback {
@@ -153,6 +154,10 @@ impl Rollback {
                 let old = old.map(|it| &it.service.spec);
                 risks.extend(planner.revived_secrets(spec, old));
                 risks.extend(old.map(|old| abandoned_data(spec, old, &present.images)).unwrap_or_default());
+                // A service of another name may have taken its place.
+                for other in leaving.iter().filter(|it| old.is_none() && shares_target(&it.spec, spec)) {
+                    risks.extend(abandoned_data(spec, &other.spec, &present.images));
+                }
                 risks.extend(planner.older_image(spec, old, &leaving));
                 written.insert(step.name.clone(), Condition::Healthy);
             }
@@ -329,6 +334,11 @@ fn abandoned_data(new: &ServiceSpec, old: &ServiceSpec, images: &KnownImages) ->
         .filter(|source| !is_of_failed_image(source))
         .map(|source| format!("{} runs without the data in {source}", name(new)))
         .collect()
+}
+
+fn shares_target(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let of_other = written_mounts(other);
+    written_mounts(one).iter().any(|mount| of_other.iter().any(|it| it.target == mount.target))
 }
 
 fn never_runs(spec: &ServiceSpec) -> bool {

@@ -19,7 +19,7 @@ use crate::consensus::store::State;
 use crate::manager::records::{self, Rules as _};
 use crate::manager::settings::backup as labels;
 use crate::manager::volumes::tied::overlap;
-use crate::manager::volumes::{mounts, sample, slots};
+use crate::manager::volumes::{mounts, sample, slots, stacks};
 
 /// Everything that holds data, in order of name. The swarm's own part is not among it. While backups are off, it says what
 /// they would save.
@@ -96,7 +96,12 @@ impl<'a> Data<'a> {
         }
         let dump = self.dump()?;
         let is_wanted = |it: &Use<'_>| labels::is_wanted_path(it.labels(), &it.mount);
-        if path_of(name).is_some() && former.is_none() && dump.is_none() && !self.own.iter().any(is_wanted) {
+        if path_of(name).is_some()
+            && former.is_none()
+            && dump.is_none()
+            && !self.own.iter().any(is_wanted)
+            && !stacks::is_project_path(state, name)
+        {
             let hint = format!("the label skep.backup.paths={} adds it", path_of(name).unwrap_or_default());
             return Err(hinted(Reason::OutsideProject, "the path is not below a project's directory", hint));
         }

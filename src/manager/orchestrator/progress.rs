@@ -207,7 +207,9 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
         _ if status.state == TaskState::Pending && scheduler::may_be_needless(view.state, task) => {
             "waits for the outcome of the task before it".to_owned()
         }
-        _ if task.cause() == Some(TaskCause::DataInDoubt) && status.state == TaskState::Pending => {
+        _ if matches!(task.cause(), Some(TaskCause::DataInDoubt | TaskCause::PathVanished))
+            && status.state == TaskState::Pending =>
+        {
             format!("waits: {}", status.error)
         }
         _ if status.state == TaskState::Pending => return Holdup::Unplaced,

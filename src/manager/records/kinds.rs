@@ -15,6 +15,7 @@ use crate::base::types::workload::https::entry::EntryReport;
 use crate::base::types::workload::pushed::PushedImage;
 use crate::base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
 use crate::base::types::workload::stream;
+use crate::base::types::workload::volumes::paths::StackData;
 use crate::base::types::workload::volumes::{self, Claim};
 use crate::consensus::store::State;
 
@@ -39,6 +40,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<EntryReport>(),
     Entry::of::<PushedImage>(),
     Entry::of::<RevisionSpec>(),
+    Entry::of::<StackData>(),
     Entry::of::<StackHistory>(),
     Entry::of::<StackLease>(),
     Entry::of::<ServiceDefaults>(),
@@ -57,7 +59,17 @@ impl Rules for Claim {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { name: _, node: _, hostname: _, exists: _, generation: _, outdated_on: _, hold: _, stack: _ } = &self;
+        let Self {
+            name: _,
+            node: _,
+            hostname: _,
+            exists: _,
+            generation: _,
+            outdated_on: _,
+            hold: _,
+            stack: _,
+            mount_point: _,
+        } = &self;
         self
     }
 

@@ -24,7 +24,7 @@ pub mod testing;
 mod write;
 
 pub use feed::Feed;
-pub use rules::{Limit, NodeFilter, Rules};
+pub use rules::{Limit, NodeFilter, Rules, Series};
 pub use write::{Writer, check_level, check_room, put, put_admitted, remove, require_absent};
 
 use crate::base::types::object::Meta;

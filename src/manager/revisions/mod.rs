@@ -24,6 +24,7 @@ use crate::base::types::workload::volumes::STACK_LABEL;
 use crate::base::types::{Code, Operation, Status, Timestamp, record};
 use crate::consensus::store::State;
 use crate::manager::records;
+use crate::manager::volumes::stacks;
 
 /// The operations of one [`DeployStep`].
 pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64) -> Result<Vec<Operation>, Status> {
@@ -80,6 +81,7 @@ fn begin(state: &State, lease: &StackLease) -> Result<Vec<Operation>, Status> {
         return Err(Status::new(Code::InvalidArgument, format!("{:.80?} is not a valid stack name", lease.stack)));
     }
     let mut operations = records::put(state, lease)?;
+    operations.extend(stacks::remember(state, &lease.stack));
     if matches!(lease.purpose, Purpose::Deploy | Purpose::Rollback(_)) {
         operations.extend(history::record(state, lease, DeployOutcome::Found));
     }
@@ -92,6 +94,7 @@ fn end(state: &State, lease: &StackLease, outcome: DeployOutcome) -> Vec<Operati
         Purpose::Remove if services(state, &lease.stack).next().is_none() => history::forget(state, &lease.stack),
         Purpose::Remove | Purpose::Switch => Vec::new(),
     };
+    operations.extend(stacks::remember(state, &lease.stack));
     operations.extend(records::remove::<StackLease>(state, &lease.stack));
     operations
 }

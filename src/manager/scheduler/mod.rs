@@ -21,6 +21,7 @@ use crate::consensus::store::State;
 use crate::manager::backup::standby;
 use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::manager::records;
+use crate::manager::volumes::presence::{self, MountPoints};
 use crate::manager::volumes::search::Search;
 use crate::manager::volumes::{self, Inquiries, Surveys, Ties};
 
@@ -55,6 +56,7 @@ pub struct Scheduler {
     /// Something was freed, or a node changed.
     retry_all: bool,
     inquiries: Inquiries,
+    mount_points: MountPoints,
     standby: Option<Standby>,
 }
 
@@ -99,11 +101,13 @@ impl Controller for Scheduler {
     fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
         let now_ms = clock.now_ms();
         if std::mem::take(&mut self.retry_all) {
+            self.mount_points.wake_all();
             self.dirty.extend(self.tried.iter().map(|(group, _)| *group));
             self.untried.extend(std::mem::take(&mut self.tried));
         }
         for task in self.inquiries.take_due(now_ms).into_iter().filter_map(|id| state.task(id)) {
             let key = ((task.service_id, task.spec_version), task.id);
+            self.mount_points.wake(task.id);
             self.dirty.mark(key.0);
             self.untried.extend(self.tried.take(&key));
         }
@@ -119,6 +123,12 @@ impl Controller for Scheduler {
             claims: Vec::new(),
             volumes: BTreeSet::new(),
         };
+        for claim in self.mount_points.learn(now_ms, state, round.inquiries) {
+            for operation in records::put_admitted(state, &claim) {
+                batch.push(operation);
+            }
+            round.volumes.insert(claim.name);
+        }
         self.dirty.drain(now_ms, batch, |group, batch| {
             if self.standby.as_ref().is_some_and(|standby| !standby.admits(group.0)) {
                 return None;
@@ -149,7 +159,8 @@ impl Controller for Scheduler {
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        let own = if self.retry_all && !self.tried.is_empty() { Some(0) } else { self.dirty.next_deadline() };
+        let is_due = self.retry_all && !self.tried.is_empty() || self.mount_points.is_due(self.retry_all);
+        let own = if is_due { Some(0) } else { self.dirty.next_deadline() };
         own.into_iter().chain(self.inquiries.next_deadline()).min()
     }
 }
@@ -179,6 +190,7 @@ impl Scheduler {
         }
         let Some(new) = new else { return };
         self.loads.count(new, 1);
+        self.mount_points.task_changed(old, new);
         if is_due(new) && !old.is_some_and(is_due) {
             self.untried.insert((group(new), new.id));
             self.dirty.mark(group(new));
@@ -339,9 +351,13 @@ impl<'a> Round<'a, '_> {
             Ok(None) => return true,
             Ok(Some(question)) => {
                 let Some(answers) = self.inquiries.answers(self.now_ms, task.id, question) else { return false };
-                search.judge(answers).inspect_err(|_| self.inquiries.repeat_later(task.id))
+                let judged = match search.judge(answers) {
+                    Ok(claims) if claims.is_empty() => presence::judge(self.state, task, answers),
+                    other => other.map_err(|why| TaskCause::DataInDoubt.with_error(why)),
+                };
+                judged.inspect_err(|_| self.inquiries.repeat_later(task.id))
             }
-            Err(why) => Err(why),
+            Err(why) => Err(TaskCause::DataInDoubt.with_error(why)),
         };
         match found {
             Ok(claims) if claims.is_empty() => return true,
@@ -349,7 +365,7 @@ impl<'a> Round<'a, '_> {
                 claims.iter().flat_map(|it| records::put_admitted(self.state, it)).for_each(|it| batch.push(it));
                 self.volumes.extend(claims.into_iter().map(|claim| claim.name));
             }
-            Err(why) => self.explain(task, Some(TaskCause::DataInDoubt), "waiting for its data", &why, batch),
+            Err(why) => self.explain(task, why.cause, "waiting for its data", &why.error, batch),
         }
         false
     }

@@ -122,6 +122,7 @@ pub fn commit(
             return Err(Status::new(Code::FailedPrecondition, format!("task {} still uses it", task.full_name())));
         }
         if let Some((hold, exists)) = claim.hold.take().zip(rebound.get(&claim.name)) {
+            claim.mount_point = None;
             claim.outdated_on.insert(claim.node);
             claim.outdated_on.retain(|node| *node != to && state.node(*node).is_some());
             claim =

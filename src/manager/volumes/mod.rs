@@ -8,7 +8,8 @@
 //!
 //! A move or an import `holds` all claims that are `tied` to its own, and changes their node in one change.
 //!
-//! A path that a stack mounts can have a claim too. Only a client makes it, and it only places tasks.
+//! A path that a stack mounts can have a claim too. Only a client makes it, and `presence` holds tasks back
+//! while it has vanished. `stacks` remembers the mounts of each stack.
 //!
 //! The volumes of global services, and those on another machine such as an NFS server, have no claims.
 //!
@@ -20,8 +21,10 @@ pub mod holds;
 mod keeper;
 pub mod mounts;
 mod places;
+pub mod presence;
 pub mod search;
 mod servers;
+pub mod stacks;
 mod surveys;
 pub mod tied;
 pub mod writes;
@@ -37,6 +40,7 @@ pub use surveys::{Inquiries, Surveys};
 
 use crate::base::template::{Context, NodeFields};
 use crate::base::types::object::{ContainerSpec, Mount, MountKind, Service, ServiceMode, Task, TaskState};
+use crate::base::types::workload::volumes::paths::{EXPECTED_LABEL, ExpectedPaths};
 use crate::base::types::workload::volumes::{self, Claim, STACK_LABEL, VolumeSummary};
 use crate::base::types::{NodeId, Selector};
 use crate::consensus::store::State;
@@ -114,6 +118,11 @@ pub fn labelled(state: &State, mut task: Task) -> Task {
         .filter(|claim| claim.exists && Some(claim.node) == task.node_id);
     let existing = Vec::from_iter(existing.map(|claim| claim.name)).join(",");
     task.annotations.labels.extend((!existing.is_empty()).then(|| (volumes::EXISTING_LABEL.to_owned(), existing)));
+    let expected = presence::expected(state, &task).into_iter().filter(|claim| Some(claim.node) == task.node_id);
+    let expected: ExpectedPaths = expected.map(|claim| (claim.name, claim.mount_point)).collect();
+    if !expected.is_empty() {
+        task.annotations.labels.insert(EXPECTED_LABEL.to_owned(), serde_json::json!(expected).to_string());
+    }
     task
 }
 

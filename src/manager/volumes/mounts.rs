@@ -24,6 +24,18 @@ pub fn of(task: &Task) -> impl Iterator<Item = (String, &Mount)> {
     })
 }
 
+/// Returns the source of a bind mount, or the directory that a volume binds.
+pub fn host_path(mount: &Mount) -> Option<&String> {
+    if matches!(mount.kind, MountKind::Bind(_)) { Some(&mount.source) } else { device_of(mount) }
+}
+
+pub fn device_of(mount: &Mount) -> Option<&String> {
+    let MountKind::Volume(volume) = &mount.kind else { return None };
+    let options = &volume.driver.as_ref()?.options;
+    let is_bind = options.get("o")?.split(',').any(|word| ["bind", "rbind"].contains(&word));
+    options.get("device").filter(|device| is_bind && device.starts_with('/'))
+}
+
 /// Whether a task on the claim's node can change its data, also through a path above or below it.
 pub fn can_write(task: &Task, claim: &str) -> bool {
     of(task).any(|(name, mount)| !mount.read_only && (name == claim || overlap(&name, claim)))

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::surveys::{Answers, Question};
-use super::{Ties, find, new_claim};
+use super::{Ties, find, new_claim, presence};
 use crate::base::types::object::{Availability, MountKind, Node, NodeState, Task};
 use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::survey::{self, Found, SourceKind, Writer};
@@ -90,7 +90,10 @@ impl Search<'_> {
     /// `None` if no node needs to be asked.
     pub fn question(&self) -> Result<Option<Question>, String> {
         let is_for_process = self.task.spec.executor() == PROCESS_EXECUTOR;
-        let mut question = Question { sources: self.ties.sought.clone(), nodes: BTreeSet::new(), is_for_process };
+        let expected =
+            presence::expected(self.state, self.task).into_iter().map(|it| (it.name, it.generation)).collect();
+        let mut question =
+            Question { sources: self.ties.sought.clone(), nodes: BTreeSet::new(), is_for_process, expected };
         for node in self.state.nodes().filter(|node| !self.ties.sought.is_empty() && can_be_asked(node)) {
             match node.status.state {
                 NodeState::Down => self.pass_over(node.id)?,

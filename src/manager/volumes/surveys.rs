@@ -35,6 +35,8 @@ pub struct Question {
     pub sources: BTreeSet<String>,
     pub nodes: BTreeSet<NodeId>,
     pub is_for_process: bool,
+    /// The paths that must exist, each with its generation. An answer from before a path was created or restored does not count.
+    pub expected: BTreeSet<(String, u64)>,
 }
 
 /// `None` for a node that has not answered.
@@ -128,6 +130,7 @@ impl Inquiries {
     pub fn answers(&mut self, now_ms: u64, task: ObjectId, question: Question) -> Option<&Answers> {
         let serves = |it: &Inquiry| {
             question.sources.is_subset(&it.question.sources)
+                && question.expected.is_subset(&it.question.expected)
                 && question.nodes.is_subset(&it.question.nodes)
                 && it.ended_ms.is_none_or(|ended_ms| now_ms < ended_ms + FRESH_MS)
         };

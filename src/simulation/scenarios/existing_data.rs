@@ -163,6 +163,7 @@ fn a_missing_external_volume_is_not_created() {
 #[test]
 fn the_claim_of_a_path_ties_only_its_own_stack_unless_the_path_is_shared() {
     let mut world = swarm();
+    put(&mut world, 3, "app:/srv/data", Found::default());
     claim(&mut world, "app:/srv/data", 3).unwrap();
     world.create(&with_bind(slow("a"), "/srv/data/"));
     check_runs(&mut world, "a", [0, 0, 1]);
@@ -187,6 +188,7 @@ fn a_disposable_volume_gets_no_claim() {
 fn a_renamed_service_waits_until_the_removed_one_has_stopped() {
     for spec in [|name| pinned(name, "data"), |name| with_bind(slow(name), "/srv/data")] {
         let mut world = swarm();
+        put(&mut world, 1, "app:/srv/data", Found::default());
         claim(&mut world, "app:/srv/data", 1).unwrap();
         world.create(&spec("db"));
         check_runs(&mut world, "db", [1, 0, 0]);
@@ -195,4 +197,32 @@ fn a_renamed_service_waits_until_the_removed_one_has_stopped() {
         world.settle_watching(|world| assert!(world.node(1).live().count() <= 1, "two writers"));
         assert_eq!(world.spread("postgres"), [1, 0, 0]);
     }
+}
+
+#[test]
+fn a_task_waits_for_a_vanished_path_until_it_is_back_or_released() {
+    const NAME: &str = "app:/mnt/db";
+    let on = |point: &str| Found { mount_point: Some(point.to_owned()), ..Found::default() };
+    let mut world = swarm();
+    let start_anew = |world: &mut World| {
+        remove(world, "a");
+        world.settle();
+        world.create(&with_bind(slow("a"), "/mnt/db"));
+    };
+    put(&mut world, 2, NAME, on("/mnt"));
+    claim(&mut world, NAME, 2).unwrap();
+    world.create(&with_bind(slow("a"), "/mnt/db"));
+    check_runs(&mut world, "a", [0, 1, 0]);
+
+    put(&mut world, 2, NAME, on("/"));
+    start_anew(&mut world);
+    check_waits(&mut world, "a", "the disk of the pinned path /mnt/db is not mounted at /mnt on n2");
+    put(&mut world, 2, NAME, on("/mnt"));
+    check_runs(&mut world, "a", [0, 1, 0]);
+
+    world.node(2).volumes.remove(NAME);
+    start_anew(&mut world);
+    check_waits(&mut world, "a", "`skep volume release app:/mnt/db --node n2`");
+    world.try_write(WorkloadWrite::ReleaseVolume { name: NAME.to_owned(), node: Some("n2".to_owned()) }).unwrap();
+    check_runs(&mut world, "a", [0, 1, 0]);
 }

@@ -87,6 +87,7 @@ fn prepare(
     let is_only_there = |name: &str| Ok::<_, String>(!all_volumes.is_whole(name)? && engine_has_volume(shared, name));
     ignored.0.extend(check_other_store(task, &node.hostname, is_only_there)?);
     check_not_vanished(task, |name| all_volumes.is_whole(name))?;
+    shared.shim.check_paths(task, &node.hostname)?;
     let drivers = inspect_volumes(&all_volumes, spec, &mut ignored)?;
     let sockets = [layout::api_socket(&node.data_dir, false)];
     let spec = read_only_socket::apply(task, spec, &node.data_dir, Some(&shared.api_socket), &sockets, &drivers)?;

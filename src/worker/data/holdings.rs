@@ -15,6 +15,7 @@ use crate::base::http::encode_path;
 use crate::base::sys::order::Order as _;
 use crate::base::types::workload::survey::Writer;
 use crate::base::types::workload::volumes::path_of;
+use crate::base::types::workload::volumes::paths::link_refusal;
 use crate::base::types::workload::volumes::transfer::{self, COPIES_AS_VOLUME, Owners, Settings, Subject};
 use crate::worker::linux::procfs;
 use crate::worker::oci::bundle::VOLUMES_DIR;
@@ -185,6 +186,9 @@ impl<'a> Holdings<'a> {
     }
 
     fn at_path(&self, path: &Path) -> Result<Option<Holding<'a>>, String> {
+        if self.stores.mounts.has_forbidden_link(path) {
+            return Err(link_refusal(&path.to_string_lossy()));
+        }
         match self.stores.mounts.follow(path)? {
             Place::Missing => Ok(None),
             Place::Remote => Err(format!("{} is on a network file system", path.display())),

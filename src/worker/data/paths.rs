@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use crate::base::types::workload::survey::{Found, SourceKind};
+use crate::base::types::workload::volumes::paths::{has_only_placeholders, has_parent_step, split_managed};
 use crate::worker::oci::paths::cannot;
 
 /// The mount points of this process in the order of mounting, each with the type of its file system.
@@ -44,6 +45,35 @@ impl MountTable {
         }
     }
 
+    /// Returns what a survey says of a mounted path, without its writers.
+    pub fn survey(&self, path: &Path) -> Result<Option<Found>, String> {
+        if self.has_forbidden_link(path) {
+            return Ok(Some(Found { has_forbidden_link: true, ..Found::default() }));
+        }
+        let place = self.follow(path)?;
+        let Some(mut found) = place.describe() else { return Ok(None) };
+        // A link to a network file system has no known end, so only a direct path tells that mount point.
+        let Some(real) = place.path().or_else(|| self.is_remote(path).then_some(path)) else { return Ok(Some(found)) };
+        found.mount_point = self.mount_at(real).map(|(point, _)| point.display().to_string());
+        found.real_path = (real != path).then(|| real.display().to_string());
+        if found.kind == SourceKind::Directory && self.point_below(real).is_none() {
+            found.is_empty |= has_only_placeholders(real);
+        }
+        Ok(Some(found))
+    }
+
+    /// Returns whether a path has a link or `..` below a stack's managed directory. That directory itself may be a link.
+    pub fn has_forbidden_link(&self, path: &Path) -> bool {
+        let Some((mut walked, rest)) = split_managed(path) else { return false };
+        for name in rest {
+            walked.push(name);
+            if !self.is_remote(&walked) && walked.is_symlink() {
+                return true;
+            }
+        }
+        has_parent_step(path)
+    }
+
     /// A mount point strictly below `path`, which has no symbolic link.
     pub fn point_below(&self, path: &Path) -> Option<&Path> {
         self.0.iter().map(|(point, _)| point.as_path()).find(|point| point.starts_with(path) && *point != path)
@@ -81,10 +111,14 @@ impl MountTable {
         is_network_file_system(self.kind_at(path))
     }
 
-    /// Of several mounts at one point, the last is visible.
     fn kind_at(&self, path: &Path) -> &str {
+        self.mount_at(path).map_or("", |(_, kind)| kind)
+    }
+
+    /// Of several mounts at one point, the last is visible.
+    fn mount_at(&self, path: &Path) -> Option<&(PathBuf, String)> {
         let above = self.0.iter().filter(|(point, _)| path.starts_with(point));
-        above.max_by_key(|(point, _)| point.as_os_str().len()).map_or("", |(_, kind)| kind)
+        above.max_by_key(|(point, _)| point.as_os_str().len())
     }
 }
 

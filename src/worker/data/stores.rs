@@ -119,9 +119,9 @@ impl Stores {
     }
 
     pub fn survey_path(&self, path: &Path) -> Result<Option<Found>, String> {
-        let place = self.mounts.follow(path)?;
-        let writers = || self.writers_of_path(place.path().unwrap_or(path));
-        Ok(place.describe().map(|found| Found { writers: writers(), ..found }))
+        let Some(found) = self.mounts.survey(path)? else { return Ok(None) };
+        let writers = self.writers_of_path(found.real_path.as_deref().map_or(path, Path::new));
+        Ok(Some(Found { writers, ..found }))
     }
 
     /// The running containers, other than tasks, that can write to it by its name or by a path.

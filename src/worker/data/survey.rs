@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::containers::PROJECT_LABEL;
+use super::paths::MountTable;
 use super::stores::{Contents, Stores};
 use super::{anonymous, copies, unlisted};
 use crate::base::sys::metrics::Gauge;
@@ -19,8 +20,13 @@ use crate::worker::oci::paths::cannot;
 pub fn survey(data_dir: &Path, setup: StoreSetup, query: Query) -> Result<Survey, String> {
     let ((sender, receiver), data_dir) = (bounded(1, Gauge::default()), data_dir.to_owned());
     let run = move || {
+        let survey = if query.skips_stores {
+            answer_for_paths(&query)
+        } else {
+            Stores::open(&data_dir, &setup).and_then(|stores| answer(&stores, &query))
+        };
         // Nobody waits for an answer that comes too late.
-        let _ = sender.try_send(Stores::open(&data_dir, &setup).and_then(|stores| answer(&stores, &query)));
+        let _ = sender.try_send(survey);
     };
     thread::spawn("survey", run).map_err(cannot("start a thread"))?;
     match receiver.recv_until(monotonic() + PATIENCE) {
@@ -55,6 +61,19 @@ pub(super) fn answer(stores: &Stores, query: &Query) -> Result<Survey, String> {
     };
     if query.project.is_some() || query.stack.is_some() {
         survey.anonymous.extend(anonymous::list(stores).into_iter().filter(is_asked).map(|it| it.volume));
+    }
+    Ok(survey)
+}
+
+fn answer_for_paths(query: &Query) -> Result<Survey, String> {
+    let mounts = MountTable::load();
+    let mut survey = Survey::default();
+    for source in &query.sources {
+        if let Some(path) = path_of(source)
+            && let Some(found) = mounts.survey(Path::new(path))?
+        {
+            survey.found.insert(source.clone(), found);
+        }
     }
     Ok(survey)
 }

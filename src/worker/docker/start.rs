@@ -149,6 +149,7 @@ impl Task {
         self.record.drain_ms =
             plan.drain.max(if is_proxied { SHORTEST_DRAIN } else { Duration::ZERO }).as_millis() as u64;
 
+        step.shared.shim.check_paths(&launch.task, &step.shared.node.hostname)?;
         let mut warnings = volumes::prepare(&step.engine, &launch.task, spec, &step.shared.node)?;
         let seccomp_file = match spec.privileges.as_ref().and_then(|privileges| privileges.seccomp.as_ref()) {
             Some(Seccomp::Custom(profile)) if step.engine.is_podman => {

@@ -16,10 +16,11 @@ use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeF
 
 use super::bundle::{ANONYMOUS_VOLUMES, DATA_DIR, IMAGES_DIR, Plan, ROOTFS, WRITABLE};
 use super::copy_up::copy_up;
-use super::paths::{cannot, create_below, open_below, path_of};
+use super::paths::{cannot, create_below, open_below, open_without_links, path_of};
 use super::volumes::{self, Volumes};
 use super::{config, fstab, targets};
 use crate::base::types::object::{BindOptions, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions};
+use crate::base::types::workload::volumes::paths::split_managed;
 use crate::worker::executor::container::{is_docker_socket, tmpfs_options};
 use crate::worker::image::layer_dir;
 use crate::worker::linux::procfs::kernel_version;
@@ -141,8 +142,14 @@ fn tmpfs(mount: &Mount, options: &TmpfsOptions, all: &[Mount]) -> config::Mount 
     tmpfs
 }
 
-/// Checks or creates the source of a bind mount. Returns a copy of its mounts if they must propagate back to the host.
+/// Checks or creates the source of a bind mount. Returns a copy of its mounts if they must propagate back to the host,
+/// or if the path is a managed one, in which another task could put a link before the runtime mounts it.
 fn open_source(source: &str, options: &BindOptions) -> Result<Option<OwnedFd>, String> {
+    if let Some((directory, rest)) = split_managed(Path::new(source)) {
+        let opened = open_without_links(&directory, rest, options.create_mountpoint);
+        let tree = opened.and_then(|opened| copy_tree(&path_of(&opened).to_string_lossy()));
+        return tree.map(Some).map_err(cannot(&format!("use {source}")));
+    }
     match fs::metadata(source) {
         _ if !source.starts_with('/') => return Err(format!("the source {source:?} is not an absolute path")),
         Err(_) if options.create_mountpoint => {
@@ -188,6 +195,10 @@ fn bind(index: usize, mount: &Mount, options: &BindOptions, shared: Option<Owned
             spawn::make_tree_read_only(tree.as_fd())?;
         }
         source = own_directory("mounts", index)?;
+        if !path_of(&tree).is_dir() {
+            source.push("file");
+            File::create(&source)?;
+        }
         rustix::mount::move_mount(tree, "", CWD, &source, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
     }
     let access = if mount.read_only { ",ro" } else { "" };

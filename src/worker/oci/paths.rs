@@ -28,6 +28,31 @@ pub fn create_below(root: &Path, path: &Path) -> io::Result<()> {
     Ok(rustix::fs::mkdirat(open_below(root, parent)?, name, Mode::from_raw_mode(0o755))?)
 }
 
+/// Opens `path` below `root`, and fails at any link or `..`. With `creates` it makes the directories that are missing.
+pub fn open_without_links(root: &Path, path: &Path, creates: bool) -> io::Result<OwnedFd> {
+    if creates && !root.exists() {
+        fs::create_dir_all(root)?;
+    }
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    let mut opened = rustix::fs::open(root, flags, Mode::empty())?;
+    for name in path {
+        if creates {
+            match rustix::fs::mkdirat(&opened, name, Mode::from_raw_mode(0o755)) {
+                Ok(()) | Err(Errno::EXIST) => {}
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+        opened = rustix::fs::openat2(
+            &opened,
+            name,
+            flags,
+            Mode::empty(),
+            ResolveFlags::NO_SYMLINKS | ResolveFlags::BENEATH,
+        )?;
+    }
+    Ok(opened)
+}
+
 /// A path that leads to an open file.
 pub fn path_of(descriptor: &OwnedFd) -> PathBuf {
     format!("/proc/self/fd/{}", descriptor.as_raw_fd()).into()
@@ -78,6 +103,10 @@ mod tests {
         }
         std::os::unix::fs::symlink("..", root.join("parent")).unwrap();
         create_below(&root, Path::new("/parent/a/b")).unwrap();
+        for path in ["up", "parent/a", "../a"] {
+            assert!(open_without_links(&root, Path::new(path), true).is_err(), "{path}");
+        }
+        open_without_links(&root, Path::new("a/new"), true).unwrap();
         assert!(root.join("a/b").is_dir() && !dir.path().join("a").exists());
     }
 }

@@ -65,6 +65,7 @@
 //! | `server` | the process and its event loop |
 //! | `liveness` | when the daemon takes its shim for hung |
 //! | `client` | the daemon's end of the connection |
+//! | `paths` | has a helper check the sources of bind mounts |
 //! | `daemon_ports` | takes the daemon's ports back from the proxy |
 
 mod api_socket;
@@ -79,6 +80,7 @@ mod liveness;
 mod lock;
 mod logs;
 mod output;
+mod paths;
 mod pending;
 mod prepare;
 mod probe;

@@ -26,6 +26,8 @@ pub enum TaskCause {
     NeedsStopFirst,
     /// The scheduler cannot tell where its data is, or another container writes to it. The error says what to do.
     DataInDoubt,
+    /// A claimed path is missing on its node, or its disk is not mounted. The error says what to do.
+    PathVanished,
     /// It was given up before the scheduler had assigned it.
     NeverAssigned,
     /// Its start waits for its image.

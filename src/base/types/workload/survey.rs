@@ -26,6 +26,9 @@ pub struct Query {
     pub stack: Option<String>,
     /// Asks for the paths that these images declare with `VOLUME`.
     pub images: BTreeSet<String>,
+    /// Asks only where the paths lead, which needs no answer from an engine.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skips_stores: bool,
 }
 
 impl Query {
@@ -70,7 +73,7 @@ impl Survey {
 #[serde(default)]
 pub struct Found {
     pub kind: SourceKind,
-    /// A directory without entries.
+    /// It is a directory without entries. In a path, files such as `.keep` do not count.
     pub is_empty: bool,
     /// The volume is not where the node's tasks would mount it: Docker has it and the node runs built-in containers, or
     /// the reverse.
@@ -81,6 +84,15 @@ pub struct Found {
     pub writers: Vec<Writer>,
     /// The Compose project, or else the stack, that has created the volume.
     pub project: Option<String>,
+    /// The mount point of the file system that has this path. A node below feature level 6 does not tell it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mount_point: Option<String>,
+    /// The path without symbolic links, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub real_path: Option<String>,
+    /// The path has a link or `..` below a stack's managed directory, and was not followed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_forbidden_link: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
 //! Claims, which bind a local named volume, or a path that a stack mounts, to one node.
 
+pub mod paths;
 pub mod system;
 pub mod transfer;
 
@@ -50,6 +51,9 @@ pub struct Claim {
     /// plain volume. It outlives the stack, so that no deployer of another stack takes the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stack: Option<String>,
+    /// The mount point of the file system on which the node has shown this path. No task starts while that one is unmounted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mount_point: Option<String>,
 }
 
 /// One claim in a list.
@@ -78,6 +82,8 @@ struct ListedClaim {
     hold: Option<Hold>,
     #[serde(skip)]
     stack: Option<String>,
+    #[serde(skip)]
+    mount_point: Option<String>,
 }
 
 impl Claim {

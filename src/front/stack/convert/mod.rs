@@ -171,6 +171,7 @@ impl<'a> Converter<'a> {
             dialect,
             directory,
             written_sources,
+            relative_sources: self.project.relative_sources.clone(),
             known_images: BTreeMap::new(),
             image_keys: BTreeMap::new(),
             images: Vec::new(),

@@ -10,6 +10,7 @@ use crate::base::sys::order::Order as _;
 use crate::base::types::api::Filter;
 use crate::base::types::object::{Node, NodeState, Service, Task, TaskState};
 use crate::base::types::workload::survey::{self, Found, Query, Survey};
+use crate::base::types::workload::volumes::paths::{Absence, has_only_placeholders};
 use crate::base::types::workload::volumes::{self, Claim, PLACE_PREFIX};
 use crate::base::types::workload::{PROCESS_EXECUTOR, TaskFilter};
 use crate::base::types::{Kind, NodeId, Object};
@@ -25,6 +26,8 @@ pub struct Facts {
     pub here: NodeId,
     /// That manager is any one of a context's, so its node is not the project's own machine.
     pub is_here_arbitrary: bool,
+    /// The client runs on a node of the swarm, so a task can mount its checkout.
+    pub is_on_node: bool,
     pub nodes: Vec<Node>,
     /// The client has the key of a deployer, which names its stacks.
     pub is_of_deployer: bool,
@@ -37,6 +40,8 @@ pub struct Facts {
     pub silent: BTreeMap<NodeId, String>,
     /// The mounted paths that this machine has as a file, or as a directory that is not empty.
     pub own_paths: BTreeSet<String>,
+    /// Maps those of `own_paths` that lie elsewhere on this machine to their paths in the checkout.
+    pub checkout_paths: BTreeMap<String, String>,
     /// The sources that the nodes were asked for.
     pub(super) asked: BTreeSet<String>,
 }
@@ -44,11 +49,18 @@ pub struct Facts {
 impl Facts {
     /// Reads nothing for a stack that has no use for it.
     pub fn read(client: &mut Client, stack: &Stack, timeout: Duration) -> Result<Self, ClientError> {
-        let (here, is_here_arbitrary) = (client.hello().node_id, client.has_several_managers());
-        let mut facts = Self { here, is_here_arbitrary, ..Self::default() };
         if stack.dialect != Dialect::Compose && stack.services.iter().all(|it| claimable(&it.spec).is_empty()) {
-            return Ok(facts);
+            return Ok(Self::of_client(client));
         }
+        Self::read_all(client, stack, timeout)
+    }
+
+    fn of_client(client: &Client) -> Self {
+        Self { here: client.hello().node_id, is_here_arbitrary: client.has_several_managers(), ..Self::default() }
+    }
+
+    pub(super) fn read_all(client: &mut Client, stack: &Stack, timeout: Duration) -> Result<Self, ClientError> {
+        let mut facts = Self::of_client(client);
         for kind in [Kind::Cluster, Kind::Node] {
             for object in client.list(kind, &Filter::default(), false, timeout)? {
                 match object {
@@ -98,16 +110,40 @@ impl Facts {
             || stack.services.iter().any(|it| old_spec(services, it).is_none());
         let of_claims = names.filter_map(|name| Some(self.claim(name)?.node));
         let used = BTreeSet::from_iter(of_claims.chain(self.tasks.iter().filter_map(|task| task.node_id)));
+        let paths = query.sources.iter().filter_map(|name| volumes::path_of(name));
+        self.own_paths.extend(paths.filter(|path| has_data(path)).map(str::to_owned));
+        self.survey(client, query, |node| has_news || used.contains(&node), timeout);
+    }
+
+    /// Asks for the places that the stack's relative paths could have: all nodes with `is_anywhere`, and else those that it uses.
+    pub(super) fn ask_for_paths(
+        &mut self,
+        client: &Client,
+        stack: &Stack,
+        sources: BTreeSet<String>,
+        is_anywhere: bool,
+        timeout: Duration,
+    ) {
+        self.own_paths.extend(stack.relative_sources.iter().filter(|path| has_data(path)).cloned());
+        if sources.is_empty() {
+            return;
+        }
+        let mut used: BTreeSet<NodeId> = sources.iter().filter_map(|name| Some(self.claim(name)?.node)).collect();
+        used.extend(self.tasks.iter().filter_map(|task| task.node_id));
+        used.extend(self.is_on_node.then_some(self.here));
+        let query = Query { sources, skips_stores: true, ..Query::default() };
+        self.survey(client, query, |node| is_anywhere || used.contains(&node), timeout);
+    }
+
+    fn survey(&mut self, client: &Client, query: Query, is_asked: impl Fn(NodeId) -> bool, timeout: Duration) {
         let mut levels = BTreeMap::new();
-        for node in self.nodes.iter().filter(|it| can_be_asked(it) && (has_news || used.contains(&it.id))) {
+        for node in self.nodes.iter().filter(|it| can_be_asked(it) && is_asked(it.id)) {
             if node.status.state == NodeState::Down {
                 self.silent.insert(node.id, "it is down".to_owned());
             } else if !self.silent.contains_key(&node.id) {
                 levels.insert(node.id, node.description.feature_level().unwrap_or(0).min(self.level));
             }
         }
-        let paths = query.sources.iter().filter_map(|name| volumes::path_of(name));
-        self.own_paths.extend(paths.filter(|path| has_data(path)).map(str::to_owned));
         for (node, answer) in client.dialer().survey(&query, &levels, timeout.max(SHORTEST_WAIT)) {
             match answer {
                 Ok(answer) => match self.surveys.get_mut(&node) {
@@ -145,6 +181,15 @@ impl Facts {
         level >= Some(survey::LEVEL) && self.surveys.contains_key(&id) && !self.silent.contains_key(&id)
     }
 
+    /// Says why a claimed path no longer leads to its data, and on which node.
+    pub(super) fn absence(&self, name: &str) -> Option<(Absence, &str)> {
+        let claim = self.claim(name)?;
+        if volumes::is_name(name) || !claim.exists || !self.was_asked(name) || !self.knows_paths(claim.node) {
+            return None;
+        }
+        Some((Absence::of(self.found(claim.node, name), claim.mount_point.as_deref())?, self.hostname(claim.node)))
+    }
+
     pub(super) fn was_asked(&self, source: &str) -> bool {
         self.asked.contains(source)
     }
@@ -165,9 +210,10 @@ impl Facts {
 
 /// A directory that this user cannot read is taken to have data.
 fn has_data(path: &str) -> bool {
-    fs::metadata(path).is_ok_and(|it| {
-        it.is_file() || it.is_dir() && fs::read_dir(path).map_or(true, |mut entries| entries.next().is_some())
-    })
+    !has_only_placeholders(path.as_ref())
+        && fs::metadata(path).is_ok_and(|it| {
+            it.is_file() || it.is_dir() && fs::read_dir(path).map_or(true, |mut entries| entries.next().is_some())
+        })
 }
 
 /// A node needs up to 5 s to dial back.

@@ -7,6 +7,7 @@ use crate::base::types::workload::devices::HostAccess;
 use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::survey::Adoption;
 use crate::base::types::workload::volumes;
+use crate::base::types::workload::volumes::paths::link_refusal;
 use crate::base::types::{Code, NodeId, Status};
 use crate::front::stack::ServiceDefinition;
 use crate::front::stack::node::Warnings;
@@ -274,6 +275,13 @@ impl Situation<'_> {
         let (facts, name, hostname) = (self.facts, &source.name, self.facts.hostname(node));
         let (found, claim) = (facts.found(node, source.sought()), facts.claim(name));
         let is_used = facts.tasks.iter().any(|task| names(task).contains(name));
+        if found.is_some_and(|it| it.has_forbidden_link) && !is_used {
+            return Err(self.refuse(
+                source,
+                format!("on {hostname}, {}", link_refusal(&describe(source))),
+                String::new(),
+            ));
+        }
         if let Some(writer) = found.and_then(|it| rival(it, claim.is_some() || is_used, Some(&self.stack.name))) {
             let why = format!("the container {:.80} on {hostname} writes to {}", writer.container, describe(source));
             let mut hint = format!("stop it there first: `{}`", stop_command(writer));
@@ -296,9 +304,10 @@ impl Situation<'_> {
         }
         let is_missing = found.is_none_or(|it| it.is_empty && claim.is_none()) && !is_used && facts.knows_paths(node);
         if let Some(path) = source.path.as_ref().filter(|path| is_missing && facts.own_paths.contains(*path)) {
-            let why = format!("this machine has {path}, and the node {hostname} does not");
+            let own = facts.checkout_paths.get(path).unwrap_or(path);
+            let why = format!("this machine has {own}, and the node {hostname} does not");
             let hint = format!(
-                "copy it to that path on {hostname}, or mount it with `:ro` so that it travels with the service, if it has at \
+                "copy it to {path} on {hostname}, or mount it with `:ro` so that it travels with the service, if it has at \
                  most 512,000 bytes"
             );
             return Err(self.refuse(source, why, hint));

@@ -8,7 +8,11 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `facts` | reads the claims, and asks the nodes; the only I/O |
+//! | `facts` | reads the claims, and asks the nodes |
+//! | `past` | what earlier deploys have mounted |
+//! | `places` | where each relative path lies on the node |
+//! | `losses` | the pinned data that a deploy would leave behind |
+//! | `keeping` | runs those three for a deploy |
 //! | `sources` | which mounts tie a service to a node, and which services must meet |
 //! | `unnamed` | names an image's volumes, and finds the anonymous volumes whose data must come along |
 //! | `versions` | keeps the images with which Compose has run the data |
@@ -18,13 +22,18 @@
 
 mod facts;
 mod home;
+mod keeping;
+mod losses;
 mod owners;
+mod past;
+mod places;
 mod rows;
 mod sources;
 mod unnamed;
 mod versions;
 
 pub(super) use facts::Facts;
+pub(super) use keeping::Origin;
 pub(super) use owners::DIRECTORY_LABEL;
 pub use rows::MountRow;
 pub(super) use unnamed::{ImageFindings, name_image_volumes, name_volume};
@@ -34,6 +43,7 @@ use super::node::{Location, Warnings};
 use super::{ServiceDefinition, Stack};
 use crate::base::types::object::{Service, ServiceSpec};
 use crate::base::types::workload::survey::{self, Adoption};
+use crate::base::types::workload::volumes::paths::StackData;
 use crate::base::types::{NodeId, Status};
 
 #[derive(Default)]
@@ -43,6 +53,9 @@ pub struct StoragePlan {
     pub is_notable: bool,
     /// With any of these, nothing may be written.
     pub refusals: Vec<Status>,
+    /// Each clause names pinned data that a service would run without. A person must confirm them.
+    pub losses: Vec<String>,
+    pub(super) record: Option<StackData>,
     /// Neither a registry nor a node has told which volumes a new image declares.
     pub has_unknown_image: bool,
     pub(super) adoptions: Vec<(NodeId, Adoption)>,
@@ -76,7 +89,7 @@ struct Situation<'a> {
 
 impl StoragePlan {
     pub fn has_writes(&self) -> bool {
-        !self.adoptions.is_empty() || !self.claims.is_empty()
+        !self.adoptions.is_empty() || !self.claims.is_empty() || self.record.is_some()
     }
 
     /// A service that no claim can tie gets a constraint.

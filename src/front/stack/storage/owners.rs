@@ -90,7 +90,16 @@ impl Situation<'_> {
             for mount in mounts(&service.spec) {
                 let before = mounts(old).find(|it| Path::new(&it.target) == Path::new(&mount.target));
                 is_notable |= before.is_none_or(|it| it.source != mount.source);
-                if let Some(before) = before.filter(|it| !it.source.is_empty() && it.source != mount.source) {
+                // The question of `losses` names the data that has a claim.
+                let is_unpinned = |it: &Mount| {
+                    let is_root = old.annotations.labels.get(DIRECTORY_LABEL) == Some(&it.source);
+                    let claim =
+                        self.facts.claim(&it.source).or(self.facts.claim(&path_name(&self.stack.name, &it.source)));
+                    it.read_only || is_root || claim.is_none()
+                };
+                if let Some(before) =
+                    before.filter(|it| !it.source.is_empty() && it.source != mount.source && is_unpinned(it))
+                {
                     let (target, was, now) = (&mount.target, &before.source, &mount.source);
                     warnings.push(format!("{name}: {target} was {was}, and is now {now}; the data stays in {was}"));
                 }
@@ -119,7 +128,7 @@ impl Situation<'_> {
         let Some(other) = earlier.first().filter(|_| !earlier.contains(directory)) else { return false };
         warnings.push(format!(
             "the stack {name} was deployed from {other:.200}; if {directory} is another project, give it another name, or \
-             the two share their volumes"
+             the two share their volumes and paths"
         ));
         true
     }

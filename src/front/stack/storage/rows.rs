@@ -83,6 +83,7 @@ impl Situation<'_> {
                     let found = node.and_then(|node| self.facts.found(node, source.sought()));
                     let writer = found.and_then(|it| it.writers.first()).map(|it| it.container.clone());
                     let state = match (node, found) {
+                        _ if self.facts.absence(name).is_some() => MountState::Vanished,
                         _ if writer.is_some() => MountState::InUse,
                         _ if adoptions.iter().any(|(_, it)| it.name == *name) => MountState::Adopted,
                         _ if self.facts.tasks.iter().any(|task| names(task).contains(name)) => MountState::InUse,

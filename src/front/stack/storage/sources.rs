@@ -13,6 +13,7 @@ pub(super) use crate::base::types::workload::volumes::system::{is_data, is_on_ev
 use crate::base::types::workload::volumes::{self, Claim};
 use crate::front::stack::{ServiceDefinition, Stack};
 use crate::manager::records::Rules as _;
+use crate::manager::volumes::mounts::device_of;
 use crate::manager::volumes::{names, sample, slots};
 
 /// A volume or a path that has a claim, or gets one.
@@ -211,11 +212,4 @@ pub(super) fn claimable(spec: &ServiceSpec) -> Vec<(u64, String, Mount)> {
 pub(super) fn slots_of(spec: &ServiceSpec) -> Vec<u64> {
     let slots = slots(&Service { spec: spec.clone(), ..Service::default() });
     (*slots.start()..=(*slots.end()).max(*slots.start())).take(Claim::LIMIT.count).collect()
-}
-
-fn device_of(mount: &Mount) -> Option<&String> {
-    let MountKind::Volume(volume) = &mount.kind else { return None };
-    let options = &volume.driver.as_ref()?.options;
-    let is_bind = options.get("o")?.split(',').any(|word| ["bind", "rbind"].contains(&word));
-    options.get("device").filter(|device| is_bind && device.starts_with('/'))
 }

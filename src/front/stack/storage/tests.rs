@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod checkouts;
+
 use super::*;
 use crate::base::types::Role;
 use crate::base::types::object::{Node, NodeState, Task, TaskState};
@@ -350,5 +352,7 @@ fn a_renamed_volume_is_shown() {
     assert!(!swarm.check(DB, &[]).is_notable);
     let plan = swarm.check("db: {image: i, volumes: ['w:/v']}", &[]);
     assert!(plan.is_notable && outlooks(&plan) == ["s_w any will be empty"]);
+    swarm.facts.claims.clear();
+    swarm.check("db: {image: i, volumes: ['w:/v']}", &[]);
     assert_eq!(swarm.warnings, "s_db: /v was s_v, and is now s_w; the data stays in s_v");
 }

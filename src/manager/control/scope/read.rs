@@ -15,6 +15,7 @@ use crate::base::types::workload::https::status::RouteStatus;
 use crate::base::types::workload::pushed::PushedImage;
 use crate::base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
 use crate::base::types::workload::volumes::Claim;
+use crate::base::types::workload::volumes::paths::StackData;
 use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
 use crate::base::types::workload::{Convergence, LogPosition, Reason, ReasonKind, ServiceSummary, TaskSummary};
 use crate::base::types::{Kind, Object, ObjectId, Status};
@@ -184,6 +185,7 @@ impl Scope {
                 receiver::Scope::Stack(stack) => self.has_stack(&stack),
                 receiver::Scope::Node(_) | receiver::Scope::Service(_) => false,
             })),
+            StackData::KIND => Ok(retain(page, |it: StackData| self.has_stack(&it.stack))),
             Claim::KIND => {
                 let has_claim = self.claims(state);
                 Ok(retain(page, |claim: Claim| has_claim(&claim.name)))

@@ -73,14 +73,14 @@ impl Scope {
 
     /// Leaves out other sources, so that the deploy goes on to the write, whose refusal names the mount.
     fn narrow_survey(&self, state: &State, query: Query) -> Result<Query, Status> {
-        let Query { mut sources, process_volumes, project, stack, mut images } = query;
+        let Query { mut sources, process_volumes, project, stack, mut images, skips_stores } = query;
         if let Some(other) = project.iter().chain(&stack).find(|name| !self.has_stack(name)) {
             return Err(self.outside("stack", other));
         }
         let (has_source, has_image) = (self.sources(state), self.images(state));
         sources.retain(|name| has_source(name));
         images.retain(|image| has_image(image) || names::find(state, image).is_none());
-        Ok(Query { process_volumes: &process_volumes & &sources, sources, project, stack, images })
+        Ok(Query { process_volumes: &process_volumes & &sources, sources, project, stack, images, skips_stores })
     }
 
     /// A deploy gives the data of its own task's anonymous volume to its own new volume. Compose's containers are nobody's.

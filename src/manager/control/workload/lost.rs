@@ -5,8 +5,9 @@ use crate::base::types::duration::short_duration;
 use crate::base::types::object::{NodeState, Task, TaskState};
 use crate::base::types::workload::backup::BackupState;
 use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::details::TaskCause;
 use crate::base::types::workload::volumes::transfer::Intent;
-use crate::base::types::workload::volumes::{Claim, vanished};
+use crate::base::types::workload::volumes::{Claim, path_of, vanished};
 use crate::base::types::{NodeId, Selector, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::{backup, records, volumes};
@@ -44,6 +45,9 @@ pub(crate) fn remedy(state: &State, task: &Task) -> Option<Remedy> {
                 (format!("if node {} is lost for good", node.description.hostname), other_node(state, claim))
             }
             Some(_) if has_vanished(state, task, name) => (format!("{name} has vanished"), Some(claim.node)),
+            Some(_) if task.cause() == Some(TaskCause::PathVanished) && path_of(name).is_some() => {
+                (format!("if {name} is lost for good"), Some(claim.node))
+            }
             Some(_) => return None,
         };
         let node = node.and_then(|id| reference(state, id)).unwrap_or_else(|| "NODE".to_owned());

@@ -120,6 +120,9 @@ pub struct DeployArgs {
     /// Pin new volumes although a node cannot be asked whether it has them
     #[arg(long)]
     pub skip_silent_nodes: bool,
+    /// Do not ask before a service leaves its pinned data behind, as after the edit of a path or a volume's name
+    #[arg(short, long)]
+    pub yes: bool,
     /// Return at once; else the command waits, for 15m unless --timeout is given
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub detach: Option<bool>,

@@ -98,7 +98,11 @@ pub fn deploy(
 
 fn plan(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> Result<DeployPlan, ClientError> {
     let json = context.out.json;
-    let options = DeployOptions { prunes: args.prune, skips_silent_nodes: args.skip_silent_nodes };
+    let options = DeployOptions {
+        prunes: args.prune,
+        skips_silent_nodes: args.skip_silent_nodes,
+        is_local: !context.is_remote(),
+    };
     let mut plan = with_warnings(json, |warnings| swarm(context).plan_deploy(stack, options, warnings))?;
     let removes_data = |step: &Step| step.kind != Kind::Service && step.action() == Action::Remove;
     if plan.steps.iter().any(removes_data) {
@@ -109,6 +113,7 @@ fn plan(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> R
         plan.steps.retain(|step| !(removes_data(step) && step.id.is_some_and(|id| kept.contains(&id))));
     }
     mounts::review(json, &mut plan.storage, args.dry_run).map_err(ClientError::Refused)?;
+    mounts::confirm(json, &plan.storage.losses, args.yes || args.dry_run).map_err(ClientError::Refused)?;
     let loose = plan.steps.iter().filter(|step| step.created().is_some_and(pinned::is_loose));
     if let names @ [_, ..] = &Vec::from_iter(loose.map(|step| step.name.as_str()))[..] {
         warn(json, &pinned::advice(names, "add `skep.volumes: pin` to deploy.labels, or deploy with --compose"));

@@ -1,9 +1,10 @@
-//! Shows what the mounts of a stack will find.
+//! Shows what the mounts of a stack will find, and asks before data is left behind.
 
 use serde_json::json;
 
-use crate::base::types::Status;
+use crate::base::types::{Code, Status};
 use crate::front::command::output::{self, tell, warn};
+use crate::front::command::question::ask;
 use crate::front::stack::{MountRow, StoragePlan};
 
 /// Shows the mounts if the user may not expect them, and fails if the plan has refusals. A dry run prints them as its result.
@@ -18,6 +19,20 @@ pub fn review(json: bool, storage: &mut StoragePlan, is_dry_run: bool) -> Result
     refusals.dedup_by(|one, other| one.message == other.message);
     refusals.iter().for_each(|it| warn(json, &format!("{} ({})", it.message, it.hint)));
     Err(last)
+}
+
+/// Names each loss, and fails unless it is confirmed. The error names them too, because a script sees no question.
+pub fn confirm(json: bool, losses: &[String], is_assumed: bool) -> Result<(), Status> {
+    if losses.is_empty() {
+        return Ok(());
+    }
+    for loss in losses {
+        warn(json, loss);
+    }
+    ask("No data is copied or deleted. Deploy all the same?", is_assumed, json, std::io::stdin().lock()).map_err(|_| {
+        Status::new(Code::FailedPrecondition, format!("this was not confirmed: {}", losses.join("; ")))
+            .with_hint("to keep the data, write the former source in the file; to go on without it, add --yes")
+    })
 }
 
 pub fn table(mounts: &[MountRow]) -> String {

@@ -72,6 +72,9 @@ pub struct UpArgs {
     /// Pin new volumes although a node cannot be asked whether it has them
     #[arg(long)]
     skip_silent_nodes: bool,
+    /// Do not ask before a service leaves its pinned data behind, as after the edit of a path or a volume's name
+    #[arg(short, long)]
+    yes: bool,
     /// Send the registry credentials of `docker login` to the nodes
     #[arg(long)]
     with_registry_auth: bool,
@@ -134,6 +137,7 @@ impl UpArgs {
             prune: self.prune,
             dry_run: self.dry_run,
             skip_silent_nodes: self.skip_silent_nodes,
+            yes: self.yes,
             detach: None,
             wait: WaitArgs { quiet: self.quiet, fail_fast: false },
             with_registry_auth: self.with_registry_auth,

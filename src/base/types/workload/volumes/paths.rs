@@ -1,0 +1,185 @@
+//! The rules for mounted paths on which clients, managers and nodes must agree.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Component, Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::types::record::Record;
+use crate::base::types::workload::survey::Found;
+
+/// The feature level from which the swarm remembers a stack's paths, and nodes check a path before they mount it.
+pub const LEVEL: u32 = 6;
+/// Holds a directory for each stack whose relative paths have no checkout on a node.
+pub const MANAGED_ROOT: &str = "/srv/skep";
+/// The label with which a manager tells a node the paths that must exist, as JSON of [`ExpectedPaths`]. It is not stored.
+pub const EXPECTED_LABEL: &str = "skep.existing-paths";
+
+/// Maps the name of each claim to the mount point of the file system that had its data, if that is known.
+pub type ExpectedPaths = BTreeMap<String, Option<String>>;
+
+/// Says where a stack keeps its data. It outlives the stack, as the data does.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StackData {
+    pub stack: String,
+    /// The project's directory in the last deploy by an admin. It is `None` until such a deploy has written `places`.
+    pub directory: Option<PathBuf>,
+    /// Maps each writable path, relative to the project, to its path on the node. Only an admin writes it.
+    pub places: BTreeMap<PathBuf, PathBuf>,
+    /// The claimed mounts that each service had last, also if it was removed since. The leader writes them.
+    pub mounts: Vec<DataMount>,
+}
+
+/// A volume or path to which a service writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DataMount {
+    pub service: String,
+    pub target: PathBuf,
+    /// The name that its claim has in the service's first slot.
+    pub name: String,
+    /// The part of a volume that is mounted. It is empty for the whole.
+    pub subpath: String,
+    /// The path on the node, for a bind mount and for a volume that binds a directory.
+    pub path: Option<PathBuf>,
+    /// The project's directory, as the service's label has it.
+    pub directory: Option<PathBuf>,
+}
+
+impl Record for StackData {
+    const KIND: &'static str = " skep.stack-data";
+
+    fn key(&self) -> String {
+        self.stack.clone()
+    }
+}
+
+/// Says why a path that has had data no longer leads to it.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Absence {
+    Missing,
+    /// No file system is mounted at this point any more.
+    Unmounted(String),
+}
+
+impl Absence {
+    /// Compares a node's answer with the mount point that the path has had.
+    pub fn of(found: Option<&Found>, mount_point: Option<&str>) -> Option<Self> {
+        let Some(found) = found else { return Some(Self::Missing) };
+        let before = mount_point?;
+        let now = found.mount_point.as_deref()?;
+        (before != now && Path::new(before).starts_with(now)).then(|| Self::Unmounted(before.to_owned()))
+    }
+
+    pub fn describe(&self, name: &str, hostname: &str) -> String {
+        let path = super::path_of(name).unwrap_or(name);
+        match self {
+            Self::Missing => format!("the pinned path {path} has vanished from {hostname}"),
+            Self::Unmounted(point) => {
+                format!("the disk of the pinned path {path} is not mounted at {point} on {hostname}")
+            }
+        }
+    }
+
+    pub fn hint(name: &str, hostname: &str) -> String {
+        format!(
+            "bring it back, or start without its data after `skep volume release {} --node {hostname}`",
+            quoted(name)
+        )
+    }
+
+    /// Returns the error of a task, which has no separate hint.
+    pub fn explain(&self, name: &str, hostname: &str) -> String {
+        format!("{}; {}", self.describe(name, hostname), Self::hint(name, hostname))
+    }
+}
+
+pub fn managed_directory(stack: &str) -> PathBuf {
+    Path::new(MANAGED_ROOT).join(stack)
+}
+
+/// Splits a path below [`MANAGED_ROOT`] into the directory of its stack and the rest.
+pub fn split_managed(path: &Path) -> Option<(PathBuf, &Path)> {
+    let mut rest = path.strip_prefix(MANAGED_ROOT).ok()?.components();
+    let stack = rest.next()?;
+    Some((Path::new(MANAGED_ROOT).join(stack), rest.as_path()))
+}
+
+pub fn has_parent_step(path: &Path) -> bool {
+    path.components().any(|component| component == Component::ParentDir)
+}
+
+/// Returns the error for a managed path with a link. A task may have made the link, to reach other files of its node.
+pub fn link_refusal(path: &str) -> String {
+    format!(
+        "{path} has a symbolic link or `..`, which is not followed below {MANAGED_ROOT}; put a directory in its place"
+    )
+}
+
+/// Returns whether a directory has only the files that make Git keep an empty directory, and at least one of them.
+pub fn has_only_placeholders(directory: &Path) -> bool {
+    let mut pending = vec![directory.to_owned()];
+    let mut seen = 0;
+    while let Some(next) = pending.pop() {
+        let Ok(entries) = fs::read_dir(next) else { return false };
+        let seen_before = seen;
+        for entry in entries {
+            seen += 1;
+            let Ok(entry) = entry else { return false };
+            let Ok(file) = entry.metadata() else { return false };
+            let is_placeholder = file.is_file() && PLACEHOLDERS.iter().any(|name| entry.file_name() == *name);
+            if seen > MAX_PLACEHOLDERS || !(file.is_dir() || is_placeholder) {
+                return false;
+            }
+            if file.is_dir() {
+                pending.push(entry.path());
+            }
+        }
+        if seen == seen_before {
+            return false;
+        }
+    }
+    true
+}
+
+/// Quotes a path for a command in a hint.
+pub fn quoted(text: &str) -> String {
+    if text.chars().all(|it| it.is_ascii_alphanumeric() || "/:._-".contains(it)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+const PLACEHOLDERS: [&str; 3] = [".keep", ".gitkeep", ".gitignore"];
+/// Bounds the walk through a tree of directories.
+const MAX_PLACEHOLDERS: usize = 200;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_that_keep_a_directory_in_git_are_no_data() {
+        let top = tempfile::tempdir().unwrap();
+        fs::create_dir(top.path().join("cache")).unwrap();
+        fs::write(top.path().join(".keep"), "").unwrap();
+        fs::write(top.path().join("cache/.gitignore"), "*").unwrap();
+        assert!(has_only_placeholders(top.path()));
+        fs::write(top.path().join("cache/rows"), "").unwrap();
+        assert!(!has_only_placeholders(top.path()));
+    }
+
+    #[test]
+    fn only_a_disk_that_has_gone_is_an_absence() {
+        let check = |before: &str, now: Option<&str>| {
+            Absence::of(Some(&Found { mount_point: now.map(str::to_owned), ..Found::default() }), Some(before))
+        };
+        assert_eq!(check("/mnt", Some("/")), Some(Absence::Unmounted("/mnt".to_owned())));
+        for now in [Some("/mnt"), Some("/mnt/db"), None] {
+            assert_eq!(check("/mnt", now), None);
+        }
+    }
+}

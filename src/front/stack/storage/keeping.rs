@@ -1,0 +1,100 @@
+//! The two steps with which a deploy keeps a stack on its data: one before the plan is made, and one after it.
+
+use super::owners::mounts;
+use super::past::Past;
+use super::places::{Placer, Places};
+use super::{Facts, StoragePlan, losses};
+use crate::base::types::object::Service;
+use crate::base::types::workload::volumes::paths::{self, Absence, StackData};
+use crate::base::types::workload::volumes::{self, STACK_LABEL};
+use crate::base::types::{Code, Kind, Status};
+use crate::front::stack::node::Warnings;
+use crate::front::stack::{Action, Stack, Step, Swarm};
+use crate::manager::volumes::stacks::data_mounts;
+use crate::transport::client::ClientError;
+
+/// What the first step has read and decided.
+#[derive(Default)]
+pub struct KeptData {
+    pub(super) facts: Facts,
+    pub(super) past: Past,
+    pub(super) places: Places,
+}
+
+/// Says who deploys, and from where.
+#[derive(Clone, Copy)]
+pub struct Origin {
+    pub is_deployer: bool,
+    /// The client is connected to a control socket of its own machine.
+    pub is_local: bool,
+}
+
+impl Swarm<'_> {
+    /// Gives the relative paths of `stack` their places. It writes nothing to the swarm.
+    pub(in crate::front::stack) fn keep_data(
+        &mut self,
+        stack: &mut Stack,
+        services: &[Service],
+        origin: Origin,
+        warnings: &mut Warnings,
+    ) -> Result<KeptData, ClientError> {
+        let deployed = services.iter().map(|service| &service.spec);
+        let deployed = deployed.filter(|spec| spec.annotations.labels.get(STACK_LABEL) == Some(&stack.name));
+        let has_mounts = deployed.chain(stack.services.iter().map(|it| &it.spec)).flat_map(mounts).next().is_some();
+        if !has_mounts && !stack.is_compose() {
+            return Ok(KeptData::default());
+        }
+        let mut facts = Facts::read_all(self.client, stack, self.timeout)?;
+        let system = rustix::system::uname();
+        let hostname = system.nodename().to_string_lossy();
+        facts.is_on_node = origin.is_local || facts.nodes.iter().any(|node| node.description.hostname == hostname);
+        facts.is_of_deployer = origin.is_deployer;
+        let mut records = Vec::new();
+        if facts.level >= paths::LEVEL {
+            records.extend(self.client.records::<StackData>("", false, self.timeout)?.into_iter().map(|it| it.value));
+        }
+        let past = Past::new(&stack.name, services, records);
+        let (names, is_anywhere) = Placer { stack, past: &past, facts: &facts }.question();
+        facts.ask_for_paths(self.client, stack, names, is_anywhere, self.timeout);
+        let places = Placer { stack, past: &past, facts: &facts }.decide(warnings).map_err(ClientError::Refused)?;
+        places.apply(stack, facts.level, warnings);
+        Ok(KeptData { facts, past, places })
+    }
+}
+
+impl KeptData {
+    /// Adds what must be confirmed, refused and recorded. `facts` has the nodes' answers for the final mounts.
+    pub fn complete(
+        self,
+        plan: &mut StoragePlan,
+        stack: &Stack,
+        steps: &[Step],
+        facts: &Facts,
+        warnings: &mut Warnings,
+    ) {
+        plan.losses = losses::losses(stack, &self.past, &self.places, &self.facts);
+        plan.is_notable |= !plan.losses.is_empty();
+        plan.record = self.places.record;
+        for service in &stack.services {
+            let labels = &service.spec.annotations.labels;
+            let step = steps.iter().find(|it| it.kind == Kind::Service && it.name == service.spec.annotations.name);
+            let starts_tasks = step.is_some_and(|step| step.replaces_tasks || step.action() == Action::Create);
+            for mount in data_mounts(&service.spec, |mount| !volumes::is_disposable(labels, mount)) {
+                let Some((absence, hostname)) = facts.absence(&mount.name) else { continue };
+                if starts_tasks {
+                    let error = service.location.error(absence.describe(&mount.name, hostname));
+                    let refusal = Status { code: Code::FailedPrecondition, ..error };
+                    plan.refusals.push(refusal.with_hint(Absence::hint(&mount.name, hostname)));
+                } else {
+                    warnings.push(absence.explain(&mount.name, hostname));
+                }
+            }
+        }
+    }
+
+    /// Tells the plan of the files that this machine has for a path whose place is elsewhere.
+    pub fn note_own_files(&self, facts: &mut Facts) {
+        facts.own_paths.extend(self.places.own_files.keys().cloned());
+        facts.checkout_paths.clone_from(&self.places.own_files);
+    }
+}

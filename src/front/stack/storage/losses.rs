@@ -1,0 +1,100 @@
+//! Names the pinned data that a deploy would leave behind, so that a person can confirm it first.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::Facts;
+use super::past::{Past, joined};
+use super::places::Places;
+use crate::base::types::labels::DISPOSABLE_VOLUMES;
+use crate::base::types::workload::volumes::path_of;
+use crate::base::types::workload::volumes::paths::DataMount;
+use crate::front::stack::Stack;
+use crate::manager::volumes::stacks::{data_mounts, written_mounts};
+
+/// Returns one clause for each loss. The mounts of `stack` must be final.
+pub(super) fn losses(stack: &Stack, past: &Past, places: &Places, facts: &Facts) -> Vec<String> {
+    let mut losses: Vec<String> = places.moves.values().flatten().cloned().collect();
+    let written = stack.services.iter().flat_map(|service| written_mounts(&service.spec));
+    let written: BTreeSet<String> = written.map(|mount| mount.name).collect();
+    for service in &stack.services {
+        let name = &service.spec.annotations.name;
+        let mounts = data_mounts(&service.spec, |_| true);
+        let is_new = !past.services.contains(name) && past.mounts.iter().all(|old| old.service != *name);
+        let disposable = DISPOSABLE_VOLUMES.of(&service.spec.annotations.labels);
+        for old in &past.mounts {
+            let Some(claim) = facts.claim(&old.name).filter(|claim| claim.exists) else { continue };
+            let successor = mounts.iter().find(|new| new.target == old.target);
+            let is_loss = if old.service == *name {
+                successor.is_some() || !written.contains(&old.name) && mounts.iter().all(|new| new.name != old.name)
+            } else {
+                is_new
+                    && successor.is_some()
+                    && !written.contains(&old.name)
+                    && may_be_renamed(stack, past, &old.service)
+            };
+            let has_moved = old.path.as_ref().is_some_and(|path| places.moves.keys().any(|it| path.starts_with(it)));
+            let is_given_up = disposable.iter().any(|it| *it == old.name || Path::new(it) == old.target);
+            if !is_loss || is_given_up || has_moved || is_code(old) || is_still_reached(old, &mounts) {
+                continue;
+            }
+            let data = format!("{} on {}", describe(old), facts.hostname(claim.node));
+            let target = old.target.display();
+            losses.push(match successor {
+                Some(new) => format!("{name} gets {} at {target}, and its data stays behind in {data}", describe(new)),
+                None => format!("{name} no longer mounts {target}, and its data stays behind in {data}"),
+            });
+        }
+    }
+    if past.services.is_empty() && past.mounts.is_empty() {
+        losses.extend(of_forgotten_stack(stack, places, &written, facts));
+    }
+    losses.dedup();
+    losses
+}
+
+/// A stack that was removed before the swarm kept records has left only its claims.
+fn of_forgotten_stack(stack: &Stack, places: &Places, written: &BTreeSet<String>, facts: &Facts) -> Vec<String> {
+    let sources = stack.sources(&facts.claims);
+    let is_new = |name: &&String| sources.contains(*name) && facts.claim(name).is_none();
+    let Some(new) = written.iter().find(is_new) else { return Vec::new() };
+    let mut losses = Vec::new();
+    for claim in facts.claims.values().filter(|it| it.exists && !it.is_place() && !sources.contains(&it.name)) {
+        let owner = claim.name.split_once(':').map(|(stack, _)| stack).or(claim.stack.as_deref());
+        let has_moved = path_of(&claim.name).is_some_and(|path| places.moves.contains_key(Path::new(path)));
+        if owner == Some(&stack.name) && !has_moved {
+            let hostname = facts.hostname(claim.node);
+            losses.push(format!("{new} is new, and the stack's data in {} on {hostname} stays behind", claim.name));
+        }
+    }
+    losses
+}
+
+/// Returns whether the files no longer have a service that was part of the stack until now, or until the stack's removal.
+fn may_be_renamed(stack: &Stack, past: &Past, service: &str) -> bool {
+    let is_declared =
+        stack.inactive.contains(service) || stack.services.iter().any(|it| it.spec.annotations.name == service);
+    !is_declared && (past.services.is_empty() || past.services.contains(service))
+}
+
+/// The project's root follows the checkout.
+fn is_code(mount: &DataMount) -> bool {
+    mount.path.is_some() && mount.path == mount.directory
+}
+
+/// Returns whether the old target leads to the same files, also through a mount above it.
+fn is_still_reached(old: &DataMount, mounts: &[DataMount]) -> bool {
+    let covering = mounts.iter().filter_map(|new| Some((new, old.target.strip_prefix(&new.target).ok()?)));
+    let Some((new, rest)) = covering.min_by_key(|(_, rest)| rest.components().count()) else { return false };
+    let location =
+        |mount: &DataMount| joined(mount.path.as_deref().unwrap_or(mount.name.as_ref()), mount.subpath.as_ref());
+    joined(&location(new), rest) == location(old)
+}
+
+fn describe(mount: &DataMount) -> String {
+    match path_of(&mount.name) {
+        Some(path) => path.to_owned(),
+        None if mount.subpath.is_empty() => format!("volume {}", mount.name),
+        None => format!("{} of volume {}", mount.subpath, mount.name),
+    }
+}

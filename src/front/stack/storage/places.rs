@@ -1,0 +1,379 @@
+//! Gives each writable relative path of a Compose project its place on the node, whichever checkout deploys it.
+//!
+//! A path keeps the place that it has. A new one lies in the checkout if that is on a node, and else in the stack's managed
+//! directory. The paths below it go with it, also those that a service only reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use super::Facts;
+use super::past::{Past, PlaceMap, above, below, joined, relative_to, without_end};
+use crate::base::types::object::{Mount, MountKind, Runtime};
+use crate::base::types::workload::survey::Found;
+use crate::base::types::workload::volumes::paths::{self, MANAGED_ROOT, StackData, has_parent_step, quoted};
+use crate::base::types::workload::volumes::{self, DIRECTORY_LABEL};
+use crate::base::types::{Code, NodeId, Status};
+use crate::front::stack::node::Warnings;
+use crate::front::stack::{ServiceDefinition, Stack};
+use crate::manager::volumes::mounts::host_path;
+
+/// The decisions of one deploy.
+#[derive(Default)]
+pub struct Places {
+    by_path: PlaceMap,
+    /// The places that paths leave, each with the loss to confirm. There is none if both places are one directory.
+    pub(super) moves: BTreeMap<PathBuf, Option<String>>,
+    /// Maps each new place to the files that this machine has for it.
+    pub(super) own_files: BTreeMap<String, String>,
+    /// The record to write, if it changes.
+    pub(super) record: Option<StackData>,
+}
+
+pub struct Placer<'a> {
+    pub stack: &'a Stack,
+    pub past: &'a Past,
+    pub facts: &'a Facts,
+}
+
+/// One mount of a relative path.
+struct Use<'a> {
+    service: &'a ServiceDefinition,
+    mount: &'a Mount,
+    relative: PathBuf,
+    /// The path in the checkout that is being deployed.
+    checkout: &'a Path,
+}
+
+impl<'a> Placer<'a> {
+    /// Returns what [`Self::decide`] must know from the nodes, and whether any node may have it.
+    pub fn question(&self) -> (BTreeSet<String>, bool) {
+        let mut names = BTreeSet::new();
+        let mut is_anywhere = false;
+        for it in self.uses() {
+            let place = self.former_place(&it).unwrap_or_default();
+            let is_settled = place.as_ref().map_or(self.facts.is_on_node, |place| place == it.checkout);
+            if self.is_written(&it) && !is_settled {
+                is_anywhere |= !place.as_ref().is_some_and(|place| self.is_in_use(place));
+                names.insert(self.name(it.checkout));
+                names.extend(place.map(|place| self.name(&place)));
+            }
+        }
+        (names, is_anywhere)
+    }
+
+    pub fn decide(&self, warnings: &mut Warnings) -> Result<Places, Status> {
+        self.check_managed_sources()?;
+        let mut places = Places::default();
+        let (written, read): (Vec<_>, Vec<_>) = self.uses().into_iter().partition(|it| self.is_written(it));
+        for it in &written {
+            let place = match below(&places.by_path, &it.relative) {
+                Some(place) => place,
+                None => self.place(it, &mut places, warnings)?,
+            };
+            places.by_path.insert(it.relative.clone(), place);
+        }
+        places.record = self.record(&places.by_path);
+        let of_writers = places.by_path.clone();
+        for it in read {
+            if let Some(place) = self.place_for_reading(&it, &of_writers) {
+                places.by_path.insert(it.relative, place);
+            }
+        }
+        Ok(places)
+    }
+
+    /// Returns the mounts of relative paths. A path comes before those below it.
+    fn uses(&self) -> Vec<Use<'a>> {
+        let mut uses = Vec::new();
+        for service in &self.stack.services {
+            for mount in super::owners::mounts(&service.spec) {
+                let Some(source) = host_path(mount) else { continue };
+                if let Some(relative) = self.stack.relative_path(source) {
+                    uses.push(Use { service, mount, relative, checkout: Path::new(source) });
+                }
+            }
+        }
+        uses.sort_by_key(|it| (it.relative.clone(), it.mount.read_only));
+        uses
+    }
+
+    /// The writer may be in a profile that is not active.
+    fn is_written(&self, it: &Use<'_>) -> bool {
+        !it.mount.read_only || self.stack.written_sources.iter().any(|source| source == it.checkout)
+    }
+
+    fn place(&self, it: &Use<'_>, places: &mut Places, warnings: &mut Warnings) -> Result<PathBuf, Status> {
+        match self.former_place(it)? {
+            Some(place) if place == it.checkout => Ok(place),
+            Some(place) if self.is_in_use(&place) => self.keep_or_move(it, place, places, warnings),
+            Some(place) if self.holder(&place).is_some() && self.holder(it.checkout).is_none() => Ok(place),
+            _ => {
+                let place = self.new_place(it)?;
+                if self.has_own_files(it) {
+                    places.own_files.insert(text(&place), text(it.checkout));
+                }
+                Ok(place)
+            }
+        }
+    }
+
+    fn former_place(&self, it: &Use<'_>) -> Result<Option<PathBuf>, Status> {
+        let own =
+            self.past.mounts.iter().find(|old| {
+                old.service == it.service.spec.annotations.name && old.target == Path::new(&it.mount.target)
+            });
+        let known = self.past.place_of(&it.relative);
+        let Some(own) = own else {
+            return if known.is_some() { Ok(known) } else { self.place_by_claims(it) };
+        };
+        let Some(path) = &own.path else { return Ok(known) };
+        // Without a record, the label is all that tells the checkout, and it may be missing or name another one.
+        let is_unexplained =
+            self.past.record.directory.is_none() && own.directory.as_ref().is_none_or(|it| !path.starts_with(it));
+        let is_same = path == it.checkout || known.is_none() && is_unexplained && path.ends_with(&it.relative);
+        Ok(if is_same { Some(path.clone()) } else { known })
+    }
+
+    /// Finds the path of a service that was removed before the swarm kept records. Only its claim is left.
+    fn place_by_claims(&self, it: &Use<'_>) -> Result<Option<PathBuf>, Status> {
+        if self.past.record.directory.is_some() {
+            return Ok(None);
+        }
+        let end: PathBuf = it.relative.iter().filter(|name| *name != "..").collect();
+        let mounts = self.stack.services.iter().flat_map(|service| super::owners::mounts(&service.spec));
+        let is_of_other_mount = |path: &Path| {
+            mounts.clone().filter_map(host_path).any(|source| match self.stack.relative_path(source) {
+                Some(other) => other != end && other.ends_with(&end) && path.ends_with(other),
+                None => path == Path::new(source),
+            })
+        };
+        let is_known = |path: &Path| {
+            self.past.mounted.contains(path) || self.past.mounts.iter().any(|old| old.path.as_deref() == Some(path))
+        };
+        let fits = |path: &&Path| path.ends_with(&end) && !is_known(path) && !is_of_other_mount(path);
+        match self.claimed_paths().filter(fits).collect::<Vec<_>>()[..] {
+            [] => Ok(None),
+            [path] => Ok(Some(path.to_owned())),
+            [one, other, ..] => {
+                let why = format!("the stack has had {} in both {} and {}", it.written(), text(one), text(other));
+                let name = quoted(&self.name(if one == it.checkout { other } else { one }));
+                Err(it.refusal(
+                    why,
+                    format!("free the outdated one, as with `skep volume rm {name}`; no file is deleted"),
+                ))
+            }
+        }
+    }
+
+    fn keep_or_move(
+        &self,
+        it: &Use<'_>,
+        place: PathBuf,
+        places: &mut Places,
+        warnings: &mut Warnings,
+    ) -> Result<PathBuf, Status> {
+        let written = it.written();
+        let old_path = text(&place);
+        let new_path = text(it.checkout);
+        let home = self.facts.claim(&self.name(&place)).map(|claim| claim.node).or_else(|| self.holder(&place));
+        let old = home.and_then(|node| self.found(node, &place));
+        let new = home.and_then(|node| self.found(node, it.checkout));
+        if let Some((old, new)) = old.zip(new)
+            && old.real_path.as_ref().unwrap_or(&old_path) == new.real_path.as_ref().unwrap_or(&new_path)
+        {
+            // A link in the directory of an older release is deleted with that directory.
+            if old.real_path.is_none() || self.facts.is_of_deployer {
+                return Ok(place);
+            }
+            places.moves.insert(place, None);
+            return Ok(it.checkout.to_owned());
+        }
+        let has_moved = old.is_none() && new.is_some();
+        let Some(node) = self.holder(it.checkout).or(if has_moved { home } else { None }) else {
+            if self.has_own_files(it) {
+                warnings.push(format!("the stack keeps {written} in {old_path}, so this machine's copy has no effect"));
+            }
+            return Ok(place);
+        };
+        let hostname = self.facts.hostname(node);
+        let has_answered = home.map_or(self.facts.silent.is_empty(), |node| self.facts.knows_paths(node));
+        if !has_answered || old.is_some_and(|found| !found.is_empty) || self.facts.is_of_deployer {
+            let why = format!("the stack keeps {written} in {old_path}, and {new_path} on {hostname} has data too");
+            let hint = format!(
+                "to keep the stack's data, run `mv {0} {0}.unused` on {hostname}; to use the other, an admin writes \
+                 {new_path} in the file; code and settings follow the checkout if they are mounted with :ro",
+                quoted(&new_path)
+            );
+            return Err(it.refusal(why, hint));
+        }
+        let state = if old.is_some() { "is empty" } else { "has vanished" };
+        let loss =
+            format!("{written} moves from {old_path}, which {state}, to {new_path} on {hostname}; nothing is copied");
+        places.moves.insert(place, Some(loss));
+        Ok(it.checkout.to_owned())
+    }
+
+    fn new_place(&self, it: &Use<'_>) -> Result<PathBuf, Status> {
+        if let Some(shared) = self.foreign_place(it) {
+            return Ok(shared);
+        }
+        let facts = self.facts;
+        let is_upgraded = facts.level >= paths::LEVEL
+            && facts.nodes.iter().filter_map(|node| node.description.feature_level()).all(|it| it >= paths::LEVEL);
+        let is_provided = !matches!(it.mount.kind, MountKind::Bind(_))
+            || volumes::is_shared(&it.service.spec.annotations.labels, it.mount)
+            || self.is_in_use(it.checkout)
+            || facts.copies(&self.name(it.checkout)).next().is_some();
+        if facts.is_on_node || is_provided || !is_upgraded {
+            return Ok(it.checkout.to_owned());
+        }
+        let directory = paths::managed_directory(&self.stack.name);
+        if has_parent_step(&it.relative) {
+            let why = format!("no node has {}, and a new path cannot leave {}", it.written(), text(&directory));
+            return Err(it.refusal(why, "write a path inside the project, or the absolute path on the node".to_owned()));
+        }
+        Ok(directory.join(&it.relative))
+    }
+
+    /// Returns `None` for code, which follows the checkout.
+    fn place_for_reading(&self, it: &Use<'_>, of_writers: &PlaceMap) -> Option<PathBuf> {
+        let place = below(of_writers, &it.relative);
+        if place.is_some() || self.has_own_files(it) {
+            return place;
+        }
+        let former = || self.past.place_of(&it.relative).filter(|place| self.is_in_use(place));
+        above(of_writers, &it.relative).or_else(former).or_else(|| self.foreign_place(it))
+    }
+
+    /// Follows a path such as `../shop/uploads` to where the stack of that project keeps it.
+    fn foreign_place(&self, it: &Use<'_>) -> Option<PathBuf> {
+        if has_parent_step(&it.relative) { below(&self.past.foreign_places, it.checkout) } else { None }
+    }
+
+    fn check_managed_sources(&self) -> Result<(), Status> {
+        for service in &self.stack.services {
+            let mut sources = super::owners::mounts(&service.spec).map(|mount| Path::new(&mount.source));
+            if let Some(path) = sources.find(|path| path.starts_with(MANAGED_ROOT) && has_parent_step(path)) {
+                let error = service.location.error(format!("{} has `..` below {MANAGED_ROOT}", text(path)));
+                return Err(error.with_hint(format!("write {}", text(&joined(Path::new("/"), path)))));
+            }
+        }
+        Ok(())
+    }
+
+    fn record(&self, decided: &PlaceMap) -> Option<StackData> {
+        let stored = &self.past.record;
+        let mut places = self.past.places.clone();
+        places.retain(|relative, _| !has_parent_step(relative) || stored.places.contains_key(relative));
+        places.extend(decided.clone());
+        let record = StackData { directory: Some(self.stack.directory.as_ref()?.into()), places, ..stored.clone() };
+        let may_write = self.facts.level >= paths::LEVEL && !self.facts.is_of_deployer;
+        let has_paths =
+            self.stack.services.iter().flat_map(|it| super::owners::mounts(&it.spec)).any(|it| host_path(it).is_some());
+        (may_write && has_paths && record != *stored).then_some(record)
+    }
+
+    /// Returns whether the stack mounts or has claimed this path, or one above or below it.
+    fn is_in_use(&self, place: &Path) -> bool {
+        let mut used = self.claimed_paths().chain(self.past.mounted.iter().map(PathBuf::as_path));
+        used.any(|path| {
+            path.starts_with(place) || place.starts_with(path) && self.past.places.values().any(|it| it == path)
+        })
+    }
+
+    fn claimed_paths(&self) -> impl Iterator<Item = &Path> {
+        let all = self.facts.claims.keys().filter_map(|name| name.split_once(':'));
+        all.filter(|(stack, _)| *stack == self.stack.name).map(|(_, path)| Path::new(path))
+    }
+
+    /// Returns a node that has data at this path.
+    fn holder(&self, path: &Path) -> Option<NodeId> {
+        self.facts.copies(&self.name(path)).find(|(_, found)| !found.is_empty).map(|(node, _)| node)
+    }
+
+    fn found(&self, node: NodeId, path: &Path) -> Option<&Found> {
+        self.facts.found(node, &self.name(path))
+    }
+
+    fn has_own_files(&self, it: &Use<'_>) -> bool {
+        self.facts.own_paths.contains(&text(it.checkout))
+    }
+
+    fn name(&self, path: &Path) -> String {
+        volumes::path_name(&self.stack.name, &text(path))
+    }
+}
+
+impl Places {
+    /// Writes the places into the mounts of the stack.
+    pub fn apply(&self, stack: &mut Stack, level: u32, warnings: &mut Warnings) {
+        let mut services = std::mem::take(&mut stack.services);
+        for ServiceDefinition { spec, .. } in &mut services {
+            let Runtime::Container(container) = &mut spec.task.runtime else { continue };
+            for mount in &mut container.mounts {
+                let Some(relative) = host_path(mount).and_then(|source| stack.relative_path(source)) else { continue };
+                let Some(place) = self.by_path.get(&relative) else { continue };
+                set_host_path(mount, text(place));
+                // Older managers back up only what lies below the directory in this label.
+                if level < paths::LEVEL
+                    && let Some(directory) = without_end(place, &relative)
+                    && stack.directory.as_deref().map(Path::new) != Some(directory.as_path())
+                {
+                    spec.annotations.labels.insert(DIRECTORY_LABEL.to_owned(), text(&directory));
+                }
+            }
+            self.warn_of_hidden_data(stack, &spec.annotations.name, &container.mounts, warnings);
+        }
+        stack.services = services;
+    }
+
+    /// A service that mounts a part of the checkout does not see the data that has stayed elsewhere.
+    fn warn_of_hidden_data(&self, stack: &Stack, service: &str, mounts: &[Mount], warnings: &mut Warnings) {
+        let Some(directory) = stack.directory.as_deref().map(Path::new) else { return };
+        for (relative, place) in &self.by_path {
+            let checkout = joined(directory, relative);
+            let outer = mounts
+                .iter()
+                .find(|it| stack.relative_sources.contains(&it.source) && checkout.starts_with(&it.source));
+            if let Some(outer) = outer
+                && !mounts.iter().any(|it| !it.source.is_empty() && place.starts_with(&it.source))
+            {
+                warnings.push(format!(
+                    "{service} does not see ./{} below {}, because the stack keeps it in {}; mount it too if it is needed",
+                    text(relative),
+                    outer.target,
+                    text(place)
+                ));
+            }
+        }
+    }
+}
+
+impl Stack {
+    /// Returns the path within the project, if the files have written this source as a relative one.
+    fn relative_path(&self, source: &str) -> Option<PathBuf> {
+        relative_to(Path::new(self.directory.as_ref()?), Path::new(self.relative_sources.get(source)?))
+    }
+}
+
+impl Use<'_> {
+    fn written(&self) -> String {
+        if has_parent_step(&self.relative) { text(&self.relative) } else { format!("./{}", text(&self.relative)) }
+    }
+
+    fn refusal(&self, why: String, hint: String) -> Status {
+        Status { code: Code::FailedPrecondition, ..self.service.location.error(why) }.with_hint(hint)
+    }
+}
+
+fn set_host_path(mount: &mut Mount, path: String) {
+    if let MountKind::Volume(volume) = &mut mount.kind {
+        volume.driver.get_or_insert_default().options.insert("device".to_owned(), path);
+    } else {
+        mount.source = path;
+    }
+}
+
+fn text(path: &Path) -> String {
+    path.display().to_string()
+}

@@ -1,0 +1,37 @@
+//! Checks the sources of a container's bind mounts before either executor creates it.
+//!
+//! A helper of the shim looks at them, because the daemon's unit hides some directories.
+
+use std::path::Path;
+
+use super::client::ShimHandle;
+use crate::base::types::object::{MountKind, Task};
+use crate::base::types::workload::survey::{Query, Survey};
+use crate::base::types::workload::volumes::paths::{self, Absence, ExpectedPaths};
+use crate::worker::oci::job::Job;
+
+impl ShimHandle {
+    /// Refuses a claimed path that has vanished, and a managed path with a link.
+    pub(crate) fn check_paths(&self, task: &Task, hostname: &str) -> Result<(), String> {
+        let label = task.annotations.labels.get(paths::EXPECTED_LABEL);
+        let expected: ExpectedPaths = label.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+        let mounts = task.spec.container().into_iter().flat_map(|container| &container.mounts);
+        let binds = mounts.filter(|mount| matches!(mount.kind, MountKind::Bind(_))).map(|mount| &mount.source);
+        let managed = binds.filter(|source| Path::new(source).starts_with(paths::MANAGED_ROOT));
+        let sources = managed.chain(expected.keys()).cloned().collect();
+        let query = Query { sources, skips_stores: true, ..Query::default() };
+        if query.sources.is_empty() {
+            return Ok(());
+        }
+        let survey: Survey = self.run_job(&Job::Survey(self.stores().get(), query))?;
+        if let Some((source, _)) = survey.found.iter().find(|(_, found)| found.has_forbidden_link) {
+            return Err(paths::link_refusal(source));
+        }
+        for (name, mount_point) in &expected {
+            if let Some(absence) = Absence::of(survey.found.get(name), mount_point.as_deref()) {
+                return Err(absence.explain(name, hostname));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,78 @@
+//! Guarantee 24: a project's data stays with it, whoever deploys it from where, and a task waits for a path that has vanished.
+
+use crate::frame::{Host, Image, Lan, Runtime};
+use crate::needs;
+
+#[test]
+#[ignore = "takes a minute"]
+fn built_in_containers_stay_with_their_paths() {
+    let Some(lan) = Lan::start() else { return };
+    check(&lan, &lan.host("m"));
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn the_containers_of_an_engine_stay_with_their_paths() {
+    let Some(lan) = Lan::start().filter(|_| needs::tool("dockerd")) else { return };
+    let node = lan.host_with("m", Runtime::Runc);
+    node.start_engine();
+    check(&lan, &node);
+}
+
+fn check(lan: &Lan, node: &Host) {
+    let Some(busybox) = Image::busybox() else { return };
+    let project = PROJECT.replace("IMAGE", &busybox.push(lan, "busybox:latest"));
+    node.start_node(node.container_flags());
+    let laptop = lan.host("laptop");
+    let admin = node.skep("user add team --role admin").ok();
+    let deployer = node.skep("user add ci --role deployer --stack shop").ok();
+    let up = |key: &str, checkout: &str, source: &str, flags: &str| {
+        laptop.write(&format!("/srv/{checkout}/compose.yaml"), project.replace("SOURCE", source));
+        laptop.write(&format!("/srv/{checkout}/data/.keep"), "");
+        laptop.sh(&format!("cd /srv/{checkout}; CHECKOUT={checkout} SKEP_CONTEXT={} skep up {flags}", key.trim()))
+    };
+    let check_data = || node.until("skep exec shop_web test -e /data/row");
+
+    up(&admin, "first", "./data", "").ok();
+    node.sh("skep exec shop_web touch /data/row && test -e /srv/skep/shop/data/row").ok();
+    up(&deployer, "runner", "./data", "").ok();
+    check_data();
+    up(&deployer, "runner", "./other", "--yes").refused(3, &["may not add the bind mount"]);
+    node.skep("stack rm --detach=false shop").ok();
+    up(&admin, "second", "./other", "").refused(3, &["stays behind in /srv/skep/shop/data on m", "--yes"]);
+    up(&admin, "second", "./data", "").ok();
+    check_data();
+
+    node.sh("mkdir /srv/disk /srv/skep/shop/other && touch /srv/disk/new").ok();
+    node.sh("mount --bind /srv/disk /srv/skep/shop/other").ok();
+    up(&admin, "second", "./other", "--yes").ok();
+    node.sh("skep stack stop shop && umount /srv/skep/shop/other && skep stack start -d shop").ok();
+    node.until_says("service why shop_web", "is not mounted at /srv/skep/shop/other on m");
+    node.sh("mount --bind /srv/disk /srv/skep/shop/other").ok();
+    node.until("skep exec shop_web test -e /data/new");
+    node.skep("stack rollback shop").refused(3, &["runs without the data in /srv/skep/shop/other"]);
+    node.skep("stack rollback --yes shop").ok();
+    check_data();
+
+    node.sh("mv /srv/skep/shop/data /srv/gone").ok();
+    up(&admin, "third", "./data", "").refused(3, &["has vanished from m"]);
+    node.sh("ln -s /srv/gone /srv/skep/shop/data && skep stack restart -d shop").ok();
+    node.until_says("service ps --no-trunc shop_web", "has a symbolic link");
+    node.sh("rm /srv/skep/shop/data").ok();
+    let release = "skep volume release shop:/srv/skep/shop/data --node m";
+    node.until_says("service why shop_web", release);
+    node.sh(release).ok();
+    node.until("skep exec shop_web test ! -e /data/row");
+}
+
+const PROJECT: &str = "
+name: shop
+services:
+  web:
+    image: IMAGE
+    command: sleep 1000
+    restart: always
+    stop_signal: KILL
+    environment: [CHECKOUT]
+    volumes: ['SOURCE:/data']
+";
