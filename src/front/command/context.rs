@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::args::{Common, WriteArgs};
 use super::exit::Failure;
+use super::heartbeat::{self, Pause};
 use super::output::{Output, warn};
 use super::remote;
 use crate::base::sys::time::monotonic;
@@ -36,6 +37,9 @@ impl CommandContext {
     pub fn open(common: &Common, out: Output) -> Result<Self, Failure> {
         let selected = remote::select(common)?;
         let socket = if selected.is_some() { PathBuf::new() } else { socket_of(common)? };
+        let uses_ssh = selected.as_ref().map_or(SshTarget::parse(&socket).is_some(), |it| it.context.user.is_none());
+        // ssh may ask for a passphrase.
+        let _pause = (uses_ssh && heartbeat::can_redraw()).then(Pause::begin);
         let client = match (&selected, SshTarget::parse(&socket)) {
             (Some(selected), _) => selected.connect(common.timeout, out.json)?,
             (None, Some(target)) => {

@@ -7,6 +7,7 @@
 //! | `escape` | makes other people's text safe to print |
 //! | `journal` | priorities of lines in systemd's journal |
 //! | `exit` | exit codes and failures |
+//! | `heartbeat` | says what a silent command is doing |
 //! | `output` | tables, trees and JSON |
 //! | `parse` | sizes, durations, filters and ids |
 //! | `objects` | objects as rows and documents |
@@ -35,6 +36,7 @@ pub mod context;
 pub mod escape;
 pub mod exit;
 pub mod format;
+pub mod heartbeat;
 pub mod journal;
 pub mod labels;
 pub mod nodes;

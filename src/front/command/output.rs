@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::escape::{clean, clean_lines, escape_json};
 use super::exit::Failure;
+use super::heartbeat;
 use super::journal::with_priority;
 
 /// Where results go.
@@ -70,14 +71,13 @@ impl Output {
 
     /// Everything out.
     pub fn flush(&mut self) -> Result<Written, Failure> {
-        checked(self.out.flush())
+        checked(heartbeat::make_way(|| self.out.flush()))
     }
 }
 
 /// Says something beside the answer, for people.
 pub fn tell(text: &str) {
-    // Nobody may be left to read it.
-    let _ = writeln!(io::stderr(), "{}", clean_lines(text));
+    heartbeat::print(&format!("{}\n", clean_lines(text)));
 }
 
 /// [`tell`] for scripts: one line of JSON.

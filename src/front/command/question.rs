@@ -3,6 +3,7 @@
 use std::io::BufRead;
 
 use super::exit::Failure;
+use super::heartbeat::Pause;
 use super::output::tell;
 use crate::base::types::Code;
 
@@ -16,6 +17,7 @@ pub fn ask(question: &str, assumed: bool, json: bool, mut input: impl BufRead) -
         return Err(Failure::refused(Code::FailedPrecondition, "this cannot be undone; nothing was changed")
             .with_hint("run the command without --json to confirm, or add --yes"));
     }
+    let _pause = Pause::begin();
     super::remote::announce();
     // Whoever does not see the question does not answer it either.
     tell(&format!("{question}\nType `yes` to continue:"));

@@ -123,7 +123,7 @@ fn warn_of_former_behaviour(is_new: bool, conduct: &Conduct, warnings: &mut Warn
     for FixedAddress { location, .. } in &conduct.addresses {
         let why =
             "has no effect until every node is upgraded and the service has `skep.unhealthy: keep` in deploy.labels";
-        warnings.add(location, why);
+        warnings.remark(location, why);
     }
 }
 
@@ -219,11 +219,11 @@ impl<'a> Addresses<'a> {
             let stored = stored_config(self.existing, network);
             let declared = self.declared.iter_mut().find(|it| it.name == *network).and_then(declared_config);
             let Some(config) = stored.or(declared.as_deref()) else {
-                warnings.add(location, format!("has no effect: the network {network} has no ipam.config.subnet"));
+                warnings.remark(location, format!("has no effect: the network {network} has no ipam.config.subnet"));
                 continue;
             };
             if !is_balanced || !is_on_overlay(spec) {
-                warnings.add(location, "has no effect: the service has no virtual address");
+                warnings.remark(location, "has no effect: the service has no virtual address");
                 continue;
             }
             check_address(fixed, config)?;

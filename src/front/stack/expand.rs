@@ -197,12 +197,13 @@ impl Expander<'_, '_> {
         }
         let is_plain = matches!(node.value, Value::Scalar { is_plain: true, .. });
         if is_plain && self.dialect == Dialect::Compose && ["True", "TRUE", "False", "FALSE"].contains(&written) {
-            self.warnings.add(&node.location, "YAML reads a boolean here and changes its spelling; put it in quotes");
+            self.warnings
+                .remark(&node.location, "YAML reads a boolean here and changes its spelling; put it in quotes");
             return Ok(node.with_text(written.to_ascii_lowercase()));
         }
         let text = node.number().map_or_else(|| written.to_owned(), |number| number.to_string());
         if text != written {
-            self.warnings.add(&node.location, "YAML reads a number here and changes its spelling; put it in quotes");
+            self.warnings.remark(&node.location, "YAML reads a number here and changes its spelling; put it in quotes");
         }
         Ok(node.with_text(text))
     }
@@ -515,7 +516,7 @@ fn short_volume(item: &Node, warnings: &mut Warnings) -> Result<Node, Status> {
             "nocopy" => keys.push(("volume", item.with_map([("nocopy", item.with_plain(true))]))),
             // Docker drops these too.
             "z" | "Z" | "cached" | "delegated" | "consistent" => {
-                warnings.add(&item.location, format!("the option {option} has no effect in a stack"));
+                warnings.remark(&item.location, format!("the option {option} has no effect in a stack"));
             }
             _ if PROPAGATIONS.iter().any(|(name, _)| *name == option) => {
                 keys.push(("bind", item.with_map([("propagation", item.with_text(option))])));

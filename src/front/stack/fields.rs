@@ -115,7 +115,7 @@ impl<'a> Fields<'a> {
 
     pub fn ignore_because(&mut self, keys: &[&'static str], warning: &str, warnings: &mut Warnings) {
         for node in keys.iter().filter_map(|key| self.get(key)) {
-            warnings.add(&node.location, warning);
+            warnings.remark(&node.location, warning);
         }
     }
 

@@ -57,6 +57,7 @@ struct Warning {
     position: usize,
     /// A place counts once, however often an alias repeats it.
     places: BTreeSet<Location>,
+    is_remark: bool,
 }
 
 /// A number as Docker's YAML library reads it.
@@ -234,6 +235,20 @@ impl Warnings {
         self.entry(what.to_string()).places.insert(location.clone());
     }
 
+    /// Adds a warning about a harmless line. A deploy that changes nothing need not repeat it.
+    pub fn remark(&mut self, location: &Location, what: impl Display) {
+        let warning = self.entry(what.to_string());
+        warning.places.insert(location.clone());
+        warning.is_remark = true;
+    }
+
+    /// Removes the remarks, and returns their messages.
+    pub fn take_remarks(&mut self) -> Vec<String> {
+        let (remarks, others) = std::mem::take(&mut self.by_text).into_iter().partition(|(_, it)| it.is_remark);
+        self.by_text = others;
+        Self { by_text: remarks }.messages()
+    }
+
     /// A warning without a place.
     pub fn push(&mut self, message: String) {
         self.entry(message);
@@ -248,7 +263,7 @@ impl Warnings {
 
     fn entry(&mut self, text: String) -> &mut Warning {
         let position = self.by_text.len();
-        self.by_text.entry(text).or_insert(Warning { position, places: BTreeSet::new() })
+        self.by_text.entry(text).or_insert(Warning { position, places: BTreeSet::new(), is_remark: false })
     }
 }
 

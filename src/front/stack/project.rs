@@ -258,7 +258,7 @@ fn name(
         let is_used = variable.is_none() && input.name.is_none();
         own = variable.or(text.and_then(normalized)).or_else(of_directory);
         if let (Some(node), Some(own)) = (&written, own.as_ref().filter(|own| is_used && text != Some(own.as_str()))) {
-            warnings.add(&node.location, format!("Compose makes this {own:.80}: a name has only a-z, 0-9, - and _"));
+            warnings.remark(&node.location, format!("Compose makes this {own:.80}: a name has only a-z, 0-9, - and _"));
         }
         value = input.name.clone().or(own.clone());
     }

@@ -22,7 +22,7 @@ pub fn choose_ports(root: &mut Node, budget: &Budget, warnings: &mut Warnings) -
             error.with_hint("use a larger range")
         })?;
         budget.spend(&published.location, usize::from(free - first), 0)?;
-        warnings.add(&published.location, format!("of {first}-{last}, the service publishes only port {free}"));
+        warnings.remark(&published.location, format!("of {first}-{last}, the service publishes only port {free}"));
         *published = published.with_plain(free);
     }
     Ok(())

@@ -3,10 +3,13 @@
 use serde_json::{Value, json};
 
 use crate::base::types::object::ServiceSpec;
+use crate::base::types::workload::volumes::DIRECTORY_LABEL;
 
 /// By the names that `skep service inspect` shows.
 pub fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
-    let (old, new) = (json!(old), json!(new));
+    let image = |spec: &ServiceSpec| spec.task.container().map(|container| container.image.clone());
+    let has_new_image = image(old) != image(new);
+    let [old, new] = [old, new].map(|spec| if has_new_image { json!(without_origin(spec)) } else { json!(spec) });
     let mut changed = Vec::new();
     for (pointer, prefix) in CHANGE_GROUPS {
         let Some(Value::Object(fields)) = new.pointer(pointer) else { continue };
@@ -18,6 +21,15 @@ pub fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
         }
     }
     changed
+}
+
+/// Removes what a deploy notes beside an image: its name in the file, its platforms, and the checkout. Nobody has edited those.
+fn without_origin(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    spec.annotations.labels.remove("com.docker.stack.image");
+    spec.annotations.labels.remove(DIRECTORY_LABEL);
+    spec.task.placement.get_or_insert_default().platforms.clear();
+    spec
 }
 
 /// The objects in a spec whose fields are compared one by one, each with the prefix of its field names.

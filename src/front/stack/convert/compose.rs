@@ -50,7 +50,7 @@ impl Converter<'_> {
             self.security_option(option, container.privileges.get_or_insert_default())?;
         }
         if let Some(build) = fields.get("build").filter(|_| !self.project.is_up) {
-            self.warnings.add(&build.location, "only `skep up` builds images");
+            self.warnings.remark(&build.location, "only `skep up` builds images");
         }
         if spec.mode.name() == "replicated" {
             container.mounts.iter_mut().for_each(|mount| name_volume(mount, &spec.annotations.name));
@@ -84,12 +84,12 @@ impl Converter<'_> {
             };
             let had_updates = spec.update.take().or(spec.rollback.take()).is_some();
             if let Some(node) = fields.get("deploy").filter(|_| had_updates) {
-                self.warnings.add(&node.location, "update_config and rollback_config have no effect on a job");
+                self.warnings.remark(&node.location, "update_config and rollback_config have no effect on a job");
             }
         }
         let own = fields.get("restart");
         if let Some(node) = own.filter(|_| spec.task.restart.is_some()) {
-            self.warnings.add(&node.location, "has no effect here; deploy.restart_policy decides");
+            self.warnings.remark(&node.location, "has no effect here; deploy.restart_policy decides");
         }
         let own = own.filter(|node| node.text().ok() != Some("false")).map(deploy::restart).transpose()?.flatten();
         let never = RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
@@ -175,7 +175,7 @@ impl Converter<'_> {
                 };
                 value.clone_into(field);
             }
-            ("systempaths", "unconfined") => self.warnings.add(&node.location, "systempaths has no effect in skep"),
+            ("systempaths", "unconfined") => self.warnings.remark(&node.location, "systempaths has no effect in skep"),
             _ => {
                 let hint = "the options are no-new-privileges, seccomp=unconfined|FILE, apparmor=unconfined and label";
                 return Err(node.error(format!("{text:.80} is not supported")).with_hint(hint));

@@ -60,7 +60,7 @@ impl Converter<'_> {
         let own = fields.nested("volume", |fields| Ok((fields.flag("nocopy")?, fields.text("subpath")?)))?;
         if source.is_empty() {
             if own.is_some_and(|(no_copy, subpath)| no_copy || !subpath.is_empty()) {
-                self.warnings.add(&at.location, "nocopy and subpath have no effect on a volume without a name");
+                self.warnings.remark(&at.location, "nocopy and subpath have no effect on a volume without a name");
             }
             return Ok(VolumeOptions::default());
         }

@@ -43,7 +43,7 @@ impl Converter<'_> {
         spec.driver.iter_mut().filter(|it| it.name == "bridge").for_each(|it| OVERLAY_DRIVER.clone_into(&mut it.name));
         let subnets = spec.ipam.iter_mut().flat_map(|ipam| ipam.configs.extract_if(.., |it| it.subnet.contains(':')));
         if subnets.count() > 0 || spec.ipv6 {
-            self.warnings.add(&node.location, "IPv6 has no effect: an overlay has only IPv4");
+            self.warnings.remark(&node.location, "IPv6 has no effect: an overlay has only IPv4");
         }
         (spec.ipv6, spec.attachable) = (false, spec.attachable || node.get("attachable").is_none());
         spec.ipam.take_if(|ipam| *ipam == Ipam::default());

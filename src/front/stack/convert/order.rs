@@ -29,14 +29,11 @@ pub(super) fn dependencies<'a>(
     for (key, node) in service.get("depends_on").map(Node::map).transpose()?.into_iter().flatten() {
         let (condition, is_required) = fields::read(node, |fields| {
             if fields.flag("restart")? {
-                warnings.add(&node.location, "restart has no effect in skep");
+                warnings.remark(&node.location, "restart has no effect in skep");
             }
             let condition = fields.parse("condition", |text| choice(text, &CONDITIONS))?.unwrap_or(Condition::Started);
             Ok((condition, fields.get("required").map_or(Ok(true), Node::boolean)?))
         })?;
-        if exists(key) && !is_required {
-            warnings.add(&node.location, "required: false lets the service be absent; if it fails, the deploy stops");
-        }
         match exists(key) {
             true => drop(all.insert(key.as_str(), condition)),
             false if is_required => return Err(missing(node, key)),

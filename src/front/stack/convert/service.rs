@@ -71,7 +71,8 @@ impl Converter<'_> {
             let policy = deploy::restart(node)?;
             if spec.task.restart.is_some() || policy.is_none() && !node.text()?.is_empty() {
                 let hint = if spec.task.restart.is_some() { String::new() } else { format!(", or {WITH_COMPOSE}") };
-                self.warnings.add(&node.location, format!("has no effect here; deploy.restart_policy decides{hint}"));
+                self.warnings
+                    .remark(&node.location, format!("has no effect here; deploy.restart_policy decides{hint}"));
             }
             spec.task.restart = spec.task.restart.or(policy);
         }
@@ -79,7 +80,7 @@ impl Converter<'_> {
         if let Some(mode) =
             self.network_mode(node).filter(|mode| mode.text().ok() == Some(HOST_NETWORK) && !ports.is_empty())
         {
-            self.warnings.add(&mode.location, "ports have no effect on the network host");
+            self.warnings.remark(&mode.location, "ports have no effect on the network host");
             ports.clear();
         }
         ports.order_by_key(|port| port.published_port);

@@ -16,31 +16,31 @@ impl Converter<'_> {
     pub(super) fn warn_of_unused_values(&mut self, service: &Node, spec: &ServiceSpec) {
         self.warn_of_empty_values(service);
         for warning in settings::warnings::of_service(spec) {
-            self.warnings.add(&service.location, warning);
+            self.warnings.remark(&service.location, warning);
         }
         let at = |path: &[&str]| path.iter().try_fold(service, |node, key| node.get(key));
         for node in [at(&["labels", NAMESPACE_LABEL]), at(&["deploy", "labels", NAMESPACE_LABEL])].into_iter().flatten()
         {
             if node.text().is_ok_and(|name| name != self.stack) {
-                self.warnings.add(&node.location, format!("{NAMESPACE_LABEL} is replaced by the name of the stack"));
+                self.warnings.remark(&node.location, format!("{NAMESPACE_LABEL} is replaced by the name of the stack"));
             }
         }
         for node in ["update_config", "rollback_config"].iter().filter_map(|key| at(&["deploy", key, "monitor"])) {
             if node.parse(values::duration_ms).is_ok_and(|ms| ms == 0) {
-                self.warnings.add(&node.location, "0 means the default of 5s, as in Docker; write 1ms");
+                self.warnings.remark(&node.location, "0 means the default of 5s, as in Docker; write 1ms");
             }
         }
         let is_always = |node: &&Node| node.text().is_ok_and(|it| ["any", "always", "unless-stopped"].contains(&it));
         let condition = at(&["deploy", "restart_policy", "condition"]).or(at(&["restart"]));
         if let Some(node) = condition.filter(is_always).filter(|_| spec.mode.is_job()) {
-            self.warnings.add(&node.location, "means on-failure for a job");
+            self.warnings.remark(&node.location, "means on-failure for a job");
         }
         let capabilities = |key| at(&[key]).and_then(|node| node.list().ok()).unwrap_or_default();
         let added: BTreeSet<String> =
             capabilities("cap_add").iter().flat_map(|it| it.parse(values::capability)).collect();
         for node in capabilities("cap_drop") {
             if node.parse(values::capability).is_ok_and(|name| added.contains(&name)) {
-                self.warnings.add(&node.location, "has no effect, because cap_add names it too");
+                self.warnings.remark(&node.location, "has no effect, because cap_add names it too");
             }
         }
     }
@@ -57,7 +57,7 @@ impl Converter<'_> {
                         _ => node.is_null() || node.text().is_ok_and(str::is_empty),
                     };
                     if is_empty && !(self.is_compose && key == "entrypoint" && !node.is_null()) {
-                        self.warnings.add(&node.location, "is empty, so the default applies");
+                        self.warnings.remark(&node.location, "is empty, so the default applies");
                     } else if ![&NAMED_BY_USER, IGNORED_KEYS, COMPOSE_KEYS]
                         .iter()
                         .any(|keys| keys.contains(&key.as_str()))
@@ -83,13 +83,13 @@ impl Converter<'_> {
                 };
                 // A service of an inactive profile may use it.
                 if !is_used && project.inactive.is_empty() && !key.starts_with("x-") {
-                    self.warnings.add(&node.location, "has no effect, because no service uses it");
+                    self.warnings.remark(&node.location, "has no effect, because no service uses it");
                 }
                 let is_external =
                     node.get("external").is_some_and(|it| it.map().is_ok() || it.boolean().unwrap_or(false));
                 for (key, value) in node.map().into_iter().flatten().filter(|_| is_external) {
                     if !["external", "name"].contains(&key.as_str()) && !key.starts_with("x-") {
-                        self.warnings.add(&value.location, "has no effect on an external object");
+                        self.warnings.remark(&value.location, "has no effect on an external object");
                     }
                 }
             }

@@ -110,7 +110,7 @@ fn a_forced_update_and_a_pinned_digest_stay_and_a_paused_update_resumes() {
         ["update s_a clears the status of the last rollback"]
     );
     assert_eq!(serde_json::json!(crate::front::stack::plan::Change::UpdateStatus(state)), "update_status");
-    assert_eq!(swarm.deploy("services: {a: {image: 'i:2'}}").unwrap(), ["update s_a service_labels,image"]);
+    assert_eq!(swarm.deploy("services: {a: {image: 'i:2'}}").unwrap(), ["update s_a image"]);
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn what_the_swarm_would_refuse_is_refused_before_the_first_step() {
 fn a_digest_that_leaves_the_file_leaves_the_service() {
     let mut swarm = FakeSwarm::default();
     swarm.deploy(&format!("services: {{a: {{image: 'i:1@sha256:{}'}}}}", "0a".repeat(32))).unwrap();
-    assert_eq!(swarm.deploy("services: {a: {image: 'i:1'}}").unwrap(), ["update s_a service_labels,image"]);
+    assert_eq!(swarm.deploy("services: {a: {image: 'i:1'}}").unwrap(), ["update s_a image"]);
 }
 
 /// A file whose service uses the config `tls`, declared with these keys.

@@ -12,6 +12,7 @@ pub mod events;
 mod failures;
 pub mod logs;
 pub mod pinned;
+pub mod ports;
 pub mod progress;
 pub mod read;
 pub mod rows;

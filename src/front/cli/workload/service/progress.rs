@@ -3,13 +3,14 @@
 mod board;
 
 use std::cell::RefCell;
-use std::io::{IsTerminal as _, Write as _, stderr};
+use std::io::{Write as _, stderr};
 use std::rc::Rc;
 use std::time::Duration;
 
 pub use self::board::Board;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::front::command::escape::clean;
+use crate::front::command::heartbeat;
 use crate::front::command::output::tell;
 
 pub struct Progress {
@@ -35,7 +36,7 @@ impl Progress {
     pub fn new(quiet: bool) -> Self {
         let style = if quiet {
             Style::Quiet
-        } else if stderr().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb") {
+        } else if heartbeat::can_redraw() {
             Style::Terminal { drawn_rows: 0, drawn_columns: 0 }
         } else {
             Style::Plain { last: String::new() }
@@ -82,7 +83,7 @@ impl Progress {
     pub fn clear(&mut self) {
         match &mut self.style {
             Style::Terminal { drawn_rows: rows @ 1.., .. } => {
-                let _ = write!(stderr(), "\x1b[{}A\r\x1b[J", std::mem::take(rows));
+                let _ = heartbeat::make_way(|| write!(stderr(), "\x1b[{}A\r\x1b[J", std::mem::take(rows)));
             }
             Style::Board(board) => board.borrow_mut().clear(),
             _ => {}
@@ -112,6 +113,7 @@ impl Progress {
 
     /// Shows the last state.
     pub fn finish(&mut self, headline: &str, details: impl FnOnce() -> Vec<String>) {
+        heartbeat::set_activity(headline);
         match &mut self.style {
             Style::Plain { last } if last != headline => {
                 tell(&clean(headline));
@@ -129,8 +131,7 @@ impl Progress {
                 let up = if *drawn_rows == 0 { String::new() } else { format!("\x1b[{drawn_rows}A") };
                 // Wrapping is off meanwhile: wide characters could make a row longer than it was counted.
                 let frame = format!("{up}\r\x1b[?7l{}\x1b[K\n\x1b[J\x1b[?7h", rows.join("\x1b[K\n"));
-                // A terminal that has gone does not end the wait.
-                let _ = stderr().write_all(frame.as_bytes());
+                heartbeat::redraw(&frame);
                 *drawn_rows = rows.len();
             }
         }

@@ -10,11 +10,13 @@ use crate::base::types::api::Filter;
 use crate::base::types::workload::https::status::{Cause, Problem, RouteStatus, Severity, state};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
+use crate::front::command::heartbeat;
 use crate::front::command::output::{tell, tell_json, warn};
 
 /// Of the services that match. If the command `has_waited` for their tasks, this waits a little for their certificates. It never
 /// fails, because the deploy has succeeded. Returns the routes.
 pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool, is_quiet: bool) -> Vec<RouteStatus> {
+    heartbeat::set_activity("waiting for the entry nodes and for certificates");
     let (is_json, began) = (context.out.json, monotonic());
     let mut routes = loop {
         let Ok(routes) = context.client.http_routes(filter, false, READ_TIMEOUT) else { return Vec::new() };

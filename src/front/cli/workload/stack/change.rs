@@ -19,6 +19,7 @@ use crate::front::cli::workload::service::{CommandError, WaitArgs, pinned};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{Exit, Failure};
+use crate::front::command::heartbeat;
 use crate::front::command::output::warn;
 use crate::front::install::firewall::warn_of_closed_ports;
 use crate::front::stack::{Action, Condition, DeployOptions, DeployPlan, Stack, Step, Swarm, Warnings};
@@ -56,11 +57,12 @@ pub fn deploy(
     options: Options,
     observer: &mut dyn Observer,
 ) -> Result<Option<u64>, CommandError> {
+    heartbeat::set_activity("looking up the images");
     resolve::images(context, stack, args)?;
     let name = stack.name.clone();
     let cannot = |failure: Failure| failure.while_attempting(|| format!("cannot deploy stack {name}"));
     if args.dry_run {
-        let plan = plan(context, stack, args).map_err(|error| cannot(error.into()))?;
+        let plan = plan(context, stack, args, observer).map_err(|error| cannot(error.into()))?;
         steps::show(context, &plan, observer)?;
         return Ok(None);
     }
@@ -71,7 +73,7 @@ pub fn deploy(
     let waiter = Some(waiter).filter(|_| args.detach != Some(true));
     let mut run = Run { lease: &lease, observer: &mut *observer, waiter, stays_up: options.stays_up, settled: None };
     let mut has_unknown_image = false;
-    let planned = plan(context, stack, args).and_then(|plan| settle_storage(context, &lease, plan));
+    let planned = plan(context, stack, args, run.observer).and_then(|plan| settle_storage(context, &lease, plan));
     let mut result = match planned {
         Ok(mut plan) => {
             has_unknown_image = plan.storage.has_unknown_image && run.waiter.is_some();
@@ -96,14 +98,24 @@ pub fn deploy(
     Ok(history.and_then(|history| history.revisions.last().map(|revision| revision.number)))
 }
 
-fn plan(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> Result<DeployPlan, ClientError> {
+fn plan(
+    context: &mut CommandContext,
+    stack: &mut Stack,
+    args: &DeployArgs,
+    observer: &mut dyn Observer,
+) -> Result<DeployPlan, ClientError> {
+    heartbeat::set_activity("comparing the files with the swarm, and asking the nodes for their data");
     let json = context.out.json;
     let options = DeployOptions {
         prunes: args.prune,
         skips_silent_nodes: args.skip_silent_nodes,
         is_local: !context.is_remote(),
     };
-    let mut plan = with_warnings(json, |warnings| swarm(context).plan_deploy(stack, options, warnings))?;
+    let mut plan = with_warnings(json, |warnings| {
+        let plan = swarm(context).plan_deploy(stack, options, warnings);
+        observer.take_remarks(warnings);
+        plan
+    })?;
     let removes_data = |step: &Step| step.kind != Kind::Service && step.action() == Action::Remove;
     if plan.steps.iter().any(removes_data) {
         let kept = match history::read(context, &stack.name) {
@@ -130,6 +142,7 @@ fn settle_storage(context: &mut CommandContext, lease: &Lease, plan: DeployPlan)
     // Copying the data of an anonymous volume may take longer than a write of the store.
     let timeout = context.timeout;
     if plan.storage.has_writes() {
+        heartbeat::set_activity("pinning the data to its nodes");
         lease.write(context, |client, _| Swarm { client, timeout }.settle_storage(&plan.storage))?;
     }
     Ok(plan)

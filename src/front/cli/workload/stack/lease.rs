@@ -19,6 +19,7 @@ use crate::front::cli::workload::service::wait::{Waiter, is_transient};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
+use crate::front::command::heartbeat;
 use crate::front::command::output::warn;
 use crate::transport::client::{Client, ClientError};
 
@@ -45,6 +46,7 @@ impl Lease {
     /// Waits for the command that has it, within the time of `waiter`.
     pub fn take(context: &mut CommandContext, stack: &str, purpose: Purpose, waiter: &Waiter) -> Result<Self, Failure> {
         let held = Arc::new(Held { stack: stack.to_owned(), id: OsEntropy.next_u64(), writing: Mutex::new(()) });
+        heartbeat::set_activity(&format!("waiting until the stack {stack} is free"));
         let (mut poll, mut told) = (waiter.poll(), String::new());
         loop {
             let busy = match held.send(&mut context.client, LeaseAction::Begin(purpose), context.timeout) {
@@ -83,6 +85,7 @@ impl Lease {
         thread::spawn("lease", move || shared.keep(&stopped, connect))
             .map_err(|error| Failure::internal(format!("cannot start a thread: {error}")))?;
         Signals::get().is_fatal.store(false, SeqCst);
+        heartbeat::set_activity(&format!("{} {stack}", purpose.activity()));
         Ok(Self(Some((held, stop))))
     }
 

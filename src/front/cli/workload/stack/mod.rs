@@ -27,6 +27,7 @@ use crate::front::command::args::Common;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::format::{FormatArg, rows};
+use crate::front::command::heartbeat::Heartbeat;
 use crate::front::command::output::{Output, warn};
 use crate::front::command::parse::FilterTerm;
 use crate::front::command::remote;
@@ -69,6 +70,7 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
         }
         StackCommand::Rollback(args) => {
             let (context, stack) = &mut open(common, out, &args.name)?;
+            let _heartbeat = Heartbeat::start(args.quiet || common.json, &format!("rolling back {stack}"));
             rollback::run(context, stack, args)?;
         }
         StackCommand::Stop(args) => switch(common, out, Switch::Stop, args)?,
@@ -88,6 +90,7 @@ fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), C
         change::read(args, &reading, warnings).map(|stack| (reading, stack))
     })?;
     args.wait.check(args.detach)?;
+    let _heartbeat = Heartbeat::start(args.wait.quiet || json, "connecting to the swarm");
     let context = &mut reading.connect(common, out)?;
     if with_warnings(json, |warnings| reading.keep_former_names(context, warnings))? {
         stack = change::read(args, &reading, &mut Warnings::default())?;

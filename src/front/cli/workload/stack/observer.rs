@@ -9,10 +9,13 @@ use crate::front::cli::workload::service::wait::{Target, Waiter};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
-use crate::front::stack::{DeployPlan, MountRow, Step};
+use crate::front::stack::{DeployPlan, MountRow, Step, Warnings};
 
 /// After [`Self::rolling_back`], the other calls come again for the rollback.
 pub trait Observer {
+    /// May take the remarks from the warnings of a plan, to print them later or never.
+    fn take_remarks(&mut self, _warnings: &mut Warnings) {}
+
     /// Before the first write, and in a dry run.
     fn planned(&mut self, _context: &mut CommandContext, _plan: &DeployPlan) {}
 

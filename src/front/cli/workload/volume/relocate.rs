@@ -56,6 +56,7 @@ struct Part {
 pub fn run(context: &mut CommandContext, args: &MoveArgs) -> Result<(), Failure> {
     let mut session = Session::new(context, args.quiet);
     let (name, target, plan) = relocate(&mut session, args).map_err(cannot("move volume", &args.volume))?;
+    session.note_host_ports(&plan.services, &target);
     if !args.detach {
         session.await_services(&plan.services)?;
     }

@@ -12,6 +12,7 @@ use crate::base::sys::metrics::Gauge;
 use crate::base::sys::queue::{Received, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::object::PublishMode;
 use crate::base::types::size::binary_size;
 use crate::base::types::workload::stream::Message;
 use crate::base::types::workload::volumes::transfer::{
@@ -19,6 +20,7 @@ use crate::base::types::workload::volumes::transfer::{
 };
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, Status};
+use crate::front::cli::workload::service::ports;
 use crate::front::cli::workload::service::progress::Progress;
 use crate::front::cli::workload::service::wait::{Goal, Target, Waiter};
 use crate::front::cli::workload::service::{CommandError, WaitArgs};
@@ -269,6 +271,16 @@ impl<'a> Session<'a> {
         ));
         if std::path::Path::new(path).iter().any(|part| part == COPIES_AS_VOLUME) {
             self.warn("Docker takes that directory for an unused volume, so `docker volume prune` may delete the copy");
+        }
+    }
+
+    /// A port in host mode goes with the data, so its clients may need another address.
+    pub fn note_host_ports(&mut self, services: &BTreeSet<String>, peer: &Peer) {
+        for name in services {
+            let Ok(summary) = self.context.client.service(name, true, self.context.timeout) else { continue };
+            if let Some(numbers) = ports::numbers(&summary.service.spec, PublishMode::Host) {
+                self.note(&format!("{name}: publishes port {numbers} on node {}", peer.hostname));
+            }
         }
     }
 

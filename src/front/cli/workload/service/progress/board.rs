@@ -1,12 +1,20 @@
 //! One line for each service on standard error: redrawn in place on a terminal, and elsewhere printed at each change.
 
+use std::time::Duration;
+
 use super::Progress;
 use crate::base::sys::order::Order as _;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::front::command::heartbeat;
 
 pub struct Board {
     pub(super) progress: Progress,
     headline: String,
     rows: Vec<Row>,
+    /// The lines that a log gets only if the command turns out to change something.
+    withheld: Option<Vec<String>>,
+    /// When a row last got a new state.
+    changed_at: Instant,
 }
 
 struct Row {
@@ -18,11 +26,28 @@ struct Row {
 impl Board {
     pub fn new(is_quiet: bool, services: impl Iterator<Item = String>) -> Self {
         let row = |service| Row { service, state: "waiting".to_owned(), is_active: false };
-        Self { progress: Progress::new(is_quiet), headline: String::new(), rows: services.map(row).collect() }
+        Self {
+            progress: Progress::new(is_quiet),
+            headline: String::new(),
+            rows: services.map(row).collect(),
+            withheld: None,
+            changed_at: monotonic(),
+        }
     }
 
     pub const fn is_live(&self) -> bool {
         self.progress.is_live()
+    }
+
+    /// Keeps the next lines from a log, until [`Self::release`] prints them or [`Self::finish`] drops them.
+    pub fn withhold(&mut self) {
+        self.withheld.get_or_insert_default();
+    }
+
+    pub fn release(&mut self) {
+        for line in self.withheld.take().unwrap_or_default() {
+            self.progress.note(&line);
+        }
     }
 
     /// Says what the command does from now on.
@@ -32,8 +57,9 @@ impl Board {
         if self.is_live() {
             self.draw();
         } else if is_new {
-            self.progress.note(&self.headline);
+            self.log(self.headline.clone());
         }
+        heartbeat::set_activity(&self.headline);
     }
 
     /// An active service stays in view when the terminal has too few rows.
@@ -47,22 +73,33 @@ impl Board {
         if self.is_live() && (is_new || !self.progress.is_drawn()) {
             self.draw();
         } else if is_new {
-            self.progress.note(&format!("{service}: {state}"));
+            self.changed_at = monotonic();
+            self.log(format!("{service}: {state}"));
+        }
+        if is_active {
+            heartbeat::set_activity(&format!("{service}: {state}"));
+        } else if !self.headline.is_empty() {
+            heartbeat::set_activity(&self.headline);
         }
     }
 
-    /// A state that would flood a log.
+    /// Shows a state that would flood a log. A log gets it only after a silence.
     pub fn set_if_live(&mut self, service: &str, state: &str) {
         if self.is_live() {
             self.set(service, state, true);
+        } else {
+            heartbeat::set_activity(&format!("{service}: {state}"));
         }
     }
 
-    /// A line of the builder. A log gets them all.
+    /// Shows a line of the builder. A build that takes long does not come from the cache, so a log gets all its lines.
     pub fn output(&mut self, service: &str, line: &str) {
-        match self.is_live() {
-            true => self.set(service, &format!("building: {}", line.trim()), true),
-            false => self.progress.note(&format!("{service} | {line}")),
+        self.set_if_live(service, &format!("building: {}", line.trim()));
+        if !self.is_live() {
+            self.log(format!("{service} | {line}"));
+        }
+        if monotonic().since(self.changed_at) > CACHED_BUILD {
+            self.release();
         }
     }
 
@@ -73,8 +110,18 @@ impl Board {
 
     /// Leaves the lines on the terminal, above whatever is printed next.
     pub fn finish(&mut self, headline: String) {
+        self.withheld = None;
         self.begin(headline);
         self.progress.leave();
+    }
+
+    fn log(&mut self, line: String) {
+        if let Some(lines) = self.withheld.as_mut().filter(|lines| lines.len() < MAX_WITHHELD) {
+            lines.push(line);
+        } else {
+            self.release();
+            self.progress.note(&line);
+        }
     }
 
     fn draw(&mut self) {
@@ -90,6 +137,9 @@ fn lines(rows: &[Row], room: usize) -> Vec<String> {
 }
 
 const MAX_NAME_COLUMNS: usize = 24;
+const MAX_WITHHELD: usize = 5000;
+/// A build whose steps are all cached ends within this time.
+const CACHED_BUILD: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {

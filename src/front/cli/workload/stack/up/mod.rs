@@ -34,6 +34,7 @@ use crate::front::cli::workload::service::{CommandError, WaitArgs, cannot};
 use crate::front::command::args::Common;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::{Exit, Failure};
+use crate::front::command::heartbeat::Heartbeat;
 use crate::front::command::output::Output;
 use crate::front::command::remote;
 use crate::front::stack::{Stack, Warnings, is_of_compose};
@@ -101,10 +102,12 @@ pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandEr
         reading.project.is_up = true;
         change::read(&deploy, reading, warnings)
     };
-    let (mut reading, mut stack) = with_warnings(json, |warnings| {
+    let (mut reading, mut stack, remarks) = with_warnings(json, |warnings| {
         let mut reading = Reading::new(&deploy.files, args.stack.as_deref(), warnings)?;
-        read(&mut reading, warnings).map(|stack| (reading, stack))
+        let stack = read(&mut reading, warnings)?;
+        Ok::<_, Failure>((reading, stack, warnings.take_remarks()))
     })?;
+    let _heartbeat = Heartbeat::start(args.quiet || json, "connecting to the swarm");
     let context = &mut reading.connect(common, out)?;
     if with_warnings(json, |warnings| reading.keep_former_names(context, warnings))? {
         stack = read(&mut reading, &mut Warnings::default())?;
@@ -116,11 +119,13 @@ pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandEr
         remote::announce();
     }
     let mut board = Board::new(args.quiet || json, stack.specs_mut().map(|spec| spec.annotations.name.clone()));
-    let images = images::provide(context, &mut stack, args, &mut board).inspect_err(|_| board.clear())?;
+    board.withhold();
+    let images = images::provide(context, &mut stack, args, &mut board);
     board.clear();
+    let images = images.inspect_err(|_| board.release())?;
     pin_pushed(context, &mut stack, args)?;
     reading.mark(&mut stack, context)?;
-    let mut view = View::new(args, &stack.name, board);
+    let mut view = View::new(args, &stack.name, board, remarks);
     let options = change::Options { rolls_back: !args.no_rollback, stays_up: true };
     let deployed = change::deploy(context, &mut stack, &deploy, options, &mut view);
     view.finish(context, &mut stack, &images, &deployed)?;

@@ -8,19 +8,17 @@ use serde_json::{Value, json};
 use super::UpArgs;
 use crate::base::types::Kind;
 use crate::base::types::api::Filter;
-use crate::base::types::object::ServiceSpec;
 use crate::base::types::workload::https::route;
 use crate::front::cli::workload::service::progress::Board;
 use crate::front::cli::workload::service::wait::{Target, Waiter};
-use crate::front::cli::workload::service::{CommandError, sites};
+use crate::front::cli::workload::service::{CommandError, ports, sites};
 use crate::front::cli::workload::stack::mounts;
 use crate::front::cli::workload::stack::observer::Observer;
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
-use crate::front::command::output::tell;
-use crate::front::stack::{Action, DeployPlan, MountRow, Stack, Step, stack_labels};
-use crate::manager::settings;
+use crate::front::command::output::{tell, warn};
+use crate::front::stack::{Action, DeployPlan, MountRow, Stack, Step, Warnings, stack_labels};
 
 /// The board is on the terminal only during a wait, so that the deploy may print at any other time.
 pub struct View<'a> {
@@ -34,10 +32,12 @@ pub struct View<'a> {
     may_change_routes: bool,
     mounts: Vec<MountRow>,
     rollback_to: Option<u64>,
+    /// The harmless warnings that have not been printed.
+    remarks: Vec<String>,
 }
 
 impl<'a> View<'a> {
-    pub fn new(args: &'a UpArgs, stack: &str, board: Board) -> Self {
+    pub fn new(args: &'a UpArgs, stack: &str, board: Board, remarks: Vec<String>) -> Self {
         let (stack, board) = (stack.to_owned(), Rc::new(board.into()));
         Self {
             args,
@@ -48,24 +48,37 @@ impl<'a> View<'a> {
             may_change_routes: false,
             mounts: Vec::new(),
             rollback_to: None,
+            remarks,
         }
     }
 
     /// `deployed` is the result of `change::deploy`. The caller prints its error.
     pub fn finish(
-        self,
+        mut self,
         context: &mut CommandContext,
         stack: &mut Stack,
         images: &[Value],
         deployed: &Result<Option<u64>, CommandError>,
     ) -> Result<(), Failure> {
+        if deployed.is_err() {
+            self.print_withheld(context.out.json);
+        }
         let (json, name, mut routes) = (context.out.json, &self.stack, Vec::new());
         if let (Ok(revision), false) = (deployed, self.args.dry_run) {
             let state = if self.has_changes { "is deployed" } else { "is up to date" };
             let revision = revision.map(|number| format!(" (revision {number})")).unwrap_or_default();
-            self.board.borrow_mut().finish(format!("{name} {state}{revision}"));
-            let ports = stack.specs_mut().filter_map(|spec| published_ports(spec));
-            ports.filter(|_| !json && !self.args.quiet).for_each(|line| tell(&clean(&line)));
+            // A new key without effect changes no spec, and must not pass unnoticed for that.
+            let remarks = match self.remarks.len() {
+                0 => String::new(),
+                1 => "; --dry-run shows 1 remark on its files".to_owned(),
+                count => format!("; --dry-run shows {count} remarks on its files"),
+            };
+            self.board.borrow_mut().finish(format!("{name} {state}{revision}{remarks}"));
+            if !json && !self.args.quiet {
+                for line in stack.specs_mut().filter_map(|spec| ports::describe(context, spec)) {
+                    tell(&clean(&line));
+                }
+            }
             if stack.specs_mut().any(|spec| route::is_routed(&spec.annotations.labels)) {
                 let filter = Filter { labels: stack_labels(Some(name)), ..Filter::default() };
                 routes = sites::announce(context, &filter, self.may_change_routes, self.args.quiet || json);
@@ -86,6 +99,14 @@ impl<'a> View<'a> {
         context.out.flush().map(drop)
     }
 
+    /// Prints what a deploy that changes nothing leaves out.
+    fn print_withheld(&mut self, json: bool) {
+        self.board.borrow_mut().release();
+        for remark in self.remarks.drain(..) {
+            warn(json, &remark);
+        }
+    }
+
     fn begin(&self) {
         self.board.borrow_mut().begin(match self.rollback_to {
             Some(number) => format!("rolling {} back to revision {number}", self.stack),
@@ -96,10 +117,19 @@ impl<'a> View<'a> {
 }
 
 impl Observer for View<'_> {
-    fn planned(&mut self, _: &mut CommandContext, plan: &DeployPlan) {
+    fn take_remarks(&mut self, warnings: &mut Warnings) {
+        self.remarks.extend(warnings.take_remarks());
+    }
+
+    fn planned(&mut self, context: &mut CommandContext, plan: &DeployPlan) {
         if self.rollback_to.is_none() {
             self.mounts.clone_from(&plan.storage.rows);
             self.has_changes = plan.steps.iter().any(|step| step.action() != Action::Keep);
+        }
+        if self.has_changes || self.args.dry_run || context.out.json {
+            self.print_withheld(context.out.json);
+        } else {
+            self.board.borrow_mut().withhold();
         }
         if self.has_changes && !self.args.dry_run {
             self.begin();
@@ -152,12 +182,4 @@ impl Observer for View<'_> {
         self.rollback_to = Some(to);
         self.begin();
     }
-}
-
-/// Those with fixed numbers.
-fn published_ports(spec: &ServiceSpec) -> Option<String> {
-    let numbers = settings::ports(spec).iter().map(|port| port.published_port).filter(|number| *number != 0);
-    let mut numbers = Vec::from_iter(numbers.map(|number| number.to_string()));
-    numbers.dedup();
-    (!numbers.is_empty()).then(|| format!("{}: publishes port {:.80}", spec.annotations.name, numbers.join(", ")))
 }

@@ -75,6 +75,7 @@ pub fn run(context: &mut CommandContext, args: &RestoreArgs) -> Result<(), Failu
         let loaded = group.dumps().map(|(name, copy)| dump::load(&mut session, name, copy, target, kept.get(name)));
         Vec::from_iter(loaded).into_iter().collect::<Result<(), _>>()?;
         let services = session.able_to_run(name, &group.plan, target);
+        session.note_host_ports(&services, target);
         if !args.detach {
             session.await_services(&services)?;
         }

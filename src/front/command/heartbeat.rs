@@ -1,0 +1,236 @@
+//! Keeps a long command from looking stuck: when standard error has been silent for a moment, a thread says what it is doing.
+//!
+//! A terminal gets one line with the time, which the next output erases. A log gets a few such lines and then only dots, so
+//! that a long wait adds two lines a minute.
+//!
+//! Invariant: while a [`Heartbeat`] exists, all output goes through [`print()`], [`redraw`] or [`make_way`]. Anything else could
+//! land in the middle of the thread's line.
+
+use std::io::{IsTerminal as _, Write as _, stderr};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use super::escape::clean;
+use crate::base::sys::mutex::lock;
+use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic};
+
+/// The thread runs until this is dropped. A command has at most one.
+pub struct Heartbeat(());
+
+impl Heartbeat {
+    /// Returns `None` for a command that shows no progress.
+    pub fn start(is_quiet: bool, activity: &str) -> Option<Self> {
+        if is_quiet {
+            return None;
+        }
+        *lock(&SILENCE) = Some(Silence::new(monotonic(), can_redraw(), activity));
+        // Without the thread, the command only says less.
+        let _ = thread::spawn("heartbeat", run);
+        Some(Self(()))
+    }
+}
+
+impl Drop for Heartbeat {
+    fn drop(&mut self) {
+        if let Some(mut silence) = lock(&SILENCE).take() {
+            write(silence.close_line());
+        }
+    }
+}
+
+/// The thread says nothing until this is dropped, because a person may be typing.
+pub struct Pause(());
+
+impl Pause {
+    pub fn begin() -> Self {
+        if let Some(silence) = lock(&SILENCE).as_mut() {
+            write(silence.close_line());
+            silence.is_paused = true;
+        }
+        Self(())
+    }
+}
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        if let Some(silence) = lock(&SILENCE).as_mut() {
+            silence.is_paused = false;
+            silence.end(monotonic());
+        }
+    }
+}
+
+/// Notes what the command does from now on. It is shown only after a silence.
+pub fn set_activity(activity: &str) {
+    if let Some(silence) = lock(&SILENCE).as_mut() {
+        activity.clone_into(&mut silence.activity);
+    }
+}
+
+/// Writes to standard error, and ends the silence.
+pub fn print(text: &str) {
+    let mut guard = lock(&SILENCE);
+    if let Some(silence) = guard.as_mut() {
+        write(silence.close_line());
+        silence.end(monotonic());
+        text.clone_into(&mut silence.last_text);
+    }
+    write(text);
+}
+
+/// Prints a frame of a terminal. The same frame again would show nothing new, so it does not end the silence.
+pub fn redraw(frame: &str) {
+    let is_shown = lock(&SILENCE).as_ref().is_some_and(|silence| silence.last_text == frame);
+    if !is_shown {
+        print(frame);
+    }
+}
+
+/// Runs `output` at the start of a line. The silence goes on, because the reader of standard error may see nothing of it.
+pub fn make_way<T>(output: impl FnOnce() -> T) -> T {
+    let mut guard = lock(&SILENCE);
+    match guard.as_mut() {
+        Some(silence) => {
+            write(silence.close_line());
+            silence.last_text.clear();
+        }
+        None => drop(guard),
+    }
+    output()
+}
+
+/// Returns whether standard error is a terminal that can move its cursor.
+pub fn can_redraw() -> bool {
+    stderr().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
+}
+
+/// The time since the command's last output, and what the thread has written in it.
+struct Silence {
+    is_terminal: bool,
+    activity: String,
+    last_text: String,
+    began: Instant,
+    next_beat: Instant,
+    beats: u32,
+    /// The thread's last line has no line break yet.
+    is_line_open: bool,
+    is_paused: bool,
+}
+
+impl Silence {
+    fn new(now: Instant, is_terminal: bool, activity: &str) -> Self {
+        Self {
+            is_terminal,
+            activity: activity.to_owned(),
+            last_text: String::new(),
+            began: now,
+            next_beat: now + PERIOD,
+            beats: 0,
+            is_line_open: false,
+            is_paused: false,
+        }
+    }
+
+    fn end(&mut self, now: Instant) {
+        self.began = now;
+        self.next_beat = now + PERIOD;
+        self.beats = 0;
+    }
+
+    /// Returns what to write now, if anything is due.
+    fn beat(&mut self, now: Instant) -> Option<String> {
+        if self.is_paused || now < self.next_beat {
+            return None;
+        }
+        self.beats += 1;
+        let seconds = now.since(self.began).as_secs();
+        let line = format!("[{seconds} s] {:.200}", clean(&self.activity));
+        if self.is_terminal {
+            self.next_beat = self.began + Duration::from_secs(seconds + 1);
+            self.is_line_open = true;
+            // Wrapping is off meanwhile, or one carriage return could not erase the line.
+            return Some(format!("\r\x1b[?7l{line}\x1b[K\x1b[?7h"));
+        }
+        self.next_beat = now + PERIOD;
+        if self.beats <= WHOLE_LINES {
+            return Some(line + "\n");
+        }
+        if self.is_line_open && !self.beats.is_multiple_of(BEATS_IN_A_LINE) {
+            return Some(".".to_owned());
+        }
+        let text = format!("{}{line} ", self.close_line());
+        self.is_line_open = true;
+        Some(text)
+    }
+
+    /// Returns what brings the cursor to the start of an empty line.
+    fn close_line(&mut self) -> &'static str {
+        match (std::mem::take(&mut self.is_line_open), self.is_terminal) {
+            (false, _) => "",
+            (true, true) => "\r\x1b[K",
+            (true, false) => "\n",
+        }
+    }
+}
+
+fn run() {
+    loop {
+        std::thread::sleep(TICK);
+        let mut guard = lock(&SILENCE);
+        let Some(silence) = guard.as_mut() else { return };
+        if let Some(text) = silence.beat(monotonic()) {
+            write(&text);
+        }
+    }
+}
+
+fn write(text: &str) {
+    // Nobody may be left to read it.
+    let _ = stderr().write_all(text.as_bytes());
+}
+
+/// A process has one standard error, which all parts of its command share.
+static SILENCE: Mutex<Option<Silence>> = Mutex::new(None);
+
+/// Keeps a silence below 2 s, also on a busy machine.
+const PERIOD: Duration = Duration::from_millis(1500);
+const TICK: Duration = Duration::from_millis(100);
+/// Many CI systems show a line only when it has ended, so the first beats of a silence are whole lines.
+const WHOLE_LINES: u32 = 3;
+const BEATS_IN_A_LINE: u32 = 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the output of ten silent minutes, and checks that it has no gap of 2 s.
+    fn check(is_terminal: bool) -> String {
+        let began = monotonic();
+        let mut silence = Silence::new(began, is_terminal, "web: saving\nthe image");
+        let mut output = String::new();
+        let mut last = began;
+        for tick in 0..6000 {
+            let now = began + TICK * tick;
+            assert!(now.since(last) < Duration::from_secs(2));
+            if let Some(text) = silence.beat(now) {
+                output += &text;
+                last = now;
+            }
+        }
+        output + silence.close_line()
+    }
+
+    #[test]
+    fn a_long_step_adds_about_two_lines_a_minute_to_a_log() {
+        let log = check(false);
+        assert!((20..25).contains(&log.lines().count()), "{log}");
+        assert!(log.lines().all(|line| line.contains(" s] web: saving")) && log.ends_with(".\n"), "{log}");
+    }
+
+    #[test]
+    fn a_terminal_keeps_no_line() {
+        let screen = check(true);
+        assert!(screen.contains("[599 s]") && !screen.contains('\n') && screen.ends_with("\r\x1b[K"));
+    }
+}
