@@ -19,7 +19,7 @@ pub struct Project {
     pub(super) inactive: BTreeSet<String>,
     pub(super) dialect: Dialect,
     /// The absolute directory at which its relative paths begin.
-    pub(super) directory: PathBuf,
+    pub directory: PathBuf,
     /// Of the bind mounts of all profiles.
     pub(super) written_sources: Vec<PathBuf>,
     /// The sources of mounts that the files have written as relative paths, made absolute.

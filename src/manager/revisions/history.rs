@@ -44,6 +44,11 @@ fn record_as(state: &State, lease: &StackLease, outcome: DeployOutcome, rolls_ba
         }
     } else {
         let is_found = outcome == DeployOutcome::Found;
+        let commit = match lease.purpose.restores() {
+            _ if is_found => None,
+            Some(to) => stored.revision(to).and_then(|restored| restored.commit.clone()),
+            None => lease.commit.clone(),
+        };
         history.revisions.push(StackRevision {
             number: newest(&stored) + 1,
             began: lease.began,
@@ -55,6 +60,7 @@ fn record_as(state: &State, lease: &StackLease, outcome: DeployOutcome, rolls_ba
                 && stored.revisions.last().is_some_and(|it| !it.is_good())
                 && !runs(state, lease),
             changes,
+            commit,
         });
         if !trim(&mut history, lease.purpose.restores()) {
             return forget(state, stack);

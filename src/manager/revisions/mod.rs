@@ -18,7 +18,7 @@ pub use leases::Leases;
 use crate::base::types::access::Principal;
 use crate::base::types::object::Service;
 use crate::base::types::workload::revision::{
-    DeployOutcome, DeployStep, LEASE_MS, LeaseAction, Purpose, StackHistory, StackLease,
+    DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackHistory, StackLease,
 };
 use crate::base::types::workload::volumes::STACK_LABEL;
 use crate::base::types::{Code, Operation, Status, Timestamp, record};
@@ -29,16 +29,18 @@ use crate::manager::volumes::stacks;
 /// The operations of one [`DeployStep`].
 pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64) -> Result<Vec<Operation>, Status> {
     record::check_protocol(state.feature_level())?;
-    let DeployStep { lease: id, action } = serde_json::from_str(step).map_err(|_| {
+    let DeployStep { lease: id, action, commit } = serde_json::from_str(step).map_err(|_| {
         Status::new(Code::InvalidArgument, "the step of the deploy cannot be read")
             .with_hint("use the same version of skep as the managers")
     })?;
     let fresh = |purpose| {
         let (stack, author) = (stack.to_owned(), author(state, by));
-        StackLease { stack, id, renewals: 0, purpose, author, began: Timestamp(now_ms) }
+        StackLease { stack, id, renewals: 0, purpose, author, began: Timestamp(now_ms), commit: None }
     };
     match (action, records::get::<StackLease>(state, stack)) {
-        (LeaseAction::Begin(purpose), None) => begin(state, &fresh(purpose)),
+        (LeaseAction::Begin(purpose), None) => {
+            begin(state, &StackLease { commit: commit.filter(GitCommit::is_valid), ..fresh(purpose) })
+        }
         (LeaseAction::Begin(_), Some(other)) if other.id != id => Err(held_by(&other)),
         (LeaseAction::Begin(_) | LeaseAction::Renew, Some(own)) if own.id == id => {
             Ok(records::put_admitted(state, &StackLease { renewals: own.renewals + 1, ..own }))

@@ -6,7 +6,7 @@ use crate::base::types::workload::pushed::{Blob, Version};
 use crate::base::types::workload::revision::DeployOutcome::{Detached, Failed, Found, Interrupted, Succeeded};
 use crate::base::types::workload::revision::LeaseAction::{Begin, Finish, Renew, RollBack};
 use crate::base::types::workload::revision::{
-    DeployOutcome, DeployStep, LEASE_MS, LeaseAction, Purpose, RevisionSpec, StackHistory, StackLease,
+    DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, RevisionSpec, StackHistory, StackLease,
 };
 use crate::base::types::workload::volumes::STACK_LABEL;
 use crate::base::types::{Code, Status};
@@ -17,7 +17,7 @@ fn service(name: &str, version: u32) -> Spec {
 }
 
 fn step(world: &mut World, lease: u64, action: LeaseAction) -> Result<(), Status> {
-    let step = serde_json::json!(DeployStep { lease, action }).to_string();
+    let step = serde_json::json!(DeployStep { lease, action, commit: None }).to_string();
     world.try_write(WorkloadWrite::Deploy { stack: "shop".to_owned(), step })
 }
 
@@ -52,6 +52,30 @@ fn shown<R: Record>(world: &World) -> String {
     let keys = Keys::WithPrefix { prefix: String::new(), after: None };
     let page = records::requests::read(&world.state(), &RecordRead { kind: R::KIND.to_owned(), keys }).unwrap();
     page.items.iter().map(|it| String::from_utf8(it.value.0.clone()).unwrap()).collect()
+}
+
+#[test]
+fn a_revision_has_the_commit_of_its_deploy_and_a_rollback_that_of_its_target() {
+    let begin = |world: &mut World, id: String| {
+        let commit = Some(GitCommit { id, is_dirty: false });
+        let step = serde_json::json!(DeployStep { lease: 1, action: Begin(Purpose::Deploy), commit }).to_string();
+        world.try_write(WorkloadWrite::Deploy { stack: "shop".to_owned(), step }).unwrap();
+    };
+    let mut world = shop();
+    for (id, version) in [("no hash".to_owned(), 2), ("a".repeat(40), 3), ("b".repeat(40), 3)] {
+        begin(&mut world, id);
+        world.update(&service("web", version));
+        step(&mut world, 1, Finish(Succeeded)).unwrap();
+    }
+    world.update(&service("web", 4));
+    begin(&mut world, "c".repeat(40));
+    world.update(&service("web", 5));
+    step(&mut world, 1, LeaseAction::RollBack(3)).unwrap();
+    world.update(&service("web", 3));
+    step(&mut world, 1, Finish(Succeeded)).unwrap();
+    let revisions = history(&world).revisions;
+    let commits: String = revisions.iter().map(|it| it.commit.as_ref().map_or("-", |commit| &commit.id[..1])).collect();
+    assert_eq!(commits, "--a-ca");
 }
 
 #[test]

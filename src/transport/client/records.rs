@@ -91,7 +91,7 @@ impl Client {
     }
 
     /// Fails with `Unimplemented` unless all managers know revisions.
-    pub(crate) fn deploy_step(&mut self, stack: &str, step: DeployStep, timeout: Duration) -> Result<(), ClientError> {
+    pub(crate) fn deploy_step(&mut self, stack: &str, step: &DeployStep, timeout: Duration) -> Result<(), ClientError> {
         self.check_knows_records()?;
         let write = WorkloadWrite::Deploy { stack: stack.to_owned(), step: serde_json::json!(step).to_string() };
         self.write_workload(write, None, timeout).map(drop)

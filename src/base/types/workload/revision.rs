@@ -1,6 +1,7 @@
 //! The revisions of stacks, and the lease under which a command changes a stack. `manager::revisions` writes them.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -17,11 +18,22 @@ pub const LEASE_MS: u64 = 10_000;
 pub const MAX_REVISIONS: usize = 10;
 
 /// What a client sends, as JSON.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeployStep {
     /// Chosen at random by the client.
     pub lease: u64,
     pub action: LeaseAction,
+    /// It is read when a deploy begins. A leader of version 0.4.0 ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<GitCommit>,
+}
+
+/// The commit that a client says it deploys. It is in no spec, so a new commit alone replaces no task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GitCommit {
+    pub id: String,
+    /// The checkout had changed or untracked files.
+    pub is_dirty: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +80,8 @@ pub struct StackLease {
     pub purpose: Purpose,
     pub author: String,
     pub began: Timestamp,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<GitCommit>,
 }
 
 /// The revisions of one stack. It holds names, and no value of a spec apart from the image.
@@ -98,6 +112,9 @@ pub struct StackRevision {
     pub is_still_failing: bool,
     /// Since the revision before it.
     pub changes: Vec<ServiceChange>,
+    /// A rollback has the commit of the revision that it has returned to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<GitCommit>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,6 +157,20 @@ pub struct RevisionSpec {
     /// The name of each network in `spec.task.networks`.
     pub networks: Vec<String>,
     pub had_login: bool,
+}
+
+impl GitCommit {
+    /// Returns whether the id is a SHA-1 or SHA-256 hash.
+    pub fn is_valid(&self) -> bool {
+        matches!(self.id.len(), 40 | 64) && self.id.bytes().all(|byte| byte.is_ascii_hexdigit())
+    }
+}
+
+/// Writes the short form, as `git describe --always --dirty` does.
+impl fmt::Display for GitCommit {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{:.8}{}", self.id, if self.is_dirty { "-dirty" } else { "" })
+    }
 }
 
 impl Purpose {

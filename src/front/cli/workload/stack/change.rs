@@ -10,7 +10,7 @@ use super::observer::{Observer, Report};
 use super::steps::{self, Run, Stopped};
 use super::{history, mounts, resolve, rollback, tasks_of, with_warnings};
 use crate::base::types::object::Runtime;
-use crate::base::types::workload::revision::{DeployOutcome, Purpose};
+use crate::base::types::workload::revision::{DeployOutcome, GitCommit, Purpose};
 use crate::base::types::{Code, Kind};
 use crate::front::cli::workload::image::push::repeatable;
 use crate::front::cli::workload::service::spec::registry;
@@ -25,12 +25,14 @@ use crate::front::install::firewall::warn_of_closed_ports;
 use crate::front::stack::{Action, Condition, DeployOptions, DeployPlan, Stack, Step, Swarm, Warnings};
 use crate::transport::client::ClientError;
 
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 pub struct Options {
     /// A deploy that fails returns the stack to its last good revision.
     pub rolls_back: bool,
     /// The first task that fails ends the deploy, and new tasks must last for their monitor period.
     pub stays_up: bool,
+    /// The commit that the files were read from.
+    pub commit: Option<GitCommit>,
 }
 
 /// Converts and checks everything that needs no manager.
@@ -67,7 +69,7 @@ pub fn deploy(
         return Ok(None);
     }
     let waiter = Waiter::new(context, args.wait);
-    let lease = Lease::take(context, &name, Purpose::Deploy, &waiter).map_err(cannot)?;
+    let lease = Lease::take_for_commit(context, &name, Purpose::Deploy, options.commit, &waiter).map_err(cannot)?;
     // Only --timeout also counts the wait for the lease.
     let waiter = if context.is_limited { waiter } else { Waiter::new(context, args.wait) };
     let waiter = Some(waiter).filter(|_| args.detach != Some(true));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use crate::base::types::workload::image;
 use crate::base::types::workload::revision::{
     DeployOutcome, Purpose, ServiceAction, ServiceChange, StackHistory, StackLease, StackRevision,
 };
@@ -17,10 +18,11 @@ pub fn list(context: &mut CommandContext, stack: &str) -> Result<(), Failure> {
     let lease = client.record::<StackLease>(stack, stale, timeout)?.map(|stored| stored.value);
     let history = client.record::<StackHistory>(stack, stale, timeout)?.map(|stored| stored.value).unwrap_or_default();
     let json = context.out.json;
-    let mut rows =
-        Vec::from_iter(history.revisions.iter().map(|it| if json { document(&history, it) } else { row(it) }));
+    let mut rows = Vec::from_iter(
+        history.revisions.iter().map(|it| if json { document(&history, it) } else { row(&history, it) }),
+    );
     let running = lease.filter(|lease| matches!(lease.purpose, Purpose::Deploy | Purpose::Rollback(_)));
-    rows.extend(running.map(|StackLease { purpose, author, began, .. }| match json {
+    rows.extend(running.map(|StackLease { purpose, author, began, commit, .. }| match json {
         true => json!({
             "revision": null,
             "time": began,
@@ -28,17 +30,30 @@ pub fn list(context: &mut CommandContext, stack: &str) -> Result<(), Failure> {
             "outcome": "running",
             "recovered": false,
             "good": false,
-        "rollback_to": purpose.restores(),
+            "rollback_to": purpose.restores(),
+            "commit": commit.as_ref().map(|commit| &commit.id),
+            "dirty": commit.as_ref().map(|commit| commit.is_dirty),
             "changes": [],
             "images": {},
         }),
-        false => json!({ "time": in_seconds(began), "author": author, "outcome": purpose.activity() }),
+        false => json!({
+            "time": in_seconds(began),
+            "author": author,
+            "commit": commit.as_ref().map(ToString::to_string),
+            "outcome": purpose.activity(),
+        }),
     }));
     if rows.is_empty() {
         return Err(none(stack));
     }
-    let columns =
-        [("REVISION", "revision"), ("WHEN", "time"), ("WHO", "author"), ("OUTCOME", "outcome"), ("CHANGES", "changes")];
+    let columns = [
+        ("REVISION", "revision"),
+        ("WHEN", "time"),
+        ("WHO", "author"),
+        ("COMMIT", "commit"),
+        ("OUTCOME", "outcome"),
+        ("CHANGES", "changes"),
+    ];
     context.out.rows(&columns, &rows)?;
     context.out.flush().map(drop)
 }
@@ -62,12 +77,14 @@ fn document(history: &StackHistory, revision: &StackRevision) -> Value {
         "recovered": revision.has_recovered,
         "good": revision.is_good(),
         "rollback_to": revision.restores,
+        "commit": revision.commit.as_ref().map(|commit| &commit.id),
+        "dirty": revision.commit.as_ref().map(|commit| commit.is_dirty),
         "changes": revision.changes,
         "images": BTreeMap::from_iter(history.specs_of(revision.number).map(|kept| (&kept.service, &kept.image))),
     })
 }
 
-fn row(revision: &StackRevision) -> Value {
+fn row(history: &StackHistory, revision: &StackRevision) -> Value {
     let outcome = match revision.outcome {
         DeployOutcome::Succeeded => "succeeded",
         DeployOutcome::Failed => "failed",
@@ -76,7 +93,10 @@ fn row(revision: &StackRevision) -> Value {
         DeployOutcome::Found => "by other means",
     };
     let mut changes = Vec::from_iter(revision.restores.map(|to| format!("rollback to {to}")));
-    changes.extend(revision.changes.iter().take(MAX_NAMED_SERVICES).map(describe));
+    for change in revision.changes.iter().take(MAX_NAMED_SERVICES) {
+        let kept = history.specs_of(revision.number).find(|kept| kept.service == change.service);
+        changes.push(describe(change, kept.map_or("", |kept| &kept.image)));
+    }
     if revision.changes.len() > MAX_NAMED_SERVICES {
         changes.push(format!("{} more", revision.changes.len() - MAX_NAMED_SERVICES));
     }
@@ -89,17 +109,23 @@ fn row(revision: &StackRevision) -> Value {
         "revision": revision.number,
         "time": in_seconds(revision.began),
         "author": revision.author,
+        "commit": revision.commit.as_ref().map(ToString::to_string),
         "outcome": format!("{outcome}{sequel}"),
         "changes": changes.join("; "),
     })
 }
 
-fn describe(ServiceChange { service, action, fields }: &ServiceChange) -> String {
+/// A new image is shown by the first 12 digits of its digest, or without a digest by its name.
+fn describe(ServiceChange { service, action, fields }: &ServiceChange, image: &str) -> String {
+    let (name, digest) = image::split(image);
+    let version = digest.map_or_else(|| name.to_owned(), |digest| format!("{digest:.19}"));
+    let show = |field: &String| if field == "image" { format!("image {version}") } else { field.clone() };
     match action {
+        ServiceAction::Create if digest.is_some() => format!("{service} created with {version}"),
         ServiceAction::Create => format!("{service} created"),
         ServiceAction::Remove => format!("{service} removed"),
         ServiceAction::Update if fields.is_empty() => format!("{service} updated"),
-        ServiceAction::Update => format!("{service}: {}", fields.join(", ")),
+        ServiceAction::Update => format!("{service}: {}", fields.iter().map(show).collect::<Vec<_>>().join(", ")),
     }
 }
 

@@ -14,7 +14,9 @@ use crate::base::sys::queue::{Received, Receiver, Sender, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::{monotonic, wall_ms};
 use crate::base::types::Code;
-use crate::base::types::workload::revision::{DeployOutcome, DeployStep, LEASE_MS, LeaseAction, Purpose, StackLease};
+use crate::base::types::workload::revision::{
+    DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackLease,
+};
 use crate::front::cli::workload::service::wait::{Waiter, is_transient};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
@@ -30,6 +32,7 @@ pub struct Lease(Option<(Arc<Held>, Sender<()>)>);
 struct Held {
     stack: String,
     id: u64,
+    commit: Option<GitCommit>,
     /// Locked during a write, so that the revision of an interrupted command includes that write.
     writing: Mutex<()>,
 }
@@ -45,7 +48,19 @@ struct Signals {
 impl Lease {
     /// Waits for the command that has it, within the time of `waiter`.
     pub fn take(context: &mut CommandContext, stack: &str, purpose: Purpose, waiter: &Waiter) -> Result<Self, Failure> {
-        let held = Arc::new(Held { stack: stack.to_owned(), id: OsEntropy.next_u64(), writing: Mutex::new(()) });
+        Self::take_for_commit(context, stack, purpose, None, waiter)
+    }
+
+    /// Does the same for a deploy, whose revision gets `commit`.
+    pub fn take_for_commit(
+        context: &mut CommandContext,
+        stack: &str,
+        purpose: Purpose,
+        commit: Option<GitCommit>,
+        waiter: &Waiter,
+    ) -> Result<Self, Failure> {
+        let held =
+            Arc::new(Held { stack: stack.to_owned(), commit, id: OsEntropy.next_u64(), writing: Mutex::new(()) });
         heartbeat::set_activity(&format!("waiting until the stack {stack} is free"));
         let (mut poll, mut told) = (waiter.poll(), String::new());
         loop {
@@ -140,7 +155,7 @@ impl Lease {
 
 impl Held {
     fn send(&self, client: &mut Client, action: LeaseAction, timeout: Duration) -> Result<(), ClientError> {
-        client.deploy_step(&self.stack, DeployStep { lease: self.id, action }, timeout)
+        client.deploy_step(&self.stack, &DeployStep { lease: self.id, action, commit: self.commit.clone() }, timeout)
     }
 
     /// The body of the thread. It connects at its first renewal, so a short command opens no second connection.

@@ -4,6 +4,7 @@ mod args;
 mod change;
 mod files;
 mod former;
+mod git;
 mod history;
 mod lease;
 mod mounts;
@@ -96,7 +97,8 @@ fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), C
         stack = change::read(args, &reading, &mut Warnings::default())?;
     }
     reading.mark(&mut stack, context)?;
-    change::deploy(context, &mut stack, args, change::Options::default(), &mut observer::Report::new(args.dry_run))?;
+    let options = change::Options { commit: git::commit_of(&reading.project.directory), ..Default::default() };
+    change::deploy(context, &mut stack, args, options, &mut observer::Report::new(args.dry_run))?;
     if !args.dry_run && stack.specs_mut().any(|spec| route::is_routed(&spec.annotations.labels)) {
         let filter = Filter { labels: stack_labels(Some(&stack.name)), ..Filter::default() };
         sites::announce(context, &filter, args.detach != Some(true), args.wait.quiet);

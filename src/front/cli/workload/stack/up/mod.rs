@@ -24,7 +24,7 @@ use clap::Args;
 use self::view::View;
 use super::args::{DeployArgs, FileArgs};
 use super::former::Reading;
-use super::{change, services_of, with_warnings};
+use super::{change, git, services_of, with_warnings};
 use crate::base::types::Code;
 use crate::base::types::object::Runtime;
 use crate::base::types::user::UserRole;
@@ -34,7 +34,7 @@ use crate::front::cli::workload::service::{CommandError, WaitArgs, cannot};
 use crate::front::command::args::Common;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::{Exit, Failure};
-use crate::front::command::heartbeat::Heartbeat;
+use crate::front::command::heartbeat::{self, Heartbeat};
 use crate::front::command::output::Output;
 use crate::front::command::remote;
 use crate::front::stack::{Stack, Warnings, is_of_compose};
@@ -118,6 +118,9 @@ pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandEr
     if !args.dry_run {
         remote::announce();
     }
+    // The checkout may change during a long build.
+    let commit = git::commit_of(&reading.project.directory);
+    heartbeat::set_activity("looking for the images and their builder");
     let mut board = Board::new(args.quiet || json, stack.specs_mut().map(|spec| spec.annotations.name.clone()));
     board.withhold();
     let images = images::provide(context, &mut stack, args, &mut board);
@@ -126,7 +129,7 @@ pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandEr
     pin_pushed(context, &mut stack, args)?;
     reading.mark(&mut stack, context)?;
     let mut view = View::new(args, &stack.name, board, remarks);
-    let options = change::Options { rolls_back: !args.no_rollback, stays_up: true };
+    let options = change::Options { rolls_back: !args.no_rollback, stays_up: true, commit };
     let deployed = change::deploy(context, &mut stack, &deploy, options, &mut view);
     view.finish(context, &mut stack, &images, &deployed)?;
     deployed.map(|_| Exit::Done)

@@ -1,0 +1,45 @@
+//! Asks Git which commit a deploy comes from.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use crate::base::sys::child;
+use crate::base::sys::time::monotonic;
+use crate::base::types::workload::revision::GitCommit;
+use crate::front::command::heartbeat;
+
+/// Returns `None` outside a repository, before its first commit, and without Git. No deploy fails for that.
+pub fn commit_of(directory: &Path) -> Option<GitCommit> {
+    heartbeat::set_activity("asking Git for the commit");
+    let mut command = Command::new("git");
+    // A deploy under sudo must leave no index of root's in the checkout, and start no daemon.
+    command.args(["--no-optional-locks", "-c", "core.fsmonitor=false"]);
+    command.args(["status", "--porcelain=v2", "--branch", "--no-ahead-behind", "--untracked-files=normal"]);
+    command.current_dir(directory).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let status = child::output(command.spawn().ok()?, monotonic() + PATIENCE).ok()?;
+    parse(&String::from_utf8_lossy(&status))
+}
+
+/// Reads "Porcelain Format Version 2" of git-status(1). An untracked file counts as a change, because a build may copy it.
+fn parse(status: &str) -> Option<GitCommit> {
+    let id = status.lines().find_map(|line| line.strip_prefix("# branch.oid "))?;
+    let is_dirty = status.lines().any(|line| !line.starts_with('#'));
+    Some(GitCommit { id: id.to_owned(), is_dirty }).filter(GitCommit::is_valid)
+}
+
+const PATIENCE: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_gives_the_commit_and_whether_files_differ_from_it() {
+        let clean = format!("# branch.oid {}\n# branch.head (detached)\n", "5a".repeat(20));
+        let shown = |status: &str| parse(status).map(|commit| commit.to_string());
+        assert_eq!(shown(&clean).as_deref(), Some("5a5a5a5a"));
+        assert_eq!(shown(&format!("{clean}? new.py\n")).as_deref(), Some("5a5a5a5a-dirty"));
+        assert_eq!(shown("# branch.oid (initial)\n? compose.yaml\n"), None);
+    }
+}
