@@ -10,7 +10,6 @@ use clap_complete::Shell;
 
 use super::bench::args::BenchCommand;
 use super::groups::with_grouped_help;
-use super::label_help;
 use super::recovery::args::{BackupCommand, DebugCommand, RecoverArgs, SnapshotCommand, WalCommand};
 use super::swarm::alerts::AlertCommand;
 use super::swarm::ca::CaCommand;
@@ -32,8 +31,9 @@ use super::workload::reach::forward::ForwardArgs;
 use super::workload::reach::top::TopArgs;
 use super::workload::service::events::EventsArgs;
 use super::workload::service::{ServiceCommand, TaskCommand};
-use super::workload::stack::{StackCommand, UpArgs};
+use super::workload::stack::{ProjectCommand, StackCommand, UpArgs};
 use super::workload::volume::VolumeCommand;
+use super::{label_help, timeouts};
 use crate::front::command::args::Common;
 use crate::front::command::format::FormatArg;
 use crate::front::command::unlock_key::UnlockArgs;
@@ -62,7 +62,7 @@ impl Cli {
         let matches = command().try_get_matches_from(arguments).or_else(|error| match error.kind() {
             // Only now, so that no other command pays for the layout.
             ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-                with_grouped_help(command()).try_get_matches_from(arguments)
+                with_grouped_help(timeouts::with_own_defaults(command())).try_get_matches_from(arguments)
             }
             ErrorKind::InvalidSubcommand => Err(label_help::requested(command(), arguments).unwrap_or(error)),
             _ => Err(error),
@@ -110,7 +110,13 @@ pub enum Command {
     #[command(subcommand)]
     Task(TaskCommand),
     /// Build the images of a Compose project, push them, deploy, and roll back if that fails
+    #[command(after_help = "Examples:
+  skep up                   Deploy what has changed, and start what is stopped
+  skep up --force-recreate  Also replace the tasks of the services that have not changed
+  skep up --remove-orphans  Also remove the services that the files no longer have")]
     Up(UpArgs),
+    #[command(flatten)]
+    Project(ProjectCommand),
     /// Manage stacks: services that are deployed together from Compose files
     #[command(subcommand)]
     Stack(StackCommand),

@@ -10,6 +10,10 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Deploy and inspect applications",
         &[
             "up",
+            "down",
+            "ps",
+            "logs",
+            "restart",
             "stack",
             "service",
             "task",

@@ -32,7 +32,9 @@
 //! | `bench` | `bench` |
 //! | `groups` | the headings of `skep --help` |
 //! | `label_help` | `skep help labels` |
+//! | `timeouts` | the default of `--timeout` in each command's help |
 //! | `grammar` | the list of commands |
+//! | `keys` | services by their keys in a Compose project |
 //! | `review` | warnings about a command line as it was typed |
 //! | `fuzz` | exports for the fuzz targets |
 
@@ -57,10 +59,12 @@ mod bench;
 pub mod fuzz;
 mod grammar;
 mod groups;
+mod keys;
 mod label_help;
 mod recovery;
 mod review;
 mod swarm;
+mod timeouts;
 mod workload;
 
 use grammar::{Cli, Command};
@@ -93,6 +97,11 @@ pub fn main() -> ExitCode {
         return Exit::Usage.into();
     }
     review::warnings(&arguments).iter().for_each(|warning| output::warn(json, warning));
+    if let Err(failure) = keys::resolve(&mut cli) {
+        let code = if is_exec(&arguments) { exec::FAILED } else { failure.exit as u8 };
+        complain(&failure.into(), json);
+        return code.into();
+    }
     let output = || Output::new(Box::new(std::io::stdout()), json);
     let session = match &cli.command {
         Command::Exec(args) => Some(exec::run(&cli.common, args, output())),
@@ -100,7 +109,8 @@ pub fn main() -> ExitCode {
         _ => None,
     };
     if let Some(ended) = session {
-        return ExitCode::from(ended.unwrap_or_else(|(failure, code)| {
+        return ExitCode::from(ended.unwrap_or_else(|(mut failure, code)| {
+            keys::suggest_name(&mut cli, &mut failure);
             complain(&failure.into(), json);
             code
         }));
@@ -112,7 +122,10 @@ pub fn main() -> ExitCode {
     }
     match dispatch(&cli) {
         Ok(exit) => exit.into(),
-        Err(error) => {
+        Err(mut error) => {
+            if let CommandError::Failure(failure) = &mut error {
+                keys::suggest_name(&mut cli, failure);
+            }
             complain(&error, json);
             error.exit_code().into()
         }
@@ -151,6 +164,7 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
 
         Command::Service(command) => return workload::service::service(common, command, output()),
         Command::Up(args) => return workload::stack::up(common, args, output()),
+        Command::Project(command) => return workload::stack::project(common, command, output()),
         Command::Stack(command) => return workload::stack::stack(common, command, output()),
         Command::Task(command) => connected(&|context| workload::service::task(context, command)),
         Command::Network(command) => connected(&|context| workload::network::network(context, command)),

@@ -57,6 +57,7 @@ fn unused_flags(command: &Command, matches: &ArgMatches, path: &[&str]) -> Vec<S
             path,
             ["run" | "shim" | "recover" | "wal" | "snapshot" | "leave" | "unlock", ..]
                 | ["install" | "uninstall" | "shutdown"]
+                | ["down" | "restart"]
                 | ["service", "run"]
                 | ["node", "add"]
                 | ["stack", "deploy" | "config" | "rollback" | "rm"]

@@ -30,6 +30,8 @@ pub struct Swarm<'a> {
 pub struct DeployOptions {
     /// Removes the stack's services that the files no longer have.
     pub prunes: bool,
+    /// Replaces the tasks of unchanged services too.
+    pub recreates: bool,
     /// Makes first claims although a node cannot be asked for its data.
     pub skips_silent_nodes: bool,
     /// The client is connected to a control socket of its own machine.
@@ -63,6 +65,9 @@ impl Swarm<'_> {
             networks: self.client.networks(&all, false, self.timeout)?,
             data: self.stored_data(stack)?,
         };
+        if options.recreates {
+            existing.failed.extend(up::recreated(stack, &existing.services));
+        }
         let (mut facts, images) = self.name_image_volumes(stack, &existing.services, warnings)?;
         let has_unknown_image = images.has_unknown_image;
         let nodes = self.nodes_for_platforms()?;

@@ -151,6 +151,11 @@ impl Project {
         self.root.get("services").is_some_and(|services| services.get(key).is_some())
     }
 
+    /// Returns whether the files have this service, in any profile.
+    pub fn declares_service(&self, key: &str) -> bool {
+        self.has_service(key) || self.inactive.contains(key)
+    }
+
     /// Checks the tree as [`Self::stack`] does, except that the data of secrets and configs is not read.
     pub fn check(&self, name: &str, warnings: &mut Warnings) -> Result<(), Status> {
         convert::stack(self, name, None, warnings).map(drop)

@@ -1,6 +1,6 @@
 //! Where the services of a project keep their data, so that two readings of the same files can be compared.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Project;
 use super::expand::child;
@@ -55,6 +55,17 @@ impl Project {
             keys.insert("name".to_owned(), name);
             volume.value = Value::Map(keys);
         }
+    }
+
+    /// Returns the names that an external volume has now, and had before it became external.
+    pub fn external_volumes(&self, stack: &str) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        for (key, volume) in self.root.get("volumes").and_then(|node| node.map().ok()).into_iter().flatten() {
+            if volume.get("external").is_some_and(|node| node.boolean().unwrap_or(true)) {
+                names.extend([self.volume_name(stack, key), format!("{stack}_{key}")]);
+            }
+        }
+        names
     }
 
     fn volume_name(&self, stack: &str, key: &str) -> String {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::convert::Conduct;
 use super::plan::{Action, DeployPlan};
 use super::{ServiceDefinition, Stack};
-use crate::base::types::labels::{DISCONNECT_WAIT, KEEPS_UNHEALTHY, UP};
-use crate::base::types::object::{PublishMode, ServiceSpec, UpdateConfig, UpdateOrder};
+use crate::base::types::labels::{DISCONNECT_WAIT, KEEPS_UNHEALTHY, SCHEDULE, UP};
+use crate::base::types::object::{PublishMode, Service, ServiceSpec, UpdateConfig, UpdateOrder};
 use crate::base::types::workload::https::route;
 use crate::base::types::workload::{Convergence, ServiceSummary, volumes};
 use crate::base::types::{Kind, ObjectId};
@@ -45,6 +45,13 @@ pub(super) fn add_defaults(service: &mut ServiceDefinition, old: Option<&Service
 /// Whether `skep up` runs this service again only together with another one.
 pub(super) fn is_completed_job(summary: &ServiceSummary) -> bool {
     summary.service.spec.mode.is_job() && summary.tasks == Convergence::Converged
+}
+
+/// Returns the services that `--force-recreate` gives new tasks. A forced update would run a scheduled job.
+pub(super) fn recreated(stack: &Stack, services: &[Service]) -> BTreeSet<ObjectId> {
+    let unscheduled = stack.services.iter().filter(|it| SCHEDULE.of(&it.spec.annotations.labels).is_none());
+    let names: BTreeSet<&String> = unscheduled.map(|it| &it.spec.annotations.name).collect();
+    services.iter().filter(|it| names.contains(&it.spec.annotations.name)).map(|it| it.id).collect()
 }
 
 /// The services that wait for one that gets new tasks, or that such a one waits for. A migration may be due then: the

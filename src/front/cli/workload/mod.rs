@@ -7,8 +7,8 @@
 //! | `service` | `skep service`, `skep task` and `skep events` |
 //! | `network` | `skep network` |
 //! | `image` | `skep image` |
-//! | `stack` | `skep stack` and `skep up` |
 //! | `volume` | `skep volume` |
+//! | `stack` | `skep stack`, and `up`, `down`, `ps`, `logs` and `restart` |
 //! | `backup` | `skep backup enable`, `disable`, `now`, `ls` and `check` |
 //! | `https` | `skep https` and `skep route` |
 //! | `cert` | `skep cert` |

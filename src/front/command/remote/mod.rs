@@ -11,7 +11,7 @@
 //! | `saved` | the files of saved contexts |
 
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{Mutex, Once};
 use std::time::Duration;
 
 use serde_json::json;
@@ -119,7 +119,9 @@ impl Selected {
         let Context { swarm, user, managers } = &self.context;
         let claim = user.as_ref().and_then(|user| pki::user::Claim::of_pem(&user.certificate_pem).ok());
         if let Some(warning) = claim.and_then(|claim| claim.expiry_warning(wall_ms())) {
-            warn(json, &warning);
+            // A command may connect several times.
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| warn(json, &warning));
         }
         let user = user.as_ref().map(|user| user.name.as_str());
         *lock(&NOTICE) = Some(match json {

@@ -30,7 +30,7 @@ pub struct ScopeArgs {
     stack: Option<String>,
     /// Only the alerts about this service
     #[arg(long)]
-    service: Option<String>,
+    pub service: Option<String>,
     /// Only the alerts of this kind
     #[arg(long, value_parser = kinds())]
     kind: Option<AlertKind>,

@@ -28,7 +28,7 @@ use crate::transport::client::ask_nodes;
 pub struct LogsArgs {
     /// A host, a host with a path, or a service [default: all requests, also those that match no route]
     #[arg(value_name = "ROUTE|SERVICE")]
-    subjects: Vec<String>,
+    pub subjects: Vec<String>,
     /// Keep printing new requests
     #[arg(short, long)]
     follow: bool,

@@ -40,7 +40,7 @@ pub struct ExecArgs {
     session: SessionArgs,
     /// SERVICE, SERVICE.SLOT or a task's id; then the command with its arguments
     #[arg(value_names = ["TARGET", "COMMAND"], required = true, num_args = 2.., trailing_var_arg = true)]
-    words: Vec<String>,
+    pub words: Vec<String>,
 }
 
 impl SessionArgs {

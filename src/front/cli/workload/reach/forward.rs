@@ -26,7 +26,7 @@ use crate::transport::stream::{join_socket, unexpected};
 #[derive(Clone, Debug, Args)]
 pub struct ForwardArgs {
     /// SERVICE, SERVICE.SLOT or a task's id
-    target: String,
+    pub target: String,
     /// A TCP port of the task, and the local one if it differs; 0 or nothing before the colon takes a free one
     #[arg(value_name = "[LOCAL:]PORT", required = true, value_parser = ports)]
     ports: Vec<(u16, u16)>,

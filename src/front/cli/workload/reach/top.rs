@@ -30,7 +30,7 @@ pub struct TopArgs {
     view: View,
     /// Show only the tasks of these services
     #[arg(value_name = "SERVICE")]
-    services: Vec<String>,
+    pub services: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Args)]

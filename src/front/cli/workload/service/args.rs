@@ -34,6 +34,15 @@ pub enum ServiceCommand {
     },
     /// Change a service, and wait until its tasks are replaced
     Update(Box<UpdateArgs>),
+    /// Replace the tasks of services in their update order, and wait until the new ones run
+    #[command(after_help = "Example:\n  skep service restart shop_web shop_worker")]
+    Restart {
+        /// Names, ids, or unambiguous prefixes of ids
+        #[arg(value_name = "SERVICE", required = true)]
+        services: Vec<String>,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
     /// Set the number of replicas, and wait until they run
     Scale {
         /// A service and its new number of replicas
@@ -215,12 +224,20 @@ pub struct TaskListArgs {
     pub format: FormatArg,
 }
 
+impl TaskListArgs {
+    /// Returns the values of `--filter service=`.
+    pub fn services_mut(&mut self) -> Vec<&mut String> {
+        let terms = self.filter.iter_mut();
+        terms.filter_map(|term| if let TaskFilterTerm::Service(name) = term { Some(name) } else { None }).collect()
+    }
+}
+
 #[derive(Clone, Debug, Args)]
 pub struct LogArgs {
     /// Go on with new lines
     #[arg(short, long)]
     pub follow: bool,
-    /// Only the last N lines of each task [default: all]
+    /// Only the last N lines of each task, and no replaced task unless --since is given [default: all]
     #[arg(short = 'n', long, value_name = "N", value_parser = tail, allow_negative_numbers = true)]
     pub tail: Option<Tail>,
     /// Only lines since then: a duration such as 10m, an RFC 3339 time, or seconds since 1970

@@ -218,7 +218,7 @@ fn write_each<'a>(
 }
 
 /// Flushes, so that a script has the id even if the wait is interrupted.
-fn show(context: &mut CommandContext, done: &[Written], is_list: bool) -> Result<(), Failure> {
+pub(super) fn show(context: &mut CommandContext, done: &[Written], is_list: bool) -> Result<(), Failure> {
     let rows: Vec<Value> = done.iter().map(|it| json!({ "id": it.id, "version": it.revision })).collect();
     if !context.out.json {
         done.iter().try_for_each(|written| context.out.line(&written.id.to_string()).map(drop))?;
@@ -229,7 +229,7 @@ fn show(context: &mut CommandContext, done: &[Written], is_list: bool) -> Result
 }
 
 /// By id, since the name may pass to another service. The answer to a repeated old change has no id.
-fn target(name: &str, written: Written, goal: Goal) -> Target {
+pub(super) fn target(name: &str, written: Written, goal: Goal) -> Target {
     let service = if written.id == ObjectId(0) { name.to_owned() } else { written.id.to_string() };
     Target { service, goal, written: Some(written.revision) }
 }

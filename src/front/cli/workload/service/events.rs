@@ -31,7 +31,7 @@ pub struct EventsArgs {
     stack: Option<String>,
     /// Only events of this service, which may have been removed
     #[arg(long, value_name = "SERVICE", value_parser = name)]
-    service: Option<String>,
+    pub service: Option<String>,
     /// Only events of this node, by name or id
     #[arg(long, value_name = "NODE", value_parser = name)]
     node: Option<String>,

@@ -3,6 +3,7 @@
 //! A task's output is untrusted. Every line gets its task's prefix, and loses the characters with which it could move the
 //! cursor, begin another line or reorder the text. Only `--raw` to something other than a terminal passes the bytes on.
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Write as _, stderr, stdout};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use time::UtcDateTime;
 use time::macros::format_description;
 
 use super::args::LogArgs;
+use super::past;
 use crate::base::types::ObjectId;
 use crate::base::types::workload::{LogLine, LogStream, TaskFilter};
 use crate::front::command::context::CommandContext;
@@ -24,11 +26,13 @@ use crate::transport::client::{Client, LogEvent, LogOptions};
 pub fn print(context: &mut CommandContext, filter: TaskFilter, args: &LogArgs) -> Result<(), Failure> {
     let tail = args.tail.and_then(|tail| tail.0);
     let options = LogOptions { follow: args.follow, tail, since_ns: args.since.unwrap_or(0), stale: context.stale };
+    let hidden = if tail.is_some() && args.since.is_none() { past::tasks(context, &filter)? } else { BTreeSet::new() };
     let out = &mut context.out;
     let mut printer =
         Printer { args, are_terminals: [stdout().is_terminal(), stderr().is_terminal()], in_line: [None; 2] };
     for event in context.client.logs(filter, options, context.timeout)? {
         let written = match event? {
+            LogEvent::Line { task, .. } if hidden.contains(&task) => Written::Yes,
             LogEvent::Line { task, name, node_name, line } => printer.print(out, task, &name, &node_name, &line)?,
             LogEvent::NodeUnavailable { node_name, reason } => {
                 warn(out.json, &format!("node {node_name} does not answer, so its lines are missing: {reason}"));

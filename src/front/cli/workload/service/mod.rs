@@ -11,10 +11,12 @@ mod error;
 pub mod events;
 mod failures;
 pub mod logs;
+pub mod past;
 pub mod pinned;
 pub mod ports;
 pub mod progress;
 pub mod read;
+pub mod restart;
 pub mod rows;
 pub mod session_args;
 pub mod sites;
@@ -22,7 +24,7 @@ pub mod spec;
 pub mod wait;
 mod why;
 
-pub use args::{LogArgs, ServiceCommand, TaskCommand, TaskListArgs, WaitArgs};
+pub use args::{ChangeArgs, LogArgs, ServiceCommand, TaskCommand, TaskListArgs, WaitArgs};
 pub use error::CommandError;
 pub use read::node_ps;
 
@@ -49,6 +51,7 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
             let edit = spec::Edit::new(&args.flags).map_err(cannot("update service", &args.service.service))?;
             change::update(&mut open()?, args, &edit)?;
         }
+        ServiceCommand::Restart { services, change } => restart::run(&mut open()?, services, change)?,
         ServiceCommand::Scale { targets, change } => change::scale(&mut open()?, targets, change)?,
         ServiceCommand::Rollback { service, change } => change::rollback(&mut open()?, &service.service, change)?,
         ServiceCommand::Rebalance { service, dry_run, change } => {

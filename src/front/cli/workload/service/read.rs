@@ -14,7 +14,7 @@ use crate::base::types::object::{Node, NodeState, TaskState};
 use crate::base::types::workload::facts::ExecutorState;
 use crate::base::types::workload::https::route::{self, HttpRoute};
 use crate::base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
-use crate::base::types::{Kind, NodeId, Object};
+use crate::base::types::{Kind, NodeId, Object, ObjectId};
 use crate::front::command::args::LsArgs;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::Failure;
@@ -33,13 +33,18 @@ pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failu
     } else if args.quiet && !context.out.json {
         ids(context, services.iter().map(|summary| summary.service.id))?;
     } else {
-        let row = if context.out.json { rows::service } else { service_for_people };
-        context.out.rows(&SERVICE_COLUMNS, &services.iter().map(row).collect::<Vec<_>>())?;
-        if services.iter().any(|it| it.running < it.desired) {
-            context.warn_of_standby();
-        }
+        service_table(context, &services)?;
     }
     context.out.flush().map(drop)
+}
+
+pub fn service_table(context: &mut CommandContext, services: &[ServiceSummary]) -> Result<(), Failure> {
+    let row = if context.out.json { rows::service } else { service_for_people };
+    context.out.rows(&SERVICE_COLUMNS, &services.iter().map(row).collect::<Vec<_>>())?;
+    if services.iter().any(|it| it.running < it.desired) {
+        context.warn_of_standby();
+    }
+    Ok(())
 }
 
 fn service_for_people(summary: &ServiceSummary) -> Value {
@@ -65,6 +70,15 @@ pub fn node_ps(context: &mut CommandContext, nodes: &[String], args: &TaskListAr
 
 /// Lists the tasks in `scope` that match the user's filters.
 pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArgs) -> Result<(), Failure> {
+    tasks_except(context, scope, args, &BTreeSet::new())
+}
+
+pub fn tasks_except(
+    context: &mut CommandContext,
+    scope: TaskFilter,
+    args: &TaskListArgs,
+    hidden: &BTreeSet<ObjectId>,
+) -> Result<(), Failure> {
     let mut filter = narrow(scope, &args.filter)?;
     for node in &mut filter.nodes {
         *node = resolve_self(context, node)?;
@@ -85,6 +99,7 @@ pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArg
     };
     let listed = context.client.tasks_as(&filter, context.stale, context.timeout, take);
     let mut tasks = listed.map_err(cannot("list", "tasks"))?;
+    tasks.retain(|(_, id, ..)| !hidden.contains(id));
     tasks.order_by(|a, b| a.0.cmp(&b.0));
     if args.quiet && !json && format.is_none() {
         ids(context, tasks.iter().map(|(_, id, ..)| *id))?;

@@ -114,6 +114,9 @@ pub struct DeployArgs {
     /// Remove the stack's services that the files no longer have
     #[arg(long)]
     pub prune: bool,
+    /// Only `skep up` has this flag.
+    #[arg(skip)]
+    pub force_recreate: bool,
     /// Print what would change and what each mount would find, and change nothing
     #[arg(long)]
     pub dry_run: bool,

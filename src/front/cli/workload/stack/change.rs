@@ -10,6 +10,7 @@ use super::observer::{Observer, Report};
 use super::steps::{self, Run, Stopped};
 use super::{history, mounts, resolve, rollback, tasks_of, with_warnings};
 use crate::base::types::object::Runtime;
+use crate::base::types::workload::TaskFilter;
 use crate::base::types::workload::revision::{DeployOutcome, GitCommit, Purpose};
 use crate::base::types::{Code, Kind};
 use crate::front::cli::workload::image::push::repeatable;
@@ -110,6 +111,7 @@ fn plan(
     let json = context.out.json;
     let options = DeployOptions {
         prunes: args.prune,
+        recreates: args.force_recreate,
         skips_silent_nodes: args.skip_silent_nodes,
         is_local: !context.is_remote(),
     };
@@ -179,15 +181,25 @@ pub fn remove(context: &mut CommandContext, stacks: &[String], waits: bool) -> R
         refusals.iter().for_each(|it| warn(context.out.json, &format!("{}: {}", it.attempted, it.message)));
         return Err(last);
     }
-    stacks.iter().filter(|_| waits).try_for_each(|name| wait_for_tasks_to_end(context, &waiter, name))
+    if waits {
+        for name in stacks {
+            wait_for_tasks_to_end(context, &waiter, name, &tasks_of(name))?;
+        }
+    }
+    Ok(())
 }
 
-fn wait_for_tasks_to_end(context: &mut CommandContext, waiter: &Waiter, stack: &str) -> Result<(), Failure> {
+pub(super) fn wait_for_tasks_to_end(
+    context: &mut CommandContext,
+    waiter: &Waiter,
+    stack: &str,
+    tasks: &TaskFilter,
+) -> Result<(), Failure> {
     let (mut poll, mut progress) = (waiter.poll(), waiter.progress());
     loop {
         let ended = context
             .client
-            .tasks_as(&tasks_of(stack), false, poll.read_timeout(), |summary| summary.task.status.state.is_terminal());
+            .tasks_as(tasks, false, poll.read_timeout(), |summary| summary.task.status.state.is_terminal());
         let state = match ended.map(|ended| ended.iter().filter(|has_ended| !**has_ended).count()) {
             Ok(0) => return Ok(()),
             Ok(left) => format!("waiting for {left} of its tasks to stop"),

@@ -9,6 +9,7 @@ mod history;
 mod lease;
 mod mounts;
 mod observer;
+mod project;
 mod resolve;
 mod rollback;
 mod steps;
@@ -34,8 +35,9 @@ use crate::front::command::parse::FilterTerm;
 use crate::front::command::remote;
 use crate::front::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
 
-pub use args::StackCommand;
-use former::Reading;
+pub use args::{FileArgs, StackCommand};
+pub use former::Reading;
+pub use project::{ProjectCommand, project};
 use switch::Switch;
 pub use up::{UpArgs, up};
 

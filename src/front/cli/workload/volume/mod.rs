@@ -137,7 +137,7 @@ fn list(context: &mut CommandContext, is_quiet: bool) -> Result<(), Failure> {
 }
 
 /// Asks all nodes at once. A volume whose node gives no answer in time is left out.
-fn measure(context: &CommandContext, volumes: &[VolumeSummary]) -> BTreeMap<String, Option<u64>> {
+pub fn measure(context: &CommandContext, volumes: &[VolumeSummary]) -> BTreeMap<String, Option<u64>> {
     let mut silent = BTreeMap::<NodeId, (&str, Vec<String>)>::new();
     for VolumeSummary { claim, .. } in volumes.iter().filter(|volume| !volume.is_node_removed) {
         silent.entry(claim.node).or_insert((&claim.hostname, Vec::new())).1.push(claim.name.clone());
@@ -235,6 +235,18 @@ fn remove(context: &mut CommandContext, names: &[String], is_confirmed: bool) ->
     }
     let rows = asked.iter().map(|it| json!({ "name": it.claim.name, "node": it.claim.hostname }));
     if context.out.json { context.out.document(&rows.collect()).map(drop) } else { Ok(()) }
+}
+
+/// Deletes one volume without a question, unless it has got a user or another node since the caller has asked.
+pub fn delete(context: &mut CommandContext, claim: &Claim) -> Result<(), Failure> {
+    let all = context.client.volumes(false, context.timeout)?;
+    if find_unused(&all, &claim.name)?.claim.node != claim.node {
+        return Err(Failure::refused(Code::Aborted, "it has moved to another node meanwhile"));
+    }
+    delete_data(context, claim)?;
+    let write = WorkloadWrite::ReleaseVolume { name: claim.name.clone(), node: None };
+    context.client.write_workload(write, None, context.timeout)?;
+    Ok(())
 }
 
 fn delete_data(context: &mut CommandContext, claim: &Claim) -> Result<(), Failure> {

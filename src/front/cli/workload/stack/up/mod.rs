@@ -65,8 +65,11 @@ pub struct UpArgs {
     #[arg(long)]
     dry_run: bool,
     /// Remove the stack's services that the files no longer have
-    #[arg(long)]
+    #[arg(long, visible_alias = "remove-orphans")]
     prune: bool,
+    /// Replace the tasks of all services, also if nothing has changed; no scheduled job runs
+    #[arg(long)]
+    force_recreate: bool,
     /// Deploy over a stack that was deployed without --compose
     #[arg(long)]
     take_over: bool,
@@ -143,6 +146,7 @@ impl UpArgs {
             stack: self.stack.clone(),
             files: FileArgs { compose_file, compose: true, env_file, profile },
             prune: self.prune,
+            force_recreate: self.force_recreate,
             dry_run: self.dry_run,
             skip_silent_nodes: self.skip_silent_nodes,
             yes: self.yes,

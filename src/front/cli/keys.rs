@@ -1,0 +1,197 @@
+//! Lets a service's key in the Compose project of this directory stand for its name.
+//!
+//! The keys are replaced before the command runs, so no command knows of them. A service with that very name comes first.
+
+use std::time::Duration;
+
+use super::grammar::{Cli, Command};
+use super::swarm::alerts::AlertCommand;
+use super::swarm::nodes::NodeCommand;
+use super::workload::https::RouteCommand;
+use super::workload::service::{ServiceCommand, TaskCommand};
+use super::workload::stack::{FileArgs, Reading, StackCommand};
+use crate::base::types::Code;
+use crate::base::types::api::Filter;
+use crate::base::types::object::Annotations;
+use crate::front::command::args::Common;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::Output;
+use crate::front::command::remote;
+use crate::front::stack::{NAMESPACE_LABEL, Warnings};
+
+/// Replaces the keys among the arguments. A command with a key also goes to the swarm that the project's files name.
+pub fn resolve(Cli { common, command }: &mut Cli) -> Result<(), Failure> {
+    // Standard input belongs to the command.
+    let reads_input = std::env::var("COMPOSE_FILE").is_ok_and(|list| list.split(':').any(|path| path == "-"));
+    if reads_input || takes_only_names(command) {
+        return Ok(());
+    }
+    // Events can be read without a leader.
+    let is_stale = common.stale || matches!(command, Command::Events(_));
+    let mut words = service_words(command);
+    if words.is_empty() {
+        return Ok(());
+    }
+    let files = FileArgs { compose: true, ..FileArgs::default() };
+    // A command that names its services in full must not fail for a file that it does not need.
+    let Ok(mut reading) = Reading::new(&files, None, &mut Warnings::default()) else { return Ok(()) };
+    if !words.iter().any(|word| reading.project.declares_service(service_of(word))) {
+        return Ok(());
+    }
+    if reading.project.context.is_some() && remote::is_undecided(common) {
+        let of_usual_swarm = look_up(common).unwrap_or_default();
+        if words.iter().any(|word| is_name(&of_usual_swarm, word)) {
+            return Ok(());
+        }
+        *common = remote::with_context_of_file(common, reading.project.context.as_deref())?;
+    }
+    let mut context = connect(&Common { stale: is_stale, ..common.clone() })?;
+    let services = list(&mut context)?;
+    reading.keep_former_names(&mut context, &mut Warnings::default())?;
+    words.retain(|word| reading.project.declares_service(service_of(word)) && !is_name(&services, word));
+    for word in words {
+        *word = format!("{}_{word}", reading.name);
+    }
+    Ok(())
+}
+
+/// Adds the full name to "not found", if an argument is the key of a service of some stack.
+pub fn suggest_name(Cli { common, command }: &mut Cli, failure: &mut Failure) {
+    let words = service_words(command);
+    if failure.code != Code::NotFound.name() || words.is_empty() {
+        return;
+    }
+    let services = look_up(common).unwrap_or_default();
+    if let Some(hint) = words.iter().find_map(|word| suggestion(&services, word)) {
+        failure.hint = hint;
+    }
+}
+
+fn suggestion(services: &[Annotations], word: &str) -> Option<String> {
+    let mut names = Vec::new();
+    for service in services {
+        let Some(stack) = service.labels.get(NAMESPACE_LABEL) else { continue };
+        if service.name == format!("{stack}_{}", service_of(word)) {
+            names.push(format!("{stack}_{word}"));
+        }
+    }
+    if names.is_empty() || is_name(services, word) {
+        return None;
+    }
+    names.sort();
+    names.truncate(MAX_SUGGESTIONS);
+    Some(format!("did you mean {}? `skep service ls` lists the services", names.join(" or ")))
+}
+
+/// Scripts use these commands to remove a service if it exists, or to ask whether it does.
+const fn takes_only_names(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Service(ServiceCommand::Rm { .. } | ServiceCommand::Inspect { .. })
+            | Command::Task(TaskCommand::Inspect { .. })
+    )
+}
+
+/// Returns the arguments that may be `SERVICE` or `SERVICE.SLOT`.
+fn service_words(command: &mut Command) -> Vec<&mut String> {
+    match command {
+        Command::Service(command) => words_of_service_command(command),
+        Command::Exec(args) => args.words.iter_mut().take(1).collect(),
+        Command::PortForward(args) => vec![&mut args.target],
+        Command::Top(args) => args.services.iter_mut().collect(),
+        Command::Events(args) => args.service.iter_mut().collect(),
+        // There, a word with a dot is a host.
+        Command::Route(RouteCommand::Logs(args)) => args.subjects.iter_mut().filter(|it| !it.contains('.')).collect(),
+        Command::Alert(AlertCommand::Silence { scope, .. } | AlertCommand::Unsilence { scope, .. }) => {
+            scope.service.iter_mut().collect()
+        }
+        // There, a word without a dot is the prefix of an id.
+        Command::Task(TaskCommand::Logs { task, .. } | TaskCommand::Why(task)) if task.task.contains('.') => {
+            vec![&mut task.task]
+        }
+        Command::Task(TaskCommand::Inspect { tasks }) => tasks.iter_mut().filter(|it| it.contains('.')).collect(),
+        Command::Task(TaskCommand::Ls(list)) | Command::Node(NodeCommand::Ps { list, .. }) => list.services_mut(),
+        Command::Stack(StackCommand::Ps { stack, list }) if stack.stack.is_none() => list.services_mut(),
+        _ => Vec::new(),
+    }
+}
+
+fn words_of_service_command(command: &mut ServiceCommand) -> Vec<&mut String> {
+    match command {
+        ServiceCommand::Create(_) | ServiceCommand::Ls(_) => Vec::new(),
+        ServiceCommand::Ps { services, .. }
+        | ServiceCommand::Inspect { services }
+        | ServiceCommand::Restart { services, .. }
+        | ServiceCommand::Rm { services, .. }
+        | ServiceCommand::Wait { services, .. } => services.iter_mut().collect(),
+        ServiceCommand::Rollback { service, .. }
+        | ServiceCommand::Rebalance { service, .. }
+        | ServiceCommand::Logs { service, .. }
+        | ServiceCommand::Why(service) => vec![&mut service.service],
+        ServiceCommand::Update(args) => vec![&mut args.service.service],
+        ServiceCommand::Scale { targets, .. } => targets.iter_mut().map(|(service, _)| service).collect(),
+        ServiceCommand::Run(args) => args.words.iter_mut().take(1).collect(),
+    }
+}
+
+fn service_of(word: &str) -> &str {
+    word.split_once('.').map_or(word, |(service, _slot)| service)
+}
+
+fn is_name(services: &[Annotations], word: &str) -> bool {
+    services.iter().any(|service| service.name.eq_ignore_ascii_case(service_of(word)))
+}
+
+/// Lists the services without a long wait, for a caller that can do without them.
+fn look_up(common: &Common) -> Result<Vec<Annotations>, Failure> {
+    list(&mut connect(&Common { stale: true, timeout: common.timeout.min(PATIENCE), ..common.clone() })?)
+}
+
+fn connect(common: &Common) -> Result<CommandContext, Failure> {
+    CommandContext::open(common, Output::new(Box::new(std::io::sink()), common.json))
+}
+
+fn list(context: &mut CommandContext) -> Result<Vec<Annotations>, Failure> {
+    let services = context.client.services(&Filter::default(), context.stale, context.timeout)?;
+    Ok(services.into_iter().map(|summary| summary.service.spec.annotations).collect())
+}
+
+const MAX_SUGGESTIONS: usize = 5;
+const PATIENCE: Duration = Duration::from_secs(3);
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[test]
+    fn only_the_arguments_that_name_services_can_be_keys() {
+        for (line, expected) in [
+            ("exec web.2 ping db", "web.2"),
+            ("service run web db", "web"),
+            ("service scale web=2 db=1", "web db"),
+            ("service create --name web db", ""),
+            ("route logs web web.example.com", "web"),
+            ("task logs db", ""),
+            ("task ls -f service=web -f node=db", "web"),
+            ("stack ps other -f service=web", ""),
+        ] {
+            let mut cli = Cli::try_parse_from(format!("skep {line}").split(' ')).expect(line);
+            let words: Vec<&str> = service_words(&mut cli.command).into_iter().map(|word| word.as_str()).collect();
+            assert_eq!(words.join(" "), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_key_suggests_the_services_of_all_stacks_that_have_it() {
+        let services = [("shop", "web"), ("blog", "web"), ("shop", "old_db")].map(|(stack, key)| Annotations {
+            name: format!("{stack}_{key}"),
+            labels: [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into(),
+            ..Annotations::default()
+        });
+        assert!(suggestion(&services, "web.2").is_some_and(|hint| hint.contains("blog_web.2 or shop_web.2?")));
+        assert_eq!(suggestion(&services, "db"), None);
+    }
+}

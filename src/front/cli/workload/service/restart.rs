@@ -1,0 +1,98 @@
+//! `skep service restart`: a forced update, which also starts a stopped service.
+
+use super::args::ChangeArgs;
+use super::change::{show, target};
+use super::wait::{Goal, Waiter};
+use super::{CommandError, cannot};
+use crate::base::sys::time::monotonic;
+use crate::base::types::Code;
+use crate::base::types::labels::{SCHEDULE, STOPPED};
+use crate::base::types::object::{Service, ServiceSpec, UpdateState};
+use crate::base::types::workload::revision::comparable;
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::front::command::args::WriteArgs;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
+use crate::transport::client::Written;
+
+/// Checks all services before it restarts the first, so that a typing error changes nothing.
+pub fn run(context: &mut CommandContext, services: &[String], args: &ChangeArgs) -> Result<(), CommandError> {
+    args.wait.check(args.detach)?;
+    if services.len() > 1 && args.write.change_id.is_some() {
+        return Err(Failure::usage("--change-id repeats one change; name only the service that it belongs to").into());
+    }
+    let waiter = Waiter::new(context, args.wait);
+    let mut names = Vec::new();
+    for word in services {
+        let summary = context.client.service(word, false, context.timeout).map_err(cannot("restart service", word))?;
+        // As in every write, a short word is a mistyped name rather than the start of an id.
+        if word.len() < SHORTEST_ID && !summary.service.spec.annotations.name.eq_ignore_ascii_case(word) {
+            let failure = Failure::refused(Code::NotFound, format!("service {word} not found"));
+            return Err(failure
+                .with_hint(format!("give a name, or at least {SHORTEST_ID} characters of an id"))
+                .into());
+        }
+        let name = restarted(&summary.service).map_err(cannot("restart service", word))?.annotations.name;
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    let mut done = Vec::new();
+    let mut targets = Vec::new();
+    for name in &names {
+        match write(context, name, &args.write) {
+            Ok(written) => {
+                done.push(written);
+                targets.push(target(name, written, Goal::OwnUpdate(written.revision)));
+            }
+            Err(failure) => {
+                show(context, &done, services.len() > 1)?;
+                return Err(cannot("restart service", name)(failure).into());
+            }
+        }
+    }
+    show(context, &done, services.len() > 1)?;
+    if args.waits() {
+        waiter.wait(context, &targets)?;
+    }
+    Ok(())
+}
+
+/// Changes nothing else, also if somebody writes the service meanwhile.
+fn write(context: &mut CommandContext, name: &str, args: &WriteArgs) -> Result<Written, Failure> {
+    let deadline = monotonic() + context.timeout;
+    loop {
+        let service = context.client.service(name, false, context.timeout)?.service;
+        let write = WorkloadWrite::UpdateService {
+            service: service.id.to_string(),
+            spec: Box::new(restarted(&service)?),
+            if_version: Some(service.meta.version),
+        };
+        match context.write_workload(args, write) {
+            Err(failure) if failure.code == Code::Aborted.name() && monotonic() < deadline => {}
+            result => return result,
+        }
+    }
+}
+
+/// Returns the spec that replaces the service's tasks.
+fn restarted(service: &Service) -> Result<ServiceSpec, Failure> {
+    let name = &service.spec.annotations.name;
+    if SCHEDULE.of(&service.spec.annotations.labels).is_some() {
+        return Err(Failure::refused(Code::FailedPrecondition, "it is a scheduled job, and a restart would run it")
+            .with_hint(format!("`skep service update --force {name}` runs it now")));
+    }
+    let is_paused = service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Paused);
+    if is_paused && service.previous_spec.as_ref().is_some_and(|old| comparable(old) != comparable(&service.spec)) {
+        let why = "its last update has failed, and a restart would give that version to the tasks that still run";
+        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(format!(
+            "`skep service rollback {name}` undoes the update, and `skep service update --force {name}` tries it again"
+        )));
+    }
+    let mut spec = service.spec.clone();
+    spec.annotations.labels.remove(STOPPED.key);
+    spec.task.force_update = spec.task.force_update.wrapping_add(1);
+    Ok(spec)
+}
+
+const SHORTEST_ID: usize = 6;

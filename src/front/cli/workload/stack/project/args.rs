@@ -1,0 +1,101 @@
+//! The grammar of `skep down`, `ps`, `logs` and `restart`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use crate::front::cli::workload::service::{LogArgs, TaskListArgs, WaitArgs};
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum ProjectCommand {
+    /// Stop a Compose project until the next `skep up`, or remove it with its volumes
+    #[command(after_help = "Examples:
+  skep down            Stop all services, and keep their data
+  skep down --volumes  Remove the stack and delete its volumes, after a question")]
+    Down(DownArgs),
+    /// List the services of a Compose project, and their tasks
+    #[command(after_help = "Examples:
+  skep ps         Show what runs, where, and on which ports
+  skep ps -a web  Show the service web with its earlier tasks")]
+    Ps(PsArgs),
+    /// Print the output of a Compose project, or of some of its services
+    #[command(after_help = "Examples:
+  skep logs --since 10m       Print the last ten minutes of all services
+  skep logs -f --tail 20 web  Print the last lines of web, and follow it")]
+    Logs(LogsArgs),
+    /// Restart a Compose project, or some of its services; changed files need `skep up`
+    #[command(after_help = "Examples:
+  skep restart      Stop all services, and start them in the order of depends_on
+  skep restart web  Replace the tasks of web, in its update order")]
+    Restart(RestartArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct DownArgs {
+    /// Remove the stack with its history, and delete its own volumes; mounted paths stay
+    #[arg(short, long)]
+    pub volumes: bool,
+    /// Do not ask before the volumes are deleted
+    #[arg(short, long, requires = "volumes")]
+    pub yes: bool,
+    /// Show no progress
+    #[arg(short, long)]
+    pub quiet: bool,
+    /// Accepted for users of Compose: the services that the files no longer have are always included
+    #[arg(long = "remove-orphans", hide = true)]
+    _remove_orphans: bool,
+    #[command(flatten)]
+    pub project: ProjectArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct PsArgs {
+    /// Services of the project, by their keys [default: all]
+    #[arg(value_name = "SERVICE")]
+    pub services: Vec<String>,
+    /// Also list the tasks that were replaced
+    #[arg(short, long)]
+    pub all: bool,
+    #[command(flatten)]
+    pub list: TaskListArgs,
+    #[command(flatten)]
+    pub project: ProjectArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct LogsArgs {
+    /// Services of the project, by their keys [default: all]
+    #[arg(value_name = "SERVICE")]
+    pub services: Vec<String>,
+    #[command(flatten)]
+    pub options: LogArgs,
+    #[command(flatten)]
+    pub project: ProjectArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct RestartArgs {
+    /// Services of the project, by their keys [default: all]
+    #[arg(value_name = "SERVICE")]
+    pub services: Vec<String>,
+    /// Do not wait until the new tasks run
+    #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub detach: Option<bool>,
+    #[command(flatten)]
+    pub wait: WaitArgs,
+    #[command(flatten)]
+    pub project: ProjectArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct ProjectArgs {
+    /// The name of the stack, if you gave one to `skep up` [default: that of the Compose project]
+    #[arg(long, short_alias = 'p', alias = "project-name", value_name = "NAME")]
+    pub stack: Option<String>,
+    /// A Compose file; a later one overrides an earlier one [default: compose.yaml]
+    #[arg(short, long, value_name = "FILE", value_delimiter = ',')]
+    pub compose_file: Vec<PathBuf>,
+    /// A .env file with variables for the Compose files; may be repeated
+    #[arg(long, value_name = "FILE")]
+    pub env_file: Vec<PathBuf>,
+}

@@ -1,0 +1,144 @@
+//! The daily commands of a Compose project: `skep down`, `ps`, `logs` and `restart`.
+//!
+//! They find their stack and their swarm as `skep up` does, and reach no service outside that stack.
+//!
+//! Not here: keys in the arguments of other commands (`cli::keys`).
+//!
+//! | file | job |
+//! |---|---|
+//! | `args` | the grammar |
+//! | `ownership` | decides which data `down --volumes` may delete |
+//! | `removal` | asks, and removes the stack with that data |
+
+mod args;
+mod ownership;
+mod removal;
+
+use std::collections::BTreeSet;
+
+pub use self::args::ProjectCommand;
+use self::args::{DownArgs, ProjectArgs, PsArgs, RestartArgs};
+use super::args::{FileArgs, NameArg, SwitchArgs};
+use super::former::Reading;
+use super::switch::{self, Switch};
+use super::{services_of, tasks_of};
+use crate::base::types::Code;
+use crate::base::types::workload::{ServiceSummary, TaskFilter};
+use crate::front::cli::workload::service::{ChangeArgs, CommandError, WaitArgs, cannot, logs, past, read, restart};
+use crate::front::command::args::{Common, WriteArgs};
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{Exit, Failure};
+use crate::front::command::heartbeat::Heartbeat;
+use crate::front::command::output::{Output, tell};
+use crate::front::stack::Warnings;
+
+pub fn project(common: &Common, command: &ProjectCommand, out: Output) -> Result<Exit, CommandError> {
+    let (args, counterpart) = match command {
+        ProjectCommand::Down(args) => (&args.project, "`skep stack stop STACK`"),
+        ProjectCommand::Ps(args) => (&args.project, "`skep stack ps STACK`"),
+        ProjectCommand::Logs(args) => (&args.project, "`skep stack logs STACK`"),
+        ProjectCommand::Restart(args) => (&args.project, "`skep stack restart STACK`"),
+    };
+    let ProjectArgs { stack, compose_file, env_file } = args.clone();
+    let files = FileArgs { compose_file, env_file, compose: true, ..FileArgs::default() };
+    let mut reading = Reading::new(&files, stack.as_deref(), &mut Warnings::default()).map_err(|failure| {
+        let other = format!("{counterpart} needs no file, and `skep stack ls` lists the stacks");
+        let hint = if failure.hint.is_empty() { other } else { format!("{}; {other}", failure.hint) };
+        failure.with_hint(hint)
+    })?;
+    let context = &mut reading.connect(common, out)?;
+    reading.keep_former_names(context, &mut Warnings::default())?;
+    let stack = &reading.name;
+    match command {
+        ProjectCommand::Down(args) if args.volumes => {
+            removal::run(context, &reading, args).map_err(cannot("remove stack", stack))?;
+        }
+        ProjectCommand::Down(args) => stop(context, stack, args)?,
+        ProjectCommand::Ps(args) => list(context, stack, args)?,
+        ProjectCommand::Logs(args) => {
+            let services = select(context, stack, &args.services)?;
+            logs::print(context, scope(stack, &args.services, &services), &args.options)
+                .map_err(cannot("read the logs of stack", stack))?;
+        }
+        ProjectCommand::Restart(args) => restart(context, stack, args)?,
+    }
+    Ok(Exit::Done)
+}
+
+fn stop(context: &mut CommandContext, stack: &str, args: &DownArgs) -> Result<(), CommandError> {
+    select(context, stack, &[])?;
+    let is_quiet = args.quiet || context.out.json;
+    let _heartbeat = Heartbeat::start(is_quiet, &format!("stopping {stack}"));
+    let wait = WaitArgs { quiet: args.quiet, ..WaitArgs::default() };
+    switch::run(context, stack, Switch::Stop, &SwitchArgs { name: NameArg { stack: None }, detach: None, wait })?;
+    if !is_quiet {
+        tell(&format!("{stack} is stopped, and keeps its data; `skep up` starts it again"));
+    }
+    Ok(())
+}
+
+/// People get the services too, because tasks show neither URLs nor a service that has none.
+fn list(context: &mut CommandContext, stack: &str, args: &PsArgs) -> Result<(), Failure> {
+    let services = select(context, stack, &args.services)?;
+    let scope = scope(stack, &args.services, &services);
+    let is_filtered = !args.list.filter.is_empty();
+    let hidden = if args.all || is_filtered { BTreeSet::new() } else { past::tasks(context, &scope)? };
+    let is_for_people = !context.out.json && !args.list.quiet && args.list.format.get(false).is_none();
+    if is_for_people && !is_filtered {
+        read::service_table(context, &services)?;
+        context.out.line("")?;
+    }
+    let mut list = args.list.clone();
+    for word in list.services_mut() {
+        *word = name(find(&services, stack, word)?);
+    }
+    read::tasks_except(context, scope, &list, &hidden)
+}
+
+fn restart(context: &mut CommandContext, stack: &str, args: &RestartArgs) -> Result<(), CommandError> {
+    let RestartArgs { detach, wait, .. } = *args;
+    let names: Vec<String> = select(context, stack, &args.services)?.iter().map(name).collect();
+    let _heartbeat = Heartbeat::start(wait.quiet || context.out.json, &format!("restarting {stack}"));
+    if args.services.is_empty() {
+        switch::run(context, stack, Switch::Restart, &SwitchArgs { name: NameArg { stack: None }, detach, wait })
+    } else {
+        restart::run(context, &names, &ChangeArgs { detach, wait, write: WriteArgs { change_id: None } })
+    }
+}
+
+/// Returns the services that the words name, or without words all services of the stack.
+fn select(context: &mut CommandContext, stack: &str, words: &[String]) -> Result<Vec<ServiceSummary>, Failure> {
+    let mut services = services_of(context, Some(stack))?;
+    if services.is_empty() {
+        return Err(Failure::refused(Code::NotFound, format!("the project {stack} is not deployed"))
+            .with_hint("`skep up` deploys it; if `skep stack ls` lists it under another name, add --stack NAME"));
+    }
+    services.sort_by_key(name);
+    if words.is_empty() {
+        return Ok(services);
+    }
+    words.iter().map(|word| find(&services, stack, word).cloned()).collect()
+}
+
+fn find<'a>(services: &'a [ServiceSummary], stack: &str, word: &str) -> Result<&'a ServiceSummary, Failure> {
+    let prefix = format!("{stack}_");
+    let named = |wanted: &str| services.iter().find(|it| it.service.spec.annotations.name.eq_ignore_ascii_case(wanted));
+    named(word).or_else(|| named(&format!("{prefix}{word}"))).ok_or_else(|| {
+        let names = services.iter().map(|summary| summary.service.spec.annotations.name.as_str());
+        let keys: Vec<&str> = names.map(|name| name.strip_prefix(&prefix).unwrap_or(name)).collect();
+        Failure::refused(Code::NotFound, format!("the stack {stack} has no service {word:.80}"))
+            .with_hint(format!("it has {:.400}; `skep up` deploys new services", keys.join(", ")))
+    })
+}
+
+/// Without words the filter has the stack's label, so it also matches the services of a later deploy.
+fn scope(stack: &str, words: &[String], services: &[ServiceSummary]) -> TaskFilter {
+    if words.is_empty() {
+        return tasks_of(stack);
+    }
+    TaskFilter { services: services.iter().map(name).collect(), ..TaskFilter::default() }
+}
+
+fn name(summary: &ServiceSummary) -> String {
+    summary.service.spec.annotations.name.clone()
+}

@@ -1,0 +1,202 @@
+//! Decides which data is a stack's alone, so that `skep down --volumes` may delete it. In doubt the data stays.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use crate::base::types::NodeId;
+use crate::base::types::object::{MountKind, Service};
+use crate::base::types::workload::volumes::{Claim, STACK_LABEL, path_of};
+use crate::manager::volumes::{mounts, sample, slots};
+
+/// What the swarm and the project's files say about data.
+#[derive(Default)]
+pub struct Facts {
+    /// The services of all stacks and of none.
+    pub services: Vec<Service>,
+    pub claims: Vec<Claim>,
+    pub nodes: BTreeSet<NodeId>,
+    /// The volumes that the files declare as external, also if that was not deployed yet.
+    pub external: BTreeSet<String>,
+}
+
+/// Everything that belongs to a stack, or that it mounts.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Inventory {
+    pub services: BTreeSet<String>,
+    /// The volumes to delete, each with its node.
+    pub deleted: BTreeMap<String, NodeId>,
+    pub kept: BTreeMap<String, Reason>,
+}
+
+/// Says why data is not deleted.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Reason {
+    Path { hostname: String },
+    External,
+    UsedBy { service: String },
+    CreatedBy { stack: String },
+    NotPinned,
+    NodeRemoved,
+}
+
+impl Inventory {
+    pub fn of(stack: &str, facts: &Facts) -> Self {
+        let mut inventory = Self::default();
+        let mut mounted = BTreeSet::new();
+        let mut external = facts.external.clone();
+        let mut other_users = BTreeMap::new();
+        for service in &facts.services {
+            let name = &service.spec.annotations.name;
+            if service.spec.annotations.labels.get(STACK_LABEL).is_none_or(|own| own != stack) {
+                other_users.extend(volumes(service).into_iter().map(|(volume, _)| (volume, name)));
+                continue;
+            }
+            inventory.services.insert(name.clone());
+            for (volume, is_declared) in volumes(service) {
+                if !is_declared {
+                    external.insert(volume.clone());
+                }
+                mounted.insert(volume);
+            }
+        }
+        for claim in facts.claims.iter().filter(|claim| !claim.is_place()) {
+            if let Some(path) = path_of(&claim.name) {
+                if claim.name.starts_with(&format!("{stack}:")) {
+                    inventory.kept.insert(path.to_owned(), Reason::Path { hostname: claim.hostname.clone() });
+                }
+                continue;
+            }
+            let is_mounted = mounted.remove(&claim.name);
+            let creator = claim.stack.as_deref();
+            if !is_mounted && creator != Some(stack) {
+                continue;
+            }
+            let reason = if external.contains(&claim.name) || creator == Some("") {
+                Reason::External
+            } else if let Some(service) = other_users.get(&claim.name) {
+                Reason::UsedBy { service: (*service).clone() }
+            } else if let Some(other) = creator.filter(|other| *other != stack) {
+                Reason::CreatedBy { stack: other.to_owned() }
+            } else if !facts.nodes.contains(&claim.node) {
+                Reason::NodeRemoved
+            } else {
+                inventory.deleted.insert(claim.name.clone(), claim.node);
+                continue;
+            };
+            inventory.kept.insert(claim.name.clone(), reason);
+        }
+        for volume in mounted {
+            let reason = if external.contains(&volume) { Reason::External } else { Reason::NotPinned };
+            inventory.kept.insert(volume, reason);
+        }
+        inventory
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Path { hostname } => write!(formatter, "it is a path on {hostname}, and skep deletes only volumes"),
+            Self::External => formatter.write_str("it is external, or has a driver or driver options"),
+            Self::UsedBy { service } => write!(formatter, "the service {service} uses it"),
+            Self::CreatedBy { stack } => write!(formatter, "it belongs to the stack {stack}"),
+            Self::NotPinned => formatter.write_str("it is not pinned, so any node may have a volume of that name"),
+            Self::NodeRemoved => {
+                formatter.write_str("its node has left the swarm; `skep volume release` frees its name")
+            }
+        }
+    }
+}
+
+/// Returns the named volumes of all slots, each with whether the service's stack declares it as a plain volume of its own.
+fn volumes(service: &Service) -> BTreeSet<(String, bool)> {
+    let slots = slots(service);
+    let mut volumes = BTreeSet::new();
+    // A service without replicas still needs the data of its first slot.
+    for slot in *slots.start()..=*slots.end().max(slots.start()) {
+        let known = volumes.len();
+        let task = sample(service, slot);
+        for (name, mount) in mounts::of(&task) {
+            if matches!(mount.kind, MountKind::Volume(_)) && !mount.source.is_empty() {
+                volumes.insert((name, mounts::stack(&service.spec.annotations, mount).is_some()));
+            }
+        }
+        if volumes.len() == known {
+            break;
+        }
+    }
+    volumes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::object::{ContainerSpec, Mount, MountConsistency, Runtime, ServiceMode, VolumeOptions};
+
+    /// The stack declares each volume except the one with the name `external`.
+    fn service(stack: &str, mode: ServiceMode, sources: &[&str]) -> Service {
+        let labels = BTreeMap::from([(STACK_LABEL.to_owned(), stack.to_owned())]);
+        let mount = |source: &&str| {
+            let labels = if *source == "external" { BTreeMap::new() } else { labels.clone() };
+            Mount {
+                kind: MountKind::Volume(VolumeOptions { labels, ..VolumeOptions::default() }),
+                source: (*source).to_owned(),
+                target: "/data".to_owned(),
+                read_only: false,
+                consistency: MountConsistency::default(),
+            }
+        };
+        let container = ContainerSpec { mounts: sources.iter().map(mount).collect(), ..ContainerSpec::default() };
+        let mut service = Service::default();
+        service.spec.task.runtime = Runtime::Container(container.into());
+        service.spec.annotations.name = format!("{stack}_app");
+        service.spec.annotations.labels = labels;
+        service.spec.mode = mode;
+        service
+    }
+
+    #[test]
+    fn only_the_volumes_of_the_stack_alone_are_deleted() {
+        let claims = [
+            ("slot-2", None),
+            ("former", Some("shop")),
+            ("~released", Some("shop")),
+            ("external", None),
+            ("external-in-file", Some("shop")),
+            ("shared", Some("shop")),
+            ("shared-with-idle", Some("shop")),
+            ("borrowed", Some("blog")),
+            ("shop_x_data", Some("shop_x")),
+            ("shop:/home/shop/data", None),
+            ("shop_x:/data", None),
+        ];
+        let claim = |(name, stack): (&str, Option<&str>)| Claim {
+            name: name.to_owned(),
+            stack: stack.map(str::to_owned),
+            ..Claim::default()
+        };
+        let sources = ["slot-{{.Task.Slot}}", "external", "external-in-file", "shared", "borrowed"];
+        let facts = Facts {
+            services: vec![
+                service("shop", ServiceMode::Replicated { replicas: 2 }, &sources),
+                service("agent", ServiceMode::Global, &["shared"]),
+                service("idle", ServiceMode::Replicated { replicas: 0 }, &["shared-with-idle"]),
+            ],
+            claims: claims.map(claim).into(),
+            nodes: [NodeId::default()].into(),
+            external: ["external-in-file".to_owned()].into(),
+        };
+        let inventory = Inventory::of("shop", &facts);
+        assert_eq!(inventory.deleted.keys().collect::<Vec<_>>(), ["former", "slot-2"]);
+        let kept = [
+            ("/home/shop/data", Reason::Path { hostname: String::new() }),
+            ("borrowed", Reason::CreatedBy { stack: "blog".to_owned() }),
+            ("external", Reason::External),
+            ("external-in-file", Reason::External),
+            ("shared", Reason::UsedBy { service: "agent_app".to_owned() }),
+            ("shared-with-idle", Reason::UsedBy { service: "idle_app".to_owned() }),
+            ("slot-1", Reason::NotPinned),
+        ];
+        assert_eq!(inventory.kept, kept.map(|(name, reason)| (name.to_owned(), reason)).into());
+    }
+}

@@ -1,0 +1,189 @@
+//! `skep down --volumes`: removes a stack, and deletes the volumes that its question has named.
+//!
+//! The stack's lease is held from the answer to the last deletion, so no deploy starts on half of the data.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::args::DownArgs;
+use super::ownership::{Facts, Inventory};
+use crate::base::sys::time::monotonic;
+use crate::base::types::api::Filter;
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::revision::{DeployOutcome, Purpose};
+use crate::base::types::workload::volumes::{Claim, VolumeSummary};
+use crate::base::types::{Code, Kind, NodeId};
+use crate::front::cli::workload::service::wait::Waiter;
+use crate::front::cli::workload::service::{WaitArgs, cannot};
+use crate::front::cli::workload::stack::change::{swarm, wait_for_tasks_to_end};
+use crate::front::cli::workload::stack::former::Reading;
+use crate::front::cli::workload::stack::lease::Lease;
+use crate::front::cli::workload::stack::{steps, tasks_of};
+use crate::front::cli::workload::volume::{self, nodes::Peer};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{Exit, Failure};
+use crate::front::command::heartbeat::{self, Heartbeat};
+use crate::front::command::output::warn;
+use crate::front::command::question;
+
+pub fn run(context: &mut CommandContext, reading: &Reading, args: &DownArgs) -> Result<(), Failure> {
+    let stack = &reading.name;
+    let json = context.out.json;
+    let _heartbeat = Heartbeat::start(args.quiet || json, &format!("looking for the data of {stack}"));
+    if context.client.restricted_user(context.timeout)?.is_some() {
+        return Err(Failure::refused(Code::PermissionDenied, "only an admin deletes volumes; nothing was changed")
+            .with_hint(format!("`skep stack rm {stack}` removes the stack, and keeps its data")));
+    }
+    let inventory = read_inventory(context, reading)?;
+    let mut volumes = context.client.volumes(false, context.timeout)?;
+    volumes.retain(|volume| inventory.deleted.get(&volume.claim.name) == Some(&volume.claim.node));
+    check_nodes(context, stack, &volumes)?;
+    let is_absent = inventory.services.is_empty() && volumes.is_empty();
+    if is_absent && swarm(context).plan_removal(stack)?.steps.is_empty() {
+        warn(json, &format!("the stack {stack} has nothing to remove"));
+    } else if !args.yes {
+        question::ask(&describe(context, stack, &inventory, &volumes), false, json, std::io::stdin().lock())?;
+    }
+    let waiter = Waiter::new(context, WaitArgs { quiet: args.quiet, ..WaitArgs::default() });
+    let lease = Lease::take(context, stack, Purpose::Remove, &waiter)?;
+    let mut removal = Removal { context, reading, lease: &lease, waiter, rows: Vec::new() };
+    let result = removal.carry_out(&inventory, &volumes);
+    let rows = removal.rows;
+    lease.finish(context, if result.is_ok() { DeployOutcome::Succeeded } else { DeployOutcome::Interrupted });
+    if json {
+        context.out.document(&Value::Array(rows))?;
+    }
+    context.out.flush()?;
+    result
+}
+
+struct Removal<'a> {
+    context: &'a mut CommandContext,
+    reading: &'a Reading<'a>,
+    lease: &'a Lease,
+    waiter: Waiter,
+    rows: Vec<Value>,
+}
+
+impl Removal<'_> {
+    fn carry_out(&mut self, confirmed: &Inventory, volumes: &[VolumeSummary]) -> Result<(), Failure> {
+        if read_inventory(self.context, self.reading)? != *confirmed {
+            return Err(Failure::refused(Code::Aborted, "it has changed meanwhile; nothing was removed")
+                .with_hint("run the command again"));
+        }
+        self.remove_objects()?;
+        let mut left: Vec<&Claim> = volumes.iter().rev().map(|volume| &volume.claim).collect();
+        if let Err(failure) = self.delete_volumes(&mut left) {
+            let names: Vec<&str> = left.iter().map(|claim| claim.name.as_str()).collect();
+            let hint = format!("the services are removed; `skep volume rm {}` deletes the rest", names.join(" "));
+            return Err(if left.is_empty() { failure } else { failure.with_hint(hint) });
+        }
+        for (name, reason) in &confirmed.kept {
+            let kind = if name.starts_with('/') { "path" } else { "volume" };
+            self.report("keep", kind, name, Some(&reason.to_string()))?;
+        }
+        Ok(())
+    }
+
+    fn remove_objects(&mut self) -> Result<(), Failure> {
+        let mut plan = swarm(self.context).plan_removal(&self.reading.name)?;
+        for index in 0..plan.steps.len() {
+            let applied = steps::apply(self.context, self.lease, &mut plan, index);
+            let step = &plan.steps[index];
+            match applied {
+                Ok(_) => self.report("remove", step.kind.name(), &step.name, None)?,
+                // The leader refuses to remove a network or a secret that another stack uses.
+                Err(it)
+                    if step.kind != Kind::Service && it.exit == Exit::Refused && it.code != Code::Aborted.name() =>
+                {
+                    self.report("keep", step.kind.name(), &step.name, Some(&it.message))?;
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes each volume from `left` once it is deleted.
+    fn delete_volumes(&mut self, left: &mut Vec<&Claim>) -> Result<(), Failure> {
+        // A node that is down has none of the volumes, and its tasks would never be seen to end.
+        let mut tasks = tasks_of(&self.reading.name);
+        tasks.nodes = Peer::up(self.context)?.iter().map(|peer| peer.id.to_string()).collect();
+        wait_for_tasks_to_end(self.context, &self.waiter, &self.reading.name, &tasks)?;
+        while let Some(claim) = left.last() {
+            heartbeat::set_activity(&format!("deleting the volume {}", claim.name));
+            self.delete(claim).map_err(cannot("delete volume", &claim.name))?;
+            self.report("delete", "volume", &claim.name, None)?;
+            left.pop();
+        }
+        Ok(())
+    }
+
+    fn delete(&mut self, claim: &Claim) -> Result<(), Failure> {
+        let deadline = monotonic() + CONTAINER_REMOVAL;
+        let mut poll = self.waiter.poll();
+        loop {
+            match volume::delete(self.context, claim) {
+                Err(it) if it.code == Code::FailedPrecondition.name() && monotonic() < deadline && poll.pause() => {}
+                result => return result,
+            }
+        }
+    }
+
+    fn report(&mut self, action: &str, kind: &str, name: &str, reason: Option<&str>) -> Result<(), Failure> {
+        if self.context.out.json {
+            self.rows.push(json!({ "action": action, "kind": kind, "name": name, "reason": reason }));
+            return Ok(());
+        }
+        let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        self.context.out.line(&clean(&format!("{action:6} {kind:7} {name}{reason}")))?;
+        self.context.out.flush().map(drop)
+    }
+}
+
+fn read_inventory(context: &mut CommandContext, reading: &Reading) -> Result<Inventory, Failure> {
+    let services = context.client.services(&Filter::default(), false, context.timeout)?;
+    let claims = context.client.records::<Claim>("", false, context.timeout)?;
+    let volumes = context.client.volumes(false, context.timeout)?;
+    let facts = Facts {
+        services: services.into_iter().map(|summary| summary.service).collect(),
+        claims: claims.into_iter().map(|record| record.value).collect(),
+        nodes: volumes.iter().filter(|volume| !volume.is_node_removed).map(|volume| volume.claim.node).collect(),
+        external: reading.project.external_volumes(&reading.name),
+    };
+    Ok(Inventory::of(&reading.name, &facts))
+}
+
+/// Refuses to delete only a part of the data, such as the uploads without their database.
+fn check_nodes(context: &mut CommandContext, stack: &str, volumes: &[VolumeSummary]) -> Result<(), Failure> {
+    let up: BTreeSet<NodeId> = Peer::up(context)?.iter().map(|peer| peer.id).collect();
+    let Some(VolumeSummary { claim, .. }) = volumes.iter().find(|it| !up.contains(&it.claim.node)) else {
+        return Ok(());
+    };
+    let why = format!("the volume {} is on {}, which is down; nothing was changed", claim.name, claim.hostname);
+    Err(Failure::refused(Code::FailedPrecondition, why)
+        .with_hint(format!("start that node; or `skep stack rm {stack}` removes the stack, and keeps its data")))
+}
+
+fn describe(context: &CommandContext, stack: &str, inventory: &Inventory, volumes: &[VolumeSummary]) -> String {
+    let mut lines = vec![format!("This removes the stack {stack} with its secrets, networks and history.")];
+    if !inventory.services.is_empty() {
+        let names: Vec<&str> = inventory.services.iter().map(String::as_str).collect();
+        lines.push(format!("It removes the services {}.", names.join(", ")));
+    }
+    let sizes = volume::measure(context, volumes);
+    for VolumeSummary { claim, .. } in volumes {
+        let size = sizes.get(&claim.name).copied().flatten().map(|bytes| format!(" ({})", binary_size(bytes)));
+        lines.push(format!("It DELETES the volume {} on {}{}.", claim.name, claim.hostname, size.unwrap_or_default()));
+    }
+    for (name, reason) in &inventory.kept {
+        lines.push(format!("It keeps {name}: {reason}."));
+    }
+    lines.iter().map(|line| clean(line)).collect::<Vec<_>>().join("\n")
+}
+
+/// A volume is in use until its node has removed the containers of the ended tasks.
+const CONTAINER_REMOVAL: Duration = Duration::from_secs(30);
