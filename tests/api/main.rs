@@ -25,3 +25,6 @@ mod release_008aa98;
 
 #[rustfmt::skip]
 mod release_117a0db;
+
+#[rustfmt::skip]
+mod release_490d203e;
