@@ -47,7 +47,7 @@ fn a_cluster_upgrade_checks_first_stops_at_a_failure_and_goes_on_from_there() {
     sh(m1, "./old backup restore --dry-run --data-dir restored /var/lib/skep-backups/*-1.skep").ok();
     assert_eq!(sh(m1, "skep config ls -q").ok(), "");
     says(&upgrade(all), 0, &[&format!("nothing to upgrade; the swarm has feature level {}", level(m1))]);
-    assert!(level(m1) >= 5);
+    assert!(level(m1) >= 6);
     says(&sh(m1, "skep uninstall --purge --yes"), 0, &["the backups in /var/lib/skep-backups stay"]);
 }
 
