@@ -13,6 +13,7 @@ mod frame;
 mod needs;
 
 mod alerts;
+mod applications;
 mod audit;
 mod backups;
 mod certificates;

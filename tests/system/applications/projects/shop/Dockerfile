@@ -1,0 +1,4 @@
+FROM registry.test:5000/django:1
+ARG VERSION
+ENV VERSION=$VERSION PYTHONPATH=/app DJANGO_SETTINGS_MODULE=shop.settings
+COPY shop /app/shop
