@@ -14,6 +14,7 @@ use crate::base::sys::queue::Latest;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::ObjectId;
 use crate::worker::executor::health::HealthCheck;
+use crate::worker::executor::health::one_line;
 use crate::worker::shim::{Call, ContainerProcess, ShimHandle};
 
 #[derive(Debug, PartialEq, Eq)]
@@ -49,11 +50,6 @@ pub fn summary(result: &CheckResult) -> String {
         line if line.is_empty() => format!("non-zero exit ({})", result.exit_code),
         line => line,
     }
-}
-
-fn one_line(output: &str) -> String {
-    let end = String::from_utf8_lossy(&output.as_bytes()[output.len().saturating_sub(SUMMARY_BYTES)..]);
-    end.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Returns the exit code and the output.
@@ -100,4 +96,3 @@ fn read_output(engine: &Engine, exec: &str, timeout: Duration) -> Result<(String
 const EXIT_POLL: Duration = Duration::from_millis(50);
 /// Docker keeps as much.
 const OUTPUT_BYTES: usize = 4096;
-const SUMMARY_BYTES: usize = 512;

@@ -100,11 +100,32 @@ impl Health {
     }
 }
 
+/// The end of a failed check's output on one line, for the task's status.
+pub fn one_line(output: &str) -> String {
+    let lines = output.split(['\n', '\r']).map(without_progress_meter);
+    let words: Vec<&str> = lines
+        .flat_map(|line| line.split(|c: char| c.is_control() || c == ' '))
+        .filter(|word| !word.is_empty())
+        .collect();
+    let line = words.join(" ");
+    String::from_utf8_lossy(&line.as_bytes()[line.len().saturating_sub(LINE_BYTES)..]).into_owned()
+}
+
+/// Without `--silent`, curl prints two lines of headings and then rows of figures. Its error may follow on the last row.
+fn without_progress_meter(line: &str) -> &str {
+    let (row, error) = line.split_at(line.find("curl: (").unwrap_or(line.len()));
+    let words: Vec<&str> = row.split_whitespace().collect();
+    let is_heading = words.starts_with(&["%", "Total", "%", "Received"]) || words.starts_with(&["Dload", "Upload"]);
+    let is_figure = |word: &&str| word.chars().all(|c| c.is_ascii_digit() || "-:.kMG".contains(c));
+    if is_heading || words.len() >= 9 && words.iter().all(is_figure) { error } else { line }
+}
+
 /// Begins the status message of a task that has not passed its health check yet.
 pub const WAITING_FOR_HEALTH: &str = "waiting for the health check";
 /// The status message of an unhealthy task whose service has `skep.unhealthy=keep`.
 pub const LEFT_RUNNING: &str = "left running";
 
+const LINE_BYTES: usize = 512;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
 const FIRST_REPORT: Duration = Duration::from_secs(1);
 const LONGEST_REPORT_PAUSE: Duration = Duration::from_secs(30);
@@ -133,6 +154,18 @@ mod tests {
                 return (healthy, health.is_unhealthy(&check).then_some(now_ms));
             }
         }
+    }
+
+    #[test]
+    fn the_output_of_a_check_loses_the_progress_meter_of_curl() {
+        let meter = "  % Total    % Received % Xferd  Average Speed   Time    Time     Time  Current\n   \
+                     Dload  Upload   Total   Spent    Left  Speed\n\
+                     \r  0     0    0     0    0     0      0      0 --:--:--  0:00:01 --:--:--     0";
+        let error = "curl: (7) Failed to connect to localhost port 3000";
+        assert_eq!(one_line(&format!("{meter}\n{error}\n")), error);
+        assert_eq!(one_line(&format!("{meter}{error}\n")), error);
+        assert_eq!(one_line("503\n12:00:01  not\tready\n"), "503 12:00:01 not ready");
+        assert_eq!(one_line(&"x".repeat(4000)).len(), LINE_BYTES);
     }
 
     #[test]

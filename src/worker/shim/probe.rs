@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::base::sys::error::describe;
 use crate::base::sys::time::Instant;
-use crate::worker::executor::health::HealthCheck;
+use crate::worker::executor::health::{HealthCheck, one_line};
 use crate::worker::linux::cgroup::Cgroup;
 use crate::worker::linux::pid_file::{self, Role, Slot};
 use crate::worker::linux::procfs;
@@ -57,10 +57,8 @@ impl Probe {
             return error;
         }
         self.read();
-        let text = String::from_utf8_lossy(&self.output);
-        let words: Vec<&str> =
-            text.split(|c: char| c.is_control() || c == ' ').filter(|word| !word.is_empty()).collect();
-        if words.is_empty() { otherwise.to_owned() } else { words.join(" ") }
+        let line = one_line(&String::from_utf8_lossy(&self.output));
+        if line.is_empty() { otherwise.to_owned() } else { line }
     }
 }
 
@@ -83,5 +81,5 @@ pub fn kill_leftover(dir: &Path) {
 }
 
 const READ_BYTES: u64 = 1 << 20;
-const OUTPUT_BYTES: usize = 512;
+const OUTPUT_BYTES: usize = 4096;
 const KILL_PASSES: usize = 16;
