@@ -29,6 +29,7 @@ impl Rules for EntryReport {
             unproven_backends: _,
             refused_certificates: _,
             floating: _,
+            probes: _,
         } = &self;
         self
     }

@@ -42,6 +42,8 @@ pub struct Entry {
     tasks: BTreeSet<ObjectId>,
     /// The servers that are left out where a route has others.
     down: BTreeSet<Server>,
+    /// A route that has one of these servers uses no others, so a new task gets no request before it has answered a probe.
+    answering: BTreeSet<Server>,
     probing: Option<Receiver<Probed>>,
     /// HAProxy may not follow what is given.
     is_behind: bool,
@@ -80,6 +82,7 @@ impl Entry {
             routes: Routes::new(),
             tasks: BTreeSet::new(),
             down: BTreeSet::new(),
+            answering: BTreeSet::new(),
             probing: None,
             is_behind: false,
             chosen_at: Timestamp::default(),
@@ -227,6 +230,9 @@ impl Entry {
         let (down, due) = (self.health.down(), self.health.due(now_ms));
         self.is_behind |= down != self.down;
         self.down = down;
+        let answering = self.health.answering();
+        self.is_behind |= answering != self.answering;
+        self.answering = answering;
         let can_dial =
             self.fleet.serving.is_some() && self.namespace.as_ref().is_some_and(|it| it.place != Place::Nowhere);
         if let Some((_, plan)) = self.given.plan.as_ref().filter(|_| can_dial && !due.is_empty()) {
@@ -254,6 +260,8 @@ impl Entry {
             for servers in routes.values_mut().filter_map(|route| route.servers.as_mut()) {
                 if namespace.place == Place::Nowhere {
                     servers.clear();
+                } else if !servers.is_disjoint(&self.answering) {
+                    servers.retain(|server| self.answering.contains(server));
                 } else if !servers.is_subset(&self.down) {
                     servers.retain(|server| !self.down.contains(server));
                 }
@@ -295,6 +303,7 @@ impl Entry {
             unproven_backends: self.health.unproven(),
             refused_certificates: self.given.keys.refusals(),
             floating: self.floating.state(),
+            probes: self.health.results(),
         };
         Status { plan_id: plan.map(|(id, _)| *id), certificates_id: self.given.certificates_id, report }
     }

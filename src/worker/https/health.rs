@@ -10,7 +10,7 @@ use super::log::Signs;
 use super::probe::{Failure, Probe};
 use super::protocol::{Server, Site};
 use crate::base::types::ObjectId;
-use crate::base::types::workload::https::entry::BackendFault;
+use crate::base::types::workload::https::entry::{BackendFault, ProbeResult, Probes};
 use crate::base::types::workload::https::route::{Scheme, Target};
 
 #[derive(Debug, Default)]
@@ -31,6 +31,8 @@ struct Watch {
     host: String,
     /// It has answered in its scheme.
     is_proven: bool,
+    /// It has been proven once. Unlike `is_proven`, no bad response takes that back.
+    has_answered: bool,
     /// The last one, and the time of the first in a row.
     failure: Option<(Failure, u64)>,
     due_ms: Option<u64>,
@@ -63,21 +65,30 @@ impl Health {
             Vec::from_iter(self.watches.iter().filter(|(_, watch)| watch.due_ms.is_some_and(|due| due <= now_ms)));
         due.sort_by_key(|(_, watch)| watch.due_ms);
         let probe = |(key, watch): (&Key, &Watch)| {
-            (
-                *key,
-                Probe { address: key.0.address, scheme: key.1, host: (!watch.is_proven).then(|| watch.host.clone()) },
-            )
+            let host = (!watch.is_proven).then(|| watch.host.clone());
+            let is_patient = matches!(watch.failure, Some((Failure::Silent, _)));
+            (*key, Probe { address: key.0.address, scheme: key.1, host, is_patient })
         };
         due.into_iter().take(MAX_PROBES).map(probe).collect()
     }
 
     pub fn on_probed(&mut self, key: Key, probe: &Probe, result: Result<(), Failure>, now_ms: u64) {
         let Some(watch) = self.watches.get_mut(&key) else { return };
+        // A server that has answered before is only slow, which is no fault of the route.
+        let result = if watch.has_answered && result == Err(Failure::Silent) { Ok(()) } else { result };
         let since_ms = watch.failure.map_or(now_ms, |(_, since_ms)| since_ms);
         (watch.failure, watch.probed_ms) = (result.err().map(|failure| (failure, since_ms)), now_ms);
         watch.is_proven |= result.is_ok() && probe.host.is_some();
+        watch.has_answered |= watch.is_proven;
+        let is_starting = !watch.has_answered && matches!(result, Err(Failure::Refused | Failure::Closed));
         // A task does not notice a connect that fails, but logs what it cannot read.
-        let longest_ms = if watch.is_down() { 1000 } else { 10_000 };
+        let longest_ms = if is_starting && now_ms < since_ms + START_MS {
+            250
+        } else if watch.is_down() {
+            1000
+        } else {
+            10_000
+        };
         watch.due_ms =
             (result.is_err() || !watch.is_proven).then(|| now_ms + (now_ms - since_ms).clamp(250, longest_ms));
     }
@@ -94,6 +105,7 @@ impl Health {
                 let has = |addresses: &BTreeSet<SocketAddr>| addresses.contains(&key.0.address);
                 if has(&signs.answered) && !watch.is_down() {
                     (watch.is_proven, watch.failure, watch.answered_ms) = (true, None, now_ms);
+                    watch.has_answered = true;
                 } else if has(&signs.misbehaved) {
                     watch.is_proven = false;
                     watch.doubt(now_ms);
@@ -130,6 +142,28 @@ impl Health {
         self.watches.iter().filter(|(_, watch)| watch.is_down()).map(|(key, _)| key.0).collect()
     }
 
+    /// The servers that have answered, and still take connections.
+    pub fn answering(&self) -> BTreeSet<Server> {
+        let answering = self.watches.iter().filter(|(_, watch)| watch.has_answered && !watch.is_down());
+        answering.map(|(key, _)| key.0).collect()
+    }
+
+    /// The result for each task and port, or `None` if they are too many for a report.
+    pub fn results(&self) -> Option<Probes> {
+        if self.watches.len() > MAX_RESULTS {
+            return None;
+        }
+        let mut probes = Probes::new();
+        for (&(_, port, _), keys) in &self.groups {
+            for key in keys {
+                let result = self.watches.get(key).map_or(ProbeResult::Pending, Watch::result);
+                let worst = probes.entry(key.0.task).or_default().entry(port).or_insert(result);
+                *worst = result.max(*worst);
+            }
+        }
+        Some(probes)
+    }
+
     /// The servers whose node has been silent for so long that their requests will not be answered.
     pub fn lost(&self) -> BTreeSet<Server> {
         let is_lost = |watch: &Watch| matches!(watch.failure, Some((Failure::Unreachable, since)) if watch.probed_ms >= since + LOST_MS);
@@ -156,10 +190,11 @@ impl Health {
                 |watch: &Watch| watch.failure.filter(|(_, since)| now_ms.min(watch.probed_ms) >= since + GRACE_MS);
             let failures =
                 watches().map(|watch| lasting(watch).map(|(failure, _)| failure)).collect::<Option<Vec<_>>>();
-            let fault = failures.and_then(|all| all.into_iter().max()).map(|failure| match failure {
-                Failure::Unreachable => BackendFault::Unreachable,
-                Failure::Refused | Failure::Closed => BackendFault::Refused,
-                Failure::WrongScheme => BackendFault::BadResponse,
+            let fault = failures.and_then(|all| all.into_iter().max()).and_then(|failure| match failure {
+                Failure::Silent => None,
+                Failure::Unreachable => Some(BackendFault::Unreachable),
+                Failure::Refused | Failure::Closed => Some(BackendFault::Refused),
+                Failure::WrongScheme => Some(BackendFault::BadResponse),
             });
             let earlier = || before.iter().find(|it| (it.0, it.1) == (service, port)).map(|it| it.2);
             self.faults.extend(fault.or_else(earlier).map(|fault| (service, port, fault)));
@@ -169,6 +204,19 @@ impl Health {
 }
 
 impl Watch {
+    /// A server that has answered must fail for a while, so that one lost packet fails no update.
+    fn result(&self) -> ProbeResult {
+        let failure = self.failure.filter(|(_, since)| !self.has_answered || self.probed_ms >= since + GRACE_MS);
+        match failure {
+            None if self.has_answered => ProbeResult::Answered,
+            None => ProbeResult::Pending,
+            Some((Failure::Silent, _)) => ProbeResult::Silent,
+            Some((Failure::Unreachable, _)) => ProbeResult::Unreachable,
+            Some((Failure::Refused | Failure::Closed, _)) => ProbeResult::Refused,
+            Some((Failure::WrongScheme, _)) => ProbeResult::BadResponse,
+        }
+    }
+
     /// A server that closes may only dislike the probe, so it stays in rotation.
     fn is_down(&self) -> bool {
         matches!(self.failure, Some((Failure::Unreachable | Failure::Refused, _)))
@@ -183,6 +231,10 @@ impl Watch {
 const MAX_PROBES: usize = 32;
 /// A report has a limited size.
 const MAX_UNPROVEN: usize = 100;
+/// This is less than the backends that one service can have, so a report never lacks a task because of that limit.
+const MAX_RESULTS: usize = 1500;
+/// A new server that does not listen yet is probed often for this long, because requests may be waiting for it.
+const START_MS: u64 = 30_000;
 const DOUBT_PAUSE_MS: u64 = 2000;
 const SILENCE_MS: u64 = 1000;
 /// Longer than a client keeps an idle connection.

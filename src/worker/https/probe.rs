@@ -14,10 +14,14 @@ pub struct Probe {
     pub scheme: Scheme,
     /// With a host, the server must also answer in its scheme. That may show in its log.
     pub host: Option<String>,
+    /// The server was silent last time, so it gets longer to answer.
+    pub is_patient: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Failure {
+    /// It accepts, and does not answer in time.
+    Silent,
     Unreachable,
     Refused,
     /// It accepts and closes, as a relay does whose own connect is refused.
@@ -43,15 +47,18 @@ pub fn run_all(probes: &[Probe], namespace: Option<&Path>) -> Vec<Result<(), Fai
 impl Probe {
     pub fn run(&self) -> Result<(), Failure> {
         let Some(host) = &self.host else { return self.connect().map(drop) };
-        let answer = self.greet(self.scheme, host)?;
+        let mut answer = self.greet(self.scheme, host)?;
+        // Some servers close the connection for a path that they do not know, as nginx does with `return 444`.
+        if self.scheme == Scheme::Http && answer.as_ref().is_some_and(Vec::is_empty) {
+            answer = self.exchange(&request("GET", "/", host))?;
+        }
         // A server that speaks TLS answers plain HTTP with 400, and so does one that dislikes the request.
         let is_doubtful = |answer: &[u8]| self.scheme == Scheme::Http && answer.get(9..12) == Some(b"400".as_slice());
         let speaks_instead = |scheme: Scheme| {
             scheme != self.scheme && self.greet(scheme, host).is_ok_and(|it| it.is_some_and(|it| speaks(scheme, &it)))
         };
         match answer {
-            // It is slow, which is no fault of the route.
-            None => Ok(()),
+            None => Err(Failure::Silent),
             Some(answer) if is_doubtful(&answer) && speaks_instead(Scheme::Https) => Err(Failure::WrongScheme),
             Some(answer) if speaks(self.scheme, &answer) => Ok(()),
             Some(answer) if !answer.is_empty() => Err(Failure::WrongScheme),
@@ -69,23 +76,30 @@ impl Probe {
         })
     }
 
-    /// The first bytes of the answer: none if the server closes, and `None` if it is silent.
     fn greet(&self, scheme: Scheme, host: &str) -> Result<Option<Vec<u8>>, Failure> {
-        let (mut stream, mut answer) = (self.connect()?, [0; 1024]);
         let greeting = match scheme {
-            Scheme::Http => {
-                format!("HEAD {PATH} HTTP/1.1\r\nhost: {host}\r\nuser-agent: skep\r\nconnection: close\r\n\r\n")
-                    .into_bytes()
-            }
+            Scheme::Http => request("HEAD", PATH, host),
             Scheme::Https => client_hello(host).unwrap_or_default(),
             Scheme::H2c => b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec(),
         };
-        let sent = stream.set_read_timeout(Some(PATIENCE)).and_then(|()| stream.write_all(&greeting));
+        self.exchange(&greeting)
+    }
+
+    /// The first bytes of the answer: none if the server closes, and `None` if it is silent.
+    fn exchange(&self, greeting: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
+        let mut stream = self.connect()?;
+        let mut answer = [0; 1024];
+        let patience = if self.is_patient { LONG_PATIENCE } else { PATIENCE };
+        let sent = stream.set_read_timeout(Some(patience)).and_then(|()| stream.write_all(greeting));
         Ok(match sent.and_then(|()| stream.read(&mut answer)) {
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => None,
             length => Some(answer[..length.unwrap_or(0)].to_vec()),
         })
     }
+}
+
+fn request(method: &str, path: &str, host: &str) -> Vec<u8> {
+    format!("{method} {path} HTTP/1.1\r\nhost: {host}\r\nuser-agent: skep\r\nconnection: close\r\n\r\n").into_bytes()
 }
 
 fn speaks(scheme: Scheme, answer: &[u8]) -> bool {
@@ -112,3 +126,5 @@ fn client_hello(host: &str) -> Option<Vec<u8>> {
 const PATH: &str = "/.well-known/skep/probe";
 /// Long enough for one lost packet.
 const PATIENCE: Duration = Duration::from_millis(1500);
+/// The next probes of all other servers wait for as long.
+const LONG_PATIENCE: Duration = Duration::from_secs(5);

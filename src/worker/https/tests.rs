@@ -192,6 +192,31 @@ fn a_fault_begins_late_outlasts_new_tasks_and_ends_when_one_answers() {
 }
 
 #[test]
+fn a_new_server_counts_only_once_it_has_answered_and_then_outlasts_a_lost_probe() {
+    use crate::base::types::workload::https::entry::ProbeResult;
+
+    let result = |health: &Health| *health.results().unwrap()[&server(2).task].values().next().unwrap();
+    for (failure, expected) in [
+        (Failure::Closed, ProbeResult::Refused),
+        (Failure::Silent, ProbeResult::Silent),
+        (Failure::WrongScheme, ProbeResult::BadResponse),
+    ] {
+        let mut health = Health::default();
+        health.follow(&[site("a.test", &[1, 2])], 0);
+        assert_eq!(result(&health), ProbeResult::Pending);
+        probe(&mut health, 0..5, |port| if port == 1 { Ok(()) } else { Err(failure) });
+        assert_eq!((result(&health), health.answering()), (expected, [server(1)].into()));
+        probe(&mut health, 5..20, |_| Ok(()));
+        assert_eq!(health.answering().len(), 2);
+        health.on_signs(&Signs { routes: [("a.test".to_owned(), true)].into(), ..Signs::default() }, 20_000);
+        probe(&mut health, 20..21, |_| Err(Failure::Unreachable));
+        assert_eq!(result(&health), ProbeResult::Answered);
+        probe(&mut health, 21..30, |_| Err(Failure::Unreachable));
+        assert_eq!(result(&health), ProbeResult::Unreachable);
+    }
+}
+
+#[test]
 fn a_server_whose_requests_hang_is_probed_left_out_and_comes_back() {
     let mut health = Health::default();
     health.follow(&[site("a.test", &[1, 2])], 0);
@@ -232,7 +257,7 @@ fn echo(request: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_probe_tells_a_relay_that_closes_from_a_wrong_scheme() {
-    let check = |address, scheme| Probe { address, scheme, host: Some("a.test".to_owned()) }.run();
+    let check = |address, scheme| Probe { address, scheme, host: Some("a.test".to_owned()), is_patient: false }.run();
     let tls = serve(|request| {
         if request.starts_with(&[0x16]) { vec![0x16, 3, 3] } else { b"HTTP/1.0 400 Bad Request\r\n\r\n".to_vec() }
     });
@@ -242,6 +267,8 @@ fn a_probe_tells_a_relay_that_closes_from_a_wrong_scheme() {
         [Err(Failure::WrongScheme); 3]
     );
     assert_eq!(check(serve(|_| Vec::new()), Scheme::Http), Err(Failure::Closed));
+    let picky = serve(|request| if request.starts_with(b"GET / ") { echo(request) } else { Vec::new() });
+    assert_eq!(check(picky, Scheme::Http), Ok(()));
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::base::sys::thread;
 use crate::base::sys::wake::Wake;
 use crate::base::types::workload::Backend;
 use crate::base::types::workload::https::certificate::Certificate;
-use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
+use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport, ProbeResult};
 use crate::base::types::workload::https::route::{HttpRoute, ServiceRoutes};
 use crate::base::types::workload::tunnel::{self, Encryption};
 use crate::worker::executor::NodeInfo;
@@ -213,7 +213,9 @@ impl Runner {
         if !may_be_outdated {
             report.applied = plan.revision;
         }
-        let is_settled = report.fault.is_some() || !may_be_outdated && report.busy.is_empty();
+        let mut results = report.probes.iter().flatten().flat_map(|(_, ports)| ports.values());
+        let is_probing = results.any(|result| *result == ProbeResult::Pending);
+        let is_settled = report.fault.is_some() || !may_be_outdated && report.busy.is_empty() && !is_probing;
         self.note(Some(report), (!may_be_outdated).then_some(plan.namespace.is_some()));
         if is_settled { INTERVAL } else { BUSY_INTERVAL }
     }

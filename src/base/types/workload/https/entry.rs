@@ -48,6 +48,28 @@ pub struct EntryReport {
     pub refused_certificates: BTreeMap<String, String>,
     /// `None` without a floating address.
     pub floating: Option<FloatingState>,
+    /// What the probe has found of each backend. `None` if the node is too old to say, or has more backends than a report holds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub probes: Option<Probes>,
+}
+
+/// The results of one entry node, by task and by the port of the routes.
+pub type Probes = BTreeMap<ObjectId, BTreeMap<u16, ProbeResult>>;
+
+/// How a task responds to an entry node. A later variant is a worse result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProbeResult {
+    /// It answers in the route's scheme, with any status.
+    Answered,
+    /// The first probe has not ended.
+    Pending,
+    /// It accepts the connection, and sends nothing.
+    Silent,
+    Unreachable,
+    Refused,
+    #[serde(other)]
+    BadResponse,
 }
 
 impl Record for EntryReport {
