@@ -12,6 +12,8 @@
 //! | `slot` | the next step in one slot of a service that runs for ever |
 //! | `restart` | whether and when a task that ended is replaced |
 //! | `update` | which slots are replaced next in an update, a drain or a rebalance; pause and rollback |
+//! | `probes` | whether the entry nodes reach a new task, so that it can take over |
+//! | `first_start` | which slow starts and early exits a Compose project's deploy bears with |
 //! | `pull` | whether an update waits for a node to pull the new image |
 //! | `unplaced` | which tasks without a node an update does not wait for |
 //! | `schedule` | when a scheduled job runs next |
@@ -21,6 +23,7 @@
 //! | `reaper` | which ended tasks are deleted |
 //! | `progress` | how far a service is, for readers |
 //! | `health` | the same for single slots, with times, for alerts |
+//! | `readiness` | what else a deploy must know of the new tasks |
 //! | `events` | what the leader logs, and records in the history |
 //!
 //! Invariants: a slot has one wanted task, or two during start-first; a task is told to start only when every unwanted task of
@@ -44,14 +47,17 @@ use crate::manager::volumes;
 pub mod audit;
 mod enforcer;
 mod events;
+mod first_start;
 mod global;
 pub mod health;
 mod index;
 mod jobs;
 pub mod one_off;
 mod plan;
+mod probes;
 pub mod progress;
 mod pull;
+pub mod readiness;
 mod reaper;
 pub mod record;
 mod replicated;
@@ -101,6 +107,8 @@ struct Orchestrator {
     abandoned: Dirty<ObjectId>,
     /// The services that any change of a node concerns.
     global: BTreeSet<ObjectId>,
+    /// The services that need a whole pass when the probes of the entry nodes change.
+    probed: BTreeSet<ObjectId>,
     standby: Option<Standby>,
 }
 
@@ -129,12 +137,19 @@ impl Controller for Orchestrator {
 
     fn changed(&mut self, state: &State, change: Changed<'_>) {
         self.update_indexes(state, change);
+        if !self.probed.is_empty() && probes::may_change(state, change) {
+            for id in std::mem::take(&mut self.probed) {
+                self.indexes.remove(&id);
+                self.services.mark(id);
+            }
+        }
         match change {
             Changed::Service { old, new } => {
                 let Some(service) = new.or(old) else { return };
                 self.agendas.remove(&service.id);
                 self.services.mark(service.id);
                 if new.is_none() {
+                    self.probed.remove(&service.id);
                     self.abandoned.extend(state.tasks(Selector::Service(service.id)).map(|task| task.id));
                 }
                 match new {
@@ -263,6 +278,9 @@ impl Orchestrator {
             let (memo, again_at_ms) = pass(&view, batch, self.indexes.remove(&id));
             #[cfg(test)]
             check(batch);
+            if view.has_read_probes() {
+                self.probed.insert(id);
+            }
             match memo {
                 Memo::Agenda(mut agenda) => {
                     for (slot, at_ms) in std::mem::take(&mut agenda.postponed) {
@@ -289,6 +307,9 @@ impl Orchestrator {
                 self.services.mark(id);
             }
             *is_guarded = plan.is_guarded();
+            if view.has_read_probes() {
+                self.probed.insert(id);
+            }
             plan.finish()
         });
     }

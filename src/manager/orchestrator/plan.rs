@@ -1,5 +1,6 @@
 //! Turns the steps of a pass into operations.
 
+use super::first_start;
 use super::record::Record;
 use super::restart;
 use super::view::{Entry, Slot, SlotKey, View};
@@ -131,7 +132,8 @@ impl<'p, 'a> Plan<'p, 'a> {
         let (view, task) = (self.view, entry.task);
         let ended_ms = task.status.state.is_terminal().then(|| restart::ended_ms(view, entry));
         let ended_ms = ended_ms.filter(|at_ms| Some(Timestamp(*at_ms)) != task.status.applied_at);
-        let record = Record { ended_ms, is_lost: self.has_waited_for(task), ..entry.record.clone() };
+        let has_exited_early = first_start::has_exited_early(view, entry);
+        let record = Record { ended_ms, has_exited_early, is_lost: self.has_waited_for(task), ..entry.record.clone() };
         self.retire(task);
         if record != entry.record {
             self.set_record(task, &record);

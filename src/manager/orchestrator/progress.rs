@@ -4,13 +4,16 @@ use super::jobs::{self, Phase};
 use super::pull::{self, Pull};
 use super::restart::{self, Exhausted};
 use super::view::{Entry, Slot, SlotKey, View};
-use super::{stopped, update};
+use super::{first_start, probes, stopped, update};
+use crate::base::types::Selector;
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::{Service, ServiceMode, Task, TaskState, UpdateState};
 use crate::base::types::workload::details::TaskCause;
+use crate::base::types::workload::https::entry::ProbeResult;
 use crate::base::types::workload::{Convergence, ReasonKind, ServiceSummary};
 use crate::consensus::store::State;
 use crate::manager::backup::standby;
+use crate::manager::scheduler::{Needs, NodeLoad};
 use crate::manager::{scheduler, volumes};
 
 /// Why a slot has no running task, or why its task is about to be replaced.
@@ -61,7 +64,7 @@ pub fn summary(now_ms: u64, state: &State, service: &Service) -> ServiceSummary 
             Some((task, holdup)) => {
                 is_settled = false;
                 if obstacle.is_empty() {
-                    obstacle = trouble(slot, task, holdup);
+                    obstacle = trouble(&view, slot, task, holdup);
                 }
             }
             None if service.spec.mode.is_job() => is_settled &= is_completed,
@@ -166,6 +169,14 @@ pub(super) fn holdup<'a>(view: &View<'_>, slot: &Slot<'a>) -> Option<(&'a Task, 
         let is_served = view.has_failed_update(entry) && slot.running().is_some() && !view.is_updating();
         return (!is_served).then(|| (entry.task, waiting(view, slot, entry)));
     }
+    let is_replacing = view.is_monitored(entry) || slot.wanted().count() > 1 && !view.has_failed_update(entry);
+    if is_replacing && let Some(unanswered) = probes::awaited(view, entry) {
+        let holdup = match unanswered.result {
+            ProbeResult::Pending => Holdup::Waiting(ReasonKind::Step, unanswered.text()),
+            _ => Holdup::Waiting(ReasonKind::Obstacle, format!("runs, but {}", unanswered.text())),
+        };
+        return Some((entry.task, holdup));
+    }
     if let Some(Pull::UnderWay(progress)) = entry.record.pull_for.map(|_| pull::of(view, entry)) {
         let node = view.node_of(entry.task).map_or("", |node| &node.description.hostname);
         let progress = progress.unwrap_or_else(|| "pulling".to_owned());
@@ -267,11 +278,19 @@ fn ending(view: &View<'_>, task: &Task) -> String {
 }
 
 /// What someone who waits should be told; empty while the slot makes ordinary progress.
-fn trouble(slot: &Slot<'_>, task: &Task, holdup: Holdup) -> String {
+fn trouble(view: &View<'_>, slot: &Slot<'_>, task: &Task, holdup: Holdup) -> String {
     let has_failed = |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
     let last_failure = slot.entries.iter().rev().take(2).map(|entry| entry.task).find(|task| has_failed(task));
     let name = format!("{}.{}", task.service_annotations.name, task.slot_name());
     match (holdup, last_failure) {
+        (Holdup::Unplaced, _) if awaits_stop(view, task) => format!("{name}: waits for an earlier task to stop"),
+        (Holdup::Waiting(ReasonKind::Obstacle, text), _) if task.is_serving() && !view.is_unreachable(task) => {
+            format!("{name}: {text}")
+        }
+        // The message has the output of the health check.
+        _ if first_start::is_never_healthy(task) && task.cause() == Some(TaskCause::Waiting) => {
+            format!("{name}: {}", task.status.message)
+        }
         _ if task.status.state <= TaskState::Assigned && !task.status.error.is_empty() || task.is_left_unhealthy() => {
             format!("{name}: {}", task.status.error)
         }
@@ -280,6 +299,27 @@ fn trouble(slot: &Slot<'_>, task: &Task, holdup: Holdup) -> String {
         }
         _ => String::new(),
     }
+}
+
+/// Whether a task without a node only waits for the volume, the port or the room of a task that is stopping.
+fn awaits_stop(view: &View<'_>, task: &Task) -> bool {
+    if task.status.error.is_empty() {
+        return false;
+    }
+    let needs = Needs::of(view.state, task);
+    if let Some((writer, _)) = volumes::other_writer(view.state, task, &needs.ties.claims) {
+        return !view.is_unreachable(writer);
+    }
+    task.needs_stop_first()
+        || needs.nodes(view.state).take(MAX_EXAMINED_NODES).any(|node| {
+            let mut load = NodeLoad::default();
+            for other in view.state.tasks(Selector::Node(node.id.into())) {
+                if other.is_wanted() && scheduler::holds_resources(other) {
+                    load.claim(other, &other.assigned_generic_resources, 1);
+                }
+            }
+            needs.obstacle(node, &load).is_none()
+        })
 }
 
 pub(super) fn update_convergence<'s, 'a: 's>(
@@ -300,6 +340,8 @@ pub(super) fn update_convergence<'s, 'a: 's>(
     }
 }
 
+/// A summary must stay cheap in a large swarm.
+const MAX_EXAMINED_NODES: usize = 16;
 const SLOW_START_MS: u64 = 3000;
 /// More than the default grace period.
 const SLOW_STOP_MS: u64 = 12_000;

@@ -45,6 +45,10 @@ pub struct Record {
     pub preferred_node: Option<NodeId>,
     /// Where the slot last ran with a local volume.
     pub data_node: Option<NodeId>,
+    /// The entry nodes that reached the task which this one replaces.
+    pub reached_by: Vec<NodeId>,
+    /// The task has exited while another service of its deploy was starting, which fails neither its update nor the deploy.
+    pub has_exited_early: bool,
 }
 
 /// The restarts of a slot with one task template.
@@ -70,6 +74,7 @@ impl Record {
         let labels = &task.annotations.labels;
         let number = |key: &str| labels.get(key).and_then(|value| value.parse::<u64>().ok());
         let times = labels.get(RESTART_TIMES).into_iter().flat_map(|times| times.split(','));
+        let reached_by = labels.get(REACHED_BY).into_iter().flat_map(|nodes| nodes.split(','));
         let began = |key, cause| Some((cause, number(key)?));
         Self {
             sequence: number(SEQUENCE).unwrap_or(0),
@@ -91,6 +96,8 @@ impl Record {
             pull_for: number(pull::LABEL).map(Revision),
             preferred_node: preferred_node(task),
             data_node: data_node(task),
+            reached_by: reached_by.filter_map(|node| node.parse().ok()).collect(),
+            has_exited_early: labels.contains_key(EXITED_EARLY),
         }
     }
 
@@ -109,6 +116,7 @@ impl Record {
             (HAD_NO_NODE, self.had_no_node.map(|version| version.0)),
             (ENDED, self.ended_ms),
             (LOST, positive(self.is_lost.into())),
+            (EXITED_EARLY, positive(self.has_exited_early.into())),
             (MUST_MOVE, positive(self.must_move.into())),
             (WAS_STOPPED, positive(self.was_stopped.into())),
             (GLOBAL_JOB_LABEL, positive(self.is_global_job.into())),
@@ -118,6 +126,10 @@ impl Record {
             numbers.into_iter().filter_map(|(key, number)| Some((key.to_owned(), number?.to_string()))).collect();
         let nodes = [(PREFERRED_NODE_LABEL, self.preferred_node), (DATA_NODE_LABEL, self.data_node)];
         labels.extend(nodes.into_iter().filter_map(|(key, node)| Some((key.to_owned(), node?.to_string()))));
+        if !self.reached_by.is_empty() {
+            let nodes: Vec<String> = self.reached_by.iter().map(NodeId::to_string).collect();
+            labels.insert(REACHED_BY.to_owned(), nodes.join(","));
+        }
         if !self.restarts.times_ms.is_empty() {
             let times: Vec<String> = self.restarts.times_ms.iter().map(u64::to_string).collect();
             labels.insert(RESTART_TIMES.to_owned(), times.join(","));
@@ -150,3 +162,5 @@ const ENDED: &str = "skep.ended";
 const LOST: &str = "skep.lost";
 const WAS_STOPPED: &str = "skep.was-stopped";
 const MUST_MOVE: &str = "skep.must-move";
+const REACHED_BY: &str = "skep.reached-by";
+const EXITED_EARLY: &str = "skep.exited-early";

@@ -80,6 +80,7 @@ pub(super) fn retry(view: &View<'_>, last: &Entry<'_>) -> Record {
         replacement: replacement.map(|(cause, stored_ms)| (cause, began_ms(stored_ms))),
         monitored,
         failed_update,
+        reached_by: if replacement.is_some() { last.record.reached_by.clone() } else { Vec::new() },
         had_no_node: if is_lost && view.is_updating() { view.service.spec_version } else { had_no_node },
         ..Record::default()
     }

@@ -3,7 +3,7 @@
 use super::plan::Plan;
 use super::record::{Cause, Record};
 use super::view::{Entry, Slot, View};
-use super::{global, restart, update};
+use super::{first_start, global, probes, restart, update};
 use crate::base::types::object::{Task, TaskState};
 use crate::base::types::{Kind, Object};
 use crate::manager::allocator::networks;
@@ -65,7 +65,8 @@ fn retire_if_over(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) -
         return Step::Nothing;
     }
     let record = plan.give_up(entry);
-    if view.is_monitored(entry) && restart::ended_by_itself(entry) { fail(plan, task, record) } else { Step::Taken }
+    let has_failed = restart::ended_by_itself(entry) && !record.has_exited_early;
+    if view.is_monitored(entry) && has_failed { fail(plan, task, record) } else { Step::Taken }
 }
 
 /// Gives a slot without a wanted task another one, if the restart policy allows it.
@@ -106,11 +107,13 @@ fn hand_over(plan: &mut Plan<'_, '_>, older: &Entry<'_>, newer: &Entry<'_>) -> b
     let view = plan.view;
     let is_superseded = newer.task.spec_version != older.task.spec_version && !view.is_current(newer.task);
     let is_move = matches!(newer.record.replacement, Some((Cause::Move, _)));
-    let is_hung = (newer.task.status.state < TaskState::Running || newer.task.is_left_unhealthy())
+    let is_unanswered = probes::awaited(view, newer).is_some();
+    let is_hung = (newer.task.status.state < TaskState::Running || newer.task.is_left_unhealthy() || is_unanswered)
         && if is_move { is_overdue_move(view, newer) } else { view.has_failed_update(newer) };
-    let loser = if is_superseded || is_hung && view.is_paused() && !is_move {
+    let is_given_up = is_hung && view.is_paused() && !is_move && !first_start::may_be_migrating(view, newer.task);
+    let loser = if is_superseded || is_given_up {
         newer
-    } else if view.has_settled(newer.task) || is_hung && view.is_drained(older.task) {
+    } else if view.has_settled(newer.task) && !is_unanswered || is_hung && view.is_drained(older.task) {
         older
     } else if is_hung && is_move {
         // A rebalance is not worth a task that serves.
@@ -153,9 +156,14 @@ fn end_stale_pull(plan: &mut Plan<'_, '_>, entry: &Entry<'_>) -> bool {
     is_stale
 }
 
-/// Ends the monitor period of a new task, or fails the slot if the task has not started in time.
+/// Ends the monitor period of a new task, or fails the slot if the task has not started or answered its routes in time.
 pub(super) fn monitor(plan: &mut Plan<'_, '_>, entry: &Entry<'_>, deadline: Deadline) -> Step {
     let view = plan.view;
+    if let Some(unanswered) = probes::awaited(view, entry) {
+        let since_ms = view.clock.restarted_ms(view.clock.entered_ms(entry.task).max(view.began_ms(entry)));
+        let is_overdue = view.has_passed(since_ms, unanswered.limit_ms(view, entry.task));
+        return if is_overdue { fail(plan, entry.task, entry.record.clone()) } else { Step::Nothing };
+    }
     if view.has_run_for(entry.task, view.update_config().monitor_ms.unwrap_or(0)) {
         plan.set_record(entry.task, &Record { monitored: None, ..entry.record.clone() });
         return Step::Taken;

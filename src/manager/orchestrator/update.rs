@@ -3,9 +3,11 @@
 //! All of them take the service's order, parallelism and delay, and share one budget of slots in flight. An update begins in
 //! control ([`begin`]) and ends here: completed, paused or rolled back.
 
+use super::first_start;
 use super::global;
 use super::index::{SlotIndex, Tag};
 use super::plan::Plan;
+use super::probes;
 use super::pull::{self, Pull};
 use super::record::{Cause, Record};
 use super::restart;
@@ -230,6 +232,9 @@ fn is_in_flight(view: &View<'_>, slot: &Slot<'_>) -> bool {
         Some((Cause::Move, _)) => true,
         None => false,
     };
+    if is_paced && (is_overlap || view.is_monitored(entry)) && probes::awaited(view, entry).is_some() {
+        return true;
+    }
     // It may stay unhealthy for good, and must not hold up the other slots for as long.
     let is_given_up = || task.is_left_unhealthy() && view.is_overdue(task, view.began_ms(entry));
     is_paced && !is_given_up() && !(view.has_settled(task) && view.has_run_for(task, view.update_config().delay_ms))
@@ -259,6 +264,7 @@ fn replace(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, cause: Cause) {
         Some(newest) if view.had_no_node(newest) => newest.record.had_no_node,
         _ => view.service.spec_version.filter(|_| cause == Cause::Update && !slot.has_node()),
     };
+    record.reached_by = old.map(|old| view.probes().reaching(old)).unwrap_or_default();
     let has_pulled = slot.wanted().any(|entry| entry.record.pull_for.is_some()) && cause == Cause::Update;
     record.preferred_node = old.and_then(|old| old.node_id).filter(|_| has_pulled);
     if let Some(old) = old.filter(|_| stops_first) {
@@ -299,10 +305,14 @@ fn tolerates(view: &View<'_>, failed_slots: usize, all_slots: usize) -> bool {
 /// Takes the failure action, which is not `continue`.
 pub(super) fn stop(plan: &mut Plan<'_, '_>, why: &str) {
     let (view, config) = (plan.view, plan.view.update_config());
+    let is_migrating = |task: &Task| view.is_current(task) && first_start::may_be_migrating(view, task);
     if view.update_state() == UpdateState::RollbackStarted {
         plan.set_update_state(UpdateState::RollbackPaused, &format!("rollback paused: {why}"));
     } else if config.failure_action == FailureAction::Pause {
         plan.set_update_state(UpdateState::Paused, &format!("update paused: {why}"));
+    } else if view.state.tasks(Selector::Service(view.service.id)).any(is_migrating) {
+        let note = format!("update paused: {why}; no rollback: a new task may be migrating its data");
+        plan.set_update_state(UpdateState::Paused, &note);
     } else {
         match roll_back(view.state, view.service, view.now_ms) {
             Ok((mut service, demands)) => {
@@ -325,7 +335,10 @@ fn failure(view: &View<'_>, entry: &Entry<'_>) -> String {
         TaskState::Complete => "exited during its monitor period".to_owned(),
         state if state.is_terminal() && !task.was_lost_with_node() => "failed".to_owned(),
         TaskState::Running if task.is_left_unhealthy() => "did not stay healthy".to_owned(),
-        _ => format!("did not start within {}", short_duration(view.settings.update_deadline_ms)),
+        _ => match probes::awaited(view, entry) {
+            Some(unanswered) => unanswered.text_with_remedy(),
+            None => format!("did not start within {}", short_duration(view.settings.update_deadline_ms)),
+        },
     };
     let place = view.node_of(task).map(|node| format!(" on {}", node.description.hostname)).unwrap_or_default();
     let error = if status.error.is_empty() { String::new() } else { format!(": {}", status.error) };

@@ -1,9 +1,10 @@
 //! A service and its tasks at one moment: the facts that steps are decided from.
 
 use std::borrow::Cow;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 
+use super::probes::RouteProbes;
 use super::record::Record;
 use crate::base::types::labels::DRAIN;
 use crate::base::types::object::{
@@ -34,6 +35,7 @@ pub(super) struct View<'a> {
     constraints: Vec<Constraint>,
     devices: Vec<Device>,
     template: TaskTemplate,
+    probes: OnceCell<RouteProbes<'a>>,
     /// For each older spec version, whether its tasks run the present template.
     same_template: RefCell<BTreeMap<Option<Revision>, bool>>,
     /// The earliest time that [`Self::has_passed`] was asked about and that has not come.
@@ -91,6 +93,7 @@ impl<'a> View<'a> {
             constraints: Constraint::of(&service.spec.task),
             devices: HostAccess::of(&service.spec.annotations.labels).devices,
             template: TaskTemplate::of(&service.spec),
+            probes: OnceCell::new(),
             same_template: RefCell::default(),
             next_deadline_ms: Cell::new(None),
         }
@@ -194,6 +197,16 @@ impl<'a> View<'a> {
         let config = if spec.rollback.is_some() { self.update_config() } else { settings::update_config(spec.update) };
         let starts_first = config.order == UpdateOrder::StartFirst && !self.is_bound && !spec.mode.is_job();
         starts_first && task.service_annotations.labels.contains_key(DRAIN.key)
+    }
+
+    /// Reads the reports of the entry nodes at the first call.
+    pub fn probes(&self) -> &RouteProbes<'a> {
+        self.probes.get_or_init(|| RouteProbes::of(self.state, self.service))
+    }
+
+    /// Whether a decision has depended on those reports.
+    pub fn has_read_probes(&self) -> bool {
+        self.probes.get().is_some_and(RouteProbes::has_routes)
     }
 
     pub fn node_of(&self, task: &Task) -> Option<&'a Node> {

@@ -15,7 +15,7 @@ use crate::base::types::workload::revision::{
 use crate::base::types::{Kind, Operation};
 use crate::consensus::store::State;
 use crate::manager::allocator::networks;
-use crate::manager::orchestrator::progress;
+use crate::manager::orchestrator::{progress, readiness};
 use crate::manager::records::{self, Rules as _};
 use crate::manager::settings::changed_fields;
 
@@ -135,12 +135,13 @@ fn confirm(state: &State, lease: &StackLease, newest: &mut StackRevision, outcom
     }
 }
 
-/// Whether all services of the stack have converged.
+/// Whether all services of the stack have converged, and answer their routes.
 fn runs(state: &State, lease: &StackLease) -> bool {
     services(state, &lease.stack).all(|service| {
         let summary = progress::summary(lease.began.0, state, service);
         (summary.tasks, summary.update) == (Convergence::Converged, Convergence::Converged)
             && progress::crash_loops(lease.began.0, state, service).is_empty()
+            && readiness::of(lease.began.0, state, service).unanswered.is_none()
     })
 }
 

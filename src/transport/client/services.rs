@@ -11,6 +11,7 @@ use crate::base::sys::time::monotonic;
 use crate::base::types::api::{Call, Filter};
 use crate::base::types::object::{Sensitive, ServiceSpec};
 use crate::base::types::workload::legacy::sentences;
+use crate::base::types::workload::readiness::{self, Readiness};
 use crate::base::types::workload::wire::{
     Page, WorkloadAnswer, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
@@ -146,6 +147,17 @@ impl Client {
         }
         match self.read_workload(WorkloadRead::Reasons(service.to_owned()), true, timeout)? {
             WorkloadAnswer::Reasons(reasons) => Ok(reasons),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// What a deploy must know of the service's new tasks. `None` if the connected manager is too old to say.
+    pub(crate) fn readiness(&mut self, service: &str, timeout: Duration) -> Result<Option<Readiness>, ClientError> {
+        if self.hello.feature_level < readiness::LEVEL {
+            return Ok(None);
+        }
+        match self.read_workload(WorkloadRead::Readiness(service.to_owned()), false, timeout)? {
+            WorkloadAnswer::Readiness(json) => serde_json::from_str(&json).map_err(|_| self.unexpected()),
             _ => Err(self.unexpected()),
         }
     }

@@ -216,6 +216,8 @@ pub(crate) enum WorkloadRead {
     BackupStatus {
         skip: u32,
     },
+    /// Needs a manager of feature level 6.
+    Readiness(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -242,6 +244,8 @@ pub(crate) enum WorkloadAnswer {
     Https(Page<String>),
     /// The JSON of a [`BackupStatus`](super::backup::status::BackupStatus).
     BackupStatus(String),
+    /// The JSON of a [`Readiness`](super::readiness::Readiness).
+    Readiness(String),
 }
 
 /// What `skep top` and the metrics show of a task besides its usage.

@@ -62,6 +62,7 @@ impl Scope {
             WorkloadRead::Service(service)
             | WorkloadRead::ExplainService(service)
             | WorkloadRead::Reasons(service)
+            | WorkloadRead::Readiness(service)
             | WorkloadRead::PlanRebalance(service) => check_service(service)?,
             WorkloadRead::Tasks { filter, .. } => filter.services.iter().try_for_each(check_service)?,
             WorkloadRead::RunningTasks { services, .. } => services.iter().try_for_each(check_service)?,
@@ -148,6 +149,7 @@ impl Scope {
             // `read` has decided on these by what was asked.
             WorkloadAnswer::Explanation(_)
             | WorkloadAnswer::Reasons(_)
+            | WorkloadAnswer::Readiness(_)
             | WorkloadAnswer::Moves(_)
             | WorkloadAnswer::Equals(_)
             | WorkloadAnswer::Images(_)
@@ -225,6 +227,8 @@ fn remove_values(state: &State, now_ms: u64, what: &WorkloadRead, answer: &mut W
             explanation.reasons.push(Reason { text: NO_DETAILS.to_owned(), ..Reason::default() });
         }
         WorkloadAnswer::Reasons(all) => *all = reasons()?.into_iter().map(|it| (ReasonKind::Obstacle, it)).collect(),
+        // Its texts quote health checks, and a viewer deploys nothing.
+        WorkloadAnswer::Readiness(json) => "{}".clone_into(json),
         // These hold no values.
         WorkloadAnswer::Moves(_)
         | WorkloadAnswer::Networks(_)

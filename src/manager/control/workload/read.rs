@@ -14,8 +14,8 @@ use crate::consensus::store::{ResolveError, State, Stored};
 use crate::manager::backup;
 use crate::manager::https::judge;
 use crate::manager::images::names;
-use crate::manager::orchestrator::progress;
 use crate::manager::orchestrator::record::Record;
+use crate::manager::orchestrator::{progress, readiness};
 use crate::manager::scheduler::rebalance;
 use crate::manager::{records, volumes};
 
@@ -38,6 +38,10 @@ pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Wo
         }
         WorkloadRead::Reasons(reference) => {
             WorkloadAnswer::Reasons(explain::service(state, now_ms, find_service(state, reference)?).reasons)
+        }
+        WorkloadRead::Readiness(reference) => {
+            let readiness = readiness::of(now_ms, state, find_service(state, reference)?);
+            WorkloadAnswer::Readiness(serde_json::json!(readiness).to_string())
         }
         WorkloadRead::ExplainTask(reference) => {
             WorkloadAnswer::Explanation(explain::task(state, now_ms, find_task(state, reference)?).into())

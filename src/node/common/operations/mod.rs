@@ -153,6 +153,7 @@ fn workload_query(query: &WorkloadQuery) -> Rule {
         WorkloadRead::ExplainService(_)
         | WorkloadRead::ExplainTask(_)
         | WorkloadRead::Reasons(_)
+        | WorkloadRead::Readiness(_)
         | WorkloadRead::PlanRebalance(_)
         | WorkloadRead::Overview
         | WorkloadRead::Images { .. }

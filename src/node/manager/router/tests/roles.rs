@@ -419,6 +419,7 @@ fn a_deployer_reads_only_its_stacks_objects() {
             WorkloadRead::Service(service.clone()),
             WorkloadRead::ExplainService(service.clone()),
             WorkloadRead::Reasons(service.clone()),
+            WorkloadRead::Readiness(service.clone()),
             WorkloadRead::PlanRebalance(service.clone()),
             WorkloadRead::Tasks { filter: TaskFilter::of_service(&service), after: None },
             WorkloadRead::RunningTasks { services: vec![service.clone()], after: None },

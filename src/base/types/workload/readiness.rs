@@ -1,0 +1,33 @@
+//! What a deploy must know of a service besides the counts of its tasks. It travels as JSON, so it can gain fields.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::types::ObjectId;
+
+/// The feature level of managers that judge a deploy by its routes, and of entry nodes that report their probes.
+pub const LEVEL: u32 = 6;
+
+/// How far the tasks with a service's present spec are from doing their work.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Readiness {
+    /// A task runs, and the service's routes still wait for its answer.
+    pub unanswered: Option<Delay>,
+    /// A task of a Compose project runs, and has never passed its health check.
+    pub never_healthy: Option<Delay>,
+    /// Why no node could run the tasks, even if all nodes were up and empty.
+    pub unplaceable: Option<String>,
+    /// The tasks that write to pinned data and have never been ready. A stop could interrupt a migration.
+    pub migrating: Vec<Delay>,
+}
+
+/// A task that a deploy waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Delay {
+    pub task: ObjectId,
+    /// A clause for people, which names the task.
+    pub text: String,
+    /// The task has used up its time.
+    pub is_overdue: bool,
+}

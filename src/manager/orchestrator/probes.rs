@@ -1,0 +1,156 @@
+//! Decides from the entry nodes' probes whether a new task can take over its routes.
+//!
+//! A task has answered when one entry node reaches it on all ports of its routes, and so does every entry node that reached the
+//! task before it. An entry node that is down, has a fault or reports no probes does not count. With none, health alone decides.
+
+use std::collections::BTreeSet;
+
+use super::record::Cause;
+use super::view::{Entry, View};
+use crate::base::types::NodeId;
+use crate::base::types::object::{Node, Service, Task};
+use crate::base::types::workload::https::HttpsSettings;
+use crate::base::types::workload::https::entry::{EntryReport, ProbeResult, Probes};
+use crate::base::types::workload::https::route;
+use crate::base::types::workload::readiness::LEVEL;
+use crate::consensus::store::State;
+use crate::manager::controller::Changed;
+use crate::manager::{https, records};
+
+/// What the entry nodes that count have found, for the routes of one service.
+#[derive(Default)]
+pub(super) struct RouteProbes<'a> {
+    ports: BTreeSet<u16>,
+    entry_nodes: Vec<EntryNode<'a>>,
+}
+
+/// An entry node gets no answer from a task.
+pub(super) struct Unanswered {
+    pub result: ProbeResult,
+    entry_node: String,
+    port: u16,
+}
+
+struct EntryNode<'a> {
+    node: &'a Node,
+    probes: Probes,
+    /// It follows the service as it is. An earlier answer may have been in another scheme.
+    is_up_to_date: bool,
+}
+
+impl<'a> RouteProbes<'a> {
+    pub fn of(state: &'a State, service: &Service) -> Self {
+        let ports = route::ports(&service.spec.annotations.labels);
+        // An older leader does not store the probes.
+        if ports.is_empty() || state.feature_level() < LEVEL {
+            return Self::default();
+        }
+        let settings = https::settings(state);
+        let entry_node = |report: EntryReport| {
+            let node = state.node(report.node)?;
+            let serves = report.fault.is_none() && node.takes_traffic() && https::is_entry(settings.as_ref()?, node);
+            if !serves || node.description.feature_level() < Some(LEVEL) {
+                return None;
+            }
+            Some(EntryNode { node, probes: report.probes?, is_up_to_date: report.applied >= service.meta.version })
+        };
+        Self { ports, entry_nodes: records::list(state).filter_map(entry_node).collect() }
+    }
+
+    pub fn has_routes(&self) -> bool {
+        !self.ports.is_empty()
+    }
+
+    /// The entry nodes that get an answer from the task.
+    pub fn reaching(&self, task: &Task) -> Vec<NodeId> {
+        let reaches = |entry_node: &&EntryNode<'_>| {
+            let ports = entry_node.probes.get(&task.id);
+            ports.is_some_and(|ports| ports.values().any(|result| *result == ProbeResult::Answered))
+        };
+        self.entry_nodes.iter().filter(reaches).take(MAX_REQUIRED).map(|it| it.node.id).collect()
+    }
+
+    /// The worst result that keeps the task from counting as answered. All entry nodes in `required` must reach it.
+    pub fn unanswered(&self, task: &Task, required: &[NodeId]) -> Option<Unanswered> {
+        let is_reached = self.entry_nodes.iter().any(|it| self.failure(it, task).is_none());
+        let awaited = self.entry_nodes.iter().filter(|it| !is_reached || required.contains(&it.node.id));
+        awaited.filter_map(|it| self.failure(it, task)).max_by_key(|failure| failure.result)
+    }
+
+    fn failure(&self, entry_node: &EntryNode<'_>, task: &Task) -> Option<Unanswered> {
+        let results = if entry_node.is_up_to_date { entry_node.probes.get(&task.id) } else { None };
+        let result_of = |port: &u16| results.and_then(|it| it.get(port)).copied().unwrap_or(ProbeResult::Pending);
+        let (result, port) = self.ports.iter().map(|port| (result_of(port), *port)).max()?;
+        let name = &entry_node.node.description.hostname;
+        (result != ProbeResult::Answered).then(|| Unanswered { result, entry_node: name.clone(), port })
+    }
+}
+
+impl Unanswered {
+    /// How long a running task may stay like this. Without a health check nothing says that it has finished its start.
+    pub fn limit_ms(&self, view: &View<'_>, task: &Task) -> u64 {
+        let deadline_ms = view.settings.update_deadline_ms;
+        let has_check = task.spec.container().is_some_and(|it| it.has_health_check());
+        match self.result {
+            // A short deadline must not fail a task for an entry node that is about to be marked down.
+            ProbeResult::Pending | ProbeResult::Answered => deadline_ms.max(LOST_NODE_MS),
+            ProbeResult::BadResponse => deadline_ms.min(REFUSAL_MS),
+            _ if !has_check => deadline_ms,
+            ProbeResult::Refused | ProbeResult::Silent => deadline_ms.min(REFUSAL_MS),
+            ProbeResult::Unreachable => deadline_ms.min(LOST_NODE_MS),
+        }
+    }
+
+    /// Says what the task does, as a predicate.
+    pub fn text(&self) -> String {
+        let Self { entry_node, port, .. } = self;
+        match self.result {
+            ProbeResult::Pending | ProbeResult::Answered => format!("waits for the probe of entry node {entry_node}"),
+            ProbeResult::Silent => format!("accepts connections to port {port} of its route, and does not answer"),
+            ProbeResult::Unreachable => format!("cannot be reached from entry node {entry_node}"),
+            ProbeResult::Refused => format!("refuses connections to port {port} of its route"),
+            ProbeResult::BadResponse => format!("does not speak the scheme of its route on port {port}"),
+        }
+    }
+
+    /// As [`Self::text`], with what to do about it.
+    pub fn text_with_remedy(&self) -> String {
+        let remedy = match self.result {
+            ProbeResult::Refused => format!("it must listen on 0.0.0.0:{}, or the route must name its port", self.port),
+            ProbeResult::BadResponse | ProbeResult::Silent => {
+                "check the route's port, and its scheme: http, https or h2c".to_owned()
+            }
+            ProbeResult::Pending | ProbeResult::Answered | ProbeResult::Unreachable => {
+                "`skep doctor --all` tests the paths between the nodes".to_owned()
+            }
+        };
+        format!("{} ({remedy})", self.text())
+    }
+}
+
+/// The answer that a replacement still waits for, although its task is healthy.
+pub(super) fn awaited(view: &View<'_>, entry: &Entry<'_>) -> Option<Unanswered> {
+    // A drain must also empty its node of a service whose route does not work.
+    let is_idle_move = matches!(entry.record.replacement, Some((Cause::Move, _))) && entry.record.reached_by.is_empty();
+    if is_idle_move || !entry.task.is_serving() {
+        return None;
+    }
+    view.probes().unanswered(entry.task, &entry.record.reached_by)
+}
+
+/// Whether the change may alter what [`RouteProbes::of`] returns.
+pub(super) fn may_change(state: &State, change: Changed<'_>) -> bool {
+    match change {
+        Changed::Record { old, new } => {
+            new.or(old).is_some_and(|it| it.is::<EntryReport>() || it.is::<HttpsSettings>())
+        }
+        Changed::Node { old: Some(node), .. } => records::get::<EntryReport>(state, &node.id.to_string()).is_some(),
+        _ => false,
+    }
+}
+
+const REFUSAL_MS: u64 = 30_000;
+/// A lost node is marked down within this time. Its loss says nothing about the new spec.
+const LOST_NODE_MS: u64 = 90_000;
+/// The ids must fit into the labels of a task.
+const MAX_REQUIRED: usize = 16;

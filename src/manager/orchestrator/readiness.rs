@@ -1,0 +1,117 @@
+//! Tells a deploy what the counts of `progress` do not: whether the new tasks answer their routes, and whether to wait for them.
+//!
+//! An update is judged by the orchestrator. This also covers what is no update: a new service, and a changed route to the same tasks.
+
+use std::collections::BTreeMap;
+
+use super::first_start;
+use super::view::View;
+use crate::base::types::Selector;
+use crate::base::types::duration::short_duration;
+use crate::base::types::object::{Service, Task, TaskState};
+use crate::base::types::workload::https::entry::ProbeResult;
+use crate::base::types::workload::readiness::{Delay, Readiness};
+use crate::consensus::store::State;
+use crate::manager::scheduler::{Needs, NodeLoad, Obstacle};
+use crate::manager::volumes;
+
+pub fn of(now_ms: u64, state: &State, service: &Service) -> Readiness {
+    let view = View::new(now_ms, state, service);
+    let is_new = |task: &&Task| task.is_wanted() && view.is_current(task);
+    let tasks: Vec<&Task> = state.tasks(Selector::Service(service.id)).filter(is_new).collect();
+    let starting = tasks.iter().filter(|task| first_start::is_never_healthy(task) && !view.is_unreachable(task));
+    let migrating = tasks.iter().filter(|task| first_start::may_be_migrating(&view, task));
+    Readiness {
+        unanswered: unanswered(&view, &tasks),
+        never_healthy: starting.map(|task| never_healthy(&view, task)).max_by_key(|delay| delay.is_overdue),
+        unplaceable: unplaceable(&view, &tasks),
+        migrating: migrating.take(MAX_MIGRATING).map(|task| migration(&view, task)).collect(),
+    }
+}
+
+/// One task that answers serves the site. The others are then given only a moment to join it.
+fn unanswered(view: &View<'_>, tasks: &[&Task]) -> Option<Delay> {
+    let mut is_served = false;
+    let mut failures = Vec::new();
+    for task in tasks.iter().filter(|task| task.is_serving() && !view.is_unreachable(task)) {
+        match view.probes().unanswered(task, &[]) {
+            Some(failure) => failures.push((task, failure)),
+            None => is_served = true,
+        }
+    }
+    let (task, failure) = failures.into_iter().max_by_key(|(task, _)| view.clock.entered_ms(task))?;
+    let mut since_ms = view.clock.entered_ms(task);
+    if is_served && view.has_passed(since_ms, STRAGGLER_MS) {
+        return None;
+    }
+    // After a change of the service, even an old task has no result at first.
+    if failure.result == ProbeResult::Pending {
+        since_ms = since_ms.max(view.service.meta.updated_at.0);
+    }
+    let is_overdue = !is_served && view.has_passed(since_ms, failure.limit_ms(view, task));
+    let text = if is_overdue { failure.text_with_remedy() } else { failure.text() };
+    Some(delay(view, task, &text, is_overdue))
+}
+
+fn never_healthy(view: &View<'_>, task: &Task) -> Delay {
+    let output = if task.status.error.is_empty() { &task.status.message } else { &task.status.error };
+    let deadline = short_duration(view.settings.update_deadline_ms);
+    let text = format!("did not pass its health check within {deadline}: {output}");
+    delay(view, task, &text, is_past_deadline(view, task))
+}
+
+fn migration(view: &View<'_>, task: &Task) -> Delay {
+    // The deadline of an update may end sooner, because it also counts earlier attempts.
+    let has_failed = view.slot_of(task).newest().is_some_and(|entry| view.has_failed_update(entry));
+    delay(view, task, "is still starting, and may be migrating its data", has_failed || is_past_deadline(view, task))
+}
+
+/// A deploy that resumes a paused update gives the task its time again.
+fn is_past_deadline(view: &View<'_>, task: &Task) -> bool {
+    let resumed = view.service.update_status.as_ref().and_then(|status| status.started_at).unwrap_or_default();
+    view.has_passed(view.clock.created_ms(task).max(resumed.0), view.settings.update_deadline_ms)
+}
+
+fn delay(view: &View<'_>, task: &Task, predicate: &str, is_overdue: bool) -> Delay {
+    let node = view.node_of(task).map_or("its node", |node| &node.description.hostname);
+    let text = format!("task {}.{} on {node} {predicate}", task.service_annotations.name, task.slot_name());
+    Delay { task: task.id, text, is_overdue }
+}
+
+fn unplaceable(view: &View<'_>, tasks: &[&Task]) -> Option<String> {
+    if view.settings.is_stopped || tasks.iter().any(|task| task.status.state > TaskState::Pending) {
+        return None;
+    }
+    let is_global = view.service.spec.mode.is_global();
+    let sample = volumes::sample(view.service, 0);
+    let needs = Needs::of(view.state, if is_global { &sample } else { tasks.first()? });
+    let mut groups = BTreeMap::<String, Vec<Obstacle<'_>>>::new();
+    for node in view.state.nodes() {
+        let obstacle = needs.obstacle(node, &NodeLoad::default())?;
+        match obstacle {
+            Obstacle::Down { .. }
+            | Obstacle::NotReady
+            | Obstacle::Paused
+            | Obstacle::Drained
+            | Obstacle::ExecutorUnavailable(_)
+            | Obstacle::VolumeInUse(_)
+            | Obstacle::VolumeHeld(_) => return None,
+            // The node has yet to look for it.
+            Obstacle::Device(path) if node.description.has_device(path).is_none() => return None,
+            _ => groups.entry(obstacle.group_key()).or_default().push(obstacle),
+        }
+    }
+    // A global service may be meant for a kind of node that the swarm does not have at present.
+    let is_choice = |obstacle: &Obstacle<'_>| matches!(obstacle, Obstacle::Constraint(_) | Obstacle::Device(_));
+    if is_global && groups.values().flatten().all(is_choice) && !view.probes().has_routes() {
+        return None;
+    }
+    let describe = |group: &Vec<Obstacle<'_>>| {
+        Some(group.iter().max_by_key(|obstacle| obstacle.closeness())?.describe(group.len(), view.now_ms))
+    };
+    let reasons: Vec<String> = groups.values().filter_map(describe).collect();
+    Some(format!("no node of the swarm can run its tasks: {}", reasons.join(", ")))
+}
+
+const STRAGGLER_MS: u64 = 3000;
+const MAX_MIGRATING: usize = 100;
