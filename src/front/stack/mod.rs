@@ -55,7 +55,7 @@ pub use build::{Build, BuildOption, BuildSecret, BuiltImage, Dockerfile};
 pub use deploy::{DeployOptions, Swarm, stack_labels};
 use node::Location;
 pub use node::Warnings;
-pub use plan::{Action, DeployPlan, Step, keep_digest};
+pub use plan::{Action, Change, DeployPlan, Step, keep_digest};
 pub use project::Project;
 use project::check_service_count;
 pub use rollback::Rollback;

@@ -65,7 +65,7 @@ pub fn update(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
     show(context, &[written], false)?;
     let target = target(name, written, Goal::OwnUpdate(written.revision));
     if args.change.waits() {
-        waiter.wait(context, &[target])?;
+        waiter.judging_sites().wait(context, &[target])?;
     }
     if is_routed {
         let filter = Filter { id_prefixes: vec![written.id.to_string()], ..Filter::default() };
@@ -182,7 +182,13 @@ fn write_and_wait(
     args: &ChangeArgs,
 ) -> Result<(), CommandError> {
     args.wait.check(args.detach)?;
-    let waiter = Waiter::new(context, args.wait);
+    let mut waiter = Waiter::new(context, args.wait);
+    let sets_spec = |write: &WorkloadWrite| {
+        matches!(write, WorkloadWrite::CreateService(_) | WorkloadWrite::RollbackService { .. })
+    };
+    if writes.iter().any(|(_, write)| sets_spec(write)) {
+        waiter = waiter.judging_sites();
+    }
     let written = write_each(context, action, writes, &args.write)?;
     let targets = Vec::from_iter(written.into_iter().map(|(name, written)| target(name, written, goal.clone())));
     if args.waits() { waiter.wait(context, &targets).map(drop) } else { Ok(()) }

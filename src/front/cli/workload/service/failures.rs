@@ -13,13 +13,14 @@ use super::wait::Target;
 use super::{logs, why};
 use crate::base::sys::order::Order as _;
 use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::Revision;
 use crate::base::types::labels::KEEPS_UNHEALTHY;
 use crate::base::types::object::{Service, Task, TaskState};
 use crate::base::types::workload::{Reason, ReasonKind, TaskFilter, TaskSummary};
+use crate::base::types::{ObjectId, Revision};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::output::{tell, warn};
+use crate::manager::orchestrator::record::Record;
 
 /// Watches one service.
 pub struct FailureWatch {
@@ -32,16 +33,28 @@ pub struct FailureWatch {
     /// When each present reason was first seen, by its [`kind`].
     reasons: BTreeMap<String, Instant>,
     warned: BTreeSet<String>,
+    /// The command bears with a slow first start and with early exits.
+    is_patient: bool,
+    /// The tasks whose exit does not count, or not yet.
+    excused: BTreeSet<ObjectId>,
+    has_new_retry: bool,
+    early_exit: Option<TaskSummary>,
+    has_reported_early_exit: bool,
 }
 
 impl FailureWatch {
-    pub const fn new(service: Service, target: &Target) -> Self {
+    pub const fn new(service: Service, target: &Target, is_patient: bool) -> Self {
         Self {
             service,
             after: target.written,
             reported: BTreeSet::new(),
             reasons: BTreeMap::new(),
             warned: BTreeSet::new(),
+            is_patient,
+            excused: BTreeSet::new(),
+            has_new_retry: false,
+            early_exit: None,
+            has_reported_early_exit: false,
         }
     }
 
@@ -55,6 +68,23 @@ impl FailureWatch {
         Some(self.failure(context, &found))
     }
 
+    /// The first task that has exited while another service was starting. It is returned once.
+    pub fn first_early_exit(&mut self, context: &CommandContext) -> Option<ServiceFailure> {
+        let found = self.early_exit.take()?;
+        if std::mem::replace(&mut self.has_reported_early_exit, true) {
+            return None;
+        }
+        let mut exit = self.failure(context, &found);
+        exit.reason += "; it is tried again, because another service is still starting (`depends_on` with \
+                        `condition: service_healthy` would wait for that)";
+        Some(exit)
+    }
+
+    /// Whether a task was tried again since the last call.
+    pub fn take_retry(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_retry)
+    }
+
     /// A task that has become unhealthy since the command's write, and that its node leaves running.
     pub fn unhealthy_task(&self, context: &mut CommandContext, target: &Target) -> Option<ServiceFailure> {
         let written = target.written.filter(|_| KEEPS_UNHEALTHY.of(&self.service.spec.annotations.labels))?;
@@ -62,14 +92,25 @@ impl FailureWatch {
         let filter = TaskFilter { states, ..TaskFilter::of_service(self.service.id.to_string()) };
         let tasks = context.client.tasks(&filter, true, READ_TIMEOUT).ok()?;
         let is_own = |task: &Task| task.is_wanted() && is_own_failure(&self.service, written, task);
-        tasks
-            .iter()
-            .find(|it| it.task.is_left_unhealthy() && is_own(&it.task))
-            .map(|found| self.failure(context, found))
+        // An older manager cannot say which tasks may be migrating, so all that are starting get their time.
+        let mut has_time = |task: &Task| {
+            let check = task.spec.container().and_then(|it| it.healthcheck.as_ref());
+            if check.is_none_or(|check| check.start_period_ms == 0) {
+                return true;
+            }
+            let readiness = context.client.readiness(&target.service, READ_TIMEOUT).ok().flatten();
+            readiness.is_none_or(|it| it.never_healthy.is_none() || it.migrating.iter().any(|it| it.task == task.id))
+        };
+        let mut unhealthy = tasks.iter().filter(|it| it.task.is_left_unhealthy() && is_own(&it.task));
+        let is_starting = |task: &Task| task.status.state == TaskState::Starting;
+        let found = unhealthy.find(|it| !(self.is_patient && is_starting(&it.task) && has_time(&it.task)))?;
+        let hint = is_starting(&found.task)
+            .then(|| "if it needs longer to start, raise the `start_period` of its health check".to_owned());
+        Some(ServiceFailure { hint, ..self.failure(context, found) })
     }
 
     pub fn has_reported_failure(&self) -> bool {
-        !self.reported.is_empty()
+        !self.reported.is_empty() || self.has_reported_early_exit
     }
 
     /// The newest failure, whether or not it was reported.
@@ -85,7 +126,22 @@ impl FailureWatch {
         failed.order_by_key(|it| it.task.meta.version);
         let after = *self.after.get_or_insert(failed.last().map_or(Revision(0), |it| it.task.meta.version));
         failed.retain(|it| is_own_failure(&self.service, after, &it.task));
+        failed.retain(|it| !self.excuses(it));
         Some(failed)
+    }
+
+    /// The leader decides whether an exit was early when it retires the task.
+    fn excuses(&mut self, failed: &TaskSummary) -> bool {
+        if !self.is_patient || !self.service.spec.annotations.labels.contains_key(KEEPS_UNHEALTHY.key) {
+            return false;
+        }
+        if Record::of(&failed.task).has_exited_early {
+            self.early_exit.get_or_insert_with(|| failed.clone());
+        } else if !failed.task.is_wanted() {
+            return false;
+        }
+        self.has_new_retry |= self.excused.insert(failed.task.id);
+        true
     }
 
     fn failure(&self, context: &CommandContext, found: &TaskSummary) -> ServiceFailure {

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::Filter;
-use crate::base::types::workload::https::status::{Cause, Problem, RouteStatus, Severity, state};
+use crate::base::types::workload::https::status::{Cause, Problem, RouteStatus, Scope, Severity, state};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::heartbeat;
@@ -24,6 +24,10 @@ pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool,
             |route: &RouteStatus| route.problems.first().is_some_and(|it| it.severity == Severity::Pending);
         let patience = match routes.iter().any(is_pending) {
             true => PATIENCE.min(context.timeout),
+            // One entry node may see a moment later than another that a new task answers.
+            false if routes.iter().flat_map(|route| &route.problems).any(|it| it.cause == Cause::WrongPort) => {
+                PROBE_PATIENCE
+            }
             false if routes.iter().all(|route| route.is_applied) => Duration::ZERO,
             false => APPLY_PATIENCE,
         };
@@ -37,16 +41,29 @@ pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool,
             problem.severity = Severity::Pending;
         }
     }
-    for route in routes.iter().filter(|_| !is_quiet) {
-        match is_json {
-            true => tell_json(&json!({ "url": route.url, "service": route.service, "state": state(&route.problems) })),
-            false => tell(&clean(&format!("{}: {} {}", route.service, route.url, outlook(route)))),
+    let mut told = BTreeSet::new();
+    for problem in routes.iter().flat_map(|route| &route.problems) {
+        if problem.severity != Severity::Pending && told.insert(&problem.text) {
+            warn(is_json, &problem.sentence());
         }
     }
-    let mut told = BTreeSet::new();
-    let lasting = routes.iter().flat_map(|route| &route.problems).filter(|it| it.severity != Severity::Pending);
-    lasting.filter(|it| told.insert(it.text.clone())).for_each(|problem| warn(is_json, &problem.sentence()));
+    if !is_quiet {
+        list(&routes, is_json);
+    }
     routes
+}
+
+/// The routes that are not served come last, so that the last line of a deploy never hides one.
+fn list(routes: &[RouteStatus], is_json: bool) {
+    let is_served = |route: &&RouteStatus| route.problems.iter().all(|it| it.severity == Severity::Warning);
+    let (served, others): (Vec<_>, Vec<_>) = routes.iter().partition(is_served);
+    for route in served.into_iter().chain(others) {
+        if is_json {
+            tell_json(&json!({ "url": route.url, "service": route.service, "state": state(&route.problems) }));
+        } else {
+            tell(&clean(&format!("{}: {} {}", route.service, route.url, outlook(route))));
+        }
+    }
 }
 
 fn outlook(route: &RouteStatus) -> String {
@@ -57,12 +74,14 @@ fn outlook(route: &RouteStatus) -> String {
         Some(Problem { severity: Severity::Pending, text, .. }) => {
             format!("is not served yet: {text}; see `skep route ls`")
         }
-        Some(Problem { severity: Severity::Error, .. }) => "does not work".to_owned(),
+        Some(Problem { scope: Scope::Backend, text, .. }) => format!("does not work: {text}"),
+        Some(Problem { text, .. }) => format!("is not served: {text}"),
     }
 }
 
 /// Let's Encrypt usually answers an order within this time.
 const PATIENCE: Duration = Duration::from_secs(10);
 const APPLY_PATIENCE: Duration = Duration::from_secs(1);
+const PROBE_PATIENCE: Duration = Duration::from_secs(3);
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(100);

@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::error::{CommandError, ServiceFailure};
 use super::failures::{self, FailureWatch};
 use super::progress::{Board, Progress};
+use super::verdict::{self, Standard};
 use super::{WaitArgs, cannot, logs, rows};
 use crate::base::sys::order::Order as _;
 use crate::base::sys::time::{Instant, monotonic};
@@ -20,6 +21,7 @@ use crate::base::types::{Code, ObjectId, Revision};
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::output::warn;
+use crate::manager::orchestrator::update;
 use crate::manager::{scheduler, settings};
 use crate::transport::client::{Client, ClientError};
 
@@ -56,6 +58,7 @@ pub struct Waiter {
     is_quiet: bool,
     fails_fast: bool,
     monitored: Monitored,
+    standard: Standard,
     board: Option<Rc<RefCell<Board>>>,
 }
 
@@ -71,7 +74,16 @@ pub enum Monitored {
 struct Watches<'a> {
     services: Vec<(&'a Target, Option<FailureWatch>)>,
     fails_fast: bool,
+    standard: Standard,
     next_at: Instant,
+}
+
+/// One look at a service.
+struct Assessment {
+    summary: ServiceSummary,
+    convergence: Convergence,
+    /// Names the replicas that fit nowhere and are not waited for.
+    warning: Option<String>,
 }
 
 /// `skep service wait`.
@@ -96,13 +108,24 @@ impl Waiter {
             is_quiet: args.quiet || context.out.json,
             fails_fast: args.fail_fast,
             monitored: Monitored::All,
+            standard: Standard::Tasks,
             board: None,
         }
     }
 
-    /// With the same deadline. Its waits end when the first task fails.
+    /// With the same deadline. Its waits also ask that the new tasks answer their routes.
+    pub fn judging_sites(&self) -> Self {
+        Self { standard: Standard::Site, ..self.clone() }
+    }
+
+    /// As [`Self::judging_sites`], and its waits end when the first task fails. They bear with what Compose allows a first start.
     pub fn failing_fast(&self, monitored: Monitored) -> Self {
-        Self { fails_fast: true, monitored, ..self.clone() }
+        Self { fails_fast: true, monitored, standard: Standard::Up, ..self.clone() }
+    }
+
+    /// With a deadline that is at most `limit` from now.
+    pub fn for_at_most(&self, limit: Duration) -> Self {
+        Self { limit: self.limit.min(limit), deadline: self.deadline.min(monotonic() + limit), ..self.clone() }
     }
 
     /// With the same deadline. Its waits show their services on `board`.
@@ -117,10 +140,26 @@ impl Waiter {
     /// Polls until each service has reached its goal, one has failed, or the time is up.
     pub fn wait(&self, context: &mut CommandContext, targets: &[Target]) -> Result<Vec<ServiceSummary>, CommandError> {
         let services = targets.iter().map(|target| (target, None)).collect();
-        let mut watches = Watches { services, fails_fast: self.fails_fast, next_at: monotonic() };
+        let mut watches =
+            Watches { services, standard: self.standard, fails_fast: self.fails_fast, next_at: monotonic() };
+        loop {
+            let converged = self.wait_once(context, targets, &mut watches)?;
+            // The successor of a task that was tried again has yet to show that it lasts.
+            if !watches.take_retries() {
+                return Ok(converged);
+            }
+        }
+    }
+
+    fn wait_once(
+        &self,
+        context: &mut CommandContext,
+        targets: &[Target],
+        watches: &mut Watches<'_>,
+    ) -> Result<Vec<ServiceSummary>, CommandError> {
         let (mut converged, mut watch_until) = (Vec::new(), monotonic());
         for target in targets {
-            let summary = self.wait_for(context, target, &mut watches)?;
+            let summary = self.wait_for(context, target, watches)?;
             watch_until = watch_until.max(monotonic() + self.aftermath(target, &summary));
             converged.push(summary);
         }
@@ -139,7 +178,8 @@ impl Waiter {
             let has_failed = watches.services[index].1.as_ref().is_some_and(FailureWatch::has_reported_failure);
             let is_doubtful = has_failed && target.written.is_some() && !is_proven(target, summary);
             if is_doubtful || total_failure(context, target).is_some() {
-                *summary = self.wait_again(context, target, &mut watches)?;
+                *summary = self.wait_again(context, target, watches)?;
+                watches.look(context, &mut progress, REASON_PATIENCE)?;
             }
         }
         Ok(converged)
@@ -183,23 +223,20 @@ impl Waiter {
     fn wait_for(
         &self,
         context: &mut CommandContext,
-        Target { service, goal, .. }: &Target,
+        target @ Target { service, goal, .. }: &Target,
         watches: &mut Watches<'_>,
     ) -> Result<ServiceSummary, CommandError> {
         let (mut poll, mut progress) = (self.poll(), self.progress());
         let (mut name, mut state) = (service.clone(), None);
         loop {
-            match observe(&mut context.client, service, goal, poll.read_timeout()) {
-                Ok((summary, convergence)) => {
+            match assess(&mut context.client, target, self.standard, poll.read_timeout()) {
+                Ok(Assessment { summary, convergence, warning }) => {
                     name.clone_from(&summary.service.spec.annotations.name);
                     let counts = counts(&summary, goal);
-                    let unplaced = matches!(convergence, Convergence::Converging { .. })
-                        .then(|| left_unplaced(&mut context.client, &summary, goal))
-                        .flatten();
-                    match if unplaced.is_some() { Convergence::Converged } else { convergence } {
+                    match convergence {
                         Convergence::Converged => {
                             progress.service(&name, &counts, true, || slots(&mut context.client, &summary));
-                            if let Some(warning) = unplaced {
+                            if let Some(warning) = warning {
                                 progress.leave();
                                 progress.clear();
                                 warn(context.out.json, &warning);
@@ -207,14 +244,7 @@ impl Waiter {
                             return Ok(summary);
                         }
                         Convergence::Failed { reason, task } => {
-                            let log = task.map(|task| logs::last_lines(&context.client, task)).unwrap_or_default();
-                            return Err(CommandError::ServiceFailed(ServiceFailure {
-                                service: name,
-                                reason,
-                                task,
-                                log,
-                                hint: None,
-                            }));
+                            return Err(failed(context, name, reason, task));
                         }
                         Convergence::Converging { obstacle } => {
                             let state = state.insert(with_obstacle(counts, &obstacle));
@@ -252,6 +282,15 @@ impl Waiter {
 }
 
 impl Watches<'_> {
+    /// Whether a task was tried again since the last call.
+    fn take_retries(&mut self) -> bool {
+        let mut has_retried = false;
+        for watch in self.services.iter_mut().filter_map(|(_, watch)| watch.as_mut()) {
+            has_retried |= watch.take_retry();
+        }
+        has_retried
+    }
+
     fn look_if_due(&mut self, context: &mut CommandContext, progress: &mut Progress) -> Result<(), CommandError> {
         if monotonic() >= self.next_at { self.look(context, progress, REASON_PATIENCE) } else { Ok(()) }
     }
@@ -267,7 +306,8 @@ impl Watches<'_> {
             if watch.is_none() {
                 // A manager that does not answer would cost this time for each service.
                 let Ok(summary) = context.client.service(&target.service, false, Duration::from_secs(1)) else { break };
-                *watch = Some(FailureWatch::new(summary.service, target));
+                let is_patient = !self.fails_fast || self.standard == Standard::Up;
+                *watch = Some(FailureWatch::new(summary.service, target, is_patient));
             }
             let Some(watch) = watch else { continue };
             while let Some(failure) = watch.next_failure(context) {
@@ -277,12 +317,16 @@ impl Watches<'_> {
                 progress.clear();
                 failures::report(context.out.json, &failure);
             }
+            if let Some(exit) = watch.first_early_exit(context) {
+                progress.clear();
+                failures::report(context.out.json, &exit);
+            }
             if let Some(failure) = self.fails_fast.then(|| watch.unhealthy_task(context, target)).flatten() {
                 return Err(CommandError::ServiceFailed(failure));
             }
             watch.warn_of_reasons(context, progress, patience);
-            if progress.is_board() && target.written.is_some() {
-                show_on_board(&mut context.client, target, progress);
+            if self.standard == Standard::Up && target.written.is_some() {
+                look_at_service(context, target, progress)?;
             }
         }
         // Large services are looked at less often, so that watching them does not slow them down.
@@ -322,6 +366,32 @@ impl Poll {
 /// Whether a read failed because there is no leader, or because the local manager is restarting.
 pub const fn is_transient(error: &ClientError) -> bool {
     matches!(Exit::of(error.status().code), Exit::Unavailable | Exit::Unknown)
+}
+
+fn assess(
+    client: &mut Client,
+    target: &Target,
+    standard: Standard,
+    timeout: Duration,
+) -> Result<Assessment, ClientError> {
+    let (summary, mut convergence) = observe(client, &target.service, &target.goal, timeout)?;
+    let mut warning = None;
+    if matches!(convergence, Convergence::Converging { .. }) {
+        warning = left_unplaced(client, &summary, &target.goal);
+    }
+    if warning.is_some() {
+        convergence = Convergence::Converged;
+    }
+    let has_only_to_start = matches!((&target.goal, &convergence), (Goal::Started, Convergence::Converged));
+    if !has_only_to_start {
+        convergence = verdict::judge(client, &summary, convergence, standard, timeout)?;
+    }
+    Ok(Assessment { summary, convergence, warning })
+}
+
+fn failed(context: &CommandContext, service: String, reason: String, task: Option<ObjectId>) -> CommandError {
+    let log = task.map(|task| logs::last_lines(&context.client, task)).unwrap_or_default();
+    CommandError::ServiceFailed(ServiceFailure { service, reason, task, log, hint: None })
 }
 
 fn observe(
@@ -364,12 +434,21 @@ fn observe(
     Ok((summary, convergence))
 }
 
-/// The command may be waiting for another service meanwhile.
-fn show_on_board(client: &mut Client, Target { service, goal, .. }: &Target, progress: &mut Progress) {
-    let Ok((summary, convergence)) = observe(client, service, goal, Duration::from_secs(1)) else { return };
-    let obstacle = if let Convergence::Converging { obstacle } = &convergence { obstacle.as_str() } else { "" };
-    let (state, is_done) = (with_obstacle(counts(&summary, goal), obstacle), convergence == Convergence::Converged);
-    progress.service(&summary.service.spec.annotations.name, &state, is_done, Vec::new);
+/// Fails if the service has, and otherwise updates its line of the board. The command may be waiting for another one meanwhile.
+fn look_at_service(context: &mut CommandContext, target: &Target, progress: &mut Progress) -> Result<(), CommandError> {
+    let assessed = assess(&mut context.client, target, Standard::Up, Duration::from_secs(1));
+    let Ok(Assessment { summary, convergence, .. }) = assessed else { return Ok(()) };
+    let name = &summary.service.spec.annotations.name;
+    let is_done = convergence == Convergence::Converged;
+    let obstacle = match convergence {
+        Convergence::Failed { reason, task } => return Err(failed(context, name.clone(), reason, task)),
+        Convergence::Converging { obstacle } => obstacle,
+        Convergence::Converged => String::new(),
+    };
+    if progress.is_board() {
+        progress.service(name, &with_obstacle(counts(&summary, &target.goal), &obstacle), is_done, Vec::new);
+    }
+    Ok(())
 }
 
 fn with_obstacle(counts: String, obstacle: &str) -> String {
@@ -380,14 +459,19 @@ fn with_obstacle(counts: String, obstacle: &str) -> String {
 fn left_unplaced(client: &mut Client, summary: &ServiceSummary, goal: &Goal) -> Option<String> {
     let service = &summary.service;
     let is_over = summary.update == Convergence::Converged && summary.running > 0 && !service.spec.mode.is_job();
-    // A write that has replaced no task waits for every replica, as a scale does. Otherwise a failed one would pass when repeated.
-    if !(is_over && service.update_status.is_some() && matches!(goal, Goal::Update | Goal::OwnUpdate(_))) {
+    if !(is_over && matches!(goal, Goal::Update | Goal::OwnUpdate(_))) {
         return None;
     }
     let filter = TaskFilter { states: vec![TaskState::Pending], ..TaskFilter::of_service(service.id.to_string()) };
     let mut tasks = client.tasks(&filter, false, Duration::from_secs(5)).ok()?;
     tasks.retain(|it| scheduler::is_due(&it.task) && !it.task.status.error.is_empty());
     tasks.order_by_key(rows::task_order);
+    // Replicas that a write has added are waited for, as in a scale. So they are when that write is repeated.
+    let keeps_count = !update::was_left_unchanged(service)
+        && service.previous_spec.as_ref().is_some_and(|previous| previous.mode == service.spec.mode);
+    if service.update_status.is_none() && !keeps_count && tasks.iter().any(|it| it.sequence == 0) {
+        return None;
+    }
     let first = tasks.first().filter(|_| summary.up_to_date + tasks.len() as u64 == summary.desired)?;
     let mut names = Vec::from_iter(tasks.iter().take(MAX_NAMED_SLOTS).map(|it| it.name.as_str())).join(", ");
     if tasks.len() > MAX_NAMED_SLOTS {
@@ -408,7 +492,7 @@ fn total_failure(context: &mut CommandContext, target: &Target) -> Option<Servic
     target.written?;
     let summary = context.client.service(&target.service, false, Duration::from_secs(1)).ok()?;
     let is_down = summary.running == 0 && summary.desired > 0 && !summary.service.spec.mode.is_job();
-    is_down.then(|| FailureWatch::new(summary.service, target).last_failure(context)).flatten()
+    is_down.then(|| FailureWatch::new(summary.service, target, true).last_failure(context)).flatten()
 }
 
 /// Whether a rollback has replaced `version` or a later one. A spec's version is that of the service that it replaced.

@@ -8,6 +8,7 @@ use super::former::Reading;
 use super::lease::Lease;
 use super::observer::{Observer, Report};
 use super::steps::{self, Run, Stopped};
+use super::untouched::Untouched;
 use super::{history, mounts, resolve, rollback, tasks_of, with_warnings};
 use crate::base::types::object::Runtime;
 use crate::base::types::workload::TaskFilter;
@@ -73,14 +74,29 @@ pub fn deploy(
     let lease = Lease::take_for_commit(context, &name, Purpose::Deploy, options.commit, &waiter).map_err(cannot)?;
     // Only --timeout also counts the wait for the lease.
     let waiter = if context.is_limited { waiter } else { Waiter::new(context, args.wait) };
-    let waiter = Some(waiter).filter(|_| args.detach != Some(true));
-    let mut run = Run { lease: &lease, observer: &mut *observer, waiter, stays_up: options.stays_up, settled: None };
+    let waits = args.detach != Some(true);
+    let mut run = Run {
+        lease: &lease,
+        observer: &mut *observer,
+        waiter: waits.then(|| waiter.clone()),
+        stays_up: options.stays_up,
+        settled: None,
+    };
     let mut has_unknown_image = false;
     let planned = plan(context, stack, args, run.observer).and_then(|plan| settle_storage(context, &lease, plan));
     let mut result = match planned {
         Ok(mut plan) => {
             has_unknown_image = plan.storage.has_unknown_image && run.waiter.is_some();
-            run.carry_out(context, &mut plan)
+            // A swarm without revisions cannot tell which specs have worked.
+            let untouched = if waits && lease.is_held() {
+                Untouched::find(context, &name, &plan)
+            } else {
+                Ok(Untouched::default())
+            };
+            match untouched {
+                Ok(untouched) => run.carry_out(context, &mut plan, &untouched),
+                Err(failure) => Err(cannot(failure).into()),
+            }
         }
         Err(error) => Err(cannot(repeatable(error)).into()),
     };
@@ -88,7 +104,7 @@ pub fn deploy(
     if options.rolls_back
         && let Err(Stopped { error, has_failed: true }) = &mut result
     {
-        outcome = rollback::undo(context, &lease, &name, args.wait, observer, error);
+        outcome = rollback::undo(context, &lease, &name, args.wait, &waiter, observer, error);
     }
     let has_revisions = lease.is_held();
     lease.finish(context, outcome);

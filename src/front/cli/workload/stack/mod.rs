@@ -7,6 +7,7 @@ mod former;
 mod git;
 mod history;
 mod lease;
+mod migrations;
 mod mounts;
 mod observer;
 mod project;
@@ -14,6 +15,7 @@ mod resolve;
 mod rollback;
 mod steps;
 mod switch;
+mod untouched;
 mod up;
 
 use std::collections::BTreeMap;

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::mounts;
 use crate::base::types::Kind;
+use crate::base::types::workload::ServiceSummary;
 use crate::front::cli::workload::service::CommandError;
 use crate::front::cli::workload::service::wait::{Target, Waiter};
 use crate::front::command::context::CommandContext;
@@ -33,6 +34,9 @@ pub trait Observer {
     fn wait(&mut self, context: &mut CommandContext, waiter: &Waiter, targets: &[Target]) -> Result<(), CommandError> {
         waiter.wait(context, targets).map(drop)
     }
+
+    /// At the end of a deploy, for each service that it has not waited for because it has not changed it.
+    fn left_alone(&mut self, _summary: &ServiceSummary) {}
 
     fn rolling_back(&mut self, _context: &mut CommandContext, _cause: &CommandError, _to: u64) {}
 }

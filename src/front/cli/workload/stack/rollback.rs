@@ -2,22 +2,24 @@
 
 use super::args::RollbackArgs;
 use super::change::swarm;
-use super::history;
 use super::lease::Lease;
 use super::observer::{Observer, Report};
 use super::steps::{self, Run, Stopped};
+use super::untouched::Untouched;
 use super::with_warnings;
+use super::{history, migrations};
 use crate::base::types::Code;
+use crate::base::types::api::Filter;
 use crate::base::types::workload::revision::{DeployOutcome, Purpose, StackHistory, StackRevision};
 use crate::front::cli::workload::image::push::repeatable;
 use crate::front::cli::workload::service::wait::Waiter;
-use crate::front::cli::workload::service::{CommandError, WaitArgs};
+use crate::front::cli::workload::service::{CommandError, WaitArgs, sites};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::output::{tell, warn};
 use crate::front::command::question::ask;
-use crate::front::stack::{Action, Rollback, Warnings};
+use crate::front::stack::{Action, Rollback, Warnings, stack_labels};
 
 pub fn run(context: &mut CommandContext, stack: &str, args: &RollbackArgs) -> Result<(), CommandError> {
     let (json, report) = (context.out.json, &mut Report::new(args.dry_run));
@@ -46,20 +48,24 @@ pub fn run(context: &mut CommandContext, stack: &str, args: &RollbackArgs) -> Re
     };
     let outcome = run.outcome(&result);
     lease.finish(context, outcome);
-    result.map_err(|stopped| *stopped.error)
+    result.map_err(|stopped| *stopped.error)?;
+    let filter = Filter { labels: stack_labels(Some(stack)), ..Filter::default() };
+    sites::announce(context, &filter, args.detach != Some(true), args.quiet);
+    Ok(())
 }
 
 /// Returns the stack to its last good revision after `cause` has ended a deploy. The error then says what runs.
-/// The outcome is that of the rollback, if one has begun.
+/// The outcome is that of the rollback, if one has begun. `waiter` has the deadline of the deploy.
 pub fn undo(
     context: &mut CommandContext,
     lease: &Lease,
     stack: &str,
     wait: WaitArgs,
+    waiter: &Waiter,
     observer: &mut dyn Observer,
     cause: &mut CommandError,
 ) -> DeployOutcome {
-    let (to, rollback) = match plan_undo(context, lease, stack) {
+    let (to, rollback) = match plan_undo(context, lease, stack, waiter) {
         Ok(planned) => planned,
         Err(why) => {
             explain(cause, format!("nothing was rolled back, and the services stay as they were deployed: {why}"));
@@ -87,7 +93,12 @@ pub fn undo(
 }
 
 /// The error says why there is no rollback.
-fn plan_undo(context: &mut CommandContext, lease: &Lease, stack: &str) -> Result<(u64, Rollback), String> {
+fn plan_undo(
+    context: &mut CommandContext,
+    lease: &Lease,
+    stack: &str,
+    waiter: &Waiter,
+) -> Result<(u64, Rollback), String> {
     if !lease.is_held() {
         return Err("revisions need this version of skep on every manager".to_owned());
     }
@@ -102,6 +113,15 @@ fn plan_undo(context: &mut CommandContext, lease: &Lease, stack: &str) -> Result
     if !rollback.risks.is_empty() {
         let risks = rollback.risks.join(", and ");
         return Err(format!("in revision {to}, {risks}; `skep stack rollback --to {to} {stack}` asks and rolls back"));
+    }
+    if let Some(task) =
+        migrations::wait(context, &rollback.plan, waiter).map_err(|error| error.into_status().message)?
+    {
+        return Err(format!(
+            "{}; `skep stack logs {stack}` prints its output, `skep up` waits again (see the label skep.update.deadline), \
+             and `skep stack rollback --to {to} {stack}` asks and rolls back",
+            task.text
+        ));
     }
     Ok((to, rollback))
 }
@@ -120,7 +140,7 @@ fn plan(context: &mut CommandContext, stack: &str, args: &RollbackArgs) -> Resul
     };
     // An unfinished revision with the same specs is still to be waited for.
     let must_differ = args.to.is_none() && history.revisions.last().is_some_and(StackRevision::is_good);
-    let (to, rollback) = loop {
+    let (to, mut rollback) = loop {
         let to = next.ok_or_else(|| {
             Failure::refused(Code::FailedPrecondition, "it has no earlier revision that has worked")
                 .with_hint(format!("{listed}, and --to chooses any of them"))
@@ -132,6 +152,7 @@ fn plan(context: &mut CommandContext, stack: &str, args: &RollbackArgs) -> Resul
         }
         next = history.good_before(to);
     };
+    rollback.risks.extend(migrations::at_risk(context, &rollback.plan)?.into_iter().map(|task| task.text));
     if !context.out.json && !args.quiet {
         tell(&clean(&format!("{} {stack} to revision {to}", if args.dry_run { "would return" } else { "returning" })));
     }
@@ -160,12 +181,15 @@ fn carry_out(context: &mut CommandContext, run: &mut Run<'_>, to: u64, rollback:
     let Rollback { mut plan, settled, .. } = rollback;
     run.lease.roll_back(context, to).map_err(repeatable)?;
     run.settled = Some(settled);
-    run.carry_out(context, &mut plan)
+    run.carry_out(context, &mut plan, &Untouched::default())
 }
 
 fn explain(error: &mut CommandError, sequel: String) {
     match error {
-        CommandError::ServiceFailed(failure) => failure.hint = Some(sequel),
+        CommandError::ServiceFailed(failure) => {
+            let remedy = failure.hint.take().map(|hint| format!("; {hint}")).unwrap_or_default();
+            failure.hint = Some(format!("{sequel}{remedy}"));
+        }
         // The hint of a refusal says how to mend the files.
         CommandError::Failure(it) if it.exit == Exit::Refused && !it.hint.is_empty() => {
             it.hint = format!("{}; {sequel}", it.hint);

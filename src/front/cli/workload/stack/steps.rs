@@ -1,9 +1,11 @@
 //! Takes the steps of a plan under the stack's lease, and waits for their services.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::lease::Lease;
 use super::observer::Observer;
+use super::untouched::{self, Untouched};
 use crate::base::sys::order::Order as _;
 use crate::base::types::workload::revision::DeployOutcome;
 use crate::base::types::{Code, Kind};
@@ -42,28 +44,45 @@ impl From<Failure> for Stopped {
 }
 
 impl Run<'_> {
-    pub fn carry_out(&mut self, context: &mut CommandContext, plan: &mut DeployPlan) -> Result<(), Stopped> {
+    pub fn carry_out(
+        &mut self,
+        context: &mut CommandContext,
+        plan: &mut DeployPlan,
+        untouched: &Untouched,
+    ) -> Result<(), Stopped> {
         self.observer.planned(context, plan);
         let (mut targets, mut reached) = (Vec::<(String, Target)>::new(), BTreeMap::new());
         let mut has_written = false;
         let applied = (0..plan.steps.len()).try_for_each(|index| {
-            self.await_dependencies(context, &plan.steps[index], &targets, &mut reached)?;
+            self.await_dependencies(context, &plan.steps[index], &targets, untouched, &mut reached)?;
             let written = apply(context, self.lease, plan, index).map_err(|failure| {
                 let is_rejected = failure.exit == Exit::Refused && failure.code != Code::Aborted.name();
                 Stopped { has_failed: has_written && is_rejected, error: Box::new(failure.into()) }
             })?;
             let step = &plan.steps[index];
             has_written |= step.kind == Kind::Service && written.is_some();
-            targets.extend(self.target(step, written).map(|target| (step.name.clone(), target)));
+            if let Some(mut target) = self.target(step, written) {
+                target.written = target.written.or(untouched.unproven.get(&step.name).copied());
+                targets.push((step.name.clone(), target));
+            }
             Ok::<_, Stopped>(self.observer.step(context, step)?)
         });
         self.observer.applied(context)?;
         applied?;
+        let (left_alone, mut targets): (Vec<_>, Vec<_>) =
+            targets.into_iter().partition(|(name, _)| untouched.left_alone.contains_key(name));
         targets.retain(|(name, _)| self.stays_up || reached.get(name).is_none_or(|it| *it == Condition::Started));
         let mut targets = Vec::from_iter(targets.into_iter().map(|(_, target)| target));
         // Updates first: they always end, and a new service may wait in vain for one that was rolled back.
         targets.order_by_key(|target| !matches!(target.goal, Goal::OwnUpdate(_)));
-        self.wait(context, &targets, Monitored::Written)
+        self.wait(context, &targets, Monitored::Written)?;
+        for (_, target) in left_alone {
+            // The deploy has succeeded, whether or not this read does.
+            let Ok(summary) = context.client.service(&target.service, false, context.timeout) else { break };
+            self.observer.left_alone(&summary);
+            untouched::warn_of(context.out.json, &summary);
+        }
+        Ok(())
     }
 
     pub fn outcome(&self, result: &Result<(), Stopped>) -> DeployOutcome {
@@ -81,12 +100,26 @@ impl Run<'_> {
         context: &mut CommandContext,
         step: &Step,
         written: &[(String, Target)],
+        untouched: &Untouched,
         reached: &mut BTreeMap<String, Condition>,
     ) -> Result<(), Stopped> {
         for (name, target) in written {
             let Some(condition) = step.after.get(name).filter(|it| reached.get(name) < Some(*it)) else { continue };
             let goal = if *condition == Condition::Started { Goal::Started } else { target.goal.clone() };
             let target = Target { service: target.service.clone(), goal, written: target.written };
+            // Nothing may start before the migration that it needs has ended, whoever has begun that.
+            if *condition != Condition::Completed
+                && let Some(summary) = untouched.left_alone.get(name)
+            {
+                if summary.running == 0
+                    && let Some(waiter) = &self.waiter
+                {
+                    // The end of the deploy warns of a service that is still down.
+                    let _ = self.observer.wait(context, &waiter.for_at_most(DEPENDENCY_PATIENCE), &[target]);
+                }
+                reached.insert(name.clone(), *condition);
+                continue;
+            }
             self.wait(context, &[target], Monitored::None).inspect_err(|_| {
                 let why = match self.settled {
                     None => format!("the deploy stops before {}, which depends on {name}", step.name),
@@ -101,8 +134,8 @@ impl Run<'_> {
 
     fn wait(&mut self, context: &mut CommandContext, targets: &[Target], monitored: Monitored) -> Result<(), Stopped> {
         let Some(waiter) = &self.waiter else { return Ok(()) };
-        let strict = self.stays_up.then(|| waiter.failing_fast(monitored));
-        self.observer.wait(context, strict.as_ref().unwrap_or(waiter), targets).map_err(|error| {
+        let waiter = if self.stays_up { waiter.failing_fast(monitored) } else { waiter.judging_sites() };
+        self.observer.wait(context, &waiter, targets).map_err(|error| {
             let has_failed = match &error {
                 // The time may have run out only because no manager has answered.
                 CommandError::Failure(it) => {
@@ -151,3 +184,6 @@ pub fn apply(
     let attempted = || format!("cannot {} {} {}", step.action().name(), step.kind, clean(&step.name));
     written.map_err(|error| repeatable(error).while_attempting(attempted))
 }
+
+/// How long a deploy waits for a dependency that it has not changed, and that has no running task.
+const DEPENDENCY_PATIENCE: Duration = Duration::from_secs(15);

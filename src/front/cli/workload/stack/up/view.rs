@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::UpArgs;
 use crate::base::types::Kind;
 use crate::base::types::api::Filter;
+use crate::base::types::workload::ServiceSummary;
 use crate::base::types::workload::https::route;
 use crate::front::cli::workload::service::progress::Board;
 use crate::front::cli::workload::service::wait::{Target, Waiter};
@@ -176,6 +177,14 @@ impl Observer for View<'_> {
         }
         board.clear();
         waited.map(drop)
+    }
+
+    fn left_alone(&mut self, summary: &ServiceSummary) {
+        let mut board = self.board.borrow_mut();
+        if board.is_live() {
+            board.set(&summary.service.spec.annotations.name, "unchanged", false);
+            board.clear();
+        }
     }
 
     fn rolling_back(&mut self, _: &mut CommandContext, _: &CommandError, to: u64) {

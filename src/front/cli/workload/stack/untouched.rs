@@ -1,0 +1,78 @@
+//! The services that a deploy leaves alone. What is wrong with them is a warning, because a fix is most urgent just then.
+//!
+//! An unchanged service whose spec has never worked is not among them. Otherwise a failed deploy would pass when repeated.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{history, services_of};
+use crate::base::types::workload::revision::{DeployOutcome, StackHistory};
+use crate::base::types::workload::{Convergence, ServiceSummary, TaskFilter};
+use crate::base::types::{Kind, Revision};
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::warn;
+use crate::front::stack::{Action, Change, DeployPlan, Step};
+
+/// The services of a plan that the files have not changed, by name.
+#[derive(Default)]
+pub struct Untouched {
+    /// Their specs have worked. Each is as it was before the deploy.
+    pub left_alone: BTreeMap<String, ServiceSummary>,
+    /// Their specs have yet to work. Each has the revision after which a failure of its tasks is news.
+    pub unproven: BTreeMap<String, Revision>,
+}
+
+impl Untouched {
+    pub fn find(context: &mut CommandContext, stack: &str, plan: &DeployPlan) -> Result<Self, Failure> {
+        let proven = proven_services(&history::read(context, stack)?);
+        let steps = || plan.steps.iter().filter(|step| step.kind == Kind::Service);
+        let has_real_change = steps().any(|step| step.action() != Action::Keep && !is_only_restarted(step));
+        let mut untouched = Self::default();
+        for summary in services_of(context, Some(stack))? {
+            let name = summary.service.spec.annotations.name.clone();
+            let Some(step) = steps().find(|step| step.name == name) else { continue };
+            let is_kept = step.action() == Action::Keep;
+            // As with Compose, each deploy starts a dead service again. If it stays dead, the other changes must still stand.
+            let is_dead = matches!(summary.tasks, Convergence::Failed { .. }) && !summary.service.spec.mode.is_job();
+            let is_revived = is_dead && is_only_restarted(step) && has_real_change;
+            if proven.contains(&name) && (is_kept || is_revived) {
+                untouched.left_alone.insert(name, summary);
+            } else if is_kept {
+                let filter = TaskFilter::of_service(summary.service.id.to_string());
+                let versions = context.client.tasks_as(&filter, false, context.timeout, |it| it.task.meta.version)?;
+                untouched.unproven.insert(name, versions.into_iter().fold(summary.service.meta.version, Revision::max));
+            }
+        }
+        Ok(untouched)
+    }
+}
+
+/// Warns if a service that was left alone is not as it should be.
+pub fn warn_of(json: bool, summary: &ServiceSummary) {
+    let detail = match &summary.tasks {
+        Convergence::Converged => return,
+        Convergence::Failed { reason, .. } => reason,
+        Convergence::Converging { obstacle } => obstacle,
+    };
+    let ServiceSummary { service, running, desired, .. } = summary;
+    if running >= desired {
+        return;
+    }
+    let name = &service.spec.annotations.name;
+    let detail = if detail.is_empty() { String::new() } else { format!(" ({detail})") };
+    let state = format!("runs {running} of {desired} tasks{detail}");
+    warn(json, &format!("{name}, which this deploy has not changed, {state}; see `skep service why {name}`"));
+}
+
+fn is_only_restarted(step: &Step) -> bool {
+    let is_forced = |change: &Change| matches!(change, Change::Field(name) if name == "force_update");
+    step.changes.iter().any(is_forced)
+        && step.changes.iter().all(|it| is_forced(it) || matches!(it, Change::UpdateStatus(_)))
+}
+
+/// The services whose present spec was part of a good revision. Nobody has waited for a detached one.
+fn proven_services(history: &StackHistory) -> BTreeSet<String> {
+    let good = history.revisions.iter().rfind(|it| it.is_good() && it.outcome != DeployOutcome::Detached);
+    let Some((good, newest)) = good.zip(history.revisions.last()) else { return BTreeSet::new() };
+    history.specs_of(newest.number).filter(|kept| kept.first <= good.number).map(|kept| kept.service.clone()).collect()
+}
