@@ -19,7 +19,7 @@ fn a_site_is_explained_from_enabling_to_disabling() {
     m.install_webapp();
     m.start_node(&format!("--executor process --http {HTTP} --ui"));
     let created = m.skep(&format!("service create --name shop --label skep.route=shop.lan:80 {}", WebApp::process()));
-    assert!(created.stderr.contains("shop: https://shop.lan does not work") && created.stderr.contains("HTTPS is off"));
+    assert!(created.stderr.contains("shop: https://shop.lan is not served") && created.stderr.contains("HTTPS is off"));
     assert_eq!(created.ok().lines().count(), 1);
     m.skep("https enable --constraint node.labels.entry==true").refused_with_hint(3, &["no node matches"]);
     m.skep(&format!("https enable --floating-ip {}", m.address)).refused_with_hint(3, &["an address of node m"]);
@@ -90,8 +90,8 @@ fn the_faults_of_names_and_backends_are_told_apart() {
         ("plain", "port=80,scheme=https", WebApp::process(), "wrong_scheme"),
     ] {
         let flags = format!("--name {name} --constraint node.role==worker --label skep.route=host={name}.lan,{fields}");
-        let said = m.skep(&format!("service create {flags} {program}")).stderr;
-        assert!(said.contains(&format!("https://{name}.lan does not work")), "{said}");
+        m.skep(&format!("service create --label skep.update.deadline=3s {flags} {program}"))
+            .refused(7, &["of its route"]);
         w.sh(&format!("curl -sk --resolve {name}.lan:443:127.0.0.1 https://{name}.lan/")).ok();
         until_state(&m, &format!("{name}.lan"), state);
     }

@@ -60,4 +60,5 @@ mod tutorial;
 mod up;
 mod upgrade;
 mod users;
+mod verdicts;
 mod versions;

@@ -49,6 +49,9 @@ fn unanswered(view: &View<'_>, tasks: &[&Task]) -> Option<Delay> {
         since_ms = since_ms.max(view.service.meta.updated_at.0);
     }
     let is_overdue = !is_served && view.has_passed(since_ms, failure.limit_ms(view, task));
+    if failure.result == ProbeResult::Pending && !view.has_passed(since_ms, STRAGGLER_MS) {
+        return Some(Delay { task: task.id, ..Delay::default() });
+    }
     let text = if is_overdue { failure.text_with_remedy() } else { failure.text() };
     Some(delay(view, task, &text, is_overdue))
 }

@@ -38,6 +38,7 @@ mod standby;
 mod tools;
 mod unplaced;
 mod updates;
+mod verdicts;
 mod volumes;
 mod wording;
 

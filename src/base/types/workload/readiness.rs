@@ -26,7 +26,7 @@ pub struct Readiness {
 #[serde(default)]
 pub struct Delay {
     pub task: ObjectId,
-    /// A clause for people, which names the task.
+    /// A clause for people, which names the task. It is empty during the moment that an ordinary probe takes.
     pub text: String,
     /// The task has used up its time.
     pub is_overdue: bool,

@@ -1,0 +1,134 @@
+//! Guarantee 23: the exit code of a deploy says whether the services that it has changed work.
+
+use serde_json::{Value, json};
+
+use crate::frame::{Host, Lan};
+use crate::needs;
+
+/// A Compose project on a swarm of one node.
+struct Project {
+    host: Host,
+    image: String,
+    _lan: Lan,
+}
+
+impl Project {
+    fn start() -> Option<Self> {
+        let lan = Lan::start()?;
+        let host = lan.host("m");
+        host.start_node("--containers builtin");
+        Some(Self { host, image: lan.push("app:1", "exec sleep 1000"), _lan: lan })
+    }
+
+    /// Writes the file. A service's `entrypoint` is a script.
+    fn write(&self, mut services: Value) {
+        for service in services.as_object_mut().unwrap().values_mut() {
+            service["image"] = json!(self.image);
+            service["entrypoint"] = json!(["sh", "-c", service["entrypoint"]]);
+            service["stop_signal"] = json!("KILL");
+            service.as_object_mut().unwrap().entry("restart").or_insert(json!("always"));
+        }
+        let file = json!({ "name": "shop", "services": services, "volumes": { "data": {} } });
+        self.host.write("compose.yaml", file.to_string());
+    }
+
+    /// Runs a command, and checks its exit code and a part of what it says.
+    #[track_caller]
+    fn check(&self, line: &str, code: u8, text: &str) -> String {
+        let said = self.host.sh_within(PATIENCE, &format!("skep {line} 2>&1; echo exit $?")).ok();
+        println!("$ skep {line}\n{said}");
+        assert!(said.trim_end().ends_with(&format!("exit {code}")) && said.contains(text), "expected {code}: {text}");
+        said
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_version_that_its_route_cannot_reach_fails_the_deploy_and_no_request() {
+    if !needs::tool("haproxy") {
+        return;
+    }
+    let Some(project) = Project::start() else { return };
+    let write = |address: &str, route: &str| {
+        project.write(json!({ "web": {
+            "entrypoint": format!("mkdir -p /www; echo ok >/www/index.html; sleep 4; exec httpd -f -h /www -p {address}"),
+            "deploy": { "labels": { "skep.route": format!("host=shop.lan,{route}"), "skep.update.deadline": "12s" } },
+        }}));
+    };
+    project.host.skep("https enable").ok();
+    write("127.0.0.1:80", "port=80");
+    project.check("up", 7, "must listen on 0.0.0.0:80");
+    project.check("up", 7, "no earlier revision has run");
+    write("80", "port=80");
+    project.check("up", 0, "https://shop.lan is served");
+
+    let ask = "curl -sk -m 5 -o /dev/null -w '%{http_code}\\n' --resolve shop.lan:443:127.0.0.1 https://shop.lan/";
+    project.host.write("visit", format!("while sleep 0.05; do {ask} >>codes; done"));
+    project.host.spawn("visitor", "sh visit");
+    write("127.0.0.1:80", "port=80");
+    project.check("up", 7, "was rolled back");
+    project.check("stack deploy --compose", 7, "refuses connections");
+    write("80", "port=81");
+    project.check("up", 7, "port 81");
+    write("0.0.0.0:80", "port=80");
+    project.check("up", 0, "is served");
+    project.check("stack rollback --to 1", 7, "refuses connections");
+    project.check("up", 0, "is served");
+    assert_eq!(project.host.sh("sort -u codes").ok().trim(), "200");
+
+    // This replaces no task.
+    project.check("service update --label-add skep.route=host=shop.lan,port=80,scheme=https shop_web", 7, "its route");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_deploy_bears_with_a_migration_and_with_a_program_that_exits_without_its_database() {
+    let Some(project) = Project::start() else { return };
+    let write = |seconds: u32, app: &str, restart: &str| {
+        project.write(json!({
+            "db": {
+                "entrypoint": format!("sleep {seconds}; echo {seconds} >>/data/log; exec httpd -f -h /data"),
+                "healthcheck": { "test": "wget -qO- 127.0.0.1/log", "interval": "1s", "retries": 1, "start_period": "1s" },
+                "volumes": ["data:/data"],
+            },
+            "app": { "entrypoint": format!("{app} && exec sleep 1000{seconds}"), "restart": restart },
+        }));
+    };
+    let app = "sleep 1; wget -qO- db/log";
+    for seconds in [8, 9] {
+        write(seconds, app, "always");
+        project.check("up", 0, "it is tried again");
+    }
+    write(15, "sleep 3; false", "no");
+    project.check("up", 7, "its rollback waits");
+    project.check("exec shop_db cat /data/log", 0, "\n15\n");
+    write(20, "true", "always");
+    project.check("up --timeout 8s", 4, "may be migrating");
+    project.check("up", 0, "");
+    project.check("stack rm shop", 0, "");
+    write(1, "true", "always");
+    assert!(!project.check("up", 0, "").contains("no suitable node"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_deploy_answers_only_for_the_services_that_it_has_changed() {
+    let Some(project) = Project::start() else { return };
+    let write = |script: &str, constraint: &str| {
+        let service = |script: &str, constraint: &str| json!({ "entrypoint": script, "deploy": { "placement": { "constraints": [constraint] } } });
+        project
+            .write(json!({ "web": service("sleep 1000", "node.labels.full!=1"), "mail": service(script, constraint) }));
+    };
+    write("sleep 1000", "node.role==manager");
+    project.check("up", 0, "");
+    project.host.skep("node update --label-add full=1 m").ok();
+    write("sleep 2000", "node.role==manager");
+    project.check("up", 0, "shop_web, which this deploy has not changed");
+    write("sleep 2000", "node.role==worker");
+    project.check("up", 7, "no node of the swarm can run its tasks: 1 lacks node.role==worker");
+    write("sleep 2; false", "node.role==manager");
+    project.check("up --no-rollback", 7, "shop_mail");
+    project.check("up", 7, "was rolled back");
+}
+
+const PATIENCE: std::time::Duration = std::time::Duration::from_secs(120);
