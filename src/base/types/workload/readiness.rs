@@ -15,7 +15,7 @@ pub struct Readiness {
     pub unanswered: Option<Delay>,
     /// A task of a Compose project runs, and has never passed its health check.
     pub never_healthy: Option<Delay>,
-    /// Why no node could run the tasks, even if all nodes were up and empty.
+    /// Why no node could run the tasks, even if it were empty. `None` if a node that is away might.
     pub unplaceable: Option<String>,
     /// The tasks that write to pinned data and have never been ready. A stop could interrupt a migration.
     pub migrating: Vec<Delay>,
