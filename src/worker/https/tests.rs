@@ -383,8 +383,12 @@ fn haproxy_keeps_hostile_values_as_values() {
     keys.replace(vec![mismatched, commands, certificate("good", "a.test", 0..5)]);
     haproxy.follow_keys(&mut keys, |keys| keys.listings(["a.test"].into_iter(), Timestamp(1)));
     assert_eq!(Vec::from_iter(keys.refusals().into_keys()), ["commands", "mismatched"]);
-    let hello =
-        Probe { address: listeners[1].local_addr().unwrap(), scheme: Scheme::Https, host: Some("a.test".to_owned()) };
+    let hello = Probe {
+        address: listeners[1].local_addr().unwrap(),
+        scheme: Scheme::Https,
+        host: Some("a.test".to_owned()),
+        is_patient: false,
+    };
     assert!(haproxy.state.frame.is_some() && hello.run().is_ok());
 }
 
@@ -430,8 +434,12 @@ fn a_renewal_keeps_its_store_and_only_many_removals_need_a_new_haproxy() {
         let mut names = stores.lines().filter(|line| line.starts_with('/'));
         assert!(names.any(|store| ask(&haproxy, &format!("show ssl cert {store}")).contains(served)), "{served}");
     }
-    let hello =
-        Probe { address: listener.local_addr().unwrap(), scheme: Scheme::Https, host: Some("a.test".to_owned()) };
+    let hello = Probe {
+        address: listener.local_addr().unwrap(),
+        scheme: Scheme::Https,
+        host: Some("a.test".to_owned()),
+        is_patient: false,
+    };
     assert!(hello.run().is_ok());
 
     for host in ["b.test", "a.test"].into_iter().cycle().take(MAX_REMOVALS + 1) {
