@@ -17,7 +17,7 @@ impl Project {
         let lan = Lan::start()?;
         let host = lan.host("m");
         host.start_node("--containers builtin");
-        Some(Self { host, image: lan.push("app:1", "exec sleep 1000"), _lan: lan })
+        Some(Self { host, image: lan.push("app:1", "true"), _lan: lan })
     }
 
     /// Writes the file. A service's `entrypoint` is a script.

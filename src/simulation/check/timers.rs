@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::endings::Endings;
 use super::{SlotId, changed_tasks, siblings, slot};
 use crate::base::types::object::{Availability, NodeState, Service, Task, TaskState};
+use crate::base::types::workload::https::route;
 use crate::base::types::{NodeId, ObjectId, Revision, Term, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::orchestrator::record::Record;
@@ -95,7 +96,11 @@ impl Timers {
             true => return,
             false => "the update deadline",
         };
-        let deadline_ms = Settings::of(&service.spec).update_deadline_ms;
+        let mut deadline_ms = Settings::of(&service.spec).update_deadline_ms;
+        // A healthy task gets less time to answer its route.
+        if task.is_serving() && route::is_routed(&service.spec.annotations.labels) {
+            deadline_ms = deadline_ms.min(30_000);
+        }
         self.check_deadline(now_ms, self.reached_ms[&(slot(task), version)], deadline_ms, what, task);
     }
 
