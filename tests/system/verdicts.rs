@@ -17,7 +17,7 @@ impl Project {
         let lan = Lan::start()?;
         let host = lan.host("m");
         host.start_node("--containers builtin");
-        Some(Self { host, image: lan.push("app:1", "true"), _lan: lan })
+        Some(Self { host, image: lan.push("app", "true"), _lan: lan })
     }
 
     /// Writes the file. A service's `entrypoint` is a script.
@@ -35,7 +35,7 @@ impl Project {
     /// Runs a command, and checks its exit code and a part of what it says.
     #[track_caller]
     fn check(&self, line: &str, code: u8, text: &str) -> String {
-        let said = self.host.sh_within(PATIENCE, &format!("skep {line} 2>&1; echo exit $?")).ok();
+        let said = self.host.sh_within(PATIENCE, &format!("set +e; skep {line} 2>&1; echo exit $?")).ok();
         println!("$ skep {line}\n{said}");
         assert!(said.trim_end().ends_with(&format!("exit {code}")) && said.contains(text), "expected {code}: {text}");
         said
