@@ -47,6 +47,7 @@ mod next_image;
 mod nodes;
 mod orchestration;
 mod page;
+mod project;
 mod reach;
 mod registries;
 mod revisions;

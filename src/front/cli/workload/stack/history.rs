@@ -18,9 +18,8 @@ pub fn list(context: &mut CommandContext, stack: &str) -> Result<(), Failure> {
     let lease = client.record::<StackLease>(stack, stale, timeout)?.map(|stored| stored.value);
     let history = client.record::<StackHistory>(stack, stale, timeout)?.map(|stored| stored.value).unwrap_or_default();
     let json = context.out.json;
-    let mut rows = Vec::from_iter(
-        history.revisions.iter().map(|it| if json { document(&history, it) } else { row(&history, it) }),
-    );
+    let show = if json { document } else { row };
+    let mut rows: Vec<Value> = history.revisions.iter().map(|revision| show(&history, revision)).collect();
     let running = lease.filter(|lease| matches!(lease.purpose, Purpose::Deploy | Purpose::Rollback(_)));
     rows.extend(running.map(|StackLease { purpose, author, began, commit, .. }| match json {
         true => json!({
