@@ -256,7 +256,12 @@ impl Waiter {
                 }
                 Err(error) if is_transient(&error) => {
                     let outage = format!("waiting for a manager: {}", error.status().message);
-                    progress.service(&name, &outage, false, Vec::new);
+                    // Before the first answer, the command may know only the service's id.
+                    if name.parse::<ObjectId>().is_ok() {
+                        progress.show(&outage, Vec::new);
+                    } else {
+                        progress.service(&name, &outage, false, Vec::new);
+                    }
                     state = Some(outage);
                 }
                 Err(error) => return Err(cannot("wait for service", &name)(error).into()),

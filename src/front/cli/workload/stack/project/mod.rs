@@ -22,7 +22,9 @@ use super::args::{FileArgs, NameArg, SwitchArgs};
 use super::former::Reading;
 use super::switch::{self, Switch};
 use super::{services_of, tasks_of};
+use crate::base::sys::order::Order as _;
 use crate::base::types::Code;
+use crate::base::types::labels::STOPPED;
 use crate::base::types::workload::{ServiceSummary, TaskFilter};
 use crate::front::cli::workload::service::{ChangeArgs, CommandError, WaitArgs, cannot, logs, past, read, restart};
 use crate::front::command::args::{Common, WriteArgs};
@@ -92,7 +94,13 @@ fn list(context: &mut CommandContext, stack: &str, args: &PsArgs) -> Result<(), 
     for word in list.services_mut() {
         *word = name(find(&services, stack, word)?);
     }
-    read::tasks_except(context, scope, &list, &hidden)
+    read::tasks_except(context, scope, &list, &hidden)?;
+    let stopped = services.iter().filter(|summary| STOPPED.of(&summary.service.spec.annotations.labels));
+    let stopped: Vec<String> = stopped.map(name).collect();
+    if is_for_people && !stopped.is_empty() {
+        tell(&format!("stopped until the next `skep up`: {}", stopped.join(", ")));
+    }
+    Ok(())
 }
 
 fn restart(context: &mut CommandContext, stack: &str, args: &RestartArgs) -> Result<(), CommandError> {
@@ -113,7 +121,7 @@ fn select(context: &mut CommandContext, stack: &str, words: &[String]) -> Result
         return Err(Failure::refused(Code::NotFound, format!("the project {stack} is not deployed"))
             .with_hint("`skep up` deploys it; if `skep stack ls` lists it under another name, add --stack NAME"));
     }
-    services.sort_by_key(name);
+    services.order_by_key(name);
     if words.is_empty() {
         return Ok(services);
     }
