@@ -129,6 +129,9 @@ pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandEr
     let images = images::provide(context, &mut stack, args, &mut board);
     board.clear();
     let images = images.inspect_err(|_| board.release())?;
+    if images.iter().any(|image| image["sent_bytes"] != 0) {
+        board.release();
+    }
     pin_pushed(context, &mut stack, args)?;
     reading.mark(&mut stack, context)?;
     let mut view = View::new(args, &stack.name, board, remarks);
