@@ -286,6 +286,14 @@ impl World {
         why.reasons.into_iter().map(|reason| reason.text).collect()
     }
 
+    /// Returns the first line of `service why`.
+    pub fn headline(&self, service: &str) -> String {
+        match self.read(&WorkloadRead::ExplainService(service.to_owned())) {
+            Ok(WorkloadAnswer::Explanation(why)) => why.summary,
+            _ => panic!("{service} has no explanation"),
+        }
+    }
+
     /// The tasks of a service that the store has.
     pub fn tasks(&self, service: &str) -> Vec<Task> {
         self.state().all_tasks().filter(|task| task.service_annotations.name == service).cloned().collect()

@@ -62,7 +62,7 @@ mod reaper;
 pub mod record;
 mod replicated;
 mod restart;
-mod schedule;
+pub mod schedule;
 mod slot;
 mod stopped;
 mod unplaced;

@@ -1,6 +1,57 @@
-//! When a scheduled job runs next. Schedules follow the wall clock, which may have been stepped since the last run.
+//! When a job runs next: after a write of its spec, or by its schedule.
+//!
+//! Schedules follow the wall clock, which may have been stepped since the last run.
 
 use super::view::View;
+use crate::base::types::object::{JobStatus, Service, ServiceMode, ServiceSpec, Task};
+use crate::base::types::{Selector, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::settings::{self, Settings, TaskTemplate};
+
+/// Returns the status that a job has once `new` is its spec, and `None` for a service that is no job.
+pub(super) fn status_after_write(state: &State, old: &Service, new: &ServiceSpec, now_ms: u64) -> Option<JobStatus> {
+    let status = old.job_status?;
+    let now = Some(Timestamp(now_ms));
+    if write_starts_run(old, new) {
+        return Some(JobStatus { iteration: status.iteration + 1, last_execution: now });
+    }
+    if !new.runs_only_on_schedule() || old.awaits_first_run() {
+        return Some(status);
+    }
+    let is_live = |task: &Task| task.is_wanted() && !task.status.state.is_terminal();
+    if reopens_slots(&old.spec, new) && !state.tasks(Selector::Service(old.id)).any(is_live) {
+        // The run that has ended would go on in those slots, so the job waits as it does before its first run.
+        return Some(JobStatus { iteration: status.iteration + 1, last_execution: None });
+    }
+    if !Settings::of(new).has_same_schedule(&Settings::of(&old.spec)) {
+        // A new schedule counts from now. It would otherwise make up for times that it never had.
+        return Some(JobStatus { last_execution: now, ..status });
+    }
+    Some(status)
+}
+
+/// Whether a job runs at once when `new` becomes its spec.
+pub fn write_starts_run(old: &Service, new: &ServiceSpec) -> bool {
+    let is_forced = new.task.force_update > old.spec.task.force_update;
+    if new.runs_only_on_schedule() {
+        is_forced
+    } else if old.awaits_first_run() {
+        is_forced || !Settings::of(new).defers_first_run()
+    } else {
+        TaskTemplate::of(new) != TaskTemplate::of(&old.spec) || completions(new) != completions(&old.spec)
+    }
+}
+
+/// Whether the new spec could give a run more slots, or a failed slot more attempts.
+fn reopens_slots(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    completions(new) > completions(old)
+        || settings::restart_policy(new) != settings::restart_policy(old)
+        || (new.mode.is_global() && new.task.placement != old.task.placement)
+}
+
+const fn completions(spec: &ServiceSpec) -> Option<u64> {
+    if let ServiceMode::ReplicatedJob { total_completions, .. } = spec.mode { Some(total_completions) } else { None }
+}
 
 /// The wall-clock time of the next run; `None` without a schedule.
 ///

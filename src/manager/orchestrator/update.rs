@@ -11,21 +11,21 @@ use super::probes;
 use super::pull::{self, Pull};
 use super::record::{Cause, Record};
 use super::restart;
+use super::schedule;
 use super::slot::{self, Deadline, Step};
 use super::stopped;
 use super::unplaced::{Excused, unplaced};
 use super::view::{Entry, Slot, SlotKey, View};
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::{
-    FailureAction, JobStatus, Runtime, Service, ServiceMode, ServiceSpec, Task, TaskState, UpdateOrder, UpdateState,
-    UpdateStatus,
+    FailureAction, Runtime, Service, ServiceMode, ServiceSpec, Task, TaskState, UpdateOrder, UpdateState, UpdateStatus,
 };
 use crate::base::types::workload::image;
 use crate::base::types::{Code, Expect, Kind, Object, Operation, Selector, Status, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::allocator::{allocate_ports, networks};
 use crate::manager::https::claims;
-use crate::manager::settings::{self, Settings, TaskTemplate};
+use crate::manager::settings::{self, TaskTemplate};
 use crate::manager::volumes;
 
 /// Gives the slots that have changed the tags that do not depend on other slots. It must precede [`reconcile`].
@@ -416,14 +416,7 @@ pub fn begin(
     } else if !is_unfinished {
         service.update_status = None;
     }
-    let runs_again = if old.awaits_first_run() {
-        service.spec.task.force_update > old.spec.task.force_update || !Settings::of(&service.spec).defers_first_run()
-    } else {
-        changes_template || total(&service.spec) != total(&old.spec)
-    };
-    if let Some(job) = service.job_status.as_mut().filter(|_| runs_again) {
-        *job = JobStatus { iteration: job.iteration + 1, last_execution: Some(Timestamp(now_ms)) };
-    }
+    service.job_status = schedule::status_after_write(state, old, &service.spec, now_ms);
     Ok((service, demands))
 }
 
@@ -477,6 +470,10 @@ pub fn roll_back(state: &State, old: &Service, now_ms: u64) -> Result<(Service, 
     let mut previous = previous.clone();
     // A rollback neither stops a service nor starts it.
     stopped::copy_label(&old.spec, &mut previous);
+    if previous.runs_only_on_schedule() {
+        // A higher count would be taken for `--force`.
+        previous.task.force_update = old.spec.task.force_update;
+    }
     let (mut service, demands) = begin(state, old, previous, true, now_ms)?;
     (service.previous_spec, service.previous_spec_version) = (Some(old.spec.clone().into()), old.spec_version);
     let started_at = Some(Timestamp(now_ms));
@@ -505,8 +502,4 @@ pub fn require_references(state: &State, service: &Service) -> Result<Vec<Operat
 fn missing(kind: Kind, name: &str) -> Status {
     Status::new(Code::InvalidArgument, format!("{kind} not found: {name:.80}"))
         .with_hint(format!("`skep {kind} ls` lists them; create it, and name it in the service again"))
-}
-
-const fn total(spec: &ServiceSpec) -> Option<u64> {
-    if let ServiceMode::ReplicatedJob { total_completions, .. } = spec.mode { Some(total_completions) } else { None }
 }

@@ -58,6 +58,18 @@ impl Settings {
         self.schedule.as_ref()?.next_run_ms(after_ms, &self.time_zone)
     }
 
+    /// Names the next time of the schedule in its own zone, such as `2027-01-01 06:00 CET`.
+    pub fn describe_next_run(&self, now_ms: u64) -> Option<String> {
+        let at_ms = i64::try_from(self.next_run_ms(now_ms)?).ok()?;
+        let local = jiff::Timestamp::from_millisecond(at_ms).ok()?.to_zoned_datetime(self.time_zone.clone());
+        Some(local.strftime("%Y-%m-%d %H:%M %Z").to_string())
+    }
+
+    /// Whether both have the same times in the same zone.
+    pub fn has_same_schedule(&self, other: &Self) -> bool {
+        self.schedule == other.schedule && self.time_zone.iana_name() == other.time_zone.iana_name()
+    }
+
     /// Whether a job's first run is at a time of its schedule.
     pub const fn defers_first_run(&self) -> bool {
         self.schedule.is_some() && !self.runs_at_creation

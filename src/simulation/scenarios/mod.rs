@@ -33,6 +33,7 @@ mod restarts;
 mod revisions;
 mod routes;
 mod scale;
+mod scheduled_jobs;
 mod shutdowns;
 mod standby;
 mod tools;

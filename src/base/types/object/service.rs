@@ -1,6 +1,8 @@
 //! Services: what should run, and how.
 
 use super::*;
+use crate::base::types::labels::{KEEPS_UNHEALTHY, SCHEDULE, UP};
+use crate::base::types::workload::volumes::DIRECTORY_LABEL;
 
 /// What should run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -149,6 +151,19 @@ pub enum UpdateState {
     RollbackCompleted,
 }
 
+impl ServiceSpec {
+    /// Whether a deploy in Compose's dialect has written this spec. Version 0.3.0 has left no sign of that.
+    pub(crate) fn is_of_compose(&self) -> bool {
+        [UP.key, KEEPS_UNHEALTHY.key, DIRECTORY_LABEL].iter().any(|key| self.annotations.labels.contains_key(*key))
+    }
+
+    /// Whether this is a scheduled job of a Compose project. Such a job usually shares the application's image and variables,
+    /// so a change of its spec starts no run.
+    pub(crate) fn runs_only_on_schedule(&self) -> bool {
+        self.is_of_compose() && self.annotations.labels.contains_key(SCHEDULE.key)
+    }
+}
+
 impl Service {
     /// Whether it is a job that has no tasks until the first time of its schedule, or that a stack's rollback has written.
     pub(crate) fn awaits_first_run(&self) -> bool {
@@ -157,7 +172,7 @@ impl Service {
 
     /// What a job does while it [awaits its first run](Self::awaits_first_run).
     pub(crate) fn first_run_outlook(&self) -> &'static str {
-        match self.spec.annotations.labels.contains_key(crate::base::types::labels::SCHEDULE.key) {
+        match self.spec.annotations.labels.contains_key(SCHEDULE.key) {
             true => "waits for the first time of its schedule",
             false => "has not run since a rollback",
         }

@@ -21,6 +21,7 @@ use crate::manager::constraint::has_platform;
 use crate::manager::https::judge;
 use crate::manager::orchestrator::progress::{self, CrashLoop, Holdup};
 use crate::manager::scheduler::{self, Loads, Needs, Obstacle};
+use crate::manager::settings::Settings;
 use crate::manager::{encryption, volumes};
 
 /// An [`Explanation`] whose reasons have kinds.
@@ -59,11 +60,16 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Findings
         explainer.add(None, standby::NOTICE.to_owned());
         return explainer.finish(format!("{name}: {} of {} tasks running", counts.running, counts.desired));
     }
+    let next_run = Settings::of(&service.spec).describe_next_run(now_ms);
+    let next_run = next_run.map(|time| format!("; its next run is at {time}")).unwrap_or_default();
     if service.awaits_first_run() {
-        return Explainer::new(state, now_ms).finish(format!("{name}: {}", service.first_run_outlook()));
+        return Explainer::new(state, now_ms).finish(format!("{name}: {}{next_run}", service.first_run_outlook()));
     }
     let mut summary = match service.spec.mode.is_job() {
-        true => format!("{name}: {} of {} completed, {} running", counts.completed, counts.desired, counts.running),
+        true => format!(
+            "{name}: {} of {} completed, {} running{next_run}",
+            counts.completed, counts.desired, counts.running
+        ),
         false => format!("{name}: {} of {} tasks running", counts.running, counts.desired),
     };
     let mut explainer = Explainer::new(state, now_ms);

@@ -42,7 +42,11 @@ pub(crate) fn service(spec: &ServiceSpec) -> Checked {
     labels::check(&spec.annotations.labels)?;
     let has_schedule = spec.annotations.labels.contains_key(SCHEDULE.key);
     let message = || format!("label {}: only a job can have a schedule", SCHEDULE.key);
-    demand(!has_schedule || spec.mode.is_job(), message, "add `--mode replicated-job`")?;
+    demand(
+        !has_schedule || spec.mode.is_job(),
+        message,
+        "add `--mode replicated-job`, or in a file `deploy.mode: replicated-job`",
+    )?;
     let has_update = spec.update.is_some() || spec.rollback.is_some();
     let message = || "a job has no update or rollback settings".to_owned();
     demand(!(spec.mode.is_job() && has_update), message, "leave out the --update-* and --rollback-* flags")?;
