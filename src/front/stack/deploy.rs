@@ -8,8 +8,9 @@ use super::images::placement;
 use super::node::Warnings;
 use super::plan::{DeployPlan, Existing, Operation, Step, StoredData};
 use super::storage::{self, Facts, ImageFindings, NewClaim, Origin, StoragePlan};
-use super::{DataSpec, NAMESPACE_LABEL, Stack, role, travel, up};
+use super::{DataSpec, NAMESPACE_LABEL, Stack, jobs, role, travel, up};
 use crate::base::sys::order::Order as _;
+use crate::base::sys::time::wall_ms;
 use crate::base::types::api::{Filter, Write};
 use crate::base::types::object::{ConfigSpec, SecretSpec, Service};
 use crate::base::types::workload::https::HttpsSettings;
@@ -91,6 +92,10 @@ impl Swarm<'_> {
         travel::remove_unused(stack, &existing, &mut plan);
         if let Some(user) = &user {
             role::check(user, stack, &existing, &mut plan).map_err(ClientError::Refused)?;
+        }
+        jobs::describe(&mut plan, &existing.services, wall_ms());
+        for warning in jobs::warnings_of_older_leader(&plan, facts.level) {
+            warnings.push(warning);
         }
         Ok(DeployPlan { storage: StoragePlan { has_unknown_image, ..storage }, ..plan })
     }

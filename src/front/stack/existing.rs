@@ -93,12 +93,12 @@ pub(super) fn adapt(
 /// Whether a deploy in Compose's dialect runs the service again although its spec is unchanged.
 pub(super) fn runs_again(summary: &ServiceSummary) -> bool {
     let spec = &summary.service.spec;
+    if SCHEDULE.of(&spec.annotations.labels).is_some() {
+        return false;
+    }
     let has_ended = match spec.mode.is_job() {
         // A rollback has written the job without running it.
-        true => {
-            (summary.completed > 0 || summary.service.awaits_first_run())
-                && SCHEDULE.of(&spec.annotations.labels).is_none()
-        }
+        true => summary.completed > 0 || summary.service.awaits_first_run(),
         false => summary.running < summary.desired,
     };
     match summary.tasks {

@@ -29,6 +29,7 @@ mod expand;
 mod fields;
 mod guards;
 pub mod images;
+mod jobs;
 mod load;
 mod merge;
 mod node;

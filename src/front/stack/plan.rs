@@ -8,6 +8,7 @@ use std::path::Path;
 
 use serde::{Serialize, Serializer};
 
+use super::jobs::JobPlan;
 use super::node::Warnings;
 use super::storage::{DIRECTORY_LABEL, StoragePlan};
 pub(super) use super::versions::StoredData;
@@ -55,6 +56,8 @@ pub struct Step {
     pub replaces_tasks: bool,
     /// What must hold of the services of earlier steps before this one is taken.
     pub after: BTreeMap<String, Condition>,
+    /// When the service runs, if it is a job of a deploy.
+    pub job: Option<JobPlan>,
     pub(super) operation: Operation,
 }
 
@@ -135,6 +138,7 @@ impl Step {
             changes: Vec::new(),
             replaces_tasks: false,
             after: BTreeMap::new(),
+            job: None,
             operation,
         }
     }
@@ -389,7 +393,8 @@ impl<'a> Planner<'a> {
         }
         // Another checkout of the same project is no reason for a write.
         new.spec.annotations.labels.extend(directory);
-        let replaces_tasks = !TaskTemplate::of(&new.spec).is_met_by(&TaskTemplate::of(&old.spec));
+        let replaces_tasks =
+            !new.spec.runs_only_on_schedule() && !TaskTemplate::of(&new.spec).is_met_by(&TaskTemplate::of(&old.spec));
         routes::update_warning(Some(&old.spec), &new.spec).into_iter().for_each(|it| warnings.push(it));
         let operation = if changes.is_empty() { Operation::Keep } else { Operation::UpdateService(new.into()) };
         Ok(Step { changes, replaces_tasks, ..Step::new(Kind::Service, name, Some(old.id), operation) })

@@ -139,3 +139,21 @@ fn a_deploy_runs_again_what_has_ended_unless_it_is_older_or_scheduled() {
     assert!(!check(deployed(service, None), 1, 0) && !check(deployed(scheduled, None), 0, 1));
     assert!(!check(converted(service), 0, 0) && !check(converted(job), 0, 1));
 }
+
+#[test]
+fn a_deploy_repeats_a_failed_job_unless_it_has_a_schedule() {
+    for (labels, is_repeated) in [("", true), ("skep.schedule: '0 3 * * *'", false)] {
+        let mut stack =
+            deployed(&format!("a: {{image: a, deploy: {{mode: replicated-job, labels: {{{labels}}}}}}}"), None);
+        let summary = ServiceSummary {
+            service: Service { spec: stack.services.remove(0).spec, ..Service::default() },
+            running: 0,
+            desired: 1,
+            completed: 0,
+            up_to_date: 0,
+            tasks: Convergence::Failed { reason: "exit code 1".to_owned(), task: None },
+            update: Convergence::Converged,
+        };
+        assert_eq!(runs_again(&summary), is_repeated, "{labels}");
+    }
+}

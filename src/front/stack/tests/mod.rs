@@ -68,3 +68,10 @@ pub(super) fn load(files: &[&str]) -> Result<(Stack, Vec<String>), String> {
     let stack = project(files, &[], &mut warnings).and_then(|project| project.stack("s", &Directory, &mut warnings));
     Ok((stack.map_err(|status| format!("{} ({})", status.message, status.hint))?, warnings.messages().to_vec()))
 }
+
+/// Reads a file in Compose's dialect as the stack `s`.
+pub(super) fn compose_stack(file: &str) -> Stack {
+    let warnings = &mut Warnings::default();
+    let file = format!("x-skep: {{compose: true}}\n{file}");
+    project(&[file.as_str()], &[], warnings).unwrap().stack("s", &Directory, warnings).unwrap()
+}

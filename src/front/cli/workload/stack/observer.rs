@@ -76,12 +76,20 @@ impl Observer for Report {
             if !mounts.is_empty() {
                 row["mounts"] = json!(mounts);
             }
+            if let Some(job) = &step.job {
+                row["job"] = json!(job);
+            }
             self.rows.push(row);
             return Ok(());
         }
         let mut line = format!("{action:6} {:7} {name}", kind.name());
         if !changes.is_empty() {
-            line += &format!(": {}{}", changes.join(", "), if *replaces_tasks { " (replaces tasks)" } else { "" });
+            line += &format!(": {}", changes.join(", "));
+        }
+        if let Some(job) = &step.job {
+            line += &format!(" ({job})");
+        } else if *replaces_tasks && !changes.is_empty() {
+            line += " (replaces tasks)";
         }
         context.out.line(&clean(&line))?;
         context.out.flush().map(drop)

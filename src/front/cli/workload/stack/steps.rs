@@ -151,6 +151,7 @@ impl Run<'_> {
     fn target(&self, step: &Step, written: Option<Written>) -> Option<Target> {
         let goal = match (step.kind, step.action(), written) {
             _ if self.settled.as_ref().is_some_and(|settled| settled.contains(&step.name)) => return None,
+            _ if step.job.as_ref().is_some_and(|job| !job.is_awaited) => return None,
             (Kind::Service, Action::Create, _) => Goal::Tasks,
             (Kind::Service, Action::Update, Some(written)) => Goal::OwnUpdate(written.revision),
             // The service may be returning by its own `failure_action`, which ends as a failed update.

@@ -148,6 +148,7 @@ impl Observer for View<'_> {
                 "kind": kind.name(),
                 "name": name,
                 "changes": changes,
+                "job": step.job,
                 "replaces_tasks": replaces_tasks,
                 "has_gap": has_gap,
             }));
@@ -164,6 +165,7 @@ impl Observer for View<'_> {
             (true, false) => " (replaces tasks)",
             (false, _) => "",
         };
+        let effect = step.job.as_ref().map_or_else(|| effect.to_owned(), |job| format!(" ({job})"));
         let changes = if changes.is_empty() { String::new() } else { format!(": {}", changes.join(", ")) };
         context.out.line(&clean(&format!("{action:6} {:7} {name}{changes}{effect}", kind.name())))?;
         context.out.flush().map(drop)

@@ -1,0 +1,133 @@
+//! Tells when each job of a plan will run, and whether the deploy waits for it.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::Serialize;
+
+use super::Condition;
+use super::plan::{DeployPlan, Operation};
+use crate::base::types::object::Service;
+use crate::base::types::{Kind, Timestamp};
+use crate::manager::orchestrator::schedule::write_starts_run;
+use crate::manager::settings::Settings;
+
+/// What a step of a plan means for its job.
+#[derive(Clone, Debug, Serialize)]
+pub struct JobPlan {
+    /// The step starts a run.
+    pub runs_now: bool,
+    /// The next time of the job's schedule.
+    pub next_run: Option<Timestamp>,
+    /// The deploy waits for the job's run, and fails if that does.
+    pub is_awaited: bool,
+    /// `next_run` in the zone of the schedule, for people.
+    #[serde(skip)]
+    local_time: Option<String>,
+}
+
+impl fmt::Display for JobPlan {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.runs_now, &self.local_time) {
+            (true, Some(time)) => write!(formatter, "runs now, and next at {time}"),
+            (true, None) => formatter.write_str("runs now"),
+            (false, Some(time)) => write!(formatter, "runs next at {time}"),
+            (false, None) => formatter.write_str("does not run again"),
+        }
+    }
+}
+
+/// Gives each step of a job its [`JobPlan`]. `services` are those that exist before the deploy.
+pub(super) fn describe(plan: &mut DeployPlan, services: &[Service], now_ms: u64) {
+    let mut prerequisites = BTreeSet::new();
+    for (name, condition) in plan.steps.iter().flat_map(|step| &step.after) {
+        if *condition == Condition::Completed {
+            prerequisites.insert(name.clone());
+        }
+    }
+    for step in plan.steps.iter_mut().filter(|step| step.kind == Kind::Service) {
+        let old = services.iter().find(|service| Some(service.id) == step.id);
+        let (spec, runs_now) = match (&step.operation, old) {
+            (Operation::CreateService(new), _) => (&new.spec, !Settings::of(&new.spec).defers_first_run()),
+            (Operation::UpdateService(new), Some(old)) => (&new.spec, write_starts_run(old, &new.spec)),
+            (Operation::Keep, Some(old)) => (&old.spec, false),
+            _ => continue,
+        };
+        if !spec.mode.is_job() {
+            continue;
+        }
+        let settings = Settings::of(spec);
+        step.job = Some(JobPlan {
+            runs_now,
+            next_run: settings.next_run_ms(now_ms).map(Timestamp),
+            is_awaited: !spec.runs_only_on_schedule() || (runs_now && prerequisites.contains(&step.name)),
+            local_time: settings.describe_next_run(now_ms),
+        });
+    }
+}
+
+/// Returns a warning for each scheduled job that a leader of version 0.4.0 may run against the plan.
+pub(super) fn warnings_of_older_leader(plan: &DeployPlan, feature_level: u32) -> Vec<String> {
+    if feature_level >= SCHEDULE_ONLY_LEVEL {
+        return Vec::new();
+    }
+    let mut warnings = Vec::new();
+    for step in &plan.steps {
+        if matches!(&step.operation, Operation::UpdateService(new) if new.spec.runs_only_on_schedule()) {
+            let name = &step.name;
+            warnings.push(format!("until every manager has skep 0.5.0, a change of the job {name} may run it at once"));
+        }
+    }
+    warnings
+}
+
+/// From this feature level on, no leader runs a project's scheduled job because its spec has changed.
+const SCHEDULE_ONLY_LEVEL: u32 = 6;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::ObjectId;
+    use crate::front::stack::plan::Existing;
+    use crate::front::stack::tests::compose_stack;
+    use crate::front::stack::{Step, Warnings};
+
+    const SCHEDULED: &str = "deploy: {mode: replicated-job, labels: {skep.schedule: '0 6 1 * *'}}";
+
+    /// Returns the step of the service `job`, in a swarm that has what the step `earlier` has created.
+    fn plan_job(services: &str, earlier: Option<&Step>) -> Step {
+        let mut existing = Existing::default();
+        if let Some(spec) = earlier.and_then(Step::created) {
+            existing.services.push(Service { id: ObjectId(1), spec: spec.clone(), ..Service::default() });
+        }
+        let stack = compose_stack(&format!("services: {{{services}}}"));
+        let mut plan = DeployPlan::new(&stack, &existing, false, &mut Warnings::default()).expect("the file is valid");
+        describe(&mut plan, &existing.services, 0);
+        plan.steps.into_iter().find(|step| step.name == "s_job").expect("the file has the job")
+    }
+
+    #[track_caller]
+    fn check(step: &Step, text: &str, is_awaited: bool) {
+        let job = step.job.as_ref().expect("it is a job");
+        assert_eq!(job.to_string(), text);
+        assert_eq!(job.is_awaited, is_awaited);
+    }
+
+    #[test]
+    fn a_deploy_names_the_time_of_a_scheduled_job_and_does_not_wait_for_it() {
+        let created = plan_job(&format!("job: {{image: a, {SCHEDULED}}}"), None);
+        check(&created, "runs now, and next at 1970-01-01 06:00 UTC", false);
+        let updated = plan_job(&format!("job: {{image: b, {SCHEDULED}}}"), Some(&created));
+        check(&updated, "runs next at 1970-01-01 06:00 UTC", false);
+        assert!(!updated.replaces_tasks);
+    }
+
+    #[test]
+    fn a_deploy_waits_for_a_run_that_another_service_needs() {
+        let web = "web: {image: a, depends_on: {job: {condition: service_completed_successfully}}}";
+        let scheduled = plan_job(&format!("job: {{image: a, {SCHEDULED}}}, {web}"), None);
+        check(&scheduled, "runs now, and next at 1970-01-01 06:00 UTC", true);
+        let migration = plan_job(&format!("job: {{image: a}}, {web}"), None);
+        check(&plan_job(&format!("job: {{image: b}}, {web}"), Some(&migration)), "runs now", true);
+    }
+}
