@@ -32,7 +32,7 @@ fn replicas_spread_read_their_secret_and_are_replaced() {
     let (id, row) = (created.ok(), cluster.rows("service ls").remove(0));
     let expected = json!({
         "id": id, "name": "web", "version": row["version"], "mode": "replicated", "image": "host",
-        "running": 10, "desired": 10, "ports": "", "update_state": null,
+        "running": 10, "desired": 10, "done": false, "ports": "", "update_state": null,
     });
     assert_eq!(row, expected);
     let tasks = cluster.running("web");

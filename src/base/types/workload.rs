@@ -215,6 +215,24 @@ pub struct ServiceSummary {
     pub update: Convergence,
 }
 
+impl ServiceSummary {
+    /// Counts the replicas whose program has exited with 0 and is not restarted. A job has none.
+    pub(crate) fn exited_replicas(&self) -> u64 {
+        if self.service.spec.mode.is_job() || self.tasks != Convergence::Converged {
+            return 0;
+        }
+        self.desired.saturating_sub(self.running)
+    }
+
+    /// Whether this is a one-shot service that has succeeded. One with a route or a port is meant to serve, so it is down.
+    pub(crate) fn is_done(&self) -> bool {
+        let spec = &self.service.spec;
+        let has_port = spec.endpoint.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty());
+        let is_server = has_port || https::route::is_routed(&spec.annotations.labels);
+        self.running == 0 && self.exited_replicas() > 0 && !is_server
+    }
+}
+
 /// How far a service is from what was asked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -157,3 +157,14 @@ fn the_swarm_pins_new_services_and_only_an_explicit_edit_removes_that_pin() {
     world.update(&read.with(|it| drop(it.annotations.labels.remove("skep.volumes"))));
     assert!(!is_pinned(&world, "new"));
 }
+
+#[test]
+fn a_one_shot_service_is_done_once_it_has_succeeded_but_a_server_that_has_ended_is_not() {
+    let spec = |code| {
+        Spec::replicated("a", 1).runs(Program::Exit { after_ms: 100, code }).restart(RestartCondition::None, 0, 0)
+    };
+    assert!(settled(1, &spec(0)).headline("a").starts_with("a: is done; a task has exited with code 0"));
+    assert!(!settled(1, &spec(1)).summary("a").is_done());
+    let server = settled(1, &spec(0).publish(PublishMode::Ingress, 8080));
+    assert!(server.headline("a").starts_with("a: 0 of 1 tasks running; a task has exited with code 0"));
+}

@@ -127,8 +127,8 @@ function updateService(item, service) {
   setText(button, name);
   setAttributes(button, { "aria-pressed": chosen === name, title: "Highlight its tasks" });
   setText(facts, [mode, image, ...ports, ...(restarts > 0 ? [plural(restarts, "restart")] : [])].join(" · "));
-  const isJob = mode.endsWith("job");
-  setText(count, `${number(isJob ? completed : running)} / ${number(desired)}${isJob ? " done" : ""}`);
+  const runsToEnd = mode.endsWith("job") || completed > 0;
+  setText(count, `${number(runsToEnd ? completed : running)} / ${number(desired)}${runsToEnd ? " done" : ""}`);
   drawBar(bar, service.tasks, desired);
   setText(figures, usageInWords("services", name));
   update.hidden = !(service.update in UPDATES);

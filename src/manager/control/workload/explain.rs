@@ -70,8 +70,15 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Findings
             "{name}: {} of {} completed, {} running{next_run}",
             counts.completed, counts.desired, counts.running
         ),
+        false if counts.is_done() => format!("{name}: is done"),
         false => format!("{name}: {} of {} tasks running", counts.running, counts.desired),
     };
+    match counts.exited_replicas() {
+        0 => {}
+        1 => summary.push_str("; a task has exited with code 0, and its restart policy starts no other"),
+        count => summary
+            .push_str(&format!("; {count} tasks have exited with code 0, and its restart policy starts no others")),
+    }
     let mut explainer = Explainer::new(state, now_ms);
     match counts.update {
         Convergence::Converging { .. } => summary.push_str(&format!(", {} updated", counts.up_to_date)),

@@ -113,7 +113,7 @@ fn service_row(state: &State, now_ms: u64, census: &Census<'_>, service: &Servic
         ports: ports.take(MAX_PORTS).map(port_name).collect(),
         running: summary.running,
         desired: summary.desired,
-        completed: summary.completed,
+        completed: if summary.is_done() { summary.desired } else { summary.completed },
         up_to_date: summary.up_to_date,
         restarts: counts.restarts,
         health: health(&summary),

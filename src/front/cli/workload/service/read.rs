@@ -57,6 +57,7 @@ fn service_for_people(summary: &ServiceSummary) -> Value {
     row["ports"] = Vec::from_iter(ports.into_iter().chain(urls).chain(more)).join(",").into();
     row["replicas"] = match summary.service.spec.mode.is_job() {
         true => format!("{running} ({completed}/{desired} completed)").into(),
+        false if summary.is_done() => "done".into(),
         false => format!("{running}/{desired}").into(),
     };
     row

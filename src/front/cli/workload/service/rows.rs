@@ -21,6 +21,7 @@ pub fn service(summary: &ServiceSummary) -> Value {
         "image": service.spec.task.container().map(|container| without_digest(&container.image)),
         "running": summary.running,
         "desired": summary.desired,
+        "done": summary.is_done(),
         "ports": ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)),
         "update_state": update_state(service),
     })

@@ -517,6 +517,7 @@ fn counts(summary: &ServiceSummary, goal: &Goal) -> String {
         _ if STOPPED.of(&summary.service.spec.annotations.labels) => {
             if summary.tasks == Convergence::Converged { "stopped" } else { "stopping" }.to_owned()
         }
+        _ if summary.is_done() => "done".to_owned(),
         _ if summary.service.awaits_first_run() => summary.service.first_run_outlook().to_owned(),
         _ if summary.service.spec.mode.is_job() => {
             format!("{completed} of {desired} tasks completed, {running} running")

@@ -169,8 +169,8 @@ fn list(context: &mut CommandContext, format: &FormatArg) -> Result<(), Failure>
         return format.print(&mut context.out, &rows::STACK, rows).map(drop);
     }
     let row = |(name, services): (&String, Vec<&ServiceSummary>)| {
-        // The tasks of a job are not meant to keep running.
-        let lasting = services.iter().filter(|summary| !summary.service.spec.mode.is_job());
+        // The tasks of a job or a one-shot service are not meant to keep running.
+        let lasting = services.iter().filter(|summary| !summary.service.spec.mode.is_job() && !summary.is_done());
         let (running, desired) = lasting.fold((0, 0), |sum, it| (sum.0 + it.running, sum.1 + it.desired));
         json!({ "name": name, "services": services.len(), "running": running, "desired": desired })
     };
