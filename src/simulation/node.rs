@@ -7,7 +7,7 @@ use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
 use crate::base::template::NodeFields;
 use crate::base::types::labels::KEEPS_UNHEALTHY;
-use crate::base::types::object::{PortConfig, Task, TaskState, TaskStatus};
+use crate::base::types::object::{ContainerStatus, PortConfig, Task, TaskState, TaskStatus};
 use crate::base::types::workload::details::{TaskCause, Why};
 use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::network::Overlay;
@@ -300,6 +300,10 @@ impl Process {
         self.cause = self.has_finished.then_some(TaskCause::Finished).or(is_left.then_some(TaskCause::Unhealthy));
         self.status =
             TaskStatus { timestamp: Timestamp(now_ms), state, message, error, ports, ..TaskStatus::default() };
+        if state == TaskState::Running && self.task.spec.executor() == DOCKER_EXECUTOR {
+            let container_id = format!("{:032x}", self.task.id.0.reverse_bits());
+            self.status.container = Some(ContainerStatus { container_id, pid: 1, exit_code: 0 });
+        }
         self.next = match (state, Program::of(&self.task)) {
             (TaskState::Running, Program::Exit { after_ms, code: 0 }) => Some((now_ms + after_ms, TaskState::Complete)),
             (TaskState::Running, Program::Exit { after_ms, .. }) => Some((now_ms + after_ms, TaskState::Failed)),

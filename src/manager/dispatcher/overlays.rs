@@ -17,6 +17,7 @@ use crate::consensus::store::State;
 use crate::manager::allocator::networks;
 use crate::manager::constraint::host;
 use crate::manager::controller::Changed;
+use crate::manager::volumes::hostnames;
 
 /// The overlays that streams have sent. One is computed again only when a stream is about to send it.
 #[derive(Debug, Default)]
@@ -154,9 +155,10 @@ fn describe(service: &Service, network: ObjectId, process_hosts: BTreeSet<String
     }
 }
 
-/// Its full name, and the host name of its spec. Clustered programs know their peers by that.
+/// Its full name, and the host name of its spec or its slot. Clustered programs know their peers by that.
 fn task_names(task: &Task, node: &Node) -> Vec<String> {
-    let hostname = task.spec.container().map(|spec| spec.hostname.clone()).unwrap_or_default();
+    let of_spec = task.spec.container().map(|spec| spec.hostname.as_str());
+    let hostname = hostnames::of(task).or(of_spec).unwrap_or_default().to_owned();
     let mut spec = ContainerSpec { hostname, ..ContainerSpec::default() };
     let is_valid = !spec.hostname.contains("{{") || {
         let NodeDescription { hostname, architecture, os, .. } = node.description.clone();

@@ -6,8 +6,8 @@ use super::restart;
 use super::view::{Entry, Slot, SlotKey, View};
 use crate::base::types::labels;
 use crate::base::types::object::{
-    Annotations, ContainerSpec, NetworkAttachment, NetworkAttachmentConfig, Service, Task, TaskState, TaskStatus,
-    UpdateState, UpdateStatus,
+    Annotations, ContainerSpec, NetworkAttachment, NetworkAttachmentConfig, Service, Task, TaskSpec, TaskState,
+    TaskStatus, UpdateOrder, UpdateState, UpdateStatus,
 };
 use crate::base::types::workload::change::TaskEdit;
 use crate::base::types::{Expect, Kind, NodeId, Operation, Timestamp};
@@ -81,6 +81,7 @@ impl<'p, 'a> Plan<'p, 'a> {
                 (record.preferred_node, record.data_node) = (Some(place.node), place.exists.then_some(place.node));
             }
         }
+        record.hostname = self.hostname(slot, spec);
         let default_log_driver = || self.view.state.cluster()?.spec.default_log_driver.clone();
         self.guard();
         let task = Task {
@@ -171,6 +172,17 @@ impl<'p, 'a> Plan<'p, 'a> {
     /// Adds what must hold for the service to be written.
     pub fn require(&mut self, demands: Vec<Operation>) {
         demands.into_iter().for_each(|demand| self.batch.push(demand));
+    }
+
+    /// Returns the host name that a slot keeps. Two tasks of a slot that starts first would have one name, so it keeps none.
+    fn hostname(&self, slot: &Slot<'_>, spec: &TaskSpec) -> Option<String> {
+        let view = self.view;
+        if !view.is_bound || view.update_config().order != UpdateOrder::StopFirst {
+            return None;
+        }
+        let next = Task { spec: spec.clone(), ..volumes::sample(view.service, slot.key.number()?) };
+        let earlier: Vec<&Task> = slot.entries.iter().rev().map(|entry| entry.task).collect();
+        volumes::hostnames::choose(view.state, view.service, &next, &earlier)
     }
 
     /// Marks the unwanted tasks that the slot has stopped waiting for. A new leader would otherwise wait for them again.

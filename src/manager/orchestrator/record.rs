@@ -12,7 +12,7 @@ use crate::base::types::object::Task;
 use crate::base::types::workload::{GLOBAL_JOB_LABEL, pull};
 use crate::base::types::{NodeId, Revision};
 use crate::manager::scheduler::{PREFERRED_NODE_LABEL, preferred_node};
-use crate::manager::volumes::{DATA_NODE_LABEL, data_node};
+use crate::manager::volumes::{DATA_NODE_LABEL, data_node, hostnames};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
@@ -49,6 +49,8 @@ pub struct Record {
     pub reached_by: Vec<NodeId>,
     /// The task has exited while another service of its deploy was starting, which fails neither its update nor the deploy.
     pub has_exited_early: bool,
+    /// The host name that the slot keeps from task to task.
+    pub hostname: Option<String>,
 }
 
 /// The restarts of a slot with one task template.
@@ -98,6 +100,7 @@ impl Record {
             data_node: data_node(task),
             reached_by: reached_by.filter_map(|node| node.parse().ok()).collect(),
             has_exited_early: labels.contains_key(EXITED_EARLY),
+            hostname: hostnames::of(task).map(str::to_owned),
         }
     }
 
@@ -133,6 +136,9 @@ impl Record {
         if !self.restarts.times_ms.is_empty() {
             let times: Vec<String> = self.restarts.times_ms.iter().map(u64::to_string).collect();
             labels.insert(RESTART_TIMES.to_owned(), times.join(","));
+        }
+        if let Some(hostname) = &self.hostname {
+            labels.insert(hostnames::LABEL.to_owned(), hostname.clone());
         }
         labels
     }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{find, mounts, names, new_claim, places};
+use super::{find, hostnames, mounts, names, new_claim, places};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{NodeState, Task, TaskState};
 use crate::base::types::workload::volumes::{self, Claim};
@@ -62,7 +62,18 @@ impl Controller for Keeper {
                     records::put_admitted(state, &claim).into_iter().for_each(|it| batch.push(it));
                 }
             }
-            None
+            let mut retry_at_ms = None;
+            for claim in hostnames::remember(state, task) {
+                if !written.insert(claim.name.clone()) {
+                    // A change writes each claim at most once.
+                    retry_at_ms = Some(clock.now_ms() + 1);
+                    continue;
+                }
+                for operation in records::put_admitted(state, &claim) {
+                    batch.push(operation);
+                }
+            }
+            retry_at_ms
         });
     }
 

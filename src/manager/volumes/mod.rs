@@ -18,6 +18,7 @@
 
 pub mod disks;
 pub mod holds;
+pub mod hostnames;
 mod keeper;
 pub mod mounts;
 mod places;
@@ -111,6 +112,7 @@ pub fn left_behind(state: &State, task: &Task) -> Option<String> {
 
 /// The task as it is sent to its node. A global task has no claims, and must not create a vanished volume anew either.
 pub fn labelled(state: &State, mut task: Task) -> Task {
+    hostnames::apply(&mut task);
     let names = expanded_names(&task, &NodeFields::default());
     let existing = names
         .iter()
@@ -211,8 +213,17 @@ fn live_tasks(state: &State, node: NodeId) -> impl Iterator<Item = &Task> {
 /// A claim for a volume that no task has used on this node yet, as far as the swarm knows.
 pub fn new_claim(state: &State, name: &str, node: NodeId) -> Claim {
     let hostname = state.node(node).map(|node| node.description.hostname.clone()).unwrap_or_default();
-    let Claim { generation, outdated_on, stack, .. } = history(state, name).unwrap_or_default();
-    Claim { name: name.to_owned(), node, hostname, generation, outdated_on, stack, ..Claim::default() }
+    let Claim { generation, outdated_on, stack, container_hostnames, .. } = history(state, name).unwrap_or_default();
+    Claim {
+        name: name.to_owned(),
+        node,
+        hostname,
+        generation,
+        outdated_on,
+        stack,
+        container_hostnames,
+        ..Claim::default()
+    }
 }
 
 /// The first claims after the name `after`, in order of name.

@@ -47,6 +47,9 @@ pub struct Claim {
     pub outdated_on: BTreeSet<NodeId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Hold>,
+    /// The host names under which slots such as `shop_mq.1` have written the data, where those came from a container's id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub container_hostnames: BTreeMap<String, String>,
     /// The stack whose own volume it was when a task first ran with it. Empty if that task's stack did not declare it as a
     /// plain volume. It outlives the stack, so that no deployer of another stack takes the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -80,6 +83,8 @@ struct ListedClaim {
     outdated_on: BTreeSet<NodeId>,
     #[serde(skip)]
     hold: Option<Hold>,
+    #[serde(skip)]
+    container_hostnames: BTreeMap<String, String>,
     #[serde(skip)]
     stack: Option<String>,
     #[serde(skip)]
