@@ -23,7 +23,7 @@ use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::manager::records;
 use crate::manager::volumes::presence::{self, MountPoints};
 use crate::manager::volumes::search::Search;
-use crate::manager::volumes::{self, Inquiries, Surveys, Ties};
+use crate::manager::volumes::{self, Inquiries, Surveys, Ties, affinity};
 
 mod filter;
 mod held;
@@ -303,8 +303,10 @@ impl<'a> Round<'a, '_> {
         let claims = Vec::from_iter(ties.claims.iter().filter(|claim| own.contains(&claim.name)).cloned());
         let Ties { unclaimed, others, .. } = &ties;
         let names = Vec::from_iter(claims.iter().map(|claim| claim.name.clone()).chain(unclaimed.iter().cloned()));
+        let stack = if unclaimed.is_empty() { None } else { affinity::stack_to_join(self.state, task) };
+        let follows_other_claims = !others.is_empty() || stack.is_some();
         // The change of those claims gives the task its turn.
-        if names.iter().any(|name| self.volumes.contains(name)) || !others.is_empty() && !self.volumes.is_empty() {
+        if names.iter().any(|name| self.volumes.contains(name)) || follows_other_claims && !self.volumes.is_empty() {
             return;
         }
         if !self.has_found_data(task, &ties, batch) {
@@ -313,6 +315,7 @@ impl<'a> Round<'a, '_> {
         outgoing.inspect(|old| self.loads.count_replica(old, -1));
         let placed = preferred_node(task)
             .and_then(|node| place_on(self.state, self.loads, task, node))
+            .or_else(|| place_on(self.state, self.loads, task, affinity::home_of(self.state, stack?)?))
             .or_else(|| place_quickly(self.state, self.loads, task, self.now_ms))
             .or_else(|| Placer::new(self.state, self.loads, task, self.now_ms).place(self.loads, task));
         let error = if placed.is_none() { self.no_node(task) } else { String::new() };

@@ -16,6 +16,7 @@
 //! Invariants: each assignment rewrites the claims that it relies on, so that it conflicts with a concurrent release; a slot
 //! has one task on a claimed volume at a time.
 
+pub mod affinity;
 pub mod disks;
 pub mod holds;
 pub mod hostnames;

@@ -204,3 +204,25 @@ fn a_task_with_init_goes_only_to_a_node_that_has_the_program() {
     world.settle();
     assert_eq!(world.spread("a"), [0, 2]);
 }
+
+#[test]
+fn the_new_claims_of_a_stack_go_to_one_node_unless_they_are_meant_to_spread() {
+    let of_stack = |spec: Spec| spec.label("com.docker.stack.namespace", "s");
+    let mut world = World::new(1, 3);
+    world.create(&of_stack(pinned("db", 1, "rows")));
+    world.create(&of_stack(pinned("web", 1, "files")));
+    world.create(&of_stack(pinned("cache", 1, "cache-{{.Task.Slot}}")));
+    world.settle();
+    world.create(&of_stack(pinned("etcd", 3, "etcd-{{.Task.Slot}}")));
+    world.create(&of_stack(pinned("far", 1, "far")).constraint("node.hostname==n3"));
+    world.settle();
+    world.create(&of_stack(pinned("later", 1, "later")));
+    world.create(&pinned("other", 1, "other"));
+    world.settle();
+    for service in ["db", "web", "cache", "later"] {
+        assert_eq!(world.spread(service), [1, 0, 0], "{service}");
+    }
+    assert_eq!(world.spread("etcd"), [1, 1, 1]);
+    assert_eq!(world.spread("far"), [0, 0, 1]);
+    assert_eq!(world.spread("other"), [0, 1, 0]);
+}

@@ -13,8 +13,8 @@ use crate::front::stack::ServiceDefinition;
 use crate::front::stack::node::Warnings;
 use crate::manager::constraint::{Constraint, has_platform, platforms};
 use crate::manager::scheduler::Obstacle;
-use crate::manager::volumes::names;
 use crate::manager::volumes::search::{Whereabouts, is_released, rival, stop_command, takes_tasks};
+use crate::manager::volumes::{affinity, names};
 
 pub(super) struct Home {
     /// `None` if the scheduler chooses, or if the data does not point to one node.
@@ -192,6 +192,8 @@ impl Situation<'_> {
             self.facts.claims.values().filter(|it| it.node == id).count()
                 + planned.iter().filter(|it| it.node == id).count()
         };
+        let home = affinity::most_claimed(&self.stack.name, self.services, self.facts.claims.values());
+        let home = home.or(planned.first().map(|claim| claim.node));
         let rank = |node: &&&Node| {
             let is_own_machine = node.id == self.facts.here && (is_tied || has_path);
             let merits = [
@@ -199,6 +201,8 @@ impl Situation<'_> {
                 has_address(node),
                 !self.facts.silent.contains_key(&node.id),
                 takes_tasks(node),
+                is_own_machine && !self.facts.is_here_arbitrary,
+                has_path && home == Some(node.id),
                 is_own_machine,
                 clues.hints.contains(&node.id),
             ];
