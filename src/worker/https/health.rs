@@ -103,7 +103,7 @@ impl Health {
             for key in keys {
                 let Some(watch) = self.watches.get_mut(key) else { continue };
                 let has = |addresses: &BTreeSet<SocketAddr>| addresses.contains(&key.0.address);
-                if has(&signs.answered) && !watch.is_down() {
+                if has(&signs.answered) && !watch.is_down() && watch.trusts_requests(now_ms) {
                     (watch.is_proven, watch.failure, watch.answered_ms) = (true, None, now_ms);
                     watch.has_answered = true;
                 } else if has(&signs.misbehaved) {
@@ -215,6 +215,12 @@ impl Watch {
             Some((Failure::Refused | Failure::Closed, _)) => ProbeResult::Refused,
             Some((Failure::WrongScheme, _)) => ProbeResult::BadResponse,
         }
+    }
+
+    /// The log names only an address, so its first lines may be of the route's former scheme, or of a former task.
+    fn trusts_requests(&self, now_ms: u64) -> bool {
+        self.has_answered
+            || matches!(self.failure, Some((Failure::Silent | Failure::Closed, since)) if now_ms >= since + GRACE_MS)
     }
 
     /// A server that closes may only dislike the probe, so it stays in rotation.

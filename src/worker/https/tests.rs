@@ -203,6 +203,8 @@ fn a_new_server_counts_only_once_it_has_answered_and_then_outlasts_a_lost_probe(
     ] {
         let mut health = Health::default();
         health.follow(&[site("a.test", &[1, 2])], 0);
+        let routes = [("a.test".to_owned(), false)].into();
+        health.on_signs(&Signs { answered: [server(2).address].into(), routes, ..Signs::default() }, 0);
         assert_eq!(result(&health), ProbeResult::Pending);
         probe(&mut health, 0..5, |port| if port == 1 { Ok(()) } else { Err(failure) });
         assert_eq!((result(&health), health.answering()), (expected, [server(1)].into()));

@@ -249,8 +249,12 @@ impl Waiter {
                         Convergence::Converging { obstacle } => {
                             let state = state.insert(with_obstacle(counts, &obstacle));
                             poll.allow_for(summary.desired);
+                            let showed_newer_state =
+                                progress.is_board() && target.written.is_some() && monotonic() >= watches.next_at;
                             watches.look_if_due(context, &mut progress)?;
-                            progress.service(&name, state, false, || slots(&mut context.client, &summary));
+                            if !showed_newer_state {
+                                progress.service(&name, state, false, || slots(&mut context.client, &summary));
+                            }
                         }
                     }
                 }
