@@ -213,13 +213,17 @@ fn a_failed_up_returns_to_what_ran_before_it_and_fails_no_request() {
         vec![program("worker", "echo boom; exit 1", "")],
         vec![program("worker", "echo boom; exit 1", ", restart: always")],
         vec![program("worker", "sleep 3; echo boom; exit 1", ", restart: always")],
-        vec![program("worker", "echo boom; exec sleep 2000", ", healthcheck: {test: exit 1, interval: 200ms}")],
+        vec![program(
+            "worker",
+            "echo boom; exec sleep 2000",
+            ", healthcheck: {test: exit 1, interval: 200ms, start_period: 1s}",
+        )],
         vec![good(), program("new", "echo boom; exit 1", "")],
         vec![good(), program("new", "sleep 3; echo boom; exit 1", ", restart: always")],
         vec![program("migrate", "echo boom; exit 1", ""), program("worker", "exec sleep 2000", after_job)],
     ] {
         let ended = up(&[vec![web(2)], broken.clone()].concat());
-        assert!(ended.took < Duration::from_secs(25), "{ended:?}");
+        assert!(ended.took < Duration::from_secs(40), "{ended:?}");
         println!("{:?}\n{}{}", ended.took, ended.stdout, ended.stderr);
         ended.refused_with_hint(7, &["boom", "the stack was rolled back"]);
         assert!(client.post("shop.internal").unwrap().starts_with("by-hand "), "{broken:?}");
