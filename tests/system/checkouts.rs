@@ -29,7 +29,10 @@ fn check(lan: &Lan, node: &Host) {
     let up = |key: &str, checkout: &str, source: &str, flags: &str| {
         laptop.write(&format!("/srv/{checkout}/compose.yaml"), project.replace("SOURCE", source));
         laptop.write(&format!("/srv/{checkout}/data/.keep"), "");
-        laptop.sh(&format!("cd /srv/{checkout}; CHECKOUT={checkout} SKEP_CONTEXT={} skep up {flags}", key.trim()))
+        laptop.sh(&format!(
+            "cd /srv/{checkout}; unset SKEP_DATA_DIR; CHECKOUT={checkout} SKEP_CONTEXT={} skep up {flags}",
+            key.trim()
+        ))
     };
     let check_data = || node.until("skep exec shop_web test -e /data/row");
 

@@ -92,10 +92,13 @@ fn ask(now_ms: u64, state: &State, id: ObjectId, inquiries: &mut Inquiries) -> O
     }
     let sources = unknown.iter().map(|claim| claim.name.clone()).collect();
     let answers = inquiries.answers(now_ms, id, Question { sources, nodes: [node].into(), ..Question::default() })?;
-    if answers.values().any(Option::is_none) {
+    let learned = with_new_mount_points(state, unknown.into_iter(), answers);
+    let mut found = answers.get(&node)?.as_ref()?.found.values();
+    // The node's shim answers, which is upgraded after its daemon.
+    if learned.is_empty() && found.any(|it| it.mount_point.is_none() && it.kind != survey::SourceKind::Remote) {
         return None;
     }
-    Some(with_new_mount_points(state, unknown.into_iter(), answers))
+    Some(learned)
 }
 
 fn with_new_mount_points(state: &State, claims: impl Iterator<Item = Claim>, answers: &Answers) -> Vec<Claim> {

@@ -56,6 +56,15 @@ impl Swarm<'_> {
         let past = Past::new(&stack.name, services, records);
         let (names, is_anywhere) = Placer { stack, past: &past, facts: &facts }.question();
         facts.ask_for_paths(self.client, stack, names, is_anywhere, self.timeout);
+        if origin.is_local
+            && let Some(survey) = facts.surveys.get_mut(&facts.here)
+        {
+            // A node of 0.4.0 takes the `.keep` of a fresh checkout for data.
+            for (name, found) in &mut survey.found {
+                found.is_empty |=
+                    volumes::path_of(name).is_some_and(|path| paths::has_only_placeholders(path.as_ref()));
+            }
+        }
         let places = Placer { stack, past: &past, facts: &facts }.decide(warnings).map_err(ClientError::Refused)?;
         places.apply(stack, facts.level, warnings);
         Ok(KeptData { facts, past, places })

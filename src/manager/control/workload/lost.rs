@@ -7,7 +7,7 @@ use crate::base::types::workload::backup::BackupState;
 use crate::base::types::workload::backup::repository::Part;
 use crate::base::types::workload::details::TaskCause;
 use crate::base::types::workload::volumes::transfer::Intent;
-use crate::base::types::workload::volumes::{Claim, path_of, vanished};
+use crate::base::types::workload::volumes::{Claim, vanished};
 use crate::base::types::{NodeId, Selector, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::{backup, records, volumes};
@@ -45,9 +45,7 @@ pub(crate) fn remedy(state: &State, task: &Task) -> Option<Remedy> {
                 (format!("if node {} is lost for good", node.description.hostname), other_node(state, claim))
             }
             Some(_) if has_vanished(state, task, name) => (format!("{name} has vanished"), Some(claim.node)),
-            Some(_) if task.cause() == Some(TaskCause::PathVanished) && path_of(name).is_some() => {
-                (format!("if {name} is lost for good"), Some(claim.node))
-            }
+            Some(_) if awaits_only_path(state, task, name) => (format!("if {name} is lost for good"), Some(claim.node)),
             Some(_) => return None,
         };
         let node = node.and_then(|id| reference(state, id)).unwrap_or_else(|| "NODE".to_owned());
@@ -77,6 +75,12 @@ fn has_vanished(state: &State, task: &Task, name: &str) -> bool {
     let slot = task.service_id.into_iter().flat_map(|id| state.tasks(Selector::Slot(id, task.slot)));
     let last = slot.filter(|it| it.status.state.is_terminal()).max_by_key(|it| it.meta.created_at);
     last.is_some_and(|it| it.status.state == TaskState::Rejected && it.status.error.contains(&vanished(name)))
+}
+
+/// With several paths the cause does not tell which is gone, and a restore of another would replace newer data.
+fn awaits_only_path(state: &State, task: &Task, name: &str) -> bool {
+    task.cause() == Some(TaskCause::PathVanished)
+        && matches!(&volumes::presence::expected(state, task)[..], [only] if only.name == name)
 }
 
 /// One that the restore would accept.

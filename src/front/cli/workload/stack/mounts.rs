@@ -31,7 +31,7 @@ pub fn confirm(json: bool, losses: &[String], is_assumed: bool) -> Result<(), St
     }
     ask("No data is copied or deleted. Deploy all the same?", is_assumed, json, std::io::stdin().lock()).map_err(|_| {
         Status::new(Code::FailedPrecondition, format!("this was not confirmed: {}", losses.join("; ")))
-            .with_hint("to keep the data, write the former source in the file; to go on without it, add --yes")
+            .with_hint("if that is what you want, add --yes; to stay with the former source, write it in the file")
     })
 }
 
