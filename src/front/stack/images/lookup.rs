@@ -1,7 +1,7 @@
 //! Reads the platforms and the `VOLUME` paths of images, from the managers or from registries.
 
 use std::collections::BTreeMap;
-use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use super::{Declared, KnownImages};
@@ -30,7 +30,6 @@ impl Swarm<'_> {
         containers: &[ContainerSpec],
         asks_registries: bool,
         known: &mut KnownImages,
-        show: &mut dyn FnMut(&str),
     ) -> Result<Vec<String>, ClientError> {
         let containers = containers.iter().filter(|it| !it.is_host() && !known.contains_key(&it.image));
         let logins: BTreeMap<_, _> = containers.map(|it| (it.image.clone(), it.registry_auth.clone())).collect();
@@ -47,7 +46,7 @@ impl Swarm<'_> {
                 wanted.insert(name, (login, pushed, manager.clone()));
             }
         }
-        let answers = ask_at_once(wanted, TIMEOUT, show, |name, (login, pushed, manager)| {
+        let answers = ask_at_once(wanted, TIMEOUT, |name, (login, pushed, manager)| {
             let Some(image) = pushed else {
                 let (platforms, config) = declared_in_registry(name, &login, TIMEOUT).map_err(|it| it.to_string())?;
                 return Ok(Declared { platforms, volumes: Some(volume_targets(&config.volumes)) });
@@ -93,25 +92,24 @@ impl Swarm<'_> {
                 known.insert(image, Declared { platforms: Vec::new(), volumes: Some(paths) });
             }
         }
-        self.read_images(containers, true, &mut known, &mut |_| {})?;
+        self.read_images(containers, true, &mut known)?;
         Ok(known)
     }
 }
 
-/// Calls `ask` for each image on a thread of its own. `show` is told which image is waited for.
+/// Calls `ask` for each image on a thread of its own.
 ///
 /// All calls share one deadline. One that hangs, as in DNS, ends with the process.
 pub fn ask_at_once<Q: Send + 'static, T: Send + 'static>(
     wanted: BTreeMap<String, Q>,
     timeout: Duration,
-    show: &mut dyn FnMut(&str),
     ask: fn(&str, Q) -> Result<T, String>,
 ) -> Answers<T> {
-    let began = monotonic();
-    let deadline = began + timeout + GRACE;
+    let deadline = monotonic() + timeout + GRACE;
     let (sender, receiver) = sync_channel(wanted.len());
-    let mut open: Vec<String> = wanted.keys().cloned().collect();
+    let mut answers = Answers::new();
     for (name, question) in wanted {
+        answers.insert(name.clone(), Err(format!("its registry did not answer within {} s", timeout.as_secs())));
         let sender = sender.clone();
         // Without a thread, the image counts as unanswered.
         let _ = thread::spawn("resolve", move || {
@@ -120,23 +118,8 @@ pub fn ask_at_once<Q: Send + 'static, T: Send + 'static>(
         });
     }
     drop(sender);
-    let mut answers = Answers::new();
-    let mut show_at = began + SHOW_PERIOD;
-    while !open.is_empty() {
-        match receiver.recv_timeout(show_at.min(deadline).since(monotonic())) {
-            Ok((name, answer)) => {
-                open.retain(|other| *other != name);
-                answers.insert(name, answer);
-            }
-            Err(RecvTimeoutError::Timeout) if monotonic() < deadline => {
-                show(&format!("looking up {} ({}s)", without_digest(&open[0]), monotonic().since(began).as_secs()));
-                show_at = monotonic() + SHOW_PERIOD;
-            }
-            Err(_) => break,
-        }
-    }
-    for name in open {
-        answers.insert(name, Err(format!("its registry did not answer within {} s", timeout.as_secs())));
+    while let Ok((name, answer)) = receiver.recv_timeout(deadline.since(monotonic())) {
+        answers.insert(name, answer);
     }
     answers
 }
@@ -147,4 +130,3 @@ pub const NAMES_AT_ONCE: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The error of a look-up that has run out of time is worth this wait, because it names the mirror or the proxy.
 const GRACE: Duration = Duration::from_millis(200);
-const SHOW_PERIOD: Duration = Duration::from_secs(1);

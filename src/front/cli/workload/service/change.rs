@@ -16,6 +16,7 @@ use crate::front::command::args::WriteArgs;
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
+use crate::front::command::heartbeat::Heartbeat;
 use crate::front::command::output::{tell, warn};
 use crate::front::install::firewall::warn_of_closed_ports;
 use crate::manager::control::workload::login;
@@ -29,11 +30,13 @@ pub fn create(
 ) -> Result<(), CommandError> {
     let resolves = !args.flags.settings.container.no_resolve_image;
     let name = spec.annotations.name.clone();
-    let asking = pin::Asking::of_service(resolves, args.change.wait.quiet);
+    let asks_registries = !pin::is_off();
     let mut unresolved = Vec::new();
     if resolves {
-        unresolved = pin::pin(context, [&mut spec], asking).map_err(cannot("create service", &name))?;
-        unresolved.extend(image::follow(context, None, &mut spec, asking).map_err(cannot("create service", &name))?);
+        let _heartbeat = Heartbeat::start(args.change.wait.quiet || context.out.json, "looking up the image");
+        unresolved = pin::pin(context, [&mut spec], asks_registries).map_err(cannot("create service", &name))?;
+        unresolved
+            .extend(image::follow(context, None, &mut spec, asks_registries).map_err(cannot("create service", &name))?);
     }
     warnings.iter().chain(&unresolved).for_each(|warning| warn(context.out.json, warning));
     let applied = networks::apply(&mut spec, &[], &args.flags.additions.network, |name| network_id(context, name));
@@ -89,11 +92,13 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         data::follow(context, Some(&read), &mut service.spec)?;
         warnings.extend(login::warning(&read, &service.spec));
         let resolves = !args.flags.settings.container.no_resolve_image;
-        let asking = pin::Asking::of_service(resolves, args.change.wait.quiet);
+        let asks_registries = resolves && !pin::is_off();
+        let heartbeat = Heartbeat::start(args.change.wait.quiet || context.out.json, "looking up the image");
         if args.flags.image.is_some() && resolves {
-            warnings.extend(pin::pin_or_keep(context, &mut service.spec, stored_image, asking)?);
+            warnings.extend(pin::pin_or_keep(context, &mut service.spec, stored_image, asks_registries)?);
         }
-        warnings.extend(image::follow(context, Some(&read), &mut service.spec, asking)?);
+        warnings.extend(image::follow(context, Some(&read), &mut service.spec, asks_registries)?);
+        drop(heartbeat);
         let (removed, added) = (&args.flags.removals.network_rm, &args.flags.additions.network);
         warnings.extend(networks::apply(&mut service.spec, removed, added, |name| network_id(context, name))?);
         let published = service.spec.endpoint.clone().filter(|_| !args.flags.additions.publish.is_empty());

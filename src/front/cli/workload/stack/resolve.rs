@@ -19,20 +19,17 @@ pub fn images(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs
         "never" => PullPolicy::Never,
         _ => PullPolicy::Missing,
     });
-    let asking = pin::Asking {
-        asks_registries: flag.map_or_else(|| !pin::is_off(), |policy| policy != PullPolicy::Never),
-        is_quiet: args.wait.quiet,
-    };
+    let asks_registries = flag.map_or_else(|| !pin::is_off(), |policy| policy != PullPolicy::Never);
     let mut warnings = Vec::new();
     if flag != Some(PullPolicy::Never) {
-        warnings = pin_tags(context, stack, &deployed, flag, asking)?;
+        warnings = pin_tags(context, stack, &deployed, flag, asks_registries)?;
     }
     if stack.specs_mut().any(|spec| image_of(spec) != "host") {
         let nodes = swarm(context).nodes_for_platforms()?.unwrap_or_default();
         let unread = stack.unread_images(&deployed, &nodes);
-        warnings.extend(image::read(context, &unread, asking, &mut stack.known_images)?);
+        warnings.extend(image::read(context, &unread, asks_registries, &mut stack.known_images)?);
         // A registry may have deleted a former image. That is worth no warning, because the nodes have it.
-        image::read(context, &stack.replaced_images(&deployed), asking, &mut stack.known_images)?;
+        image::read(context, &stack.replaced_images(&deployed), asks_registries, &mut stack.known_images)?;
     }
     for warning in warnings {
         warn(context.out.json, &warning);
@@ -46,7 +43,7 @@ fn pin_tags(
     stack: &mut Stack,
     deployed: &[ServiceSpec],
     flag: Option<PullPolicy>,
-    asking: pin::Asking,
+    asks_registries: bool,
 ) -> Result<Vec<String>, Failure> {
     // For `skep up`, a tag that has moved in its registry is no change of the source.
     let default = if stack.is_up() { PullPolicy::Missing } else { PullPolicy::Always };
@@ -67,7 +64,7 @@ fn pin_tags(
             PullPolicy::Missing | PullPolicy::Never => {}
         }
     }
-    let mut warnings = pin::pin(context, only_pushed, pin::Asking { asks_registries: false, ..asking })?;
-    warnings.extend(pin::pin(context, due, asking)?);
+    let mut warnings = pin::pin(context, only_pushed, false)?;
+    warnings.extend(pin::pin(context, due, asks_registries)?);
     Ok(warnings)
 }

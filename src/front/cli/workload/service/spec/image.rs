@@ -1,9 +1,7 @@
 //! Fits a single service to its new image, by the rules of a deploy (`front::stack::images`).
 
-use super::pin::Asking;
 use crate::base::types::Code;
 use crate::base::types::object::{ContainerSpec, MountKind, Node, ServiceMode, ServiceSpec};
-use crate::front::cli::workload::service::progress::Progress;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::Failure;
 use crate::front::stack::images::volumes::{self, Difference};
@@ -16,7 +14,7 @@ pub fn follow(
     context: &mut CommandContext,
     old: Option<&ServiceSpec>,
     spec: &mut ServiceSpec,
-    asking: Asking,
+    asks_registries: bool,
 ) -> Result<Vec<String>, Failure> {
     if old.is_some_and(|old| image_of(old) == image_of(spec)) {
         return Ok(Vec::new());
@@ -24,7 +22,7 @@ pub fn follow(
     let mut known = KnownImages::new();
     // The platforms of the former image must not outlast it.
     placement::limit(spec, None, &known)?;
-    let mut warnings = read(context, spec.task.container().cloned().as_slice(), asking, &mut known)?;
+    let mut warnings = read(context, spec.task.container().cloned().as_slice(), asks_registries, &mut known)?;
     if known.is_empty() {
         return Ok(warnings);
     }
@@ -35,23 +33,20 @@ pub fn follow(
         check_nodes_of_data(context, spec, &nodes)?;
     }
     if let Some(old) = old.filter(|old| volumes::is_guarded(old)) {
-        warnings.extend(follow_volumes(context, old, spec, asking, known)?);
+        warnings.extend(follow_volumes(context, old, spec, asks_registries, known)?);
     }
     Ok(warnings)
 }
 
-/// As [`Swarm::read_images`], and shows a wait.
+/// Calls [`Swarm::read_images`] on the command's connection.
 pub fn read(
     context: &mut CommandContext,
     containers: &[ContainerSpec],
-    asking: Asking,
+    asks_registries: bool,
     known: &mut KnownImages,
 ) -> Result<Vec<String>, Failure> {
-    let mut progress = Progress::new(asking.is_quiet || context.out.json);
     let mut swarm = Swarm { client: &mut context.client, timeout: context.timeout };
-    let read = swarm.read_images(containers, asking.asks_registries, known, &mut |text| progress.show(text, Vec::new));
-    progress.clear();
-    Ok(read?)
+    Ok(swarm.read_images(containers, asks_registries, known)?)
 }
 
 /// An update would stop the task on such a node, and then find no node for the next one.
@@ -75,7 +70,7 @@ fn follow_volumes(
     context: &mut CommandContext,
     old: &ServiceSpec,
     spec: &mut ServiceSpec,
-    asking: Asking,
+    asks_registries: bool,
     mut known: KnownImages,
 ) -> Result<Vec<String>, Failure> {
     let next = volumes::declared(&known, spec).unwrap_or_default().to_vec();
@@ -83,7 +78,7 @@ fn follow_volumes(
     if unlisted.is_empty() {
         return Ok(Vec::new());
     }
-    read(context, old.task.container().cloned().as_slice(), asking, &mut known)?;
+    read(context, old.task.container().cloned().as_slice(), asks_registries, &mut known)?;
     let difference = Difference::new(old, volumes::declared(&known, old), &next, &unlisted);
     if let Some(left) = difference.left.first() {
         let kind = if matches!(left.kind, MountKind::Bind(_)) { "type=bind," } else { "" };

@@ -6,26 +6,10 @@ use std::time::Duration;
 use crate::base::types::object::{ContainerSpec, Runtime, ServiceSpec};
 use crate::base::types::workload::image::{added_digest, is_pinned, pinned};
 use crate::base::types::workload::pushed;
-use crate::front::cli::workload::service::progress::Progress;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::Failure;
 use crate::front::stack::images::lookup::{NAMES_AT_ONCE, ask_at_once};
 use crate::worker::image::resolve_digest;
-
-/// How a command looks up images. The managers are always asked for pushed ones.
-#[derive(Clone, Copy)]
-pub struct Asking {
-    pub asks_registries: bool,
-    /// A slow look-up shows no progress.
-    pub is_quiet: bool,
-}
-
-impl Asking {
-    /// `resolves` is false with `--no-resolve-image`.
-    pub fn of_service(resolves: bool, is_quiet: bool) -> Self {
-        Self { asks_registries: resolves && !is_off(), is_quiet }
-    }
-}
 
 /// Whether `SKEP_RESOLVE_IMAGE=never` turns the look-ups in registries off, as on a machine that reaches no registry.
 pub fn is_off() -> bool {
@@ -37,7 +21,7 @@ pub fn is_off() -> bool {
 pub fn pin<'a>(
     context: &mut CommandContext,
     specs: impl IntoIterator<Item = &'a mut ServiceSpec>,
-    asking: Asking,
+    asks_registries: bool,
 ) -> Result<Vec<String>, Failure> {
     let mut containers = Vec::from_iter(specs.into_iter().filter_map(unpinned));
     for some in containers.chunks_mut(NAMES_AT_ONCE) {
@@ -49,18 +33,17 @@ pub fn pin<'a>(
     containers.retain(|container| !is_pinned(&container.image));
     let missing = containers.extract_if(.., |container| pushed::is_reserved(&container.image));
     let mut warnings = Vec::from_iter(missing.map(|it| format!("cannot find {}: {}", it.image, pushed::NOT_PUSHED)));
-    if asking.asks_registries {
-        warnings.extend(ask_registries(containers, Progress::new(asking.is_quiet || context.out.json)));
+    if asks_registries {
+        warnings.extend(ask_registries(containers));
     }
     Ok(warnings)
 }
 
-fn ask_registries(mut containers: Vec<&mut ContainerSpec>, mut progress: Progress) -> Vec<String> {
+fn ask_registries(mut containers: Vec<&mut ContainerSpec>) -> Vec<String> {
     let wanted: BTreeMap<_, _> = containers.iter().map(|it| (it.image.clone(), it.registry_auth.clone())).collect();
-    let digests = ask_at_once(wanted, TIMEOUT, &mut |text| progress.show(text, Vec::new), |name, login| {
+    let digests = ask_at_once(wanted, TIMEOUT, |name, login| {
         resolve_digest(name, &login, TIMEOUT).map_err(|error| error.to_string())
     });
-    progress.clear();
     for container in &mut containers {
         if let Some(Ok(digest)) = digests.get(&container.image) {
             container.image = pinned(&container.image, &digest.to_string());
@@ -78,9 +61,9 @@ pub fn pin_or_keep(
     context: &mut CommandContext,
     spec: &mut ServiceSpec,
     stored: String,
-    asking: Asking,
+    asks_registries: bool,
 ) -> Result<Vec<String>, Failure> {
-    let warnings = pin(context, [&mut *spec], asking)?;
+    let warnings = pin(context, [&mut *spec], asks_registries)?;
     if let Some(container) = unpinned(spec).filter(|it| !is_off() && added_digest(&it.image, &stored).is_some()) {
         container.image = stored;
     }
