@@ -8,8 +8,10 @@ use crate::base::types::object::{Availability, Node, Sensitive, Service, Task, T
 use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::https::certificate::AcmeAccount;
 use crate::base::types::workload::https::entry::EntryConfig;
-use crate::base::types::workload::https::route::{self, ServiceRoutes};
+use crate::base::types::workload::https::route::{self, Outlook, ServiceRoutes};
 use crate::base::types::workload::https::{HttpsSettings, LEVEL};
+use crate::base::types::workload::revision::StackLease;
+use crate::base::types::workload::volumes::Claim;
 use crate::base::types::workload::wire::Assignment;
 use crate::base::types::{NodeId, ObjectId, Revision};
 use crate::consensus::store::State;
@@ -17,6 +19,7 @@ use crate::manager::backup::is_on_standby;
 use crate::manager::constraint::host;
 use crate::manager::controller::Changed;
 use crate::manager::https::{self, backends, users};
+use crate::manager::orchestrator::outlook;
 use crate::manager::records;
 
 /// What all streams share. It is empty while HTTPS is off.
@@ -86,6 +89,11 @@ impl Sites {
             (Changed::Record { old, new }, _) => {
                 self.stale.everything |= new.or(old).is_some_and(|it| it.is::<HttpsSettings>() || it.is::<Standby>());
                 self.stale.entries |= new.or(old).is_some_and(|record| record.is::<AcmeAccount>());
+                // These records can end a planned gap. One begins with a change of the service or of a task.
+                if new.or(old).is_some_and(|record| record.is::<StackLease>() || record.is::<Claim>()) {
+                    let changing = self.services.iter().filter(|(_, (_, it))| it.outlook != Outlook::Unchanged);
+                    self.stale.services.extend(changing.map(|(id, _)| *id));
+                }
             }
             (_, None) | (Changed::Network { .. }, _) => {}
             (Changed::Task { old, new }, _) => {
@@ -155,7 +163,8 @@ impl Sites {
             return before.is_some();
         }
         let (service_name, backends) = (service.spec.annotations.name.clone(), backends::of(state, service, &routes));
-        let now = ServiceRoutes { service: id, service_name, routes, users, backends };
+        let outlook = outlook::of(state, service);
+        let now = ServiceRoutes { service: id, service_name, routes, users, outlook, backends };
         let has_changed = before.is_none_or(|(_, before)| before != now);
         self.services.insert(id, (service.meta.version, now));
         has_changed

@@ -24,6 +24,7 @@
 //! | `progress` | how far a service is, for readers |
 //! | `health` | the same for single slots, with times, for alerts |
 //! | `readiness` | what else a deploy must know of the new tasks |
+//! | `outlook` | whether a gap of a service is planned, for entry nodes |
 //! | `events` | what the leader logs, and records in the history |
 //!
 //! Invariants: a slot has one wanted task, or two during start-first; a task is told to start only when every unwanted task of
@@ -53,6 +54,7 @@ pub mod health;
 mod index;
 mod jobs;
 pub mod one_off;
+pub mod outlook;
 mod plan;
 mod probes;
 pub mod progress;

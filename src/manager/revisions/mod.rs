@@ -35,7 +35,7 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
     })?;
     let fresh = |purpose| {
         let (stack, author) = (stack.to_owned(), author(state, by));
-        StackLease { stack, id, renewals: 0, purpose, author, began: Timestamp(now_ms), commit: None }
+        StackLease { stack, id, renewals: 0, purpose, is_restart: false, author, began: Timestamp(now_ms), commit: None }
     };
     match (action, records::get::<StackLease>(state, stack)) {
         (LeaseAction::Begin(purpose), None) => {
@@ -44,6 +44,9 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         (LeaseAction::Begin(_), Some(other)) if other.id != id => Err(held_by(&other)),
         (LeaseAction::Begin(_) | LeaseAction::Renew, Some(own)) if own.id == id => {
             Ok(records::put_admitted(state, &StackLease { renewals: own.renewals + 1, ..own }))
+        }
+        (LeaseAction::Restart, Some(own)) if own.id == id => {
+            Ok(records::put_admitted(state, &StackLease { renewals: own.renewals + 1, is_restart: true, ..own }))
         }
         (LeaseAction::RollBack(to), Some(own)) if own.id == id => {
             if records::get::<StackHistory>(state, stack).is_none_or(|history| history.revision(to).is_none()) {

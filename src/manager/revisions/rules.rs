@@ -13,8 +13,8 @@ impl Rules for StackLease {
 
     fn redacted(self) -> Self {
         // Whoever knows the id can end the lease.
-        let Self { stack, id: _, renewals, purpose, author, began, commit } = self;
-        Self { stack, id: 0, renewals, purpose, author, began, commit }
+        let Self { stack, id: _, renewals, purpose, is_restart, author, began, commit } = self;
+        Self { stack, id: 0, renewals, purpose, is_restart, author, began, commit }
     }
 }
 

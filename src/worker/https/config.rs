@@ -37,6 +37,7 @@ pub fn head(config: &EntryConfig, routes: &Routes, ports: &[u16], capacity: Capa
     let client_timeout_ms = routes.values().filter_map(|route| route.timeout_ms).fold(TIMEOUT_MS, u64::max);
     let values = [
         ("connections", capacity.connections.to_string()),
+        ("holding_connections", (capacity.connections * 3 / 4).to_string()),
         ("threads", capacity.threads.to_string()),
         ("admin", ADMIN.to_string()),
         ("log", LOG_WRITER.to_string()),

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::config::map_path;
 use super::fleet::{Fleet, Namespace, Wanted};
 use super::floating::Floating;
+use super::gaps::Gaps;
 use super::generation::{Generation, Place};
 use super::health::{Health, Key};
 use super::keys::Keys;
@@ -55,7 +56,7 @@ pub struct Entry {
     wake: Wake,
 }
 
-/// What the daemon has sent.
+/// What the daemon has sent, and how far the proxy has followed it.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Given {
@@ -63,6 +64,7 @@ pub struct Given {
     certificates_id: Option<u64>,
     keys: Keys,
     applied: Revision,
+    gaps: Gaps,
 }
 
 type Probed = Vec<((Key, Probe), Result<(), Failure>)>;
@@ -168,6 +170,7 @@ impl Entry {
                 self.check(now_ms);
             }
             self.watch(now_ms);
+            self.is_behind |= self.given.gaps.judge(&mut self.routes, &self.health.answering(), now_ms);
             self.follow();
         } else if self.fleet.serving.is_none() {
             // After a killed shim, nothing can be started on them.
@@ -257,8 +260,9 @@ impl Entry {
         };
         if self.is_behind {
             let mut routes = self.routes.clone();
-            for servers in routes.values_mut().filter_map(|route| route.servers.as_mut()) {
-                if namespace.place == Place::Nowhere {
+            for route in routes.values_mut() {
+                let Some(servers) = &mut route.servers else { continue };
+                if namespace.place == Place::Nowhere || route.is_held {
                     servers.clear();
                 } else if !servers.is_disjoint(&self.answering) {
                     servers.retain(|server| self.answering.contains(server));

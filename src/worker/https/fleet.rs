@@ -27,7 +27,7 @@ use crate::worker::linux::procfs::uptime_ms;
 pub struct Fleet {
     pub dir: PathBuf,
     pub serving: Option<Generation>,
-    /// The oldest first.
+    /// The oldest first. One that holds requests is retired only when it has passed them on.
     pub formers: Vec<Generation>,
     pub listeners: BTreeMap<SocketAddr, Socket>,
     /// The writer and the reader.
@@ -103,6 +103,7 @@ impl Fleet {
         if plan.namespace.is_some() {
             self.end_clear_generations();
         }
+        self.follow_holding_formers(routes, note.place);
         let Some(serving) = self.serving.as_mut().filter(|serving| serving.state.table.is_some()) else { return false };
         let is_current = fits(serving);
         serving.follow_keys(keys, listings);
@@ -111,7 +112,19 @@ impl Fleet {
         serving.change(|table| {
             [table.set_flags(&plan.config), table.follow(if is_in_place { routes } else { &none })].concat()
         });
-        is_current && serving.state.frame.is_some()
+        is_current && serving.state.frame.is_some() && !serving.state.table.iter().any(Table::is_beginning_hold)
+    }
+
+    fn follow_holding_formers(&mut self, routes: &Routes, place: Place) {
+        for former in self.formers.iter_mut().filter(|former| former.state.retired_ms.is_none()) {
+            let is_in_place = former.note.place == place;
+            if is_in_place {
+                former.change(|table| table.follow(routes));
+            }
+            if !is_in_place || !former.is_holding() {
+                former.retire(uptime_ms());
+            }
+        }
     }
 
     /// While many former generations have idle clients, reloads come in batches.
@@ -152,7 +165,7 @@ impl Fleet {
                         return Err(ports::explain(&error, *address));
                     }
                     drop(new);
-                    self.retire();
+                    self.retire_all();
                     self.listeners.retain(|address, _| note.listeners.contains(address) && !overlaps(address));
                     std::thread::sleep(RELEASE_PAUSE);
                     return self.bind(note);
@@ -197,6 +210,10 @@ impl Fleet {
         match started {
             Ok(generation) => {
                 info!("haproxy serves as pid {}", generation.child.pid());
+                if let Some(mut former) = self.serving.take_if(|it| it.is_holding() && it.note == generation.note) {
+                    former.stop_accepting();
+                    self.formers.push(former);
+                }
                 self.retire();
                 self.listeners.retain(|address, _| generation.note.listeners.contains(address));
                 (self.serving, self.failure) = (Some(generation), None);
@@ -240,9 +257,17 @@ impl Fleet {
         }
     }
 
+    /// Makes every generation close its listeners, also one that holds requests.
+    fn retire_all(&mut self) {
+        self.retire();
+        for former in &mut self.formers {
+            former.retire(uptime_ms());
+        }
+    }
+
     /// Closes the ports. Requests have until `limit_ms` from now.
     pub fn stop(&mut self, limit_ms: u64) {
-        self.retire();
+        self.retire_all();
         self.listeners.clear();
         self.formers.iter_mut().for_each(|former| former.kill_by(uptime_ms() + limit_ms));
         (self.failures, self.retry_ms, self.failure, self.crashes) = (0, 0, None, None);

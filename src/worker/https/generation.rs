@@ -247,9 +247,24 @@ impl Generation {
         self.state.removals > MAX_REMOVALS.max(self.state.listings.len())
     }
 
+    /// Whether requests wait in it for a task, and it can still be told of one.
+    pub fn is_holding(&self) -> bool {
+        self.admin.is_some() && self.state.table.as_ref().is_some_and(Table::is_holding)
+    }
+
+    /// Leaves new connections to the next generation. Unlike a retired HAProxy, which answers "Proxy is disabled", it still takes
+    /// the servers for which its requests wait.
+    pub fn stop_accepting(&mut self) {
+        self.with_admin(|admin, _| admin.run(&["set maxconn frontend entry 0".to_owned()]));
+        self.state.frame = None;
+    }
+
     /// It closes its listeners, and ends with its last client.
     pub fn retire(&mut self, now_ms: u64) {
         if self.state.retired_ms.is_none() {
+            if self.is_holding() {
+                self.change(Table::end_holds);
+            }
             // Afterwards it takes no connection.
             if self.state.frame.is_some() || self.state.table.is_none() {
                 self.with_admin(|_, _| Ok(()));
@@ -270,9 +285,11 @@ impl Generation {
 
     /// Frees the slots of the servers that have finished their requests, and lets a former generation without clients end.
     pub fn observe(&mut self, routes: &Routes, now_ms: u64) {
-        if self.state.retired_ms.is_some() {
+        if let Some(retired_ms) = self.state.retired_ms {
             if !self.takes_requests(now_ms) {
                 self.change(|table| table.turn_away(routes));
+            } else if now_ms >= retired_ms + LAST_REQUEST_MS {
+                self.change(|table| table.turn_away_held(routes));
             }
             match self.with_admin(|admin, _| admin.connections()) {
                 Some(0) => (self.admin, self.state.connections) = (None, 0),
@@ -354,4 +371,6 @@ fn placeholder() -> Result<String, rcgen::Error> {
 const PLACEHOLDER_HOST: &str = "skep.invalid";
 /// HAProxy 2.6 never frees about 20 KiB of each entry that `del ssl crt-list` removes.
 pub(super) const MAX_REMOVALS: usize = 500;
+/// In this time busy clients send their last request to a retired generation. The last task of a route is stopped only later.
+const LAST_REQUEST_MS: u64 = 1000;
 const START_PATIENCE: Duration = Duration::from_secs(20);

@@ -136,14 +136,14 @@ impl Log {
             duration_ms,
             route: route.map(str::to_owned),
             task: server.and_then(|server| self.tasks.get(&server)).map(|(task, _)| *task),
-            error: error(end, status, ip.is_some()).map(str::to_owned),
+            error: error(end, status, port.is_some_and(|port| port != 0)).map(str::to_owned),
         });
         self.next += 1;
         Some(())
     }
 }
 
-/// `end` is the termination state of HAProxy's manual, section 8.5.
+/// `end` is the termination state of HAProxy's manual, section 8.5. A request that is held has no server, only port 0.
 fn error(end: &str, status: u64, has_server: bool) -> Option<&'static str> {
     Some(match (end.as_bytes(), status) {
         (b"SC", _) if !has_server => "no task is ready",

@@ -19,6 +19,8 @@
 //! | `floating` | the floating address |
 //! | `sites` | routes as rules and maps |
 //! | `config` | renders `head.cfg`, and numbers the descriptors |
+//! | `slots` | the servers of a backend |
+//! | `waiting` | the backend in which requests wait for a task |
 //! | `table` | the backends of a generation, and the commands that change them |
 //! | `keys` | chooses the certificate of each host |
 //! | `program` | finds HAProxy, and what it can do |
@@ -28,6 +30,7 @@
 //! | `log` | counts and the access log |
 //! | `probe` | tries a server |
 //! | `health` | which servers are probed or left out, and their faults |
+//! | `gaps` | which routes hold their requests |
 //! | `fleet` | when a generation starts and ends |
 //! | `entry` | the daemon's requests, and the report |
 //! | `handover` | from one shim to the next |
@@ -40,6 +43,7 @@ mod config;
 mod entry;
 mod fleet;
 pub mod floating;
+mod gaps;
 mod generation;
 mod handover;
 mod health;
@@ -51,8 +55,10 @@ mod program;
 pub mod protocol;
 mod run;
 mod sites;
+mod slots;
 mod table;
 #[cfg(test)]
 mod tests;
+mod waiting;
 
 pub use run::Https;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::types::workload::https::certificate::Certificate;
 use crate::base::types::workload::https::entry::{AccessPage, EntryConfig, EntryReport, Traffic};
-use crate::base::types::workload::https::route::{BasicUser, HttpRoute};
+use crate::base::types::workload::https::route::{BasicUser, HttpRoute, Outlook};
 use crate::base::types::{NodeId, ObjectId, Revision};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -65,6 +65,7 @@ pub struct Site {
     /// Of the route's `auth_secret`. With a secret and no users, nobody is admitted.
     pub users: Vec<BasicUser>,
     pub servers: Vec<Server>,
+    pub outlook: Outlook,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use serde::{Deserialize, Serialize};
 
 use super::protocol::{Server, Site};
-use crate::base::types::workload::https::route::{Scheme, Target};
+use crate::base::types::workload::https::route::{Outlook, Scheme, Target};
 
 /// By [`HttpRoute::address`](crate::base::types::workload::https::route::HttpRoute::address).
 pub type Routes = BTreeMap<String, Route>;
@@ -23,6 +23,9 @@ pub struct Route {
     pub shape: Shape,
     /// `None` if the proxy answers by itself.
     pub servers: Option<BTreeSet<Server>>,
+    pub outlook: Outlook,
+    /// Its requests wait for a task. [`Gaps`](super::gaps::Gaps) decides that.
+    pub is_held: bool,
 }
 
 /// What only a new generation can change of a route. The default is that of a route without options.
@@ -37,7 +40,7 @@ pub struct Shape {
 /// In the order in which they get a new entry, so that a route is complete when its host is found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Map {
-    /// `leaving` and `thumbprint`, and in a former generation the backends that are outdated.
+    /// `leaving`, `thumbprint`, the backends whose requests are held, and in a former generation the backends that are outdated.
     Flags,
     /// From a host with paths to `paths`, or to `guarded` if one of its routes is protected.
     Guards,
@@ -63,6 +66,8 @@ pub fn routes(sites: &[Site]) -> Routes {
             is_protected: route.is_protected(),
             timeout_ms: route.timeout_ms.filter(|_| shape.is_some()),
             servers: shape.as_ref().and(route.port()).map(|_| site.servers.iter().copied().collect()),
+            outlook: site.outlook,
+            is_held: false,
             shape: shape.unwrap_or_else(|| Shape {
                 rules: "    http-request deny deny_status 503\n".to_owned(),
                 users: String::new(),

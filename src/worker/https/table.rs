@@ -1,7 +1,6 @@
 //! The backends, servers and maps of one generation, and the commands that change them while it runs. It does no I/O.
 //!
-//! A backend has spare servers, and a generation has spare backends for routes without options. A server that is taken out keeps
-//! its slot until its last request has ended.
+//! A generation has spare backends for routes without options.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -11,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::config::map_path;
 use super::protocol::Server;
 use super::sites::{self, Entries, Map, Route, Routes, Shape};
+use super::slots::{Changes, Slot, Slots};
+use super::waiting::Waiting;
 use crate::base::types::workload::https::entry::EntryConfig;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -23,15 +24,9 @@ pub struct Table {
 struct Backend {
     route: Option<String>,
     shape: Shape,
-    slots: Vec<Slot>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Slot {
-    Free,
-    Ready(Server),
-    /// It gets no new request, and may have some.
-    Draining(Server),
+    slots: Slots,
+    /// `None` if the proxy answers by itself, and in a generation that version 0.4.0 has started.
+    waiting: Option<Waiting>,
 }
 
 /// The numbers of a backend and of one of its servers.
@@ -39,16 +34,24 @@ pub type Position = (usize, usize);
 
 impl Table {
     pub fn new(routes: &Routes, config: &EntryConfig) -> Self {
-        let backend = |(address, route): (&String, &Route)| {
-            let mut slots = Vec::from_iter(route.servers.iter().flatten().copied().map(Slot::Ready));
-            // Room for all tasks to be replaced at once. A service without tasks has yet to show its size.
-            let size = if slots.is_empty() { SPARE_SLOTS / 2 } else { 2 * slots.len() + 1 };
-            slots.resize(if route.servers.is_some() { size } else { 0 }, Slot::Free);
-            Backend { route: Some(address.clone()), shape: route.shape.clone(), slots }
-        };
-        let spare = Backend { slots: vec![Slot::Free; SPARE_SLOTS], ..Backend::default() };
-        let backends = routes.iter().map(backend).chain(std::iter::repeat_n(spare, SPARE_BACKENDS + routes.len() / 16));
-        let mut table = Self { backends: backends.collect(), maps: BTreeMap::new() };
+        let count = routes.len() + SPARE_BACKENDS + routes.len() / 16;
+        let mut table = Self::default();
+        for (number, (address, route)) in routes.iter().enumerate() {
+            let mut backend =
+                Backend { route: Some(address.clone()), shape: route.shape.clone(), ..Backend::default() };
+            if let Some(servers) = &route.servers {
+                // Room for all tasks to be replaced at once. A service without tasks has yet to show its size.
+                let size = if servers.is_empty() { SPARE_SLOTS / 2 } else { 2 * servers.len() + 1 };
+                backend.slots = Slots::new(servers, size);
+                backend.waiting = Some(Waiting::new(count + number, number, route.is_held));
+            }
+            table.backends.push(backend);
+        }
+        for number in routes.len()..count {
+            let slots = Slots::new(&BTreeSet::new(), SPARE_SLOTS);
+            let waiting = Some(Waiting::new(count + number, number, false));
+            table.backends.push(Backend { slots, waiting, ..Backend::default() });
+        }
         table.maps = sites::maps(routes, &table.numbers());
         table.maps.insert(Map::Flags, flags(config));
         table
@@ -57,22 +60,26 @@ impl Table {
     /// The sections that follow [`super::config::head`].
     pub fn render(&self) -> String {
         let mut text = String::new();
-        for (number, Backend { shape, slots, .. }) in self.backends.iter().enumerate() {
-            let _ = write!(text, "\n{}backend b{number}\n{}", shape.users, shape.rules);
-            for (index, slot) in slots.iter().enumerate() {
-                let _ = match slot {
-                    Slot::Ready(Server { address, .. }) => {
-                        writeln!(text, "    server s{index} {}:{}", address.ip(), address.port())
-                    }
-                    _ => writeln!(text, "    server s{index} 127.0.0.1:1 disabled"),
-                };
+        for (number, Backend { shape, slots, waiting, .. }) in self.backends.iter().enumerate() {
+            let _ = write!(text, "\n{}backend b{number}\n{}{}", shape.users, shape.rules, slots.render());
+            if let Some(waiting) = waiting {
+                text += &waiting.render(shape);
             }
         }
         text
     }
 
     pub fn render_map(&self, map: Map) -> String {
-        self.maps.get(&map).into_iter().flatten().map(|(key, value)| format!("{key} {value}\n")).collect()
+        let mut text = String::new();
+        for (key, value) in self.maps.get(&map).into_iter().flatten() {
+            let _ = writeln!(text, "{key} {value}");
+        }
+        if map == Map::Flags {
+            for waiting in self.backends.iter().filter_map(Backend::hold) {
+                let _ = writeln!(text, "{}", waiting.flag());
+            }
+        }
+        text
     }
 
     /// Whether [`Self::follow`] can do all that the routes need.
@@ -88,39 +95,47 @@ impl Table {
             self.backends.iter_mut().for_each(|backend| backend.route = None);
             placement.iter().for_each(|(address, number)| self.backends[*number].route = Some((*address).to_owned()));
         }
-        let (mut commands, mut removals, none) = (Vec::new(), Vec::new(), BTreeSet::new());
-        for (number, Backend { route, slots, .. }) in self.backends.iter_mut().enumerate() {
-            let wanted = route.as_ref().and_then(|address| routes.get(address)?.servers.as_ref()).unwrap_or(&none);
-            let mut missing = wanted.clone();
-            for (index, slot) in slots.iter_mut().enumerate() {
-                match *slot {
-                    Slot::Ready(server) if !missing.remove(&server) => {
-                        *slot = Slot::Draining(server);
-                        removals.push(format!("set server b{number}/s{index} state maint"));
-                    }
-                    Slot::Draining(server) if missing.remove(&server) => {
-                        *slot = Slot::Ready(server);
-                        commands.push(format!("set server b{number}/s{index} state ready"));
-                    }
-                    _ => {}
-                }
+        let mut changes = Changes::default();
+        let none = BTreeSet::new();
+        for (number, Backend { route, slots, waiting, .. }) in self.backends.iter_mut().enumerate() {
+            let route = route.as_ref().and_then(|address| routes.get(address));
+            let wanted = route.and_then(|route| route.servers.as_ref()).unwrap_or(&none);
+            let is_held = route.is_some_and(|route| route.is_held);
+            let begins_hold = is_held && waiting.as_ref().is_some_and(|waiting| !waiting.is_holding);
+            if !begins_hold {
+                slots.follow(number, wanted, &mut changes);
             }
-            let free = slots.iter_mut().enumerate().filter(|(_, slot)| **slot == Slot::Free);
-            for ((index, slot), server) in free.zip(missing) {
-                *slot = Slot::Ready(server);
-                commands.push(format!(
-                    "set server b{number}/s{index} addr {} port {}",
-                    server.address.ip(),
-                    server.address.port()
-                ));
-                commands.push(format!("set server b{number}/s{index} state ready"));
+            if let Some(waiting) = waiting {
+                waiting.follow(is_held, wanted, &mut changes);
             }
         }
+        let mut commands = changes.additions;
         if let Some(placement) = placement {
             commands.extend(self.set_maps(sites::maps(routes, &placement)));
         }
-        commands.extend(removals);
+        commands.extend(changes.removals);
         commands
+    }
+
+    /// Whether [`Self::follow`] must be called again. The call that begins a hold leaves the old servers in, because a request may
+    /// have chosen their backend and still be in the check of its password.
+    pub fn is_beginning_hold(&self) -> bool {
+        self.backends.iter().any(|backend| backend.hold().is_some() && backend.slots.ready().next().is_some())
+    }
+
+    pub fn is_holding(&self) -> bool {
+        self.backends.iter().any(|backend| backend.hold().is_some())
+    }
+
+    /// The commands that answer all held requests with 503.
+    pub fn end_holds(&mut self) -> Vec<String> {
+        let mut changes = Changes::default();
+        for waiting in self.backends.iter_mut().filter_map(|backend| backend.waiting.as_mut()) {
+            if waiting.is_holding {
+                waiting.follow(false, &BTreeSet::new(), &mut changes);
+            }
+        }
+        changes.removals
     }
 
     pub fn set_flags(&mut self, config: &EntryConfig) -> Vec<String> {
@@ -148,10 +163,10 @@ impl Table {
     /// The backend of each route: its own, or else a spare one.
     fn placement<'a>(&self, routes: &'a Routes) -> Option<BTreeMap<&'a str, usize>> {
         let is_spare = |it: &Backend| {
-            it.route.is_none() && it.shape == Shape::default() && it.slots.iter().all(|slot| *slot == Slot::Free)
+            it.route.is_none() && it.shape == Shape::default() && it.slots.0.iter().all(|slot| *slot == Slot::Free)
         };
         let mut spares = Vec::from_iter((0..self.backends.len()).filter(|number| is_spare(&self.backends[*number])));
-        spares.sort_by_key(|number| self.backends[*number].slots.len());
+        spares.sort_by_key(|number| self.backends[*number].slots.0.len());
         let numbers = self.numbers();
         let place = |(address, route): (&'a String, &Route)| {
             let number = numbers.get(address.as_str()).copied().or_else(|| spares.pop())?;
@@ -159,7 +174,7 @@ impl Table {
             let is_usable = |slot: &&Slot| {
                 slot.server().is_none_or(|it| route.servers.as_ref().is_some_and(|all| all.contains(&it)))
             };
-            let has_room = slots.iter().filter(is_usable).count() >= route.servers.as_ref().map_or(0, BTreeSet::len);
+            let has_room = slots.0.iter().filter(is_usable).count() >= route.servers.as_ref().map_or(0, BTreeSet::len);
             (*shape == route.shape && has_room).then_some((address.as_str(), number))
         };
         routes.iter().map(place).collect()
@@ -175,8 +190,10 @@ impl Table {
     }
 
     fn slots(&self) -> impl Iterator<Item = (Position, Slot)> {
-        let backends = self.backends.iter().enumerate();
-        backends.flat_map(|(number, it)| it.slots.iter().enumerate().map(move |(index, slot)| ((number, index), *slot)))
+        let own = self.backends.iter().map(|backend| &backend.slots).enumerate();
+        let waiting = self.backends.iter().flat_map(|backend| &backend.waiting).map(|it| (it.number, &it.slots));
+        own.chain(waiting)
+            .flat_map(|(number, slots)| slots.0.iter().enumerate().map(move |(index, slot)| ((number, index), *slot)))
     }
 
     /// Those that get requests, or may still have one.
@@ -191,7 +208,12 @@ impl Table {
 
     /// For a draining server that has no request.
     pub fn release(&mut self, (number, index): Position) {
-        self.backends[number].slots[index] = Slot::Free;
+        let count = self.backends.len();
+        if number < count {
+            self.backends[number].slots.0[index] = Slot::Free;
+        } else if let Some(waiting) = &mut self.backends[number - count].waiting {
+            waiting.slots.0[index] = Slot::Free;
+        }
     }
 
     /// For a former generation whose idle clients have gone. A client of a long response may still send one more request. If its
@@ -205,35 +227,47 @@ impl Table {
         let changed = routes.iter().filter(|(address, route)| !is_same(address, route));
         let changed_hosts = BTreeSet::from_iter(changed.map(|(_, route)| route.host.as_str()));
         let mut commands = Vec::new();
-        for (number, Backend { route, slots, .. }) in self.backends.iter_mut().enumerate() {
-            let Some(now) = route.as_ref().map(|address| routes.get(address)) else { continue };
+        for (number, backend) in self.backends.iter_mut().enumerate() {
+            let Some(now) = backend.route.as_ref().map(|address| routes.get(address)) else { continue };
             let is_current = now.is_some_and(|now| {
                 let is_wanted = |server: &Server| now.servers.iter().any(|servers| servers.contains(server));
-                let ready = Vec::from_iter(slots.iter().filter_map(|slot| slot.ready()));
+                let ready: Vec<Server> = backend.slots.ready().collect();
                 !changed_hosts.contains(now.host.as_str())
                     && ready.iter().all(is_wanted)
                     && (now.servers.is_none() || !ready.is_empty())
             });
             if !is_current {
-                *route = None;
-                slots.iter_mut().for_each(|slot| *slot = slot.server().map_or(Slot::Free, Slot::Draining));
-                commands.push(format!("add map {} b{number} 1", map_path(Map::Flags)));
+                commands.push(backend.turn_away(number));
+            }
+        }
+        commands
+    }
+
+    /// As [`Self::turn_away`], for the routes that are held. Only the serving generation will learn their next task.
+    pub fn turn_away_held(&mut self, routes: &Routes) -> Vec<String> {
+        let mut commands = Vec::new();
+        for (number, backend) in self.backends.iter_mut().enumerate() {
+            if backend.route.as_ref().and_then(|address| routes.get(address)).is_some_and(|route| route.is_held) {
+                commands.push(backend.turn_away(number));
             }
         }
         commands
     }
 }
 
-impl Slot {
-    const fn ready(self) -> Option<Server> {
-        if let Self::Ready(server) = self { Some(server) } else { None }
+impl Backend {
+    /// Where its requests wait, if they are held.
+    fn hold(&self) -> Option<&Waiting> {
+        self.waiting.as_ref().filter(|waiting| waiting.is_holding)
     }
 
-    const fn server(self) -> Option<Server> {
-        match self {
-            Self::Free => None,
-            Self::Ready(server) | Self::Draining(server) => Some(server),
+    fn turn_away(&mut self, number: usize) -> String {
+        self.route = None;
+        self.slots.drain_all();
+        if let Some(waiting) = &mut self.waiting {
+            waiting.slots.drain_all();
         }
+        format!("add map {} b{number} 1", map_path(Map::Flags))
     }
 }
 

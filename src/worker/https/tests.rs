@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd as _, OwnedFd};
+use std::time::Duration;
 
 use super::admin::Requests;
 use super::config;
@@ -449,4 +450,71 @@ fn a_renewal_keeps_its_store_and_only_many_removals_need_a_new_haproxy() {
         haproxy.follow_keys(&mut keys, |keys| listings(keys, host));
     }
     assert!(haproxy.has_leaked() && haproxy.state.frame.is_some());
+}
+
+#[test]
+#[allow(clippy::print_stderr)]
+fn haproxy_holds_a_post_until_its_route_has_a_server_or_the_hold_ends() {
+    let Ok(program) = Program::probe(ProgramFile::find()) else {
+        return eprintln!("skipped: no fit haproxy is installed");
+    };
+    let sites = |ports: &[u16]| {
+        let strips = Target::Port { port: 80, scheme: Scheme::Http, strips_path: true };
+        routes(&[with(site("a.test/api", ports), |it| it.target = strips), site("b.test", &[])])
+    };
+    let mut held = sites(&[]);
+    held.get_mut("a.test/api").unwrap().is_held = true;
+    let config = EntryConfig { trusted_proxies: vec!["127.0.0.1".parse().unwrap()], ..EntryConfig::default() };
+    let dir = tempfile::tempdir().unwrap();
+    let sockets = log::sockets().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let start = Start {
+        frame: &Frame { head: config::head(&config, &held, &[80], program.capacity, false), program: program.file },
+        note: &Note { place: Place::Host, listeners: Vec::new() },
+        table: &Table::new(&held, &config),
+        listings: &BTreeSet::new(),
+        keys: &Keys::default(),
+        log: sockets.each_ref().map(OwnedFd::as_fd),
+        listeners: &[listener.as_fd()],
+        namespace: None,
+    };
+    let mut haproxy = Generation::start(dir.path(), 1, &start, 0).unwrap();
+    held.get_mut("b.test").unwrap().is_held = true;
+    haproxy.change(|table| table.follow(&held));
+    let clients = ["a.test", "b.test"].map(|host| {
+        let mut stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let headers = "x-forwarded-proto: https\r\nconnection: close\r\ncontent-length: 5";
+        stream.write_all(format!("POST /api/x HTTP/1.1\r\nhost: {host}\r\n{headers}\r\n\r\norder").as_bytes()).unwrap();
+        stream.set_read_timeout(Some(Duration::from_millis(400))).unwrap();
+        assert!(stream.read(&mut [0]).is_err(), "{host} has answered");
+        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        stream
+    });
+
+    // A generation that has a successor must still pass its requests on.
+    haproxy.stop_accepting();
+    haproxy.change(|table| table.follow(&sites(&[serve(echo).port()])));
+    assert!(haproxy.admin.is_some() && !haproxy.is_holding());
+    haproxy.retire(0);
+    let [passed, refused] = clients.map(|stream| std::io::read_to_string(stream).unwrap());
+    assert!(passed.contains("POST /x ") && passed.ends_with("order"), "{passed}");
+    assert!(refused.starts_with("HTTP/1.1 503"), "{refused}");
+}
+
+#[test]
+fn a_task_is_busy_until_the_requests_that_have_waited_for_it_are_answered() {
+    let mut table = table(&[site("a.test", &[1])]);
+    let mut held = routes(&[site("a.test", &[])]);
+    held.get_mut("a.test").unwrap().is_held = true;
+    table.follow(&held);
+    assert!(table.is_beginning_hold());
+    assert_eq!(table.follow(&held), ["set server b0/s0 state maint"]);
+    table.follow(&routes(&[site("a.test", &[2])]));
+    table.follow(&routes(&[site("a.test", &[])]));
+    let draining: Vec<_> = table.draining().collect();
+    assert_eq!(draining, [((0, 0), server(1)), ((0, 1), server(2)), ((9, 0), server(2))]);
+    for (position, _) in draining {
+        table.release(position);
+    }
+    assert_eq!(table.servers().count(), 0);
 }

@@ -290,6 +290,7 @@ fn site(service: &ServiceRoutes, route: &HttpRoute, address: &impl Fn(&Backend) 
     Site {
         route: route.clone(),
         service: service.service,
+        outlook: service.outlook,
         service_name: service.service_name.clone(),
         users: route.auth_secret.as_ref().and_then(|name| service.users.get(name)).cloned().unwrap_or_default(),
         servers: backends.filter_map(|it| Some(Server { task: it.task, address: address(it)? })).collect(),

@@ -45,6 +45,8 @@ pub enum LeaseAction {
     /// Goes on as a rollback to this revision. A deploy is recorded as failed first.
     RollBack(u64),
     Finish(DeployOutcome),
+    /// Sets [`StackLease::is_restart`]. A leader of version 0.4.0 refuses it.
+    Restart,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +80,9 @@ pub struct StackLease {
     pub id: u64,
     pub renewals: u64,
     pub purpose: Purpose,
+    /// The command will start the services that it stops, so entry nodes hold their requests.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restart: bool,
     pub author: String,
     pub began: Timestamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]

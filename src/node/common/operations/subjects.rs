@@ -244,7 +244,7 @@ fn describe_step(state: &State, step: LeaseAction, event: &mut Event) {
             };
             (event.level, event.outcome) = (level, word.to_owned());
         }
-        LeaseAction::Begin(_) | LeaseAction::Renew => {}
+        LeaseAction::Begin(_) | LeaseAction::Renew | LeaseAction::Restart => {}
     }
 }
 

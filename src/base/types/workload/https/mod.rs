@@ -29,6 +29,8 @@ pub const HTTPS_PORT: u16 = 443;
 pub const HEALTH_PATH: &str = "/.well-known/skep/health";
 /// How long the stop of a routed task waits for the entry nodes at most, unless `skep.drain` is longer.
 pub const LONGEST_HOLD_MS: u64 = 30_000;
+/// How long entry nodes hold the requests of a route that a planned gap has left without a task.
+pub const LONGEST_GAP_MS: u64 = 30_000;
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// What `skep https enable` has set. HTTPS is on while this record exists.

@@ -139,6 +139,28 @@ pub struct ServiceRoutes {
     pub users: BTreeMap<String, Vec<BasicUser>>,
     /// The tasks that run, are healthy and are meant to go on, by the port of the routes.
     pub backends: BTreeMap<u16, Vec<Backend>>,
+    #[serde(skip_serializing_if = "Outlook::is_unchanged")]
+    pub outlook: Outlook,
+}
+
+/// What is about to happen to the backends of a service. It tells an entry node whether a request should wait for one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outlook {
+    /// The swarm stops tasks on purpose, and will start others. A gap that begins now is planned.
+    Replacing,
+    /// No task serves, and one is on its way. A planned gap goes on, but none begins.
+    Starting,
+    /// The service runs, is stopped, or has crashed.
+    #[default]
+    #[serde(other)]
+    Unchanged,
+}
+
+impl Outlook {
+    fn is_unchanged(&self) -> bool {
+        *self == Self::Unchanged
+    }
 }
 
 /// A line of an htpasswd file.

@@ -133,6 +133,14 @@ impl Lease {
         self.0.as_ref().is_none_or(|(held, _)| held.send(&mut context.client, LeaseAction::Renew, PATIENCE).is_ok())
     }
 
+    /// Has the entry nodes hold the requests of the services that this command stops.
+    pub fn announce_restart(&self, context: &mut CommandContext) {
+        if let Some((held, _)) = &self.0 {
+            // An older leader refuses the step, and restarts without a hold. The next write reports any other failure.
+            let _ = held.send(&mut context.client, LeaseAction::Restart, context.timeout);
+        }
+    }
+
     pub fn roll_back(&self, context: &mut CommandContext, to: u64) -> Result<(), ClientError> {
         let Some((held, _)) = &self.0 else { return Ok(()) };
         held.send(&mut context.client, LeaseAction::RollBack(to), context.timeout)

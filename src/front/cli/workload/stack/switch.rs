@@ -32,6 +32,9 @@ pub fn run(context: &mut CommandContext, stack: &str, switch: Switch, args: &Swi
     args.wait.check(args.detach)?;
     let waiter = Waiter::new(context, args.wait);
     let lease = Lease::take(context, stack, Purpose::Switch, &waiter)?;
+    if matches!(switch, Switch::Restart) {
+        lease.announce_restart(context);
+    }
     let result = run_under(context, &lease, waiter, stack, switch, args.detach != Some(true));
     lease.finish(context, if result.is_ok() { DeployOutcome::Succeeded } else { DeployOutcome::Interrupted });
     result

@@ -1,0 +1,128 @@
+//! Decides which routes hold their requests, because a planned gap has left them without a task. It reads no clock and does no I/O.
+//!
+//! The managers say whether a gap is planned. Only the entry node can tell when it has ended, because a task without a health
+//! check is a server before it listens.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::protocol::Server;
+use super::sites::{Route, Routes};
+use crate::base::types::workload::https::LONGEST_GAP_MS;
+use crate::base::types::workload::https::route::Outlook;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Gaps {
+    /// A route that is down has no phase.
+    phases: BTreeMap<String, Phase>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Phase {
+    Served,
+    Held { until_ms: u64 },
+}
+
+impl Gaps {
+    /// Sets [`Route::is_held`]. Returns whether HAProxy has a change to follow.
+    pub fn judge(&mut self, routes: &mut Routes, answering: &BTreeSet<Server>, now_ms: u64) -> bool {
+        let mut has_changed = false;
+        self.phases.retain(|address, _| routes.contains_key(address));
+        for (address, route) in routes {
+            let Some(servers) = &route.servers else { continue };
+            let is_answered = !servers.is_disjoint(answering);
+            let before = self.phases.get(address).copied();
+            let phase = next_phase(before, route, is_answered, now_ms);
+            if phase != before {
+                match phase {
+                    Some(phase) => self.phases.insert(address.clone(), phase),
+                    None => self.phases.remove(address),
+                };
+            }
+            let is_held = matches!(phase, Some(Phase::Held { .. }));
+            has_changed |= route.is_held != is_held;
+            route.is_held = is_held;
+        }
+        has_changed
+    }
+}
+
+/// A gap begins only for a route that was served, so an update of a service that is down leaves its 503 prompt.
+fn next_phase(phase: Option<Phase>, route: &Route, is_answered: bool, now_ms: u64) -> Option<Phase> {
+    let has_server = route.servers.as_ref().is_some_and(|servers| !servers.is_empty());
+    let expects_answer = has_server || route.outlook != Outlook::Unchanged;
+    match phase {
+        _ if is_answered => Some(Phase::Served),
+        Some(Phase::Held { until_ms }) if expects_answer && now_ms < until_ms => phase,
+        Some(Phase::Served) if route.outlook == Outlook::Replacing => {
+            Some(Phase::Held { until_ms: now_ms + LONGEST_GAP_MS })
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Outlook::{Replacing, Starting, Unchanged};
+    use super::*;
+    use crate::base::types::ObjectId;
+    use crate::worker::https::protocol::Site;
+    use crate::worker::https::sites;
+
+    /// The second, the outlook, the servers, those of them that answer, and whether requests are held.
+    type Moment<'a> = (u64, Outlook, &'a [u16], &'a [u16], bool);
+
+    const SERVED: Moment<'_> = (0, Unchanged, &[1], &[1], false);
+    const HELD: Moment<'_> = (1, Replacing, &[], &[], true);
+
+    fn servers(ports: &[u16]) -> BTreeSet<Server> {
+        ports
+            .iter()
+            .map(|&port| Server { task: ObjectId(port.into()), address: ([10, 0, 0, 1], port).into() })
+            .collect()
+    }
+
+    #[track_caller]
+    fn check(moments: &[Moment<'_>]) {
+        let mut gaps = Gaps::default();
+        for &(second, outlook, all, answering, expected) in moments {
+            let mut site = Site { outlook, servers: servers(all).into_iter().collect(), ..Site::default() };
+            site.route.host = "a.test".to_owned();
+            let mut routes = sites::routes(&[site]);
+            gaps.judge(&mut routes, &servers(answering), second * 1000);
+            assert_eq!(routes["a.test"].is_held, expected, "second {second}");
+        }
+    }
+
+    #[test]
+    fn requests_are_held_until_a_new_task_answers() {
+        check(&[
+            SERVED,
+            HELD,
+            (2, Starting, &[], &[], true),
+            (3, Unchanged, &[2, 3], &[], true),
+            (9, Unchanged, &[2, 3], &[3], false),
+        ]);
+    }
+
+    #[test]
+    fn each_gap_is_held_once_and_for_thirty_seconds() {
+        check(&[
+            SERVED,
+            HELD,
+            (2, Replacing, &[2], &[2], false),
+            (20, Replacing, &[], &[], true),
+            (49, Replacing, &[3], &[], true),
+            (50, Replacing, &[3], &[], false),
+            (51, Replacing, &[], &[], false),
+        ]);
+    }
+
+    #[test]
+    fn a_crash_begins_no_hold_and_ends_one() {
+        check(&[SERVED, (1, Starting, &[], &[], false), (2, Replacing, &[], &[], false)]);
+        check(&[SERVED, HELD, (2, Unchanged, &[], &[], false)]);
+    }
+}

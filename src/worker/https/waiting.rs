@@ -1,0 +1,78 @@
+//! The backend in which the requests of a route wait during a planned gap. It does no I/O.
+//!
+//! HAProxy has no queue for a backend without servers. But it repeats a refused connect each second, and chooses the server anew
+//! each time (`retries` and `option redispatch` in its manual). So each route has a second backend with the same rules, many
+//! retries, and a server that always refuses. A request leaves it with the first connect that succeeds. No byte of the request
+//! was sent before that, so its method and its size do not matter.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::config::map_path;
+use super::protocol::Server;
+use super::sites::{Map, Shape};
+use super::slots::{Changes, Slots};
+use crate::base::types::workload::https::LONGEST_GAP_MS;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Waiting {
+    /// The number of this backend.
+    pub number: usize,
+    /// The number of the route's own backend.
+    owner: usize,
+    pub slots: Slots,
+    /// New requests of the route come here.
+    pub is_holding: bool,
+}
+
+impl Waiting {
+    pub fn new(number: usize, owner: usize, is_holding: bool) -> Self {
+        Self { number, owner, slots: Slots::new(&BTreeSet::new(), SLOTS), is_holding }
+    }
+
+    /// A server without a port is dialled at the request's destination port. That is set to 0, where no program can listen.
+    pub fn render(&self, shape: &Shape) -> String {
+        let state = if self.is_holding { "" } else { " disabled" };
+        let lines = [
+            format!("\nbackend b{}", self.number),
+            format!("retries {RETRIES}"),
+            // A client that has given up may send its request again.
+            "option abortonclose".to_owned(),
+            format!("http-request deny deny_status 503 if {{ be_conn gt {MAX_HELD} }}"),
+            "http-request set-dst-port int(0)".to_owned(),
+            format!("server closed 127.0.0.1 backup{state}"),
+        ];
+        format!("{}\n{}{}", lines.join("\n    "), shape.rules, self.slots.render())
+    }
+
+    /// The entry of [`Map::Flags`] that leads here.
+    pub fn flag(&self) -> String {
+        format!("b{}-held b{}", self.owner, self.number)
+    }
+
+    /// When a hold ends, its requests go to the first of `servers`. Without one they get 503.
+    pub fn follow(&mut self, is_held: bool, servers: &BTreeSet<Server>, changes: &mut Changes) {
+        let was_holding = std::mem::replace(&mut self.is_holding, is_held);
+        let wanted = if was_holding {
+            servers.first().copied()
+        } else {
+            self.slots.ready().find(|server| servers.contains(server))
+        };
+        self.slots.follow(self.number, &wanted.into_iter().collect(), changes);
+        if is_held && !was_holding {
+            changes.additions.push(format!("set server b{}/closed state ready", self.number));
+            changes.additions.push(format!("add map {} {}", map_path(Map::Flags), self.flag()));
+        } else if was_holding && !is_held {
+            changes.removals.push(format!("del map {} b{}-held", map_path(Map::Flags), self.owner));
+            changes.removals.push(format!("set server b{}/closed state maint", self.number));
+        }
+    }
+}
+
+/// The most requests that wait for one route. Each takes about 100 KiB with its connection.
+const MAX_HELD: usize = 1000;
+/// The shim ends a hold before these are used up, unless it was killed.
+const RETRIES: u64 = LONGEST_GAP_MS / 1000 + 3;
+/// One is for the task that ends this gap. The task that ended the gap before may still have a request in the other.
+const SLOTS: usize = 2;
