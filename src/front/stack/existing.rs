@@ -13,7 +13,9 @@ use super::convert::{Conduct, FixedAddress};
 use super::node::Warnings;
 use super::{Condition, NetworkDefinition, ServiceDefinition, Stack, up};
 use crate::base::types::api::Filter;
-use crate::base::types::labels::{DEPENDS_ON, DNS_SELF, KEEPS_UNHEALTHY, PROXY_PROTOCOL, SCHEDULE, VIRTUAL_IPS};
+use crate::base::types::labels::{
+    CONCURRENT_VOLUMES, DEPENDS_ON, DNS_SELF, KEEPS_UNHEALTHY, PROXY_PROTOCOL, SCHEDULE, VIRTUAL_IPS,
+};
 use crate::base::types::object::{
     IpamConfig, Network, NodeState, PortConfig, Protocol, PublishMode, ResolutionMode, Service, ServiceMode,
     ServiceSpec,
@@ -30,6 +32,8 @@ use crate::transport::client::{Client, ClientError};
 pub(super) struct Surroundings {
     /// A manager, or a node that is up, is too old for the labels of Compose's behaviour.
     pub has_older_node: bool,
+    /// The swarm lets no service with a pinned volume start first.
+    pub lacks_overlap: bool,
     pub node_count: usize,
     pub defaults: ServiceDefaults,
 }
@@ -37,16 +41,18 @@ pub(super) struct Surroundings {
 impl Surroundings {
     pub fn read(client: &mut Client, timeout: Duration) -> Result<Self, ClientError> {
         let is_older = |object: Object| match object {
-            Object::Cluster(cluster) => cluster.feature_level < KEEPS_UNHEALTHY.level,
             Object::Node(node) if node.status.state == NodeState::Ready => {
                 node.description.feature_level().is_some_and(|level| level < KEEPS_UNHEALTHY.level)
             }
             _ => false,
         };
-        let cluster = client.list_as(Kind::Cluster, &Filter::default(), false, timeout, is_older)?;
+        let level = |object: Object| if let Object::Cluster(it) = object { Some(it.feature_level) } else { None };
+        let levels = client.list_as(Kind::Cluster, &Filter::default(), false, timeout, level)?;
+        let is_below = |needed: u32| levels.iter().flatten().any(|level| *level < needed);
         let nodes = client.list_as(Kind::Node, &Filter::default(), false, timeout, is_older)?;
         Ok(Self {
-            has_older_node: cluster.contains(&true) || nodes.contains(&true),
+            has_older_node: is_below(KEEPS_UNHEALTHY.level) || nodes.contains(&true),
+            lacks_overlap: is_below(CONCURRENT_VOLUMES.level),
             node_count: nodes.len(),
             defaults: client.service_defaults(false, timeout)?,
         })
@@ -78,7 +84,7 @@ pub(super) fn adapt(
         } else {
             warn_of_former_behaviour(old.is_none(), &conduct, warnings);
         }
-        up::add_defaults(service, old, &conduct, stack.is_up && !swarm.has_older_node);
+        up::add_defaults(service, old, &conduct, stack.is_up, swarm);
     }
     if swarm.node_count > 1 && !on_one_node.is_empty() {
         warnings.push(format!(

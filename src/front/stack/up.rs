@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::convert::Conduct;
+use super::existing::Surroundings;
 use super::plan::{Action, DeployPlan};
 use super::{ServiceDefinition, Stack};
-use crate::base::types::labels::{DISCONNECT_WAIT, KEEPS_UNHEALTHY, SCHEDULE, UP};
-use crate::base::types::object::{PublishMode, Service, ServiceSpec, UpdateConfig, UpdateOrder};
+use crate::base::types::labels::{CONCURRENT_VOLUMES, DISCONNECT_WAIT, KEEPS_UNHEALTHY, SCHEDULE, UP};
+use crate::base::types::object::{MountKind, PublishMode, Service, ServiceSpec, UpdateConfig, UpdateOrder};
+use crate::base::types::workload::devices::HostAccess;
 use crate::base::types::workload::https::route;
+use crate::base::types::workload::volumes::system::is_on_every_node;
 use crate::base::types::workload::{Convergence, ServiceSummary, volumes};
 use crate::base::types::{Kind, ObjectId};
 use crate::manager::settings;
@@ -17,10 +20,16 @@ pub fn is_of_compose(spec: &ServiceSpec) -> bool {
     [UP.key, KEEPS_UNHEALTHY.key, volumes::DIRECTORY_LABEL].iter().any(|key| spec.annotations.labels.contains_key(*key))
 }
 
-/// `is_up` is false for another command, and for a swarm that does not know the label. A label of the file comes first.
-pub(super) fn add_defaults(service: &mut ServiceDefinition, old: Option<&ServiceSpec>, conduct: &Conduct, is_up: bool) {
+/// `is_up` is false for another command. A label of the file comes first.
+pub(super) fn add_defaults(
+    service: &mut ServiceDefinition,
+    old: Option<&ServiceSpec>,
+    conduct: &Conduct,
+    is_up: bool,
+    swarm: &Surroundings,
+) {
     let (needs_one_machine, spec) = (service.needs_one_machine(), &mut service.spec);
-    if is_up || old.is_some_and(|old| UP.of(&old.annotations.labels)) {
+    if is_up && !swarm.has_older_node || old.is_some_and(|old| UP.of(&old.annotations.labels)) {
         spec.annotations.labels.entry(UP.key.to_owned()).or_insert_with(|| true.to_string());
     }
     if !UP.of(&spec.annotations.labels) {
@@ -32,7 +41,12 @@ pub(super) fn add_defaults(service: &mut ServiceDefinition, old: Option<&Service
     let labels = &spec.annotations.labels;
     let is_pinned = volumes::is_pinned(labels) && spec.task.container().is_some_and(|it| it.has_local_volume());
     let has_host_port = settings::ports(spec).iter().any(|port| port.publish_mode == PublishMode::Host);
-    if route::ports(labels).is_empty() || is_pinned || needs_one_machine || has_host_port || conduct.has_update_order {
+    if route::ports(labels).is_empty() || has_host_port || conduct.has_update_order {
+        return;
+    }
+    if (is_pinned || needs_one_machine)
+        && (swarm.lacks_overlap || !can_overlap(spec) || keeps_stopping_first(old, spec))
+    {
         return;
     }
     let first = |config: Option<UpdateConfig>| {
@@ -40,6 +54,24 @@ pub(super) fn add_defaults(service: &mut ServiceDefinition, old: Option<&Service
         Some(UpdateConfig { order: UpdateOrder::StartFirst, ..config })
     };
     (spec.update, spec.rollback) = (first(spec.update), spec.rollback.or(first(None)));
+}
+
+/// Whether two tasks of a slot can run on one node at once.
+fn can_overlap(spec: &ServiceSpec) -> bool {
+    let labels = &spec.annotations.labels;
+    let Some(container) = spec.task.container() else { return false };
+    let named = container.local_volumes().filter(|mount| !volumes::is_disposable(labels, mount));
+    let paths = container.mounts.iter().filter(|mount| {
+        matches!(mount.kind, MountKind::Bind(_)) && !is_on_every_node(mount) && !volumes::is_shared(labels, mount)
+    });
+    HostAccess::of(labels).port_addresses.is_empty()
+        && named.chain(paths).all(|mount| volumes::allows_overlap(spec, mount))
+}
+
+/// An existing service keeps its order, until its file has the label that asks for an overlap.
+fn keeps_stopping_first(old: Option<&ServiceSpec>, new: &ServiceSpec) -> bool {
+    old.is_some_and(|old| settings::update_config(old.update).order == UpdateOrder::StopFirst)
+        && !new.annotations.labels.contains_key(CONCURRENT_VOLUMES.key)
 }
 
 /// Whether `skep up` runs this service again only together with another one.

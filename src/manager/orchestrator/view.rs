@@ -32,6 +32,8 @@ pub(super) struct View<'a> {
     pub settings: Settings,
     /// Its tasks stay with pinned volumes.
     pub is_bound: bool,
+    /// Its pinned data allows only one task in each slot, whatever its order says.
+    has_one_writer: bool,
     constraints: Vec<Constraint>,
     devices: Vec<Device>,
     template: TaskTemplate,
@@ -90,6 +92,7 @@ impl<'a> View<'a> {
             service,
             settings: Settings::of(&service.spec),
             is_bound: volumes::is_bound(state, service),
+            has_one_writer: volumes::overlap::has_one_writer(state, service),
             constraints: Constraint::of(&service.spec.task),
             devices: HostAccess::of(&service.spec.annotations.labels).devices,
             template: TaskTemplate::of(&service.spec),
@@ -187,7 +190,7 @@ impl<'a> View<'a> {
         let spec = &self.service.spec;
         let is_rollback = self.update_state() == UpdateState::RollbackStarted;
         let config = settings::update_config(if is_rollback { spec.rollback } else { spec.update });
-        if self.is_bound { UpdateConfig { order: UpdateOrder::StopFirst, ..config } } else { config }
+        if self.has_one_writer { UpdateConfig { order: UpdateOrder::StopFirst, ..config } } else { config }
     }
 
     /// Whether the task has a drain limit of its own, and its slot goes on meanwhile. To wait could leave the service without a
@@ -195,7 +198,7 @@ impl<'a> View<'a> {
     pub fn drains_beside_successor(&self, task: &Task) -> bool {
         let spec = &self.service.spec;
         let config = if spec.rollback.is_some() { self.update_config() } else { settings::update_config(spec.update) };
-        let starts_first = config.order == UpdateOrder::StartFirst && !self.is_bound && !spec.mode.is_job();
+        let starts_first = config.order == UpdateOrder::StartFirst && !self.has_one_writer && !spec.mode.is_job();
         starts_first && task.service_annotations.labels.contains_key(DRAIN.key)
     }
 

@@ -35,7 +35,16 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
     })?;
     let fresh = |purpose| {
         let (stack, author) = (stack.to_owned(), author(state, by));
-        StackLease { stack, id, renewals: 0, purpose, is_restart: false, author, began: Timestamp(now_ms), commit: None }
+        StackLease {
+            stack,
+            id,
+            renewals: 0,
+            purpose,
+            is_restart: false,
+            author,
+            began: Timestamp(now_ms),
+            commit: None,
+        }
     };
     match (action, records::get::<StackLease>(state, stack)) {
         (LeaseAction::Begin(purpose), None) => {

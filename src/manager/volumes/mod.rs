@@ -14,7 +14,7 @@
 //! The volumes of global services, and those on another machine such as an NFS server, have no claims.
 //!
 //! Invariants: each assignment rewrites the claims that it relies on, so that it conflicts with a concurrent release; a slot
-//! has one task on a claimed volume at a time.
+//! has one task on a claimed volume at a time, unless its service starts first and the mount allows that (`overlap`).
 
 pub mod affinity;
 pub mod disks;
@@ -22,6 +22,7 @@ pub mod holds;
 pub mod hostnames;
 mod keeper;
 pub mod mounts;
+pub mod overlap;
 mod places;
 pub mod presence;
 pub mod search;
@@ -192,6 +193,7 @@ pub fn other_writer<'a>(state: &'a State, task: &Task, claims: &[Claim]) -> Opti
         let is_earlier = |other: &&Task| {
             let is_of_slot = other.slot == task.slot && other.service_annotations.name == task.service_annotations.name;
             let is_of_slot = is_of_slot && !task.is_one_off() && !other.is_one_off();
+            let is_of_slot = is_of_slot && !overlap::may_join(state, task, other);
             let service = other.owner_id().and_then(|id| state.service(id));
             let has_left =
                 || service.is_none_or(|it| !other.is_wanted() && !writes_to(&sample(it, other.slot), &claim.name));

@@ -1,6 +1,6 @@
-//! Guarantee 15: a pinned volume is never replaced by an empty one, and never has two writers of one slot.
+//! Guarantee 15: a pinned volume is never replaced by an empty one, and never has two writers of one slot unless the spec allows that.
 
-use crate::base::types::object::Task;
+use crate::base::types::object::{Task, UpdateOrder};
 use crate::base::types::workload::volumes::{self, Claim};
 use crate::consensus::store::State;
 use crate::manager::records;
@@ -24,6 +24,12 @@ pub fn assigned(state: &State, task: &Task, nodes: &[SimNode]) {
     let was_pinned = service.is_some_and(|it| volumes::is_pinned(&it.spec.annotations.labels))
         && volumes::is_pinned(&task.service_annotations.labels);
     assert!(!was_pinned || claims.len() == names(task).len(), "promise 15: {} has no claim", task.full_name());
+    let mut mounts = task.spec.container().into_iter().flat_map(|it| &it.mounts);
+    let may_overlap = service.is_some_and(|service| {
+        let mut configs = service.spec.update.iter().chain(&service.spec.rollback);
+        configs.any(|it| it.order == UpdateOrder::StartFirst)
+            && mounts.all(|mount| volumes::allows_overlap(&service.spec, mount))
+    });
     for claim in claims {
         assert_eq!(
             Some(claim.node),
@@ -35,6 +41,7 @@ pub fn assigned(state: &State, task: &Task, nodes: &[SimNode]) {
         let slot = |task: &Task| (task.service_annotations.name.clone(), task.slot);
         let others = nodes.iter().filter(|node| node.id == claim.node).flat_map(SimNode::live).map(|it| &it.task);
         let others = others.filter(|other| !other.is_one_off());
+        let others = others.filter(|other| !may_overlap || other.service_id != task.service_id);
         let mut writers = others.filter(|other| slot(other) == slot(task) && names(other).contains(&claim.name));
         assert!(writers.next().is_none(), "promise 15: {} is a second writer of {}", task.full_name(), claim.name);
     }

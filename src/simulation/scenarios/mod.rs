@@ -18,6 +18,7 @@ mod encryption;
 mod events;
 mod existing_data;
 mod failed_updates;
+mod gaps;
 mod hostnames;
 mod jobs;
 mod moves;

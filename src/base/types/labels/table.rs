@@ -277,6 +277,20 @@ table! {
         page: Some("reference/compose.md#mounted-files"),
     };
 
+    CONCURRENT_VOLUMES: BTreeSet<String> = Label {
+        key: "skep.volumes.concurrent",
+        reader: Reader::new(|text| mount_list(text, true), BTreeSet::new),
+        level: 6,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "NAME|TARGET,...",
+        example: "/app/uploads",
+        default: "pinned data has one writer in each slot",
+        help: "Pinned volumes and paths that an old and a new task may write to at once, so that updates can start first.",
+        set_by: None,
+        page: Some("guides/gaps.md#starting-first-with-a-volume"),
+    };
+
     DISPOSABLE_VOLUMES: BTreeSet<String> = Label {
         key: "skep.volumes.disposable",
         reader: Reader::new(|text| mount_list(text, true), BTreeSet::new),

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use self::transfer::Hold;
 use crate::base::types::NodeId;
-use crate::base::types::labels::{DISPOSABLE_VOLUMES, SHARED_PATHS};
-use crate::base::types::object::{Mount, Task};
+use crate::base::types::labels::{CONCURRENT_VOLUMES, DISPOSABLE_VOLUMES, SHARED_PATHS};
+use crate::base::types::object::{Mount, ServiceMode, ServiceSpec, Task};
 use crate::base::types::record::Record;
 
 /// The service label that asks for claims, and its only value.
@@ -130,6 +130,26 @@ pub fn is_shared(labels: &BTreeMap<String, String>, mount: &Mount) -> bool {
 /// Whether the labels of a service say that this volume may be empty in each new task.
 pub fn is_disposable(labels: &BTreeMap<String, String>, mount: &Mount) -> bool {
     DISPOSABLE_VOLUMES.of(labels).iter().any(|it| *it == mount.source || Path::new(&mount.target) == Path::new(it))
+}
+
+/// Whether the old and the new task of a slot may have this mount at once.
+pub fn allows_overlap(spec: &ServiceSpec, mount: &Mount) -> bool {
+    let has_replicas = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. });
+    let is_shared_by_replicas = has_replicas && !mount.source.contains("{{");
+    mount.read_only || is_shared_by_replicas || is_concurrent(&spec.annotations.labels, mount)
+}
+
+/// Whether the labels of a service say that several tasks may write to this mount at once.
+pub fn is_concurrent(labels: &BTreeMap<String, String>, mount: &Mount) -> bool {
+    CONCURRENT_VOLUMES.of(labels).iter().any(|item| names_mount(item, labels, mount))
+}
+
+/// Whether `item` is the mount's target, the name of its volume, or that volume's key in the stack's file.
+pub fn names_mount(item: &str, labels: &BTreeMap<String, String>, mount: &Mount) -> bool {
+    if item.starts_with('/') {
+        return Path::new(item) == Path::new(&mount.target);
+    }
+    item == mount.source || labels.get(STACK_LABEL).is_some_and(|stack| mount.source == format!("{stack}_{item}"))
 }
 
 /// The names that Docker takes. None is a path.

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::{NODE_CONSTRAINT, Situation, constraints};
 use crate::base::types::NodeId;
+use crate::base::types::labels::CONCURRENT_VOLUMES;
 use crate::base::types::object::{Mount, MountKind, Runtime, Service, ServiceMode, ServiceSpec, UpdateOrder};
 use crate::base::types::workload::devices::HostAccess;
 use crate::base::types::workload::network::HOST_NETWORK_ID;
@@ -167,7 +168,13 @@ impl Situation<'_> {
         let tasks = self.facts.tasks.iter().filter(|it| it.service_annotations.name == old.annotations.name);
         let is_spread = BTreeSet::from_iter(tasks.map(|task| task.node_id)).len() > 1;
         let starts_first = service.spec.update.as_ref().is_some_and(|it| it.order == UpdateOrder::StartFirst);
-        (is_spread || starts_first) && paths.any(|(_, name, _)| self.facts.claim(&name).is_none())
+        // A service that an earlier deploy has left without claims has a constraint in their place.
+        let is_free =
+            constraints(old).is_empty() || service.spec.annotations.labels.contains_key(CONCURRENT_VOLUMES.key);
+        let keeps_order = is_free
+            && self.facts.level >= CONCURRENT_VOLUMES.level
+            && claimable(&service.spec).iter().all(|(_, _, mount)| volumes::allows_overlap(&service.spec, mount));
+        (is_spread || starts_first && !keeps_order) && paths.any(|(_, name, _)| self.facts.claim(&name).is_none())
     }
 }
 

@@ -62,6 +62,7 @@ const TRUSTED: [&str; 10] = [
 const FREE: &[&Label] = &[
     &ASKS_FOR_ROLLBACK,
     &COMPOSE_NAME,
+    &CONCURRENT_VOLUMES,
     &DEPENDS_ON,
     &DISCONNECT_WAIT,
     &DNS_SELF,
