@@ -12,6 +12,7 @@ use super::{DataSpec, NAMESPACE_LABEL, Stack, jobs, role, travel, up};
 use crate::base::sys::order::Order as _;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::api::{Filter, Write};
+use crate::base::types::labels::CONCURRENT_VOLUMES;
 use crate::base::types::object::{ConfigSpec, SecretSpec, Service};
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::stream::VolumeAction;
@@ -65,6 +66,7 @@ impl Swarm<'_> {
             services,
             networks: self.client.networks(&all, false, self.timeout)?,
             data: self.stored_data(stack)?,
+            ..Existing::default()
         };
         if options.recreates {
             existing.failed.extend(up::recreated(stack, &existing.services));
@@ -82,6 +84,9 @@ impl Swarm<'_> {
         images.check(&facts).map_err(ClientError::Refused)?;
         kept.note_own_files(&mut facts);
         let mut storage = StoragePlan::new(stack, &existing.services, &facts, options.skips_silent_nodes, warnings);
+        let new_claims = storage.claims.iter().map(|claim| &claim.name);
+        existing.gaps.claims = facts.claims.keys().chain(new_claims).cloned().collect();
+        existing.gaps.is_older_swarm = facts.level < CONCURRENT_VOLUMES.level;
         let mut plan = DeployPlan::new(stack, &existing, options.prunes, warnings)
             .map_err(|status| ClientError::Refused(role::explain_missing(user.as_ref(), status)))?;
         if let due @ [_, ..] = &Vec::from_iter(&completed & &up::next_to_changes(stack, &plan))[..] {

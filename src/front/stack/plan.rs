@@ -23,8 +23,9 @@ use crate::base::types::workload::image;
 use crate::base::types::{Code, Kind, ObjectId, Status};
 use crate::manager::allocator::networks::check_isolation;
 use crate::manager::control::workload::login;
+use crate::manager::settings::TaskTemplate;
 use crate::manager::settings::changed_fields;
-use crate::manager::settings::{TaskTemplate, routes};
+use crate::manager::settings::gaps::{GapCause, Gaps};
 
 /// What the swarm has, of all stacks and none.
 #[derive(Default)]
@@ -34,6 +35,7 @@ pub(super) struct Existing {
     pub data: Vec<StoredData>,
     /// The services whose tasks have failed, and are not restarted.
     pub failed: BTreeSet<ObjectId>,
+    pub gaps: Gaps,
 }
 
 /// Steps in the order in which they must be taken.
@@ -54,6 +56,8 @@ pub struct Step {
     /// What an update changes.
     pub changes: Vec<Change>,
     pub replaces_tasks: bool,
+    /// Why the update leaves the service without a task for a while, if it does.
+    pub gap: Option<GapCause>,
     /// What must hold of the services of earlier steps before this one is taken.
     pub after: BTreeMap<String, Condition>,
     /// When the service runs, if it is a job of a deploy.
@@ -137,6 +141,7 @@ impl Step {
             id,
             changes: Vec::new(),
             replaces_tasks: false,
+            gap: None,
             after: BTreeMap::new(),
             job: None,
             operation,
@@ -353,7 +358,9 @@ impl<'a> Planner<'a> {
         let directory = new.spec.annotations.labels.remove(DIRECTORY_LABEL).or_else(|| self.stack.directory.clone());
         let directory = directory.map(|it| (DIRECTORY_LABEL.to_owned(), it));
         let Some(old) = old else {
-            routes::update_warning(None, &new.spec).into_iter().for_each(|it| warnings.push(it));
+            for warning in self.existing.gaps.warnings(None, &new.spec) {
+                warnings.push(warning);
+            }
             new.spec.annotations.labels.extend(directory);
             return Ok(Step::new(Kind::Service, name, None, Operation::CreateService(new.into())));
         };
@@ -395,9 +402,12 @@ impl<'a> Planner<'a> {
         new.spec.annotations.labels.extend(directory);
         let replaces_tasks =
             !new.spec.runs_only_on_schedule() && !TaskTemplate::of(&new.spec).is_met_by(&TaskTemplate::of(&old.spec));
-        routes::update_warning(Some(&old.spec), &new.spec).into_iter().for_each(|it| warnings.push(it));
+        let gap = self.existing.gaps.of_update(&old.spec, &new.spec);
+        for warning in self.existing.gaps.warnings(Some(&old.spec), &new.spec) {
+            warnings.push(warning);
+        }
         let operation = if changes.is_empty() { Operation::Keep } else { Operation::UpdateService(new.into()) };
-        Ok(Step { changes, replaces_tasks, ..Step::new(Kind::Service, name, Some(old.id), operation) })
+        Ok(Step { changes, replaces_tasks, gap, ..Step::new(Kind::Service, name, Some(old.id), operation) })
     }
 
     fn old_versions(&mut self) {

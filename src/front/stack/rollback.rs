@@ -20,6 +20,7 @@ use crate::base::types::workload::volumes::system;
 use crate::base::types::workload::{Convergence, ServiceSummary, TaskFilter, image, pushed};
 use crate::base::types::{Code, Kind, Object, ObjectId, Status};
 use crate::manager::settings::changed_fields;
+use crate::manager::settings::gaps::Gaps;
 use crate::manager::settings::{self, TaskTemplate};
 use crate::manager::volumes::stacks::written_mounts;
 use crate::transport::client::ClientError;
@@ -248,10 +249,11 @@ impl Planner<'_> {
         }
         let stop = old.spec.annotations.labels.get_key_value(STOPPED.key);
         new.spec.annotations.labels.extend(stop.map(|(key, text)| (key.clone(), text.clone())));
+        let gap = Gaps::default().of_update(&old.spec, &new.spec);
         let replaces_tasks =
             !old.spec.mode.is_job() && !TaskTemplate::of(&new.spec).is_met_by(&TaskTemplate::of(&old.spec));
         let operation = if changes.is_empty() { Operation::Keep } else { Operation::UpdateService(new.into()) };
-        Ok(Step { changes, replaces_tasks, ..Step::new(Kind::Service, name, Some(old.id), operation) })
+        Ok(Step { changes, replaces_tasks, gap, ..Step::new(Kind::Service, name, Some(old.id), operation) })
     }
 
     /// A secret is replaced by a later version of it, or by a later secret at its path. Mounted files count as configs.

@@ -4,6 +4,7 @@
 
 pub mod backup;
 mod changes;
+pub mod gaps;
 pub mod limits;
 pub mod proxy_protocol;
 pub mod routes;

@@ -6,11 +6,9 @@
 use std::collections::BTreeSet;
 
 use super::limits::MAX_PORTS;
-use super::{TaskTemplate, ports, proxy_protocol, update_config};
-use crate::base::types::labels::STOPPED;
-use crate::base::types::object::{Endpoint, PortConfig, Protocol, PublishMode, ServiceMode, ServiceSpec, UpdateOrder};
+use super::{ports, proxy_protocol};
+use crate::base::types::object::{Endpoint, PortConfig, Protocol, PublishMode, ServiceSpec};
 use crate::base::types::workload::https::route::{self, MAX_PER_SERVICE};
-use crate::base::types::workload::volumes;
 use crate::base::types::{Code, Status};
 
 /// The endpoint of a new task. The published ports come first, because the first port is the `PORT` of a process.
@@ -71,35 +69,4 @@ pub fn check(spec: &ServiceSpec) -> Result<(), Status> {
         0..=MAX_PORTS => Ok(()),
         count => refuse(format!("with its routes the service has {count} ports, and the limit is {MAX_PORTS}"), ""),
     }
-}
-
-/// Why requests may fail in an update: in this one, which `new` begins, or from now on. `old` is `None` for a new service.
-pub fn update_warning(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Option<String> {
-    let is_served = |spec: &&ServiceSpec| {
-        let labels = &spec.annotations.labels;
-        !route::ports(labels).is_empty() && !STOPPED.of(labels) && spec.mode != ServiceMode::Replicated { replicas: 0 }
-    };
-    let (old, name) = (old.filter(is_served), &Some(new).filter(is_served)?.annotations.name);
-    let starts_first = |spec: &ServiceSpec| update_config(spec.update).order == UpdateOrder::StartFirst;
-    let is_pinned = volumes::is_pinned(&new.annotations.labels)
-        && !new.mode.is_global()
-        && new.task.container().is_some_and(|it| it.has_local_volume());
-    if starts_first(new) && !is_pinned {
-        // The image may have a check, so this is said only once.
-        let is_blind =
-            |it: &ServiceSpec| starts_first(it) && it.task.container().is_some_and(|it| !it.has_health_check());
-        let unless = if new.task.container()?.is_host() { "" } else { "unless its image has one, " };
-        return (is_blind(new) && !old.is_some_and(is_blind)).then(|| {
-            format!("{name} has no health check; {unless}an update sends requests to tasks that are not ready")
-        });
-    }
-    let parallelism = update_config(new.update).parallelism;
-    let stops_all =
-        parallelism == 0 || matches!(new.mode, ServiceMode::Replicated { replicas } if replicas <= parallelism);
-    let advice = match is_pinned {
-        true => "its pinned volume has one writer",
-        false => "the update order start-first and a health check avoid that",
-    };
-    (stops_all && !TaskTemplate::of(new).is_met_by(&TaskTemplate::of(old?)))
-        .then(|| format!("{name} stops before its new tasks start, so its routes answer 503 meanwhile; {advice}"))
 }

@@ -101,7 +101,9 @@ impl Warnings {
             is_proxied || is_routed || has_overlay && spec.task.container().is_some_and(|it| !it.is_host());
         let why = "the service has no TCP port in ingress mode, no route, and no containers on an overlay network";
         self.ignored_if(labels.contains_key(DRAIN.key) && !is_balanced, "label skep.drain", why);
-        for (what, config) in [("update", Some(super::update_config(spec.update))), ("rollback", spec.rollback)] {
+        // A deploy chooses the update order of a routed service later, so `gaps` judges that.
+        let update = (!is_routed).then(|| super::update_config(spec.update));
+        for (what, config) in [("update", update), ("rollback", spec.rollback)] {
             let stops_first = config.is_some_and(|config| config.order == UpdateOrder::StopFirst);
             if stops_first && is_balanced && labels.contains_key(DRAIN.key) {
                 self.0.push(format!(
@@ -121,16 +123,17 @@ impl Warnings {
         let (field, is_global) = ("label skep.volumes", spec.mode.is_global());
         self.ignored_if(is_global, field, "the tasks of a global service never change their node");
         self.ignored_if(!is_global && !container.has_local_volume(), field, "the service has no local named volume");
-        let is_bound = !is_global && container.has_local_volume();
-        for (what, config) in [("update", spec.update), ("rollback", spec.rollback)] {
-            let is_ignored = is_bound && config.is_some_and(|config| config.order == UpdateOrder::StartFirst);
-            self.ignored_if(is_ignored, &format!("{what}-order start-first"), "a pinned volume has one writer");
-        }
-        let shared = container.local_volumes().find(|mount| !mount.source.contains("{{"));
+        let labels = &spec.annotations.labels;
+        let shared = container.local_volumes().find(|mount| {
+            let is_meant = volumes::is_concurrent(labels, mount) || volumes::is_disposable(labels, mount);
+            !mount.read_only && !is_meant && !mount.source.contains("{{")
+        });
         if let (Some(mount), ServiceMode::Replicated { replicas: 2.. }) = (shared, spec.mode) {
             let name = &mount.source;
+            let label = super::gaps::concurrent_label(spec, &[mount]);
             self.0.push(format!(
-                "all replicas share the pinned volume {name:.80} on one node; {name:.80}-{{{{.Task.Slot}}}} gives each its own"
+                "all replicas share the pinned volume {name:.80} on one node; if they should, as with uploads, add the \
+                 label {label}; if not, {name:.80}-{{{{.Task.Slot}}}} gives each a new, empty volume"
             ));
         }
     }

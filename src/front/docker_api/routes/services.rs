@@ -153,6 +153,7 @@ fn read_spec(call: &mut Call<'_>) -> Result<(stored::ServiceSpec, Option<Vec<Str
     let mut spec = spec.into_stored(&mut resolve)?;
     let names_bridge = spec.task.networks.extract_if(.., |network| network.target == bridge::ID).count() > 0;
     let mut warnings = settings::warnings::of_service(&spec);
+    warnings.extend(settings::gaps::Gaps::default().without_effect(&spec));
     // An older manager refuses the label itself.
     if route::is_routed(&spec.annotations.labels)
         && matches!(call.manager()?.record::<HttpsSettings>(HttpsSettings::KEY, true, TIMEOUT), Ok(None))

@@ -3,6 +3,7 @@
 mod compose;
 mod existing;
 mod files;
+mod gaps;
 mod plans;
 mod rollbacks;
 mod up;

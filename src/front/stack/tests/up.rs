@@ -16,7 +16,7 @@ fn read(files: &[&str], is_up: bool) -> Result<Stack, String> {
 }
 
 /// The spec of the one service.
-fn deployed(keys: &str, is_up: bool, old: Option<&ServiceSpec>) -> ServiceSpec {
+pub(super) fn deployed(keys: &str, is_up: bool, old: Option<&ServiceSpec>) -> ServiceSpec {
     let mut stack = read(&[&format!("services: {{a: {{image: a, {keys}}}}}\nvolumes: {{v: }}")], is_up).unwrap();
     let services = Vec::from_iter(old.map(|spec| Service { spec: spec.clone(), ..Service::default() }));
     adapt(&mut stack, &services, &[], &Surroundings::default(), &mut Warnings::default()).unwrap();

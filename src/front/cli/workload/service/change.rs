@@ -8,10 +8,11 @@ use super::wait::{Goal, Target, Waiter};
 use super::{CommandError, cannot, data, pinned, sites};
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::Filter;
+use crate::base::types::labels::CONCURRENT_VOLUMES;
 use crate::base::types::object::ServiceSpec;
 use crate::base::types::workload::https::route;
 use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, Kind, ObjectId, Revision};
+use crate::base::types::{Code, Kind, Object, ObjectId, Revision};
 use crate::front::command::args::WriteArgs;
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
@@ -20,6 +21,7 @@ use crate::front::command::heartbeat::Heartbeat;
 use crate::front::command::output::{tell, warn};
 use crate::front::install::firewall::warn_of_closed_ports;
 use crate::manager::control::workload::login;
+use crate::manager::settings::gaps::Gaps;
 use crate::transport::client::Written;
 
 pub fn create(
@@ -77,6 +79,22 @@ pub fn update(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
     Ok(())
 }
 
+/// Reads as much of the swarm as the gaps of this service depend on.
+fn gaps(context: &mut CommandContext, spec: &ServiceSpec) -> Result<Gaps, Failure> {
+    let mut gaps = Gaps::default();
+    let has_mounts = spec.task.container().is_some_and(|container| !container.mounts.is_empty());
+    if has_mounts {
+        let volumes = context.client.volumes(false, context.timeout)?;
+        gaps.claims = volumes.into_iter().map(|volume| volume.claim.name).collect();
+    }
+    if has_mounts || route::is_routed(&spec.annotations.labels) {
+        let is_older = |object| matches!(object, Object::Cluster(it) if it.feature_level < CONCURRENT_VOLUMES.level);
+        let clusters = context.client.list_as(Kind::Cluster, &Filter::default(), false, context.timeout, is_older)?;
+        gaps.is_older_swarm = clusters.contains(&true);
+    }
+    Ok(gaps)
+}
+
 /// Reads the spec, edits it and writes it back. Starts again if the service changed in between, unless the user named a version.
 /// Also returns whether the service has routes.
 fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> Result<(Written, bool), Failure> {
@@ -101,6 +119,7 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         drop(heartbeat);
         let (removed, added) = (&args.flags.removals.network_rm, &args.flags.additions.network);
         warnings.extend(networks::apply(&mut service.spec, removed, added, |name| network_id(context, name))?);
+        warnings.extend(gaps(context, &service.spec)?.warnings(Some(&read), &service.spec));
         let published = service.spec.endpoint.clone().filter(|_| !args.flags.additions.publish.is_empty());
         let is_routed = route::is_routed(&service.spec.annotations.labels);
         let write = WorkloadWrite::UpdateService {

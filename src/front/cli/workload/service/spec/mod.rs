@@ -24,8 +24,8 @@ use crate::base::types::Code;
 use crate::base::types::object::{ContainerSpec, Runtime, ServiceSpec};
 use crate::base::types::workload::devices::HostAccess;
 use crate::front::command::exit::Failure;
+use crate::manager::settings::gaps::Gaps;
 use crate::manager::settings::limits;
-use crate::manager::settings::routes::update_warning;
 
 /// The spec of a new service, and warnings for the user. Reads the files that the flags name.
 pub fn create(flags: &CreateFlags) -> Result<(ServiceSpec, Vec<String>), Failure> {
@@ -45,7 +45,7 @@ pub fn create(flags: &CreateFlags) -> Result<(ServiceSpec, Vec<String>), Failure
     flags.additions.apply(&mut spec, &variables)?;
     limits::check(&spec)?;
     warnings.extend(warnings::of(&flags.settings, &flags.additions, &spec));
-    warnings.extend(update_warning(None, &spec));
+    warnings.extend(Gaps::default().warnings(None, &spec));
     Ok((spec, warnings))
 }
 
@@ -65,7 +65,7 @@ impl<'a> Edit<'a> {
 
     /// Changes `spec`, and returns warnings for the user.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<Vec<String>, Failure> {
-        let (flags, old) = (self.flags, spec.clone());
+        let flags = self.flags;
         if let Some(image) = &flags.image {
             container_of(spec)?.image.clone_from(image);
         }
@@ -79,9 +79,7 @@ impl<'a> Edit<'a> {
         flags.additions.apply(spec, &self.variables)?;
         limits::check(spec)?;
         let hosts = flags.additions.host_warnings(container_of(spec)?);
-        let gap = Vec::from_iter(update_warning(Some(&old), spec));
-        Ok([self.warnings.clone(), unmatched, hosts, gap, warnings::of(&flags.settings, &flags.additions, spec)]
-            .concat())
+        Ok([self.warnings.clone(), unmatched, hosts, warnings::of(&flags.settings, &flags.additions, spec)].concat())
     }
 }
 

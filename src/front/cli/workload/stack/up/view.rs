@@ -139,8 +139,7 @@ impl Observer for View<'_> {
 
     fn step(&mut self, context: &mut CommandContext, step: &Step) -> Result<(), Failure> {
         let Step { kind, name, changes, replaces_tasks, .. } = step;
-        let has_claim = self.mounts.iter().any(|mount| mount.service == *name && mount.node.is_some());
-        let (action, has_gap) = (step.action().name(), *replaces_tasks && has_claim);
+        let action = step.action().name();
         self.may_change_routes |= step.created().is_some() || changes.iter().any(|it| json!(it) == "service_labels");
         if self.rollback_to.is_none() {
             self.steps.push(json!({
@@ -150,7 +149,7 @@ impl Observer for View<'_> {
                 "changes": changes,
                 "job": step.job,
                 "replaces_tasks": replaces_tasks,
-                "has_gap": has_gap,
+                "has_gap": step.gap.is_some(),
             }));
         }
         if *kind == Kind::Service && step.action() == Action::Remove && !self.args.dry_run {
@@ -160,10 +159,10 @@ impl Observer for View<'_> {
         if context.out.json || !self.args.dry_run && (self.args.quiet || step.action() == Action::Keep) {
             return Ok(());
         }
-        let effect = match (replaces_tasks, has_gap) {
-            (true, true) => " (replaces tasks, with a gap: its data has one writer)",
-            (true, false) => " (replaces tasks)",
-            (false, _) => "",
+        let effect = match step.gap {
+            Some(cause) => format!(" (replaces tasks, with a gap: {})", cause.text()),
+            None if *replaces_tasks => " (replaces tasks)".to_owned(),
+            None => String::new(),
         };
         let effect = step.job.as_ref().map_or_else(|| effect.to_owned(), |job| format!(" ({job})"));
         let changes = if changes.is_empty() { String::new() } else { format!(": {}", changes.join(", ")) };

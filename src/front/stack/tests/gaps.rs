@@ -1,0 +1,81 @@
+//! The order that `skep up` gives a service with data, and what a deploy says of its gap.
+
+use UpdateOrder::{StartFirst, StopFirst};
+
+use super::up::deployed;
+use crate::base::types::object::{ServiceSpec, UpdateOrder};
+use crate::manager::settings::gaps::{GapCause, Gaps};
+use crate::manager::settings::{self, warnings};
+
+fn site(keys: &str, old: Option<&ServiceSpec>) -> ServiceSpec {
+    let keys = format!("labels: {{skep.route: 'a.example.com:80'}}, healthcheck: {{test: check}}, {keys}");
+    deployed(&keys, true, old)
+}
+
+fn order(spec: &ServiceSpec) -> UpdateOrder {
+    settings::update_config(spec.update).order
+}
+
+/// The gap and the warnings of a forced update, in a swarm in which `/srv/files` has a claim.
+fn forced(old: &ServiceSpec) -> (Option<GapCause>, String) {
+    let gaps = Gaps { claims: ["s:/srv/files".to_owned()].into(), ..Gaps::default() };
+    let mut new = old.clone();
+    new.task.force_update += 1;
+    (gaps.of_update(old, &new), [warnings::of_service(&new), gaps.warnings(Some(old), &new)].concat().join("\n"))
+}
+
+#[test]
+fn a_new_service_starts_first_if_its_data_allows_that_and_an_existing_one_keeps_its_order() {
+    for source in ["v", "/srv/files"] {
+        let writer = site(&format!("volumes: ['{source}:/v']"), None);
+        for (rest, of_existing) in [
+            (":ro']", StopFirst),
+            ("'], deploy: {replicas: 2}", StopFirst),
+            ("'], deploy: {labels: {skep.volumes.concurrent: /v}}", StartFirst),
+        ] {
+            let keys = format!("volumes: ['{source}:/v{rest}");
+            let new = site(&keys, None);
+            assert_eq!((order(&new), forced(&new).0), (StartFirst, None), "{keys}");
+            assert_eq!(site(&keys, Some(&new)), new, "{keys}");
+            assert_eq!(order(&site(&keys, Some(&writer))), of_existing, "{keys}");
+            let with_port = site(&format!("{keys}, ports: [{{target: 22, published: 22, mode: host}}]"), None);
+            assert_eq!(order(&with_port), StopFirst, "{keys}");
+        }
+    }
+}
+
+#[test]
+fn the_advice_names_every_obstacle_and_the_warning_stays_until_all_are_gone() {
+    let mounts = "volumes: ['v:/v', '/srv/files:/files']";
+    let port = "ports: [{target: 22, published: 222, mode: host}]";
+    let first = "update_config: {order: start-first}";
+    let (gap, said) = forced(&site(&format!("{mounts}, {port}"), None));
+    assert_eq!(gap, Some(GapCause::Data));
+    for advice in ["wait for up to 30 s", "concurrent=/v,/files ", "port 222 in ingress mode", "order start-first"] {
+        assert!(said.contains(advice), "{said}");
+    }
+    let with = |items: &str| format!("{mounts}, deploy: {{{first}, labels: {{skep.volumes.concurrent: '{items}'}}}}");
+    let (gap, said) = forced(&site(&with("v"), None));
+    assert_eq!(gap, Some(GapCause::Data));
+    assert!(said.contains("start-first has no effect") && said.contains("concurrent=v,/files "), "{said}");
+    assert!(
+        forced(&site(&with("v,/file"), None)).1.contains("/file in the label skep.volumes.concurrent has no effect")
+    );
+    assert_eq!(forced(&site(&format!("{}, {port}", with("v,/files")), None)).0, Some(GapCause::HostPort));
+    assert_eq!(forced(&site(&with("v,/files"), None)), (None, String::new()));
+}
+
+#[test]
+fn a_job_and_replicas_that_take_turns_have_no_gap() {
+    let gap = |deploy: &str| forced(&deployed(&format!("volumes: ['v:/v'], deploy: {{{deploy}}}"), true, None)).0;
+    assert_eq!(["mode: replicated-job", "replicas: 2", "replicas: 0"].map(gap), [None; 3]);
+    assert_eq!(gap("replicas: 1"), Some(GapCause::Data));
+}
+
+#[test]
+fn replicas_that_are_meant_to_share_a_volume_get_no_warning() {
+    let said = |keys: &str| forced(&site(keys, None)).1;
+    assert!(said("volumes: ['v:/v'], deploy: {replicas: 2}").contains("add the label skep.volumes.concurrent=/v;"));
+    assert_eq!(said("volumes: ['v:/v'], deploy: {replicas: 2, labels: {skep.volumes.concurrent: /v}}"), "");
+    assert_eq!(said("volumes: ['v:/v:ro'], deploy: {replicas: 2, labels: {skep.drain: 1m}}"), "");
+}
