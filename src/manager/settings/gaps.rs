@@ -111,7 +111,7 @@ impl Gaps {
         let unless = if new.task.container()?.is_host() { "" } else { "unless its image has one, " };
         let name = &new.annotations.name;
         (is_blind(new) && !old.is_some_and(is_blind))
-            .then(|| format!("{name} has no health check; {unless}a new task gets requests as soon as it listens"))
+            .then(|| format!("{name} has no health check; {unless}a new task gets requests as soon as it answers HTTP"))
     }
 
     /// Everything that keeps the service from starting first, each with its remedy.

@@ -25,9 +25,12 @@ fn site() -> Spec {
 fn served() -> World {
     let mut world = World::new(1, 1);
     world.change_node(1, |node| node.description.state_feature_level());
-    world.commit(records::put(&world.state(), &HttpsSettings::default()).unwrap());
+    let settings = HttpsSettings { entry_constraints: vec!["node.hostname==n1".into()], ..HttpsSettings::default() };
+    world.commit(records::put(&world.state(), &settings).unwrap());
+    world.settle();
     world.create(&site());
     world.settle();
+    assert_eq!(world.serving("a").len(), 1, "{:?}", world.why("a"));
     world
 }
 
@@ -52,7 +55,7 @@ fn lease(world: &mut World, action: LeaseAction) {
 #[test]
 fn an_update_and_its_rollback_are_one_planned_gap() {
     let mut world = served();
-    world.update(&site().runs(CRASH).updates(StopFirst, 1, FailureAction::Rollback));
+    world.update(&site().runs(CRASH).in_container().updates(StopFirst, 1, FailureAction::Rollback));
     assert_eq!(outlooks(&mut world, 20_000), [Replacing]);
     assert_eq!(world.serving("a").len(), 1);
 }
@@ -61,7 +64,7 @@ fn an_update_and_its_rollback_are_one_planned_gap() {
 fn the_gap_of_a_paused_update_is_planned_until_its_deploy_ends() {
     let mut world = served();
     lease(&mut world, LeaseAction::Begin(Purpose::Deploy));
-    world.update(&site().runs(CRASH));
+    world.update(&site().runs(CRASH).in_container());
     assert_eq!(outlooks(&mut world, 3000), [Replacing, Starting]);
     lease(&mut world, LeaseAction::Finish(DeployOutcome::Failed));
     assert_eq!(outlooks(&mut world, 1000).last(), Some(&Unchanged));

@@ -55,13 +55,6 @@ fn one_replica_with_sqlite_and_no_health_check_fails_no_request_in_a_planned_gap
     println!("{} requests were answered", loads.answers());
     drop(loads);
 
-    // The tunnel's relay accepts connections before the task listens.
-    m.skep("cluster update --encrypt-traffic").ok();
-    let load = Load::posts(client, "shop.test");
-    m.skep("service update --force shop_web").ok();
-    load.check("an update with encrypted traffic");
-    drop(load);
-
     for (stop, start) in
         [("stack stop shop", "stack start shop"), ("service scale shop_web=0", "service scale shop_web=1")]
     {
@@ -72,6 +65,13 @@ fn one_replica_with_sqlite_and_no_health_check_fails_no_request_in_a_planned_gap
     }
     client.post("shop.test/crash").unwrap_err();
     expect_prompt_503(&site, client);
+
+    // The tunnel's relay accepts connections before the task listens.
+    m.skep("cluster update --encrypt-traffic").ok();
+    m.skep("service update --force shop_web").ok();
+    let load = Load::posts(client, "shop.test");
+    m.skep("service update --force shop_web").ok();
+    load.check("an update with encrypted traffic");
 }
 
 #[test]
@@ -129,8 +129,9 @@ services:
     command: /usr/bin/python3 /orders.py
     environment: [VERSION]
     volumes: [data:/data]
-    labels: ['skep.route=host=shop.test,port=80${OPTIONS:-}', skep.backup=stop]
+    labels: ['skep.route=host=shop.test,port=80${OPTIONS:-}']
     deploy:
+      labels: [skep.backup=stop]
       placement: {constraints: [node.hostname==h1]}
       restart_policy: {delay: 1m}
 volumes:
