@@ -6,6 +6,7 @@ use crate::base::types::object::{Runtime, Task, TaskSpec};
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, Kind, ObjectId, Revision};
 use crate::consensus::store::State;
+use crate::manager::volumes::hostnames;
 use crate::simulation::world::World;
 
 /// What was asked for, by service and spec version.
@@ -28,7 +29,14 @@ impl Specs {
         // The node has expanded the templates.
         let is_literal = |spec: &&TaskSpec| !format!("{spec:?}").contains("{{");
         if let Some(asked) = self.0.get(&(task.service_id, task.spec_version)).filter(is_literal) {
-            assert_eq!(&without_ids(&task.spec), asked, "promise 10: {} differs from its spec", task.full_name());
+            let mut asked = asked.clone();
+            // A spec without a host name leaves that to the slot.
+            if let Runtime::Container(container) = &mut asked.runtime
+                && container.hostname.is_empty()
+            {
+                container.hostname.push_str(hostnames::of(task).unwrap_or_default());
+            }
+            assert_eq!(without_ids(&task.spec), asked, "promise 10: {} differs from its spec", task.full_name());
         }
     }
 }
