@@ -61,7 +61,6 @@ pub use project::Project;
 use project::check_service_count;
 pub use rollback::Rollback;
 pub use storage::{MountRow, StoragePlan};
-pub use up::is_of_compose;
 pub use variables::read_credentials;
 
 use crate::base::types::object::{Annotations, Driver, Mount, NetworkSpec, Sensitive, ServiceSpec};

@@ -6,7 +6,7 @@ use super::convert::Conduct;
 use super::existing::Surroundings;
 use super::plan::{Action, DeployPlan};
 use super::{ServiceDefinition, Stack};
-use crate::base::types::labels::{CONCURRENT_VOLUMES, DISCONNECT_WAIT, KEEPS_UNHEALTHY, SCHEDULE, UP};
+use crate::base::types::labels::{CONCURRENT_VOLUMES, DISCONNECT_WAIT, SCHEDULE, UP};
 use crate::base::types::object::{MountKind, PublishMode, Service, ServiceSpec, UpdateConfig, UpdateOrder};
 use crate::base::types::workload::devices::HostAccess;
 use crate::base::types::workload::https::route;
@@ -14,11 +14,6 @@ use crate::base::types::workload::volumes::system::is_on_every_node;
 use crate::base::types::workload::{Convergence, ServiceSummary, volumes};
 use crate::base::types::{Kind, ObjectId};
 use crate::manager::settings;
-
-/// Whether a deploy in Compose's dialect has written this spec. Version 0.3.0 has left no sign of that.
-pub fn is_of_compose(spec: &ServiceSpec) -> bool {
-    [UP.key, KEEPS_UNHEALTHY.key, volumes::DIRECTORY_LABEL].iter().any(|key| spec.annotations.labels.contains_key(*key))
-}
 
 /// `is_up` is false for another command. A label of the file comes first.
 pub(super) fn add_defaults(

@@ -6,7 +6,6 @@ use super::{KnownImages, image_of};
 use crate::base::types::object::{Mount, MountKind, Runtime, ServiceSpec, VolumeOptions};
 use crate::base::types::workload::image::without_digest;
 use crate::base::types::workload::volumes::{self, system};
-use crate::front::stack::is_of_compose;
 use crate::front::stack::storage::name_volume;
 
 /// How the next image of a service differs from the one that it runs. It has only paths that the user does not mount.
@@ -64,7 +63,7 @@ impl Difference {
 
 /// Whether skep answers for the data of this service. Any other one has its volumes as in Swarm.
 pub fn is_guarded(spec: &ServiceSpec) -> bool {
-    is_of_compose(spec) || volumes::is_pinned(&spec.annotations.labels)
+    spec.is_of_compose() || volumes::is_pinned(&spec.annotations.labels)
 }
 
 /// Returns the `VOLUME` paths of a spec's image, if they are known.

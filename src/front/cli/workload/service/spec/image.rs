@@ -4,9 +4,9 @@ use crate::base::types::Code;
 use crate::base::types::object::{ContainerSpec, MountKind, Node, ServiceMode, ServiceSpec};
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::Failure;
+use crate::front::stack::Swarm;
 use crate::front::stack::images::volumes::{self, Difference};
 use crate::front::stack::images::{KnownImages, image_of, placement};
-use crate::front::stack::{Swarm, is_of_compose};
 use crate::manager::constraint::has_platform;
 
 /// Gives a spec the platforms and the new volumes of its image, unless `old` has the same one. Returns warnings.
@@ -92,7 +92,7 @@ fn follow_volumes(
         );
         return Err(Failure::refused(Code::FailedPrecondition, difference.reason(spec, left)).with_hint(hint));
     }
-    if is_of_compose(spec) && matches!(spec.mode, ServiceMode::Replicated { .. }) {
+    if spec.is_of_compose() && matches!(spec.mode, ServiceMode::Replicated { .. }) {
         volumes::add_named(spec, &difference.added);
     }
     Ok(difference.hidden_files(old))

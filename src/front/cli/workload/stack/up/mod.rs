@@ -37,7 +37,7 @@ use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::heartbeat::{self, Heartbeat};
 use crate::front::command::output::Output;
 use crate::front::command::remote;
-use crate::front::stack::{Stack, Warnings, is_of_compose};
+use crate::front::stack::{Stack, Warnings};
 
 #[derive(Clone, Debug, Args)]
 pub struct UpArgs {
@@ -191,7 +191,7 @@ fn check_role(context: &mut CommandContext, stack: &str) -> Result<(), Failure> 
 /// Compose's dialect gives one file other restarts, volumes and ports.
 fn check_take_over(context: &mut CommandContext, stack: &str, args: &UpArgs) -> Result<(), Failure> {
     let services = services_of(context, Some(stack))?;
-    if args.take_over || services.is_empty() || services.iter().any(|it| is_of_compose(&it.service.spec)) {
+    if args.take_over || services.is_empty() || services.iter().any(|it| it.service.spec.is_of_compose()) {
         return Ok(());
     }
     let why =
