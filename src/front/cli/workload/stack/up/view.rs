@@ -164,7 +164,7 @@ impl Observer for View<'_> {
             None if *replaces_tasks => " (replaces tasks)".to_owned(),
             None => String::new(),
         };
-        let effect = step.job.as_ref().map_or_else(|| effect.to_owned(), |job| format!(" ({job})"));
+        let effect = step.job.as_ref().map_or(effect, |job| format!(" ({job})"));
         let changes = if changes.is_empty() { String::new() } else { format!(": {}", changes.join(", ")) };
         context.out.line(&clean(&format!("{action:6} {:7} {name}{changes}{effect}", kind.name())))?;
         context.out.flush().map(drop)
