@@ -19,7 +19,10 @@ fn pinned(replicas: u64, volume: &str) -> Spec {
 }
 
 fn site() -> Spec {
-    pinned(1, "data").label("skep.route", "a.test:80")
+    // A volume without its stack's label is external, and a task would wait for a node that has it.
+    let labels = [(STACK_LABEL.to_owned(), "shop".to_owned())].into();
+    let declared = MountKind::Volume(VolumeOptions { labels, ..VolumeOptions::default() });
+    pinned(1, "data").container(|container| container.mounts[0].kind = declared).label("skep.route", "a.test:80")
 }
 
 fn served() -> World {
