@@ -86,7 +86,8 @@ impl Observer for Report {
         if !changes.is_empty() {
             line += &format!(": {}", changes.join(", "));
         }
-        if let Some(job) = &step.job {
+        // Scripts read these lines, so those of a job without a schedule stay as they were released.
+        if let Some(job) = step.job.as_ref().filter(|job| job.next_run.is_some()) {
             line += &format!(" ({job})");
         } else if *replaces_tasks && !changes.is_empty() {
             line += " (replaces tasks)";
