@@ -9,7 +9,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::types::object::{ContainerSpec, GenericResource, NodeState, Service, Task, TaskState, TaskStatus};
+use crate::base::types::object::{
+    Availability, ContainerSpec, GenericResource, NodeState, Service, Task, TaskState, TaskStatus,
+};
 use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::change::TaskEdit;
 use crate::base::types::workload::details::TaskCause;
@@ -334,7 +336,10 @@ impl<'a> Round<'a, '_> {
             return self.assign(task, node, generic, batch);
         }
         let fits_afterwards = outgoing.is_some_and(|old| {
-            if !claims.is_empty() {
+            // A task with pinned data cannot move, so a drain has to stop it.
+            let node = old.node_id.and_then(|id| self.state.node(id));
+            let is_drained = node.is_some_and(|node| node.spec.availability == Availability::Drain);
+            if !claims.is_empty() && (is_drained || volumes::other_writer(self.state, task, &claims).is_some()) {
                 return true;
             }
             self.loads.count(old, -1);

@@ -136,3 +136,13 @@ fn a_pinned_service_starts_first_only_if_its_order_and_all_its_volumes_allow_tha
         assert_eq!(world.serving("a").difference(&old).count(), old.len(), "case {number}");
     }
 }
+
+#[test]
+fn a_pinned_service_that_starts_first_keeps_its_task_if_the_next_one_fits_nowhere() {
+    let spec = pinned(1, "data").label("skep.volumes.concurrent", "data").updates(StartFirst, 1, FailureAction::Pause);
+    let mut world = settled(2, &spec);
+    let old = world.serving("a");
+    world.update(&spec.memory(10_000 * GIB));
+    world.run(60_000);
+    assert_eq!(world.serving("a"), old);
+}
