@@ -232,7 +232,9 @@ fn is_in_flight(view: &View<'_>, slot: &Slot<'_>) -> bool {
         Some((Cause::Move, _)) => true,
         None => false,
     };
-    if is_paced && (is_overlap || view.is_monitored(entry)) && probes::awaited(view, entry).is_some() {
+    let is_moving =
+        || matches!(entry.record.replacement, Some((Cause::Move, _))) && !slot::is_overdue_move(view, entry);
+    if is_paced && probes::awaited(view, entry).is_some() && (is_overlap || view.is_monitored(entry) || is_moving()) {
         return true;
     }
     // It may stay unhealthy for good, and must not hold up the other slots for as long.

@@ -136,6 +136,24 @@ fn an_entry_node_counts_only_if_it_is_up_and_has_reached_the_old_task() {
 }
 
 #[test]
+fn a_drain_stops_the_next_task_only_when_the_one_before_it_answers() {
+    let spec = Spec::replicated("a", 2).label("skep.route", "a.test:80");
+    let mut world = swarm();
+    for node in [1, 2] {
+        set_availability(&mut world, node, Availability::Pause);
+    }
+    world.create(&spec.updates(UpdateOrder::StopFirst, 1, FailureAction::Pause));
+    probe(&mut world, 5000, |_, _| Answered);
+    let old = world.serving("a");
+    set_availability(&mut world, 1, Availability::Active);
+    set_availability(&mut world, 3, Availability::Drain);
+    for (result, survivors) in [(Refused, 1), (Answered, 0)] {
+        probe(&mut world, 15_000, |_, task| if old.contains(&task) { Answered } else { result });
+        assert_eq!(world.serving("a").intersection(&old).count(), survivors);
+    }
+}
+
+#[test]
 fn a_new_service_is_not_ready_until_its_route_answers() {
     let mut world = swarm();
     world.create(&site(UpdateOrder::StartFirst));
