@@ -98,6 +98,10 @@ impl Clock {
         self.steady(of_node(node), UPDATED)
     }
 
+    pub fn service_updated_ms(&self, service: &Service) -> u64 {
+        self.steady(of_service(service), UPDATED)
+    }
+
     /// When the present run of a job began.
     pub fn last_run_ms(&self, job: &Service) -> u64 {
         self.steady(of_service(job), ENTERED)

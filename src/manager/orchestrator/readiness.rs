@@ -44,8 +44,9 @@ fn unanswered(view: &View<'_>, tasks: &[&Task]) -> Option<Delay> {
     if is_served && view.has_passed(since_ms, STRAGGLER_MS) {
         return None;
     }
-    // After a change of the service, even an old task has no result at first.
-    if failure.result == ProbeResult::Pending {
+    // After a change of the service, even an old task has no result at first. A change without an update may also
+    // have given it a new route, for which it gets the whole time.
+    if failure.result == ProbeResult::Pending || view.service.update_status.is_none() {
         since_ms = since_ms.max(view.service.meta.updated_at.0);
     }
     let is_overdue = !is_served && view.has_passed(since_ms, failure.limit_ms(view, task));

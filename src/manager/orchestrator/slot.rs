@@ -5,6 +5,7 @@ use super::record::{Cause, Record};
 use super::view::{Entry, Slot, View};
 use super::{first_start, global, probes, restart, update};
 use crate::base::types::object::{Task, TaskState};
+use crate::base::types::workload::https::entry::ProbeResult;
 use crate::base::types::{Kind, Object};
 use crate::manager::allocator::networks;
 use crate::manager::volumes::holds;
@@ -160,7 +161,11 @@ fn end_stale_pull(plan: &mut Plan<'_, '_>, entry: &Entry<'_>) -> bool {
 pub(super) fn monitor(plan: &mut Plan<'_, '_>, entry: &Entry<'_>, deadline: Deadline) -> Step {
     let view = plan.view;
     if let Some(unanswered) = probes::awaited(view, entry) {
-        let since_ms = view.clock.restarted_ms(view.clock.entered_ms(entry.task).max(view.began_ms(entry)));
+        let mut since_ms = view.clock.restarted_ms(view.clock.entered_ms(entry.task).max(view.began_ms(entry)));
+        // Each write of the service outdates the probes for a moment.
+        if unanswered.result == ProbeResult::Pending {
+            since_ms = since_ms.max(view.clock.service_updated_ms(view.service));
+        }
         let is_overdue = view.has_passed(since_ms, unanswered.limit_ms(view, entry.task));
         return if is_overdue { fail(plan, entry.task, entry.record.clone()) } else { Step::Nothing };
     }

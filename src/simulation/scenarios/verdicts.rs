@@ -164,6 +164,18 @@ fn a_new_service_is_not_ready_until_its_route_answers() {
 }
 
 #[test]
+fn a_new_route_to_old_tasks_gets_the_whole_time_to_answer() {
+    let spec = site(UpdateOrder::StartFirst);
+    let (mut world, _) = served(&spec);
+    probe(&mut world, 60_000, |_, _| Answered);
+    world.update(&spec.label("skep.route", "b.test:80"));
+    for is_overdue in [false, true] {
+        probe(&mut world, 20_000, |_, _| ProbeResult::Silent);
+        assert_eq!(readiness(&world).unanswered.unwrap().is_overdue, is_overdue);
+    }
+}
+
+#[test]
 fn a_task_is_unplaceable_only_if_no_wait_can_help() {
     let spec = Spec::replicated("a", 1);
     for (spec, is_unplaceable) in [
