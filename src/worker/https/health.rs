@@ -29,6 +29,7 @@ pub type Key = (Server, Scheme);
 #[derive(Debug, Default)]
 struct Watch {
     host: String,
+    path: String,
     /// It has answered in its scheme.
     is_proven: bool,
     /// It has been proven once. Unlike `is_proven`, no bad response takes that back.
@@ -46,11 +47,16 @@ impl Health {
         let mut before = std::mem::take(&mut self.watches);
         (self.groups, self.routes) = Default::default();
         for site in sites.iter().filter(|site| super::sites::is_host(&site.route.host)) {
-            let Target::Port { port, scheme, .. } = site.route.target else { continue };
+            let Target::Port { port, scheme, strips_path } = site.route.target else { continue };
+            let path = if strips_path { "" } else { &site.route.path };
             let keys = Vec::from_iter(site.servers.iter().map(|server| (*server, scheme)));
             for key in &keys {
-                let new =
-                    || Watch { host: site.route.host.replace('*', "www"), due_ms: Some(now_ms), ..Watch::default() };
+                let new = || Watch {
+                    host: site.route.host.replace('*', "www"),
+                    path: path.to_owned(),
+                    due_ms: Some(now_ms),
+                    ..Watch::default()
+                };
                 self.watches.entry(*key).or_insert_with(|| before.remove(key).unwrap_or_else(new));
             }
             self.groups.entry((site.service, port, scheme)).or_default().extend(&keys);
@@ -67,7 +73,7 @@ impl Health {
         let probe = |(key, watch): (&Key, &Watch)| {
             let host = (!watch.is_proven).then(|| watch.host.clone());
             let is_patient = matches!(watch.failure, Some((Failure::Silent, _)));
-            (*key, Probe { address: key.0.address, scheme: key.1, host, is_patient })
+            (*key, Probe { address: key.0.address, scheme: key.1, host, path: watch.path.clone(), is_patient })
         };
         due.into_iter().take(MAX_PROBES).map(probe).collect()
     }

@@ -14,6 +14,8 @@ pub struct Probe {
     pub scheme: Scheme,
     /// With a host, the server must also answer in its scheme. That may show in its log.
     pub host: Option<String>,
+    /// The path under which the server gets the requests of its route, without a final slash.
+    pub path: String,
     /// The server was silent last time, so it gets longer to answer.
     pub is_patient: bool,
 }
@@ -50,7 +52,7 @@ impl Probe {
         let mut answer = self.greet(self.scheme, host)?;
         // Some servers close the connection for a path that they do not know, as nginx does with `return 444`.
         if self.scheme == Scheme::Http && answer.as_ref().is_some_and(Vec::is_empty) {
-            answer = self.exchange(&request("GET", "/", host))?;
+            answer = self.exchange(&request("GET", &format!("{}/", self.path), host))?;
         }
         // A server that speaks TLS answers plain HTTP with 400, and so does one that dislikes the request.
         let is_doubtful = |answer: &[u8]| self.scheme == Scheme::Http && answer.get(9..12) == Some(b"400".as_slice());

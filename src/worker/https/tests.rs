@@ -260,7 +260,9 @@ fn echo(request: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_probe_tells_a_relay_that_closes_from_a_wrong_scheme() {
-    let check = |address, scheme| Probe { address, scheme, host: Some("a.test".to_owned()), is_patient: false }.run();
+    let check = |address, scheme| {
+        Probe { address, scheme, host: Some("a.test".to_owned()), path: "/api".to_owned(), is_patient: false }.run()
+    };
     let tls = serve(|request| {
         if request.starts_with(&[0x16]) { vec![0x16, 3, 3] } else { b"HTTP/1.0 400 Bad Request\r\n\r\n".to_vec() }
     });
@@ -270,7 +272,7 @@ fn a_probe_tells_a_relay_that_closes_from_a_wrong_scheme() {
         [Err(Failure::WrongScheme); 3]
     );
     assert_eq!(check(serve(|_| Vec::new()), Scheme::Http), Err(Failure::Closed));
-    let picky = serve(|request| if request.starts_with(b"GET / ") { echo(request) } else { Vec::new() });
+    let picky = serve(|request| if request.starts_with(b"GET /api/ ") { echo(request) } else { Vec::new() });
     assert_eq!(check(picky, Scheme::Http), Ok(()));
 }
 
@@ -387,6 +389,7 @@ fn haproxy_keeps_hostile_values_as_values() {
     haproxy.follow_keys(&mut keys, |keys| keys.listings(["a.test"].into_iter(), Timestamp(1)));
     assert_eq!(Vec::from_iter(keys.refusals().into_keys()), ["commands", "mismatched"]);
     let hello = Probe {
+        path: String::new(),
         address: listeners[1].local_addr().unwrap(),
         scheme: Scheme::Https,
         host: Some("a.test".to_owned()),
@@ -438,6 +441,7 @@ fn a_renewal_keeps_its_store_and_only_many_removals_need_a_new_haproxy() {
         assert!(names.any(|store| ask(&haproxy, &format!("show ssl cert {store}")).contains(served)), "{served}");
     }
     let hello = Probe {
+        path: String::new(),
         address: listener.local_addr().unwrap(),
         scheme: Scheme::Https,
         host: Some("a.test".to_owned()),
