@@ -87,9 +87,12 @@ pub fn recover(entry: &mut Entry, inherited: &mut Vec<OwnedFd>) {
         newest.state.started_ms = uptime_ms();
         copy_sockets(newest, &mut entry.fleet);
     }
-    // A former generation has closed its socket. One that a killed shim has not told to stop is told now.
+    // A former generation has closed its socket. One that a killed shim has not told to stop is told now, unless
+    // requests wait in it.
     entry.fleet.serving = generations.pop_if(|newest| newest.state.retired_ms.is_none());
-    generations.iter_mut().for_each(|former| former.retire(uptime_ms()));
+    for former in generations.iter_mut().filter(|former| !former.is_holding()) {
+        former.retire(uptime_ms());
+    }
     entry.fleet.formers = generations;
 }
 
