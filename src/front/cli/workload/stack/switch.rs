@@ -11,6 +11,7 @@ use super::{require, tasks_of};
 use crate::base::sys::order::Order as _;
 use crate::base::types::labels::{DEPENDS_ON, SCHEDULE, STOPPED};
 use crate::base::types::object::{Service, UpdateState};
+use crate::base::types::workload::https::route;
 use crate::base::types::workload::revision::{DeployOutcome, Purpose};
 use crate::base::types::{Code, Revision};
 use crate::front::cli::workload::service::wait::{Goal, Target, Waiter};
@@ -114,10 +115,11 @@ impl Run<'_> {
             started.insert(name, (service, self.write(service, false)?));
         }
         started.retain(|name, (service, _)| {
-            reached.get(*name) != Some(&true) && SCHEDULE.of(&service.spec.annotations.labels).is_none()
+            let labels = &service.spec.annotations.labels;
+            (reached.get(*name) != Some(&true) || route::is_routed(labels)) && SCHEDULE.of(labels).is_none()
         });
         let targets = Vec::from_iter(started.values().map(|(service, written)| target(service, Goal::Tasks, *written)));
-        if waits { self.waiter.wait(self.context, &targets).map(drop) } else { Ok(()) }
+        if waits { self.waiter.judging_sites().wait(self.context, &targets).map(drop) } else { Ok(()) }
     }
 
     /// Returns the revision of the write, if one was needed.
