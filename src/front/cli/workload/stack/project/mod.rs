@@ -21,7 +21,7 @@ use self::args::{DownArgs, ProjectArgs, PsArgs, RestartArgs};
 use super::args::{FileArgs, NameArg, SwitchArgs};
 use super::former::Reading;
 use super::switch::{self, Switch};
-use super::{services_of, tasks_of};
+use super::{services_of, tasks_of, with_warnings};
 use crate::base::sys::order::Order as _;
 use crate::base::types::Code;
 use crate::base::types::labels::STOPPED;
@@ -49,8 +49,14 @@ pub fn project(common: &Common, command: &ProjectCommand, out: Output) -> Result
         failure.with_hint(hint)
     })?;
     let context = &mut reading.connect(common, out)?;
-    reading.keep_former_names(context, &mut Warnings::default())?;
+    let named = reading.name.clone();
+    with_warnings(context.out.json, |warnings| reading.keep_former_names(context, warnings))?;
     let stack = &reading.name;
+    // The teardown of a preview that is already gone must not reach the stack that the file names.
+    if *stack != named && matches!(command, ProjectCommand::Down(_) | ProjectCommand::Restart(_)) {
+        let failure = Failure::refused(Code::NotFound, format!("the project {named} is not deployed"));
+        return Err(failure.with_hint(format!("if you mean the stack {stack}, add `--stack {stack}`")).into());
+    }
     match command {
         ProjectCommand::Down(args) if args.volumes => {
             removal::run(context, &reading, args).map_err(cannot("remove stack", stack))?;
