@@ -128,6 +128,16 @@ fn a_volume_that_has_moved_is_refused_until_the_file_mounts_its_path() {
 }
 
 #[test]
+fn a_new_volume_inside_a_mount_of_data_is_refused_until_the_file_has_the_line_of_the_hint() {
+    let keys = "volumes: ['v:/db']";
+    let old = deploy(None, "pc", keys).unwrap();
+    let refusal = deploy(Some(&old), "db17", keys).unwrap_err();
+    let line = "{type: volume, source: v, target: /db/data, volume: {subpath: data}}";
+    assert!(refusal.contains("would hide what s_v has") && refusal.contains(line), "{refusal}");
+    deploy(Some(&old), "db17", &format!("volumes: ['v:/db', {line}]")).unwrap();
+}
+
+#[test]
 fn an_empty_volume_may_be_left_behind() {
     let keys = "volumes: ['v:/db/data']";
     let mut facts = facts();

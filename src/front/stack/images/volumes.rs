@@ -47,17 +47,33 @@ impl Difference {
         )
     }
 
-    /// Returns a warning for each new volume inside a mount that the service had before.
-    pub fn hidden_files(&self, old: &ServiceSpec) -> Vec<String> {
-        let mut warnings = Vec::new();
+    /// Returns each new volume that lies inside a mount of data which `new` has kept from `old`.
+    pub fn hidden<'a>(&'a self, old: &ServiceSpec, new: &'a ServiceSpec) -> Vec<Hidden<'a>> {
+        let mut hidden = Vec::new();
         for path in &self.added {
-            let is_above = |it: &&Mount| Path::new(path).parent().is_some_and(|parent| parent.starts_with(&it.target));
-            if let Some(Mount { source, .. }) = data_mounts(old).find(is_above) {
-                let name = &old.annotations.name;
-                warnings.push(format!("{name}: the image's new VOLUME {path:.200} hides what {source} has there"));
+            let kept = data_mounts(new).filter(|mount| mounts(old).iter().any(|it| it.source == mount.source));
+            let above = kept.filter_map(|mount| Some((mount, Path::new(path).strip_prefix(&mount.target).ok()?)));
+            if let Some((mount, rest)) = above.max_by_key(|(mount, _)| mount.target.len()) {
+                hidden.push(Hidden { path, mount, rest });
             }
         }
-        warnings
+        hidden
+    }
+}
+
+/// A new `VOLUME` that would cover a part of the service's data with an empty directory.
+pub struct Hidden<'a> {
+    pub path: &'a str,
+    pub mount: &'a Mount,
+    /// The path relative to the mount's target.
+    pub rest: &'a Path,
+}
+
+impl Hidden<'_> {
+    pub fn reason(&self, new: &ServiceSpec) -> String {
+        let Self { path, mount, .. } = self;
+        let image = without_digest(image_of(new));
+        format!("the new image {image} has a VOLUME at {path:.200}, which would hide what {} has there", mount.source)
     }
 }
 

@@ -8,7 +8,7 @@ use crate::base::types::object::{Mount, MountKind, Service, ServiceMode, Service
 use crate::base::types::workload::survey::{Adoption, AnonymousVolume};
 use crate::base::types::workload::volumes::STACK_LABEL;
 use crate::base::types::{Code, NodeId, Status};
-use crate::front::stack::images::volumes::{self, Difference};
+use crate::front::stack::images::volumes::{self, Difference, Hidden};
 use crate::front::stack::images::{KnownImages, image_of, keeps_image};
 use crate::front::stack::node::Warnings;
 use crate::front::stack::{IMAGE_LABEL, ServiceDefinition, Stack};
@@ -36,11 +36,19 @@ impl ImageFindings {
     }
 
     fn add_moves(&mut self, stack: &str, service: &ServiceDefinition, old: &ServiceSpec, difference: &Difference) {
+        let mut refuse = |mount: &Mount, reason: String, hint: String| {
+            let refusal = Status { code: Code::FailedPrecondition, ..service.location.error(reason) };
+            let names =
+                claimable(old).into_iter().filter(|(.., it)| it.source == mount.source).map(|(_, name, _)| name);
+            self.moves.push((refusal.with_hint(hint), names.collect()));
+        };
+        // The hint for a volume that has moved also mends one that has moved deeper.
+        for hidden in difference.hidden(old, &service.spec).into_iter().filter(|it| !difference.left.contains(it.mount))
+        {
+            refuse(hidden.mount, hidden.reason(&service.spec), hint_for_hidden(stack, &hidden));
+        }
         for left in &difference.left {
-            let error = service.location.error(difference.reason(&service.spec, left));
-            let hint = hint(stack, service, left, &difference.added);
-            let names = claimable(old).into_iter().filter(|(.., mount)| mount == left).map(|(_, name, _)| name);
-            self.moves.push((Status { code: Code::FailedPrecondition, ..error }.with_hint(hint), names.collect()));
+            refuse(left, difference.reason(&service.spec, left), hint(stack, service, left, &difference.added));
         }
     }
 }
@@ -73,9 +81,6 @@ pub fn name_image_volumes(
             Some(old) if is_new_image && (service.is_compose || volumes::is_guarded(old)) => {
                 let difference = Difference::new(old, image_volumes(old, &stack.known_images, facts), next, &added);
                 findings.add_moves(&stack.name, service, old, &difference);
-                for warning in difference.hidden_files(old) {
-                    warnings.push(warning);
-                }
                 added = difference.added;
             }
             Some(_) => added.clear(),
@@ -173,6 +178,18 @@ fn hint(stack: &str, service: &ServiceDefinition, left: &Mount, added: &[String]
         false => format!("mount another volume at {}", added.join(" and ")),
     };
     format!("if the new version can read that data, {to_keep}; to start empty, {to_leave}")
+}
+
+fn hint_for_hidden(stack: &str, Hidden { path, mount, rest }: &Hidden<'_>) -> String {
+    let source = &mount.source;
+    let line = if let MountKind::Volume(volume) = &mount.kind {
+        let key = source.strip_prefix(&format!("{stack}_")).unwrap_or(source);
+        let subpath = Path::new(&volume.subpath).join(rest);
+        format!("{{type: volume, source: {key}, target: {path}, volume: {{subpath: {}}}}}", subpath.display())
+    } else {
+        format!("{}:{path}", Path::new(source).join(rest).display())
+    };
+    format!("to keep those files, add `- {line}` under the service's volumes; to start empty there, add `- {path}`")
 }
 
 /// Returns `None` if neither a registry nor a node has told of the image.

@@ -22,7 +22,7 @@ pub fn follow(
     let mut known = KnownImages::new();
     // The platforms of the former image must not outlast it.
     placement::limit(spec, None, &known)?;
-    let mut warnings = read(context, spec.task.container().cloned().as_slice(), asks_registries, &mut known)?;
+    let warnings = read(context, spec.task.container().cloned().as_slice(), asks_registries, &mut known)?;
     if known.is_empty() {
         return Ok(warnings);
     }
@@ -33,7 +33,7 @@ pub fn follow(
         check_nodes_of_data(context, spec, &nodes)?;
     }
     if let Some(old) = old.filter(|old| volumes::is_guarded(old)) {
-        warnings.extend(follow_volumes(context, old, spec, asks_registries, known)?);
+        follow_volumes(context, old, spec, asks_registries, known)?;
     }
     Ok(warnings)
 }
@@ -72,11 +72,11 @@ fn follow_volumes(
     spec: &mut ServiceSpec,
     asks_registries: bool,
     mut known: KnownImages,
-) -> Result<Vec<String>, Failure> {
+) -> Result<(), Failure> {
     let next = volumes::declared(&known, spec).unwrap_or_default().to_vec();
     let unlisted = volumes::unlisted(spec, &next);
     if unlisted.is_empty() {
-        return Ok(Vec::new());
+        return Ok(());
     }
     read(context, old.task.container().cloned().as_slice(), asks_registries, &mut known)?;
     let difference = Difference::new(old, volumes::declared(&known, old), &next, &unlisted);
@@ -92,8 +92,18 @@ fn follow_volumes(
         );
         return Err(Failure::refused(Code::FailedPrecondition, difference.reason(spec, left)).with_hint(hint));
     }
+    if let Some(hidden) = difference.hidden(old, spec).first() {
+        let hint = format!(
+            "to keep those files, mount its directory {} at {path} too; to start empty there, add \
+             `--mount-add src={}-new,dst={path}`",
+            hidden.rest.display(),
+            spec.annotations.name,
+            path = hidden.path
+        );
+        return Err(Failure::refused(Code::FailedPrecondition, hidden.reason(spec)).with_hint(hint));
+    }
     if spec.is_of_compose() && matches!(spec.mode, ServiceMode::Replicated { .. }) {
         volumes::add_named(spec, &difference.added);
     }
-    Ok(difference.hidden_files(old))
+    Ok(())
 }
