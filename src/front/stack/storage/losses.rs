@@ -7,9 +7,11 @@ use super::Facts;
 use super::past::{Past, joined};
 use super::places::Places;
 use crate::base::types::labels::DISPOSABLE_VOLUMES;
+use crate::base::types::object::ServiceSpec;
 use crate::base::types::workload::volumes::path_of;
 use crate::base::types::workload::volumes::paths::DataMount;
 use crate::front::stack::Stack;
+use crate::front::stack::images::volumes::has_given_name;
 use crate::manager::volumes::stacks::{data_mounts, written_mounts};
 
 /// Returns one clause for each loss. The mounts of `stack` must be final.
@@ -45,12 +47,25 @@ pub(super) fn losses(stack: &Stack, past: &Past, places: &Places, facts: &Facts)
                 None => format!("{name} no longer mounts {target}, and its data stays behind in {data}"),
             });
         }
+        if !past.services.contains(name) {
+            losses.extend(of_removed_service(&service.spec, past, facts));
+        }
     }
     if past.services.is_empty() && past.mounts.is_empty() {
         losses.extend(of_forgotten_stack(stack, places, &written, facts));
     }
     losses.dedup();
     losses
+}
+
+/// The former image of a removed service is unknown, so any new `VOLUME` may be one that has moved.
+fn of_removed_service(spec: &ServiceSpec, past: &Past, facts: &Facts) -> Option<String> {
+    let name = &spec.annotations.name;
+    let has_data = |mount: &DataMount| facts.claim(&mount.name).is_some_and(|claim| claim.exists);
+    let old = past.mounts.iter().find(|old| old.service == *name && has_data(old) && !is_code(old))?;
+    let given = data_mounts(spec, |mount| has_given_name(spec, mount));
+    let new = given.iter().find(|new| facts.claim(&new.name).is_none())?;
+    Some(format!("{name} gets an empty volume at {}, and its data is in {}", new.target.display(), describe(old)))
 }
 
 /// A stack that was removed before the swarm kept records has left only its claims.

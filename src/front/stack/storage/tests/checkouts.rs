@@ -156,3 +156,9 @@ fn each_edit_that_leaves_pinned_data_behind_is_named() {
         assert_eq!(Deploy::after(&volume).check(&harmless), [""; 0], "{harmless}");
     }
 }
+
+#[test]
+fn a_volume_that_is_new_after_a_removal_may_have_moved_and_is_named() {
+    let outcome = Deploy::after(&app("'v:/db/data'")).removed(true).check(&app("'v:/db/data', /db"));
+    assert_eq!(outcome, ["s_app gets an empty volume at /db, and its data is in volume s_v"]);
+}
