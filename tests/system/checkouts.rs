@@ -19,6 +19,23 @@ fn the_containers_of_an_engine_stay_with_their_paths() {
     check(&lan, &node);
 }
 
+#[test]
+#[ignore = "takes half a minute"]
+fn a_deploy_that_could_not_read_its_image_fails_when_the_volume_turns_out_to_have_moved() {
+    let Some(lan) = Lan::start() else { return };
+    let node = lan.host("m");
+    node.start_node(node.container_flags());
+    let up = |name: &str, volume: &str| {
+        let image = Image::busybox().unwrap().with_volume(volume).push(&lan, name);
+        let service = format!("{{image: '{image}', command: sleep 1000, init: true, volumes: ['data:/db/data']}}");
+        node.write("shop/compose.yaml", format!("services: {{db: {service}}}\nvolumes: {{data: {{}}}}"));
+        node.sh("cd shop && skep up --resolve-image never")
+    };
+    up("db:17", "/db/data").ok();
+    node.skep("exec shop_db touch /db/data/row").ok();
+    up("db:18", "/db").refused(3, &["without its data", "`- data:/db`"]);
+}
+
 fn check(lan: &Lan, node: &Host) {
     let Some(busybox) = Image::busybox() else { return };
     let project = PROJECT.replace("IMAGE", &busybox.push(lan, "busybox:latest"));

@@ -72,7 +72,6 @@ impl Swarm<'_> {
             existing.failed.extend(up::recreated(stack, &existing.services));
         }
         let (mut facts, images) = self.name_image_volumes(stack, &existing.services, warnings)?;
-        let has_unknown_image = images.has_unknown_image;
         let nodes = self.nodes_for_platforms()?;
         placement::limit_stack(stack, &existing.services, nodes.as_deref(), warnings).map_err(ClientError::Refused)?;
         facts.is_of_deployer = user.is_some();
@@ -102,7 +101,8 @@ impl Swarm<'_> {
         for warning in jobs::warnings_of_older_leader(&plan, facts.level) {
             warnings.push(warning);
         }
-        Ok(DeployPlan { storage: StoragePlan { has_unknown_image, ..storage }, ..plan })
+        storage.before_unknown_image = images.has_unknown_image.then_some(existing.services);
+        Ok(DeployPlan { storage, ..plan })
     }
 
     /// The leader would refuse such a service too, but only after the steps before it.
@@ -126,12 +126,20 @@ impl Swarm<'_> {
         })
     }
 
-    /// After a deploy with [`StoragePlan::has_unknown_image`]: the nodes have pulled it by now.
-    pub fn warn_of_image_volumes(&mut self, stack: &mut Stack, warnings: &mut Warnings) -> Result<(), ClientError> {
+    /// Makes up for the check of an image that was unknown, and that the nodes have pulled by now. Returns the refusal that
+    /// the deploy would have had. `before` is [`StoragePlan::before_unknown_image`].
+    pub fn check_pulled_images(
+        &mut self,
+        stack: &mut Stack,
+        before: &[Service],
+        warnings: &mut Warnings,
+    ) -> Result<Option<Status>, ClientError> {
         let filter = Filter { labels: stack_labels(Some(&stack.name)), ..Filter::default() };
         let services = self.client.services(&filter, false, self.timeout)?;
         let services = Vec::from_iter(services.into_iter().map(|summary| summary.service));
-        self.name_image_volumes(stack, &services, warnings).map(drop)
+        self.name_image_volumes(stack, &services, warnings)?;
+        let (facts, findings) = self.name_image_volumes(stack, before, &mut Warnings::default())?;
+        Ok(findings.check(&facts).err())
     }
 
     fn name_image_volumes(

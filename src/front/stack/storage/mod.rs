@@ -56,8 +56,8 @@ pub struct StoragePlan {
     /// Each clause names pinned data that a service would run without. A person must confirm them.
     pub losses: Vec<String>,
     pub(super) record: Option<StackData>,
-    /// Neither a registry nor a node has told which volumes a new image declares.
-    pub has_unknown_image: bool,
+    /// The services before the deploy, if neither a registry nor a node has told which volumes a new image declares.
+    pub before_unknown_image: Option<Vec<Service>>,
     pub(super) adoptions: Vec<(NodeId, Adoption)>,
     pub(super) claims: Vec<NewClaim>,
 }

@@ -82,11 +82,11 @@ pub fn deploy(
         stays_up: options.stays_up,
         settled: None,
     };
-    let mut has_unknown_image = false;
+    let mut before_unknown_image = None;
     let planned = plan(context, stack, args, run.observer).and_then(|plan| settle_storage(context, &lease, plan));
     let mut result = match planned {
         Ok(mut plan) => {
-            has_unknown_image = plan.storage.has_unknown_image && run.waiter.is_some();
+            before_unknown_image = plan.storage.before_unknown_image.take();
             // A swarm without revisions cannot tell which specs have worked.
             let untouched = if waits && lease.is_held() {
                 Untouched::find(context, &name, &plan)
@@ -100,6 +100,19 @@ pub fn deploy(
         }
         Err(error) => Err(cannot(repeatable(error)).into()),
     };
+    if waits
+        && result.is_ok()
+        && let Some(before) = before_unknown_image
+    {
+        let json = context.out.json;
+        match with_warnings(json, |warnings| swarm(context).check_pulled_images(stack, &before, warnings)) {
+            Ok(None) => {}
+            Ok(Some(refusal)) => {
+                result = Err(Stopped { error: Box::new(cannot(refusal.into()).into()), has_failed: true });
+            }
+            Err(error) => warn(json, &format!("cannot read the volumes of the new images: {}", error.status().message)),
+        }
+    }
     let mut outcome = run.outcome(&result);
     if options.rolls_back
         && let Err(Stopped { error, has_failed: true }) = &mut result
@@ -109,10 +122,6 @@ pub fn deploy(
     let has_revisions = lease.is_held();
     lease.finish(context, outcome);
     result.map_err(|stopped| *stopped.error)?;
-    if has_unknown_image {
-        // The deploy has succeeded, and the next one warns too.
-        let _ = with_warnings(context.out.json, |warnings| swarm(context).warn_of_image_volumes(stack, warnings));
-    }
     let history = has_revisions.then(|| history::read(context, &name).ok()).flatten();
     Ok(history.and_then(|history| history.revisions.last().map(|revision| revision.number)))
 }
