@@ -157,6 +157,11 @@ impl Swarm<'_> {
                 pushed.extend(found.into_iter().flatten().map(|_| name.clone()));
             }
             storage::keep_images(stack, project, &pushed, warnings);
+            // The digests that Compose has run bring their own platforms.
+            let containers: Vec<_> = stack.specs_mut().filter_map(|spec| spec.task.container().cloned()).collect();
+            if !stack.known_images.is_empty() {
+                self.read_images(&containers, true, &mut stack.known_images)?;
+            }
         }
         let findings = storage::name_image_volumes(stack, services, &facts, warnings);
         Ok((facts, findings))
