@@ -12,7 +12,11 @@ use super::platform::Platform;
 ///
 /// They are read once. An upgrade of QEMU removes its entries for a moment, and that must not evict any task.
 pub fn emulated() -> &'static [Platform] {
-    static FOUND: LazyLock<Vec<Platform>> = LazyLock::new(|| read(Path::new("/proc/sys/fs/binfmt_misc")));
+    static FOUND: LazyLock<Vec<Platform>> = LazyLock::new(|| {
+        // The unit of the daemon makes this copy.
+        let copy = std::env::var_os("RUNTIME_DIRECTORY").map(|directory| Path::new(&directory).join("binfmt_misc"));
+        read(copy.as_deref().filter(|copy| copy.exists()).unwrap_or(Path::new("/proc/sys/fs/binfmt_misc")))
+    });
     &FOUND
 }
 
