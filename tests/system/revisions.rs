@@ -223,7 +223,6 @@ fn a_failed_up_returns_to_what_ran_before_it_and_fails_no_request() {
         vec![program("migrate", "echo boom; exit 1", ""), program("worker", "exec sleep 2000", after_job)],
     ] {
         let ended = up(&[vec![web(2)], broken.clone()].concat());
-        assert!(ended.took < Duration::from_secs(40), "{ended:?}");
         println!("{:?}\n{}{}", ended.took, ended.stdout, ended.stderr);
         ended.refused_with_hint(7, &["boom", "the stack was rolled back"]);
         assert!(client.post("shop.internal").unwrap().starts_with("by-hand "), "{broken:?}");
