@@ -34,13 +34,19 @@ pub fn choose(contents: &Contents, lineage: &str, keep: &Retention, now: Timesta
         let newest_of_each = (0..copies.len()).filter(|index| *index == 0 || period(*index) != period(index - 1));
         kept.extend(newest_of_each.take(count as usize));
     }
-    let removed = copies.iter().enumerate().filter(|(index, _)| !kept.contains(index));
+    let is_tagged = |marker: &Marker| {
+        marker.snapshot.is_tagged || contents.data.iter().any(|it| it.is_tagged && marker.named().any(|id| it.is(id)))
+    };
+    let removed = copies.iter().enumerate().filter(|(index, marker)| !kept.contains(index) && !is_tagged(marker));
     let removed = Vec::from_iter(removed.map(|(_, marker)| *marker));
     let markers = Vec::from_iter(removed.iter().map(|marker| marker.snapshot.id.clone()));
     let staying = Vec::from_iter(contents.markers.iter().filter(|marker| !markers.contains(&marker.snapshot.id)));
     let names = |markers: &[&Marker], it: &Snapshot| markers.iter().any(|marker| marker.named().any(|id| it.is(id)));
-    // A newer snapshot may be about to get its marker.
-    let is_leftover = |it: &Snapshot| it.lineage.as_deref() == Some(lineage) && it.time_ms < newest.snapshot.time_ms;
+    // A newer snapshot may be about to get its marker. One that a person has copied or changed may have lost it.
+    let is_leftover = |it: &Snapshot| {
+        let is_untouched = it.original.is_none() && !it.is_tagged;
+        is_untouched && it.lineage.as_deref() == Some(lineage) && it.time_ms < newest.snapshot.time_ms
+    };
     let data = contents.data.iter().filter(|it| (is_leftover(it) || names(&removed, it)) && !names(&staying, it));
     Removal { data: data.map(|snapshot| snapshot.id.clone()).collect(), markers }
 }

@@ -22,7 +22,12 @@ const NOTHING: Retention = Retention { last: 0, hourly: 0, daily: 0, weekly: 0, 
 
 /// A snapshot of this hour since 1970, whose id is that number.
 fn snapshot(hour: u64, lineage: &str) -> Snapshot {
-    Snapshot { id: format!("{hour:08}"), time_ms: (hour * HOUR_MS) as i64, lineage: Some(lineage.to_owned()) }
+    Snapshot {
+        id: format!("{hour:08}"),
+        time_ms: (hour * HOUR_MS) as i64,
+        lineage: Some(lineage.to_owned()),
+        ..Snapshot::default()
+    }
 }
 
 fn add_copy(contents: &mut Contents, hour: u64, lineage: &str, is_empty: bool) {
@@ -70,6 +75,18 @@ fn retention_spares_other_lineages_the_last_data_and_runs_under_way() {
     }
     contents.data.push(snapshot(9, "own"));
     assert_eq!(kept(&contents, NOTHING), [2, 3, 4, 6, 8, 99_999, 9]);
+}
+
+#[test]
+fn retention_spares_what_a_person_has_tagged_and_takes_no_changed_snapshot_for_a_leftover() {
+    let mut contents = Contents::default();
+    for hour in 2..=5 {
+        add_copy(&mut contents, hour, "own", false);
+    }
+    contents.data[0].is_tagged = true;
+    contents.markers[1].snapshot.is_tagged = true;
+    contents.data.push(Snapshot { original: Some("abcdef01".to_owned()), ..snapshot(1, "own") });
+    assert_eq!(kept(&contents, NOTHING), [2, 3, 5, 1]);
 }
 
 struct Node {

@@ -27,6 +27,10 @@ pub struct Snapshot {
     pub time_ms: i64,
     /// `None` if skep has not made it.
     pub lineage: Option<String>,
+    /// The id that it had before restic's `tag`, `copy`, `rewrite` or `repair` gave it another.
+    pub original: Option<String>,
+    /// It has a tag that is not skep's, which is the usual way to protect a snapshot.
+    pub is_tagged: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -46,27 +50,46 @@ impl Contents {
             time: String,
             paths: Option<Vec<String>>,
             tags: Option<Vec<String>>,
+            original: Option<String>,
         }
         let mut contents = Self::default();
-        for Entry { id, time, paths, tags } in
+        for Entry { id, time, paths, tags, original } in
             serde_json::from_slice::<Option<Vec<Entry>>>(json).ok()?.unwrap_or_default()
         {
             let tags = tags.unwrap_or_default();
             let value = |name: &str| tags.iter().find_map(|tag| tag.strip_prefix(name));
-            let snapshot = Snapshot { id, time_ms: time_ms(&time)?, lineage: value(LINEAGE).map(str::to_owned) };
-            if !tags.iter().any(|tag| tag == GOOD) {
+            let is_tagged = tags.iter().any(|tag| tag != GOOD && !tag.starts_with(LINEAGE) && !tag.starts_with(COPY));
+            let lineage = value(LINEAGE).map(str::to_owned);
+            let named = paths.unwrap_or_default().concat().trim_start_matches('/').to_owned();
+            // After `restic tag --set`, only the name of its file shows that a snapshot is a marker.
+            let was_marker = original.is_some() && lineage.is_none() && is_id(&named);
+            let snapshot = Snapshot { id, time_ms: time_ms(&time)?, lineage, original, is_tagged };
+            if !was_marker && !tags.iter().any(|tag| tag == GOOD) {
                 contents.data.push(snapshot);
                 continue;
             }
             let copy = value(COPY).and_then(|text| serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok());
-            let named = paths.unwrap_or_default().concat().trim_start_matches('/').to_owned();
             let is_readable = copy.is_some();
             let copy = copy.unwrap_or(Listed { snapshot: named, ..Listed::default() });
             contents.markers.push(Marker { snapshot, copy, is_readable });
         }
         contents.data.order_by_key(|snapshot| snapshot.time_ms);
         contents.markers.order_by_key(|marker| (marker.copy.time, marker.snapshot.time_ms));
+        contents.follow_new_ids();
         Some(contents)
+    }
+
+    /// Makes each marker name its snapshots by the ids that they have now.
+    fn follow_new_ids(&mut self) {
+        for Marker { copy, .. } in &mut self.markers {
+            for id in [&mut copy.snapshot].into_iter().chain(&mut copy.images) {
+                if !self.data.iter().any(|snapshot| snapshot.is(id))
+                    && let Some(successor) = self.data.iter().find(|snapshot| snapshot.was(id))
+                {
+                    id.clone_from(&successor.id);
+                }
+            }
+        }
     }
 
     /// The markers whose data exists, oldest first.
@@ -88,6 +111,10 @@ impl Snapshot {
     /// restic 0.14 reports only the first 8 digits of a new snapshot's id.
     pub fn is(&self, id: &str) -> bool {
         is_id(id) && self.id.starts_with(id)
+    }
+
+    fn was(&self, id: &str) -> bool {
+        is_id(id) && self.original.as_ref().is_some_and(|original| original.starts_with(id))
     }
 }
 
