@@ -179,6 +179,7 @@ impl Pass<'_> {
     fn note_copy(&mut self, job: &Active, part: &Part, copy: Listed) {
         let Some(state) = self.states.get_mut(part) else { return };
         let is_first = state.last_good.replace(copy).is_none();
+        state.former = None;
         // An older copy may be the only sound one.
         if state.damage().is_none() {
             self.memory.to_forget.insert(part.clone(), job.node);

@@ -7,7 +7,7 @@ use crate::base::codec::digest128;
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::backup::coverage::{Covered, Reason};
 use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Fault, Standby, Work};
+use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Fault, Standby, Work, loss};
 use crate::base::types::workload::volumes::Claim;
 use crate::base::types::{NodeId, Revision, Timestamp};
 use crate::consensus::store::State;
@@ -93,7 +93,7 @@ impl<'a> Pass<'a> {
         self.has_come(self.clock.now_ms().saturating_add(wall_ms.saturating_sub(self.clock.wall_ms())))
     }
 
-    /// Gives the swarm and each claim with data a state, and drops the others.
+    /// Gives the swarm and each claim with data a state. That of a claim which has ended stays for a while, if it has copies.
     fn list_parts(&mut self, repository: &str, standby: Option<&Standby>) {
         let (now, mut former) = (self.now(), std::mem::take(&mut self.states));
         let current = |part: &Part, former: Option<BackupState>| match former.unwrap_or_default() {
@@ -123,13 +123,20 @@ impl<'a> Pass<'a> {
                 continue;
             }
             let mut state = current(part, old);
-            if state.is_left_out && plan.is_ok() {
+            if (state.is_left_out || state.is_absent) && plan.is_ok() {
                 state.since = now;
+                state.is_absent = false;
             }
             // After a restore, the advice to restore must not stand until the next attempt, which may be hours away.
             let generation = self.claims.get(name).map_or(state.generation, |claim| claim.generation);
-            if std::mem::replace(&mut state.generation, generation) != generation && state.failures > 0 {
+            let is_replaced = std::mem::replace(&mut state.generation, generation) != generation;
+            if is_replaced && state.failures > 0 {
                 (state.failures, state.last_save) = (0, None);
+            }
+            if self.claims.get(name).is_some_and(|claim| !claim.exists) {
+                begin_anew(&mut state, now);
+            } else if is_replaced && generation > 0 {
+                state.former = None;
             }
             state.is_left_out = is_left_out.unwrap_or(state.is_left_out);
             if let Some(plan) = plan.as_ref().ok().filter(|_| !services.is_empty()) {
@@ -137,10 +144,17 @@ impl<'a> Pass<'a> {
             }
             self.states.insert(part.clone(), state);
         }
-        // A restore says that a dump is awaited before it makes the claim.
-        for (part, state) in former.into_iter().filter(|(_, it)| it.awaits_load_from.is_some()) {
-            let state = current(&part, Some(state));
-            if !self.is_due(state.since.0 + UNCLAIMED_MS) {
+        for (part, state) in former {
+            let mut state = current(&part, Some(state));
+            begin_anew(&mut state, now);
+            // A restore says that a dump is awaited before it makes the claim.
+            if state.awaits_load_from.is_some() && self.is_due(state.since.0 + UNCLAIMED_MS) {
+                state.awaits_load_from = None;
+                state.awaited_dump = None;
+            }
+            let has_room = self.states.len() < MAX_STATES_WITH_FORMER;
+            let is_remembered = state.former.is_some() && has_room && !self.is_due(state.since.0 + loss::KEPT_MS);
+            if is_remembered || state.awaits_load_from.is_some() {
                 self.states.insert(part, state);
             }
         }
@@ -169,6 +183,17 @@ impl<'a> Pass<'a> {
             }
         }
     }
+}
+
+/// Notes that the part's copies are of data which it no longer has.
+fn begin_anew(state: &mut BackupState, now: Timestamp) {
+    if state.last_good.is_some() {
+        state.former = state.last_good.take();
+        state.since = now;
+        state.last_save = None;
+        state.failures = 0;
+    }
+    state.is_absent = state.former.is_some();
 }
 
 /// Stands for the address and the key. Other credentials for the same place change nothing.
@@ -210,3 +235,5 @@ fn news(old: &BackupState, new: &BackupState) -> Vec<Effect> {
 
 const MAX_LINEAGES: usize = 16;
 const UNCLAIMED_MS: u64 = 86_400_000;
+/// The states of deleted volumes leave room for those of the claims that a swarm can have.
+const MAX_STATES_WITH_FORMER: usize = 2000;

@@ -12,6 +12,7 @@ use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Node, NodeState, Service, Task, TaskState};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::backup::coverage::{Covered, Plan};
+use crate::base::types::workload::backup::loss::Continuity;
 use crate::base::types::workload::backup::order::{Dump, Job, Order, Run, Save, Volume};
 use crate::base::types::workload::backup::repository::Part;
 use crate::base::types::workload::backup::{BackupSettings, Cause, Fault, LEVEL, Work};
@@ -301,6 +302,11 @@ impl<'a> Pass<'a> {
             subject: Subject { name: covered.name.clone(), is_of_process, ..Subject::default() },
             generation: self.claims[&covered.name].generation,
             may_be_empty: was_empty || self.is_forced(&covered.part),
+            continuity: match &self.states[&covered.part] {
+                state if state.last_good.is_some() => Continuity::Continues,
+                state if state.former.is_some() => Continuity::BegunAnew,
+                _ => Continuity::Unknown,
+            },
         }
     }
 

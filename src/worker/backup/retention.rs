@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::base::types::Timestamp;
-use crate::base::types::workload::backup::Retention;
+use crate::base::types::workload::backup::{Retention, loss};
 use crate::worker::restic::{Contents, Marker, Snapshot};
 
 /// Ids of snapshots. The markers go first, so that an interruption leaves none without its data.
@@ -16,7 +16,7 @@ pub struct Removal {
 /// Touches only what `lineage` has made.
 pub fn choose(contents: &Contents, lineage: &str, keep: &Retention, now: Timestamp) -> Removal {
     // A copy from a wrong clock stays, and must not count as newer than all that follow.
-    let counts = |marker: &&Marker| marker.copy.lineage == lineage && marker.copy.time.0 <= now.0 + HOUR_MS;
+    let counts = |marker: &&Marker| marker.copy.lineage == lineage && !marker.copy.is_ahead(now);
     let copies = Vec::from_iter(contents.good().rev().filter(counts));
     let Some(newest) = copies.first() else { return Removal::default() };
     let mut kept = BTreeSet::from_iter(copies.iter().position(|marker| !marker.copy.is_empty));
@@ -33,6 +33,14 @@ pub fn choose(contents: &Contents, lineage: &str, keep: &Retention, now: Timesta
         let period = |index: usize| period(copies[index].copy.time.0);
         let newest_of_each = (0..copies.len()).filter(|index| *index == 0 || period(*index) != period(index - 1));
         kept.extend(newest_of_each.take(count as usize));
+    }
+    for (index, pair) in copies.windows(2).enumerate() {
+        let after = &pair[0].copy;
+        let is_loss = after.may_follow_loss || after.has_shrunk_from(&pair[1].copy);
+        // The copy after the loss stays too, because only it shows the loss.
+        if is_loss && now.0 < after.time.0 + loss::KEPT_MS {
+            kept.extend([index, index + 1]);
+        }
     }
     let is_tagged = |marker: &Marker| {
         marker.snapshot.is_tagged || contents.data.iter().any(|it| it.is_tagged && marker.named().any(|id| it.is(id)))

@@ -89,6 +89,18 @@ fn retention_spares_what_a_person_has_tagged_and_takes_no_changed_snapshot_for_a
     assert_eq!(kept(&contents, NOTHING), [2, 3, 5, 1]);
 }
 
+#[test]
+fn the_last_copy_from_before_a_loss_outlives_retention_for_thirty_days() {
+    let mut contents = Contents::default();
+    for hour in [9000, 9001, 9500, 9501, 9502, 9600, 9601, 9602, 9603] {
+        add_copy(&mut contents, hour, "own", false);
+    }
+    contents.markers[1].copy.may_follow_loss = true;
+    contents.markers[3].copy.may_follow_loss = true;
+    contents.markers[5].copy.size_bytes = 100;
+    assert_eq!(kept(&contents, NOTHING), [9500, 9501, 9600, 9601, 9603], "promise 25");
+}
+
 struct Node {
     dir: tempfile::TempDir,
     access: Access,

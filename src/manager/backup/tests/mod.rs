@@ -1,6 +1,7 @@
 //! The controller on a virtual clock. `tests/system` runs it with restic.
 
 mod labels;
+mod losses;
 mod swarm;
 
 use self::swarm::*;

@@ -35,9 +35,21 @@ pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {
     let mut items = Vec::new();
     for (volume, source) in save.volumes.iter().zip(locate(job, save)?) {
         let repository = job.restic.repository(&Part::of_claim(&volume.subject.name))?;
-        let earlier = repository.open_or_create()?.copies();
-        let parent = earlier.into_iter().rfind(|copy| copy.method != Method::Dump).map(|copy| copy.snapshot);
-        items.push(Item { job, lineage: &save.run.lineage, name: &volume.subject.name, source, repository, parent });
+        let mut earlier = repository.open_or_create()?.copies();
+        earlier.retain(|copy| !copy.is_ahead(Timestamp(wall_ms())));
+        let parent = earlier.iter().rfind(|copy| copy.method != Method::Dump).map(|copy| copy.snapshot.clone());
+        let mut lineages = std::iter::once(&save.run.lineage).chain(&save.run.ancestors);
+        let previous = lineages.find_map(|lineage| earlier.iter().rfind(|copy| copy.lineage == *lineage)).cloned();
+        items.push(Item {
+            job,
+            lineage: &save.run.lineage,
+            name: &volume.subject.name,
+            volume,
+            source,
+            repository,
+            parent,
+            previous,
+        });
     }
     let time = Timestamp(wall_ms());
     let copied = match (save.method, &save.dump, &items[..]) {
@@ -64,7 +76,10 @@ pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {
     }
     let Reply::Confirm = job.ask(&Event::Copied)? else { return Err(unexpected()) };
     let mark = |(item, summary): (&Item<'_>, &Summary)| {
-        let listed = item.describe(save, summary, &copied);
+        let mut listed = item.describe(save, summary, &copied);
+        if let Some(previous) = &item.previous {
+            listed.note_loss(previous, item.volume.continuity, item.volume.generation);
+        }
         item.repository.mark(&listed).map(|()| listed)
     };
     items.iter().zip(&copied.summaries).map(mark).collect::<Result<_, _>>().map(Outcome::Saved)
@@ -75,10 +90,13 @@ struct Item<'a> {
     job: &'a Context<'a>,
     lineage: &'a str,
     name: &'a str,
+    volume: &'a Volume,
     source: Source,
     repository: Repository<'a>,
     /// The newest good copy.
     parent: Option<String>,
+    /// The newest good copy of this swarm, or else of the one that it comes from.
+    previous: Option<Listed>,
 }
 
 struct Copied {

@@ -9,6 +9,7 @@
 
 pub mod coverage;
 pub mod labels;
+pub mod loss;
 pub mod order;
 pub mod repository;
 pub mod status;
@@ -105,6 +106,12 @@ pub struct BackupState {
     /// Since when it is to be saved.
     pub since: Timestamp,
     pub last_good: Option<Listed>,
+    /// The last good copy of the data that it had before its claim ended or began empty. The next copy or a restore ends this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former: Option<Listed>,
+    /// It has had no data to save since then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_absent: bool,
     /// The last backup that has ended.
     pub last_save: Option<Attempt>,
     /// Backups that have failed since the last good one.

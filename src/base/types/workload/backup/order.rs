@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::loss::Continuity;
 use super::repository::{Listed, Location, Part};
 use super::{Fault, Limits, Method, Retention};
 use crate::base::types::ObjectId;
@@ -84,6 +85,8 @@ pub struct Volume {
     pub generation: u64,
     /// It has had no data in its last good copy either, or a user has said that it is meant to be empty.
     pub may_be_empty: bool,
+    #[serde(skip_serializing_if = "Continuity::continues")]
+    pub continuity: Continuity,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

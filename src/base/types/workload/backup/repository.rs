@@ -9,6 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::Method;
+use super::loss::Loss;
 use crate::base::types::Timestamp;
 use crate::base::types::object::Sensitive;
 use crate::base::types::workload::volumes::path_of;
@@ -129,6 +130,20 @@ pub struct Listed {
     pub owners: Owners,
     /// Of the volume's top directory. A dump does not have it, and its database must be able to write there on a new node.
     pub top: Option<Ownership>,
+    /// The copy before this one may have data that this one has lost.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_follow_loss: bool,
+    /// The largest recent loss before this copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loss: Option<Loss>,
+}
+
+impl Listed {
+    /// Whether a wrong clock has dated it. It must not count as newer than all the copies that follow.
+    pub const fn is_ahead(&self, now: Timestamp) -> bool {
+        const TOLERANCE_MS: u64 = 10 * 60_000;
+        self.time.0 > now.0 + TOLERANCE_MS
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

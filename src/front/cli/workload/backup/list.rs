@@ -26,7 +26,7 @@ pub fn parts(context: &mut CommandContext) -> Ended {
     }
     let problems = status.parts.iter().flat_map(|part| &part.problems);
     let problems = problems.map(|it| with_hint(&format!("warning: {}", it.text), it.hint.as_ref())).collect();
-    let sections = [summary(&status), table(&status), problems, gaps(&status)];
+    let sections = [summary(&status), table(&status), problems, notes(&status), gaps(&status)];
     context.out.text(&Vec::from_iter(sections.into_iter().filter(|it| !it.is_empty())).join("\n"))?;
     DONE
 }
@@ -75,6 +75,9 @@ pub fn copies(context: &mut CommandContext, name: &str) -> Ended {
     ];
     tell(&format!("Repository: {}", clean(&repository)));
     context.out.text(&output::table(&columns, &Vec::from_iter(copies.iter().map(row))))?;
+    if let Some(loss) = copies.last().and_then(|copy| copy.loss).filter(|loss| loss.is_recent(status.now)) {
+        context.out.line(&clean(&format!("note: {}", loss.describe(name))))?;
+    }
     DONE
 }
 
@@ -138,6 +141,7 @@ pub fn copy_row(status: &BackupStatus, copy: &Listed) -> Value {
         "run": copy.run,
         "lineage": copy.lineage,
         "own": copy.lineage == status.lineage,
+        "before_loss": copy.loss.map(|loss| json!({ "time": loss.saved_at, "size_bytes": loss.size_bytes })),
     })
 }
 
@@ -186,6 +190,19 @@ pub fn gaps(status: &BackupStatus) -> String {
 pub fn pause(copy: &Listed) -> Option<String> {
     let is_paused = matches!(copy.method, Method::Freeze | Method::Stop) && !copy.name.is_empty();
     is_paused.then(|| format!("{:.1}s", copy.pause_ms as f64 / 1e3))
+}
+
+/// Returns what is worth knowing about parts whose backups work.
+fn notes(status: &BackupStatus) -> String {
+    let mut notes = Vec::new();
+    for part in status.saved() {
+        let generation = part.state.as_ref().map(|state| state.generation);
+        let loss = part.last_good().and_then(|copy| copy.loss);
+        if let Some(loss) = loss.filter(|loss| loss.is_recent(status.now) && Some(loss.generation) == generation) {
+            notes.push(loss.describe(&part.name));
+        }
+    }
+    notes.iter().map(|note| with_hint(&format!("note: {note}"), None)).collect()
 }
 
 fn table(status: &BackupStatus) -> String {

@@ -8,7 +8,6 @@ use super::super::replaced;
 use super::super::session::{Session, check_writers, listed};
 use super::{dump, job};
 use crate::base::sys::time::wall_ms;
-use crate::base::types::Code;
 use crate::base::types::duration::short_duration;
 use crate::base::types::size::binary_size;
 use crate::base::types::workload::backup::Method;
@@ -16,6 +15,7 @@ use crate::base::types::workload::backup::order::Job;
 use crate::base::types::workload::backup::repository::{Listed, Part};
 use crate::base::types::workload::volumes::transfer::{Intent, Plan, Staging, Subject, contains};
 use crate::base::types::workload::volumes::{Claim, path_of};
+use crate::base::types::{Code, Timestamp};
 use crate::front::cli::workload::service::cannot;
 use crate::front::command::exit::Failure;
 
@@ -144,6 +144,10 @@ impl Group {
                 Fate::Restored(copy) => {
                     lines.push(format!("  {name}: {}", describe_copy(copy)));
                     warnings.extend(doubts(copy, first.map(|(_, it)| it)).map(|it| format!("the copy of {name} {it}")));
+                    let loss = copy.loss.filter(|loss| loss.is_recent(Timestamp(wall_ms())));
+                    warnings.extend(
+                        loss.map(|loss| format!("this copy is from after a loss: {}", loss.describe(&copy.name))),
+                    );
                 }
             }
         }

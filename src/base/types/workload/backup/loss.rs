@@ -1,0 +1,115 @@
+//! Notices that a volume has lost its data, so that the last copy from before stays and is offered.
+//!
+//! No database leaves a fresh volume empty, so a size of zero cannot be the test. A loss is a claim that has begun anew although
+//! it has copies, or a fall in size by more than half.
+
+use serde::{Deserialize, Serialize};
+
+use super::repository::Listed;
+use crate::base::types::Timestamp;
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::volumes::paths::quoted;
+
+/// The last copy from before a loss outlives retention for this long.
+pub const KEPT_MS: u64 = 30 * 86_400_000;
+
+/// Says whether the data that is about to be saved goes on from the last copy, as far as the leader knows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Continuity {
+    #[default]
+    Continues,
+    /// The volume was deleted or released, or was left out of a recovery.
+    BegunAnew,
+    /// The leader knows of no copy, as after `skep backup enable`.
+    #[serde(other)]
+    Unknown,
+}
+
+/// Describes the last copy from before a loss.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Loss {
+    /// The time names the copy, because restic may change its id.
+    pub saved_at: Timestamp,
+    pub size_bytes: u64,
+    /// The time of the first copy after the loss.
+    pub noticed_at: Timestamp,
+    /// The generation of the claim. Another one shows that a person has replaced or moved the data since.
+    pub generation: u64,
+}
+
+impl Continuity {
+    pub fn continues(&self) -> bool {
+        *self == Self::Continues
+    }
+}
+
+impl Loss {
+    pub fn is_recent(&self, now: Timestamp) -> bool {
+        now.0 < self.noticed_at.0.saturating_add(KEPT_MS)
+    }
+
+    /// Returns a sentence with the command that brings the copy back.
+    pub fn describe(&self, name: &str) -> String {
+        let time = format!("{:.19}Z", self.saved_at.to_string());
+        format!(
+            "{name} has begun anew or lost most of its data; `skep volume restore {} --at {time}` brings back the last \
+             copy from before ({}), which stays until {:.10}",
+            quoted(name),
+            binary_size(self.size_bytes),
+            Timestamp(self.noticed_at.0.saturating_add(KEPT_MS)).to_string()
+        )
+    }
+}
+
+impl Listed {
+    /// Compares a new copy with the one before it. `generation` is that of the claim.
+    pub fn note_loss(&mut self, previous: &Self, continuity: Continuity, generation: u64) {
+        let is_loss = !previous.is_empty && (continuity == Continuity::BegunAnew || self.has_shrunk_from(previous));
+        self.may_follow_loss = is_loss || continuity == Continuity::Unknown;
+        let new = Loss { saved_at: previous.time, size_bytes: previous.size_bytes, noticed_at: self.time, generation };
+        let earlier = previous.loss.filter(|loss| loss.is_recent(self.time) && loss.generation == generation);
+        // A second mistake that loses only a fresh database must not hide the first.
+        self.loss = earlier.into_iter().chain(is_loss.then_some(new)).max_by_key(|loss| loss.size_bytes);
+    }
+
+    /// A dump is much smaller than the files of its database, so the two are not compared.
+    pub fn has_shrunk_from(&self, previous: &Self) -> bool {
+        let is_dump = |copy: &Self| copy.method == super::Method::Dump;
+        is_dump(self) == is_dump(previous) && self.size_bytes < previous.size_bytes.div_ceil(2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Continuity::{BegunAnew, Continues, Unknown};
+    use super::*;
+
+    /// Saves copies with these days, sizes and generations after one of 100 bytes. Returns the size that the last one offers.
+    fn check(copies: &[(u64, u64, Continuity, u64)]) -> Option<u64> {
+        let mut last = Listed { size_bytes: 100, ..Listed::default() };
+        for &(day, size_bytes, continuity, generation) in copies {
+            let mut copy = Listed { time: Timestamp(day * 86_400_000), size_bytes, ..Listed::default() };
+            copy.note_loss(&last, continuity, generation);
+            last = copy;
+        }
+        last.loss.map(|loss| loss.size_bytes)
+    }
+
+    #[test]
+    fn a_new_beginning_and_a_fall_by_more_than_half_are_losses() {
+        assert_eq!(check(&[(1, 50, Continues, 0)]), None);
+        assert_eq!(check(&[(1, 100, Unknown, 0)]), None);
+        assert_eq!(check(&[(1, 49, Continues, 0)]), Some(100));
+        assert_eq!(check(&[(1, 120, BegunAnew, 0)]), Some(100));
+    }
+
+    #[test]
+    fn the_largest_loss_is_offered_for_thirty_days_or_until_a_restore() {
+        let loss = (1, 10, BegunAnew, 0);
+        assert_eq!(check(&[loss, (2, 10, BegunAnew, 0), (30, 10, Continues, 0)]), Some(100));
+        assert_eq!(check(&[loss, (31, 10, Continues, 0)]), None);
+        assert_eq!(check(&[loss, (2, 100, Continues, 7)]), None);
+    }
+}
