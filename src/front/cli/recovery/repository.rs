@@ -56,7 +56,10 @@ pub fn restore(common: &Common, args: &RestoreArgs, address: &str, mut out: Outp
     if found.gap.is_some() {
         warn(out.json, "restic cannot read some snapshots of the swarm, so a newer copy may be missing here");
     }
-    let copies = found.copies();
+    let copies = pick::oldest_first(found.copies());
+    if let Some(warning) = pick::clock_warning("the swarm", &copies) {
+        warn(out.json, &warning);
+    }
     let (copy, until) = choose(&copies, args.at.as_ref())?;
     let mut bytes = Vec::new();
     repository.dump(copy, &mut bytes, &mut |_, _| {}).map_err(failed)?;

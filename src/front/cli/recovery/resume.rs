@@ -25,7 +25,7 @@ use crate::front::cli::workload::service::wait::{Goal, Target, Waiter};
 use crate::front::cli::workload::service::{CommandError, WaitArgs, sites};
 use crate::front::cli::workload::volume::nodes::resolve_name;
 use crate::front::cli::workload::volume::restore::dump::load_dumps;
-use crate::front::cli::workload::volume::restore::restore_claims;
+use crate::front::cli::workload::volume::restore::{pick, restore_claims};
 use crate::front::command::backup_jobs::list_copies;
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
@@ -105,7 +105,10 @@ fn find_copies(context: &mut CommandContext, swarm: &Swarm, plan: &Plan, args: &
         progress.show(&format!("looking for copies of {shown}"), Vec::new);
         let listed = list_copies(context, &part);
         progress.clear();
-        let mut copies = listed?;
+        let mut copies = pick::oldest_first(listed?);
+        if let Some(warning) = pick::clock_warning(&shown, &copies) {
+            warn(context.out.json, &warning);
+        }
         copies.retain(|copy| standby.until.is_none_or(|until| copy.time <= until));
         let mut lineages = std::iter::once(&standby.lineage).chain(&standby.ancestors);
         let own = lineages.find_map(|lineage| copies.iter().rfind(|copy| copy.lineage == *lineage));

@@ -128,6 +128,9 @@ fn restore(session: &mut Session<'_>, args: &RestoreArgs) -> Result<(Group, BTre
     let lineages = lineages(session.context, &states);
     let last_good = Vec::from_iter(states.into_iter().filter_map(|state| state.last_good));
     let first = pick::choose(&own, &lineages, args.at.as_ref()).ok_or_else(|| no_copy(&name, &own))?;
+    if let Some(warning) = pick::clock_warning(&name, &own) {
+        session.warn(&warning);
+    }
     if pick::is_foreign(first, &own, &lineages) {
         session.warn(&format!("the copy of {name} was made by another swarm, which this one does not come from"));
     } else if let Some(other) = own.iter().rfind(|it| pick::is_foreign(it, &own, &lineages)) {

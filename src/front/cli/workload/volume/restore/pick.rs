@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use crate::base::sys::order::Order as _;
+use crate::base::sys::time::wall_ms;
 use crate::base::types::Timestamp;
 use crate::base::types::workload::backup::repository::Listed;
 use crate::front::syntax::values::time_ns;
@@ -45,7 +47,9 @@ pub fn choose<'c>(copies: &'c [Listed], lineages: &[String], at: Option<&Moment>
     });
     match at {
         Some(Moment::Id(_)) => allowed.next().filter(|first| allowed.all(|other| other.snapshot == first.snapshot)),
-        _ => allowed.min_by_key(|copy| (distance(copy, copies, lineages), std::cmp::Reverse(copy.time))),
+        _ => {
+            allowed.min_by_key(|copy| (distance(copy, copies, lineages), is_ahead(copy), std::cmp::Reverse(copy.time)))
+        }
     }
 }
 
@@ -59,6 +63,25 @@ pub fn companion<'c>(
     let asked = || choose(copies, lineages, at).filter(|_| !matches!(at, Some(Moment::Id(_))));
     let nearness = |copy: &&Listed| (copy.lineage != first.lineage, copy.time.0.abs_diff(first.time.0));
     of_run(copies, first).or_else(asked).or_else(|| copies.iter().min_by_key(nearness))
+}
+
+pub fn is_ahead(copy: &Listed) -> bool {
+    copy.is_ahead(Timestamp(wall_ms()))
+}
+
+/// Orders the copies so that the newest is last. Those from a clock that was ahead count as the oldest.
+pub fn oldest_first(mut copies: Vec<Listed>) -> Vec<Listed> {
+    let now = Timestamp(wall_ms());
+    copies.order_by_key(|copy| (!copy.is_ahead(now), copy.time));
+    copies
+}
+
+/// Returns a warning if a copy is dated in the future. The wrong clock may also be that of this machine.
+pub fn clock_warning(name: &str, copies: &[Listed]) -> Option<String> {
+    let Listed { snapshot, time, .. } = copies.iter().rfind(|copy| is_ahead(copy))?;
+    Some(format!(
+        "the copy {snapshot:.8} of {name} is dated {time}, in the future, and counts as the oldest; check this machine's clock"
+    ))
 }
 
 pub fn of_run<'c>(copies: &'c [Listed], first: &Listed) -> Option<&'c Listed> {
@@ -114,6 +137,14 @@ mod tests {
         let foreign = copies.each_ref().map(|copy| is_foreign(copy, &copies, &["own".to_owned()]));
         assert_eq!(foreign, [false, false, false, false, true]);
         assert!(["", "3", "yesterday", "abc"].iter().all(|text| text.parse::<Moment>().is_err()));
+    }
+
+    #[test]
+    fn a_copy_from_the_future_is_chosen_only_if_there_is_no_other() {
+        let copies = [copy("a", 2, "own", ""), copy("b", 100_000, "own", "")];
+        assert_eq!(choose(&copies, &[], None), Some(&copies[0]));
+        assert_eq!(choose(&copies[1..], &[], None), Some(&copies[1]));
+        assert_eq!(oldest_first(copies.to_vec()).last(), Some(&copies[0]));
     }
 
     #[test]
