@@ -245,7 +245,6 @@ fn uses(state: &State) -> Uses<'_> {
 
 /// The files of a path are in the copy of a path above it.
 fn fold_nested(all: &mut [Covered]) {
-    let has_files = |it: &Covered| path_of(&it.name).is_some() && it.plan.as_ref().is_ok_and(|it| it.dump.is_none());
     let paths = Vec::from_iter(all.iter().filter(|it| has_files(it)).map(|it| (it.name.clone(), it.node)));
     for inner in all.iter_mut().filter(|it| has_files(it)) {
         let is_above = |outer: &str| {
@@ -259,12 +258,20 @@ fn fold_nested(all: &mut [Covered]) {
     }
 }
 
-/// The files that one slot writes are copied at one moment, so slots that share a volume are paused together.
+/// The files that one slot writes are copied at one moment, so slots that share a volume are paused together. So are the paths
+/// of several stacks that overlap.
 fn form_groups(all: &mut [Covered], uses: &Uses<'_>) {
     let (mut groups, mut first_of_slot) = (Vec::from_iter(0..all.len()), BTreeMap::new());
     for (index, it) in all.iter().enumerate().filter(|(_, it)| it.plan.as_ref().is_ok_and(|it| it.dump.is_none())) {
+        let is_overlapping = |other: &usize| {
+            has_files(&all[*other]) && all[*other].node == it.node && overlap(&all[*other].name, &it.name)
+        };
+        let mut others: Vec<usize> =
+            if has_files(it) { (0..index).filter(is_overlapping).collect() } else { Vec::new() };
         for writer in Data::new(uses, &it.name).writers {
-            let other = *first_of_slot.entry((it.node, writer.service.id, writer.slot)).or_insert(index);
+            others.push(*first_of_slot.entry((it.node, writer.service.id, writer.slot)).or_insert(index));
+        }
+        for other in others {
             let (kept, merged) = (groups[other].min(groups[index]), groups[other].max(groups[index]));
             if kept != merged {
                 groups.iter_mut().filter(|group| **group == merged).for_each(|group| *group = kept);
@@ -282,6 +289,11 @@ fn form_groups(all: &mut [Covered], uses: &Uses<'_>) {
         let default_ms = if method == Method::Stop { DEFAULT_STOP_MS } else { DEFAULT_PAUSE_MS };
         (plan.method, plan.longest_pause_ms, plan.group) = (method, pause_ms.unwrap_or(default_ms), name);
     }
+}
+
+/// Whether it is a path whose files are saved.
+fn has_files(covered: &Covered) -> bool {
+    path_of(&covered.name).is_some() && covered.plan.as_ref().is_ok_and(|plan| plan.dump.is_none())
 }
 
 fn not_created() -> Gap {

@@ -19,11 +19,11 @@ pub struct Tied<'a> {
 }
 
 impl<'a> Tied<'a> {
-    /// The `pending` names, and the claimed paths of their stack that overlap one. With `follows_services` also all else that their tasks
+    /// The `pending` names, and the claimed paths of their stack or their node that overlap one. With `follows_services` also all else that their tasks
     /// mount, and so on. A path without a claim ties nothing.
     pub fn of(state: &'a State, mut pending: Vec<String>, follows_services: bool) -> Self {
         let paths = records::list::<Claim>(state).filter(|it| !it.is_place() && path_of(&it.name).is_some());
-        let paths = Vec::from_iter(paths.map(|claim| claim.name));
+        let paths: Vec<Claim> = paths.collect();
         let mut rest = Vec::new();
         for service in state.services().filter(|it| has_sources(it)) {
             // A service without replicas gets its first slot back.
@@ -37,7 +37,9 @@ impl<'a> Tied<'a> {
                 continue;
             }
             let is_of_stack = |other: &str| other.split(':').next() == name.split(':').next();
-            pending.extend(paths.iter().filter(|other| is_of_stack(other) && overlap(other, &name)).cloned());
+            let node = find(state, &name).map(|claim| claim.node);
+            let near = paths.iter().filter(|other| Some(other.node) == node || is_of_stack(&other.name));
+            pending.extend(near.filter(|other| overlap(&other.name, &name)).map(|other| other.name.clone()));
             for (names, service, task) in rest.extract_if(.., |(names, ..)| names.contains(&name)) {
                 let binds = |it: &String| follows_services && (path_of(it).is_none() || find(state, it).is_some());
                 pending.extend(names.into_iter().filter(binds));

@@ -65,6 +65,15 @@ fn paths_count_below_the_project_and_once() {
 }
 
 #[test]
+fn the_overlapping_paths_of_two_stacks_are_copied_at_one_moment() {
+    check(
+        &[(&["/p/a"], &["skep.backup=stop"]), (&["/p/a/b:ro"], &["com.docker.stack.namespace=t"])],
+        &["s:/p/a", "t:/p/a/b"],
+        &["s:/p/a Stop s:/p/a", "t:/p/a/b Stop s:/p/a"],
+    );
+}
+
+#[test]
 fn data_without_a_backup_has_a_reason_and_the_machines_own_files_are_no_data() {
     let labels = ["skep.backup.exclude=b", "skep.volumes.disposable=/at/c"];
     check(

@@ -144,6 +144,11 @@ fn usable(state: &State, id: NodeId) -> Result<&Node, Status> {
 
 /// Every task that uses the data must be one that the hold stops, and that can be started again.
 fn check_tasks(state: &State, tied: &Tied<'_>, claim: &Claim, target: &Node) -> Result<(), Status> {
+    // No task runs yet, and `skep backup resume` has checked that the paths of the former nodes fit together.
+    if backup::standby::get(state).is_some_and(|standby| !standby.is_drill && !standby.kept_nodes.contains(&target.id))
+    {
+        return Ok(());
+    }
     let name = &claim.name;
     let is_unheld_job = |task: &&Task| claim.hold.is_none() && task.job_iteration.is_some();
     if let Some(job) = holds::awaited(state, claim).into_iter().find(is_unheld_job) {
@@ -161,7 +166,10 @@ fn check_tasks(state: &State, tied: &Tied<'_>, claim: &Claim, target: &Node) -> 
     if path_of(name).is_none() {
         return Ok(());
     }
-    if let Some(task) = [claim.node, target.id].into_iter().find_map(|node| tied.other_writer(state, name, node)) {
+    let is_up = |id: &NodeId| state.node(*id).is_some_and(|node| node.status.state != NodeState::Down);
+    if let Some(task) =
+        [claim.node, target.id].into_iter().filter(is_up).find_map(|node| tied.other_writer(state, name, node))
+    {
         return Err(refused(format!("task {} also writes to the path of {name}", task.full_name()))
             .with_hint(format!("`skep service scale {}=0` stops it", task.service_annotations.name)));
     }
@@ -169,7 +177,8 @@ fn check_tasks(state: &State, tied: &Tied<'_>, claim: &Claim, target: &Node) -> 
         it.node == target.id && !it.is_place() && !tied.names.contains(&it.name) && overlap(&it.name, name)
     };
     match records::list(state).find(is_in_the_way) {
-        Some(other) => Err(refused(format!("{} is pinned to {}, and overlaps {name}", other.name, other.hostname))),
+        Some(other) => Err(refused(format!("{} is pinned to {}, and overlaps {name}", other.name, other.hostname))
+            .with_hint("choose another node, or move that path away first")),
         None => Ok(()),
     }
 }

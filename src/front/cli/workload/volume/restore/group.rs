@@ -60,8 +60,11 @@ impl Group {
         let mut members = Vec::new();
         for claim in &group.plan.claims {
             let (name, mut subject) = (&claim.name, subject(&claim.name, Some(&group.plan)));
-            let outermost =
-                copies.keys().filter(is_planned).filter(|it| contains(it, name)).min_by_key(|it| path_of(it));
+            let outermost = copies
+                .keys()
+                .filter(is_planned)
+                .filter(|it| contains(it, name))
+                .min_by_key(|it| (path_of(it), **it != group.intent.name));
             let (fate, has_data) = match copies.get(name) {
                 _ if outermost.is_some_and(|outer| outer != name) => (Fate::Nested, false),
                 Some(copy) => {
