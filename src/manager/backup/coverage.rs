@@ -13,7 +13,6 @@ use crate::base::types::workload::backup::repository::Part;
 use crate::base::types::workload::backup::{
     BackupSettings, BackupState, DEFAULT_PAUSE_MS, DEFAULT_STOP_MS, LEVEL, Method, Retention,
 };
-use crate::base::types::workload::volumes::transfer::contains;
 use crate::base::types::workload::volumes::{self, Claim, path_of, system};
 use crate::consensus::store::State;
 use crate::manager::records::{self, Rules as _};
@@ -45,7 +44,7 @@ pub fn coverage(state: &State) -> Vec<Covered> {
             plan,
         });
     }
-    fold_nested(&mut all);
+    fold_nested(&mut all, &claims);
     form_groups(&mut all, &uses);
     all
 }
@@ -244,13 +243,13 @@ fn uses(state: &State) -> Uses<'_> {
 }
 
 /// The files of a path are in the copy of a path above it.
-fn fold_nested(all: &mut [Covered]) {
+fn fold_nested(all: &mut [Covered], claims: &BTreeMap<String, Claim>) {
     let paths = Vec::from_iter(all.iter().filter(|it| has_files(it)).map(|it| (it.name.clone(), it.node)));
     for inner in all.iter_mut().filter(|it| has_files(it)) {
         let is_above = |outer: &str| {
             outer != inner.name
                 && outer.split(':').next() == inner.name.split(':').next()
-                && contains(outer, &inner.name)
+                && claims[&inner.name].lies_in(&claims[outer])
         };
         if let Some((outer, _)) = paths.iter().find(|(outer, node)| *node == inner.node && is_above(outer)) {
             inner.plan = Err(gap(Reason::Nested, format!("it is saved with {outer}")));

@@ -69,6 +69,7 @@ impl Rules for Claim {
             hold: _,
             stack: _,
             mount_point: _,
+            real_path: _,
             container_hostnames: _,
         } = &self;
         self

@@ -106,9 +106,11 @@ fn with_new_mount_points(state: &State, claims: impl Iterator<Item = Claim>, ans
         return Vec::new();
     }
     let updated = |claim: Claim| {
-        let point = answers.get(&claim.node)?.as_ref()?.found.get(&claim.name)?.mount_point.as_ref()?;
-        let is_new = claim.mount_point.as_ref() != Some(point) && point.len() <= MAX_MOUNT_POINT_BYTES;
-        is_new.then(|| Claim { mount_point: Some(point.clone()), ..claim })
+        let found = answers.get(&claim.node)?.as_ref()?.found.get(&claim.name)?;
+        let mount_point = Some(found.mount_point.clone().filter(|point| point.len() <= MAX_PATH_BYTES)?);
+        let real_path = found.real_path.clone().filter(|path| path.len() <= MAX_PATH_BYTES);
+        let is_new = claim.mount_point != mount_point || claim.real_path != real_path;
+        is_new.then_some(Claim { mount_point, real_path, ..claim })
     };
     claims.filter_map(updated).collect()
 }
@@ -122,4 +124,4 @@ fn is_running(task: &Task) -> bool {
 }
 
 /// The text comes from a node, and the record of a claim is small.
-const MAX_MOUNT_POINT_BYTES: usize = 1024;
+const MAX_PATH_BYTES: usize = 1024;

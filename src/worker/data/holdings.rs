@@ -63,7 +63,7 @@ impl<'a> Holdings<'a> {
             if std::ptr::eq(store, used) { found.mounted = holding } else { found.others.extend(holding) }
         }
         if found.mounted.is_none()
-            && let Some(path) = found.wanted_path()
+            && let Some(path) = subject.path()
         {
             found.mounted = found.at_path(path)?;
         }
@@ -123,7 +123,7 @@ impl<'a> Holdings<'a> {
         if let Some(holding) = &self.mounted {
             return self.area_of(holding);
         }
-        if let Some(path) = self.wanted_path() {
+        if let Some(path) = self.subject.path() {
             return beside(path);
         }
         let store = self.stores.of_tasks(self.subject.is_of_process);
@@ -135,7 +135,9 @@ impl<'a> Holdings<'a> {
     pub fn create(&self) -> Result<PathBuf, String> {
         let (Subject { name, is_of_process, settings }, mounted) = (self.subject, self.mounted.as_ref());
         let existing = mounted.map(|it| it.path.clone());
-        if let Some(path) = path_of(name) {
+        if path_of(name).is_some()
+            && let Some(path) = self.subject.path()
+        {
             return Ok(existing.unwrap_or_else(|| path.into()));
         }
         match self.stores.of_tasks(*is_of_process).find_or_create(name, settings, &self.stores.data_dir)?.contents {
@@ -177,12 +179,6 @@ impl<'a> Holdings<'a> {
             Some((store, volumes)) => in_store(store, volumes, path),
             None => beside(path),
         }
-    }
-
-    /// The path that the name stands for, or that a new volume is bound to.
-    fn wanted_path(&self) -> Option<&'a Path> {
-        let Subject { name, settings, .. } = self.subject;
-        path_of(name).or(settings.options.get("device").map(String::as_str)).map(Path::new)
     }
 
     fn at_path(&self, path: &Path) -> Result<Option<Holding<'a>>, String> {

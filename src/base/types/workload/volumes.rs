@@ -57,6 +57,9 @@ pub struct Claim {
     /// The mount point of the file system on which the node has shown this path. No task starts while that one is unmounted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mount_point: Option<String>,
+    /// Where the path leads on its node, if it has a symbolic link.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub real_path: Option<String>,
 }
 
 /// One claim in a list.
@@ -89,11 +92,20 @@ struct ListedClaim {
     stack: Option<String>,
     #[serde(skip)]
     mount_point: Option<String>,
+    #[serde(skip)]
+    real_path: Option<String>,
 }
 
 impl Claim {
     pub fn is_place(&self) -> bool {
         self.name.starts_with(PLACE_PREFIX)
+    }
+
+    /// Whether a copy of the path `outer` has the files of this path. Of a link that leads out of it, it has only the link.
+    pub fn lies_in(&self, outer: &Self) -> bool {
+        let real_outer = outer.real_path.as_deref().unwrap_or(&outer.name);
+        let stays_inside = self.real_path.as_ref().is_none_or(|real| transfer::contains(real_outer, real));
+        transfer::contains(&outer.name, &self.name) && (stays_inside || path_of(&outer.name) == path_of(&self.name))
     }
 
     /// The hold with which a backup stops the writers. It makes no new copy, so it has no generation.

@@ -74,6 +74,20 @@ fn the_overlapping_paths_of_two_stacks_are_copied_at_one_moment() {
 }
 
 #[test]
+fn a_link_that_leads_out_of_a_saved_path_is_a_part_of_its_own() {
+    let swarm = &mut Swarm::new();
+    swarm.create("app", &["/p/a", "/p/a/db"], &[]);
+    swarm.pin("s:/p/a", 3);
+    swarm.pin("s:/p/a/db", 3);
+    for (real_path, expected) in [("/p/a/v2", "s:/p/a/db Nested"), ("/disk/db", "s:/p/a/db Freeze s:/p/a")] {
+        let mut claim = swarm.claim("s:/p/a/db");
+        claim.real_path = Some(real_path.to_owned());
+        swarm.put(&claim);
+        assert_eq!(rows(swarm)[1], expected);
+    }
+}
+
+#[test]
 fn data_without_a_backup_has_a_reason_and_the_machines_own_files_are_no_data() {
     let labels = ["skep.backup.exclude=b", "skep.volumes.disposable=/at/c"];
     check(

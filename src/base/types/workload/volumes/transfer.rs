@@ -149,6 +149,22 @@ pub struct Subject {
     pub settings: Settings,
 }
 
+impl Subject {
+    /// Returns the path that the name stands for, or that a new volume is bound to.
+    pub fn path(&self) -> Option<&Path> {
+        self.settings.options.get(DEVICE_OPTION).map(String::as_str).or(path_of(&self.name)).map(Path::new)
+    }
+
+    /// Makes the data of a linked path go where its link leads, if one of `others` brings that link along.
+    pub fn follow_link<'c>(&mut self, claim: &Claim, mut others: impl Iterator<Item = &'c Claim>) {
+        if let Some(real) = &claim.real_path
+            && others.any(|outer| contains(&outer.name, &claim.name) && !claim.lies_in(outer))
+        {
+            self.settings.options.insert(DEVICE_OPTION.to_owned(), real.clone());
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
     /// The store in which the node's tasks look.
@@ -283,3 +299,6 @@ pub struct Replaced {
 pub fn contains(outer: &str, inner: &str) -> bool {
     path_of(outer).zip(path_of(inner)).is_some_and(|(outer, inner)| Path::new(inner).starts_with(outer))
 }
+
+/// The option of Docker's driver `local` that names the directory of a volume.
+const DEVICE_OPTION: &str = "device";

@@ -13,7 +13,7 @@ use crate::base::types::size::binary_size;
 use crate::base::types::workload::backup::Method;
 use crate::base::types::workload::backup::order::Job;
 use crate::base::types::workload::backup::repository::{Listed, Part};
-use crate::base::types::workload::volumes::transfer::{Intent, Plan, Staging, Subject, contains};
+use crate::base::types::workload::volumes::transfer::{Intent, Plan, Staging, Subject};
 use crate::base::types::workload::volumes::{Claim, path_of};
 use crate::base::types::{Code, Timestamp};
 use crate::front::cli::workload::service::cannot;
@@ -56,15 +56,13 @@ impl Group {
     ) -> Result<Self, Failure> {
         let (plan, up) = (session.plan(&intent)?, Peer::up(session.context)?);
         let mut group = Self { intent, plan, target, trial_of, members: Vec::new() };
-        let is_planned = |name: &&String| group.plan.claims.iter().any(|claim| claim.name == **name);
+        let saved = || group.plan.claims.iter().filter(|claim| copies.contains_key(&claim.name));
         let mut members = Vec::new();
         for claim in &group.plan.claims {
             let (name, mut subject) = (&claim.name, subject(&claim.name, Some(&group.plan)));
-            let outermost = copies
-                .keys()
-                .filter(is_planned)
-                .filter(|it| contains(it, name))
-                .min_by_key(|it| (path_of(it), **it != group.intent.name));
+            let outer = saved().filter(|outer| claim.lies_in(outer)).map(|outer| &outer.name);
+            // Of two stacks that mount one path, the one that the user has named counts.
+            let outermost = outer.min_by_key(|outer| (path_of(outer), **outer != group.intent.name));
             let (fate, has_data) = match copies.get(name) {
                 _ if outermost.is_some_and(|outer| outer != name) => (Fate::Nested, false),
                 Some(copy) => {
@@ -73,6 +71,7 @@ impl Group {
                         Some(original) => subject.is_of_process = original.is_of_process,
                         None => subject.settings = copy.settings.clone(),
                     }
+                    subject.follow_link(claim, saved());
                     (Fate::Restored(Box::new(copy.clone())), group.check_copy(session, &subject, copy)?)
                 }
                 None if !group.is_lost(claim, &subject, &up)? => continue,
