@@ -176,7 +176,12 @@ pub fn describe_progress(progress: &Progress) -> String {
 }
 
 fn not_accepted(status: Status) -> Fault {
-    Fault { cause: Cause::Interrupted, message: status.message, hint: Some(status.hint).filter(|it| !it.is_empty()) }
+    Fault {
+        cause: Cause::Interrupted,
+        message: status.message,
+        hint: Some(status.hint).filter(|it| !it.is_empty()),
+        part: None,
+    }
 }
 
 const MAX_LIST_BYTES: usize = 256 << 20;

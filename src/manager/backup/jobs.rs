@@ -119,7 +119,7 @@ impl Pass<'_> {
         }
     }
 
-    fn end(&mut self, job: Active, result: Result<Outcome, Fault>) {
+    fn end(&mut self, mut job: Active, result: Result<Outcome, Fault>) {
         let copies = result.and_then(|outcome| match (outcome, job.purpose.work()) {
             (Outcome::Saved(copies), Some(Work::Save)) if copies.len() == job.parts.len() => Ok(copies),
             (Outcome::Done, None | Some(Work::Check)) => Ok(Vec::new()),
@@ -143,6 +143,11 @@ impl Pass<'_> {
             }
             return;
         };
+        // The other parts stay due, and are saved without the one that is at fault.
+        if let Some(part) = fault.as_ref().and_then(|fault| fault.part.as_ref()).filter(|it| job.parts.contains(it)) {
+            job.parts.retain(|other| other == part);
+            job.requests.retain(|(request, _)| request.part == *part);
+        }
         job.parts.iter().for_each(|part| self.record(part, work, job.began, fault.clone()));
         job.parts.iter().zip(copies).for_each(|(part, copy)| self.note_copy(&job, part, copy));
         self.requests.retain(|_, request| !job.requests.contains(request));
@@ -209,7 +214,7 @@ pub(super) fn unexpected() -> Fault {
 /// The output of a user's command may be in it.
 fn shortened(fault: Fault) -> Fault {
     let hint = fault.hint.map(|hint| format!("{hint:.1000}"));
-    Fault { cause: fault.cause, message: format!("{:.2000}", fault.message), hint }
+    Fault { message: format!("{:.2000}", fault.message), hint, ..fault }
 }
 
 const PROGRESS_MS: u64 = 2 * SECOND_MS;

@@ -93,22 +93,33 @@ impl<'a> Pass<'a> {
             match (&covered.plan, covered.node) {
                 (Ok(plan), Some(node)) => groups.entry((node, &plan.group)).or_default().push((covered, plan)),
                 (Err(gap), _) if self.is_requested(&covered.part, Work::Save) && !self.has_job(&covered.part) => {
-                    let fault = Fault { cause: Cause::Other, message: gap.message.clone(), hint: gap.hint.clone() };
+                    let fault =
+                        Fault { cause: Cause::Other, message: gap.message.clone(), hint: gap.hint.clone(), part: None };
                     self.refuse(&covered.part, Work::Save, &fault);
                 }
                 _ => {}
             }
         }
-        for ((node, _), members) in groups {
-            let parts = Vec::from_iter(members.iter().map(|(it, _)| it.part.clone()));
-            if parts.iter().any(|part| self.has_job(part)) {
+        for ((node, _), mut members) in groups {
+            if members.iter().any(|(it, _)| self.has_job(&it.part)) {
                 continue;
             }
-            let is_requested = parts.iter().any(|part| self.is_requested(part, Work::Save));
-            let due_ms = members.iter().map(|(it, plan)| {
-                calendar.save_due_ms(&self.states[&it.part], plan.schedules.iter().map(String::as_str))
+            let mut due_ms = u64::MAX;
+            members.retain(|(Covered { part, .. }, plan)| {
+                let state = &self.states[part];
+                let own_due_ms = calendar.save_due_ms(state, plan.schedules.iter().map(String::as_str));
+                due_ms = due_ms.min(own_due_ms);
+                let fault = state.last_save.as_ref().and_then(|last| last.fault.as_ref());
+                // A part that has spoiled the last attempt stays out until its own next one.
+                fault.is_none_or(|fault| fault.part.is_none())
+                    || self.is_requested(part, Work::Save)
+                    || self.is_due(own_due_ms)
             });
-            let due_ms = due_ms.min().unwrap_or(u64::MAX);
+            if members.is_empty() {
+                continue;
+            }
+            let parts: Vec<Part> = members.iter().map(|(it, _)| it.part.clone()).collect();
+            let is_requested = parts.iter().any(|part| self.is_requested(part, Work::Save));
             if !is_requested && !self.is_due(due_ms) {
                 continue;
             }

@@ -55,6 +55,7 @@ pub(super) fn run(
         cause: Cause::Other,
         message,
         hint: Some(hint).filter(|it| !it.is_empty()),
+        part: None,
     };
     replace(job.data_dir, job.setup, subject, staging, fill).map_err(refused)?.map(Outcome::Installed)
 }

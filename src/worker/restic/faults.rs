@@ -135,7 +135,7 @@ pub fn explain(cause: Cause, errors: &str, location: &Location, part: &Part) -> 
         ),
         _ => (format!("restic has failed on {place}: {said}"), None),
     };
-    Fault { cause, message, hint: hint.map(str::to_owned) }
+    Fault { cause, message, hint: hint.map(str::to_owned), part: None }
 }
 
 /// The first line and the last that say something.

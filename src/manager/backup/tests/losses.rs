@@ -22,3 +22,17 @@ fn the_first_copy_after_a_removal_or_a_release_is_marked_unless_a_restore_came_f
         }
     }
 }
+
+#[test]
+fn a_volume_that_cannot_be_saved_does_not_stop_the_others_of_its_service() {
+    let (swarm, _) = &mut saved(&[]);
+    swarm.create("scanner", &["data", "inbox"], &[]);
+    swarm.pin("inbox", 3);
+    assert_eq!(swarm.saves(MINUTE), ["save data+inbox on n3"]);
+    swarm.nodes().emptied = Some("inbox");
+    let saves = swarm.saves(2 * DAY);
+    assert_eq!(saves.iter().filter(|job| *job == SAVE).count(), 2);
+    assert_eq!((swarm.cause("data"), swarm.cause("inbox")), (None, Some(Cause::Vanished)));
+    swarm.nodes().emptied = None;
+    assert_eq!(swarm.saves(4 * HOUR), ["save data+inbox on n3"]);
+}

@@ -52,6 +52,8 @@ pub struct Nodes {
     pub pause_ms: u64,
     /// A job whose description begins with the key fails.
     pub faults: BTreeMap<&'static str, Cause>,
+    /// A backup with this volume fails because of it.
+    pub emptied: Option<&'static str>,
     /// As `save data on n3`.
     pub started: Vec<String>,
     pub orders: Vec<Order>,
@@ -250,6 +252,9 @@ impl Runner for Arc<Mutex<Nodes>> {
         let text = format!("{verb} {names} on n{}", node.0);
         let fault = nodes.faults.iter().find(|(start, _)| text.starts_with(**start));
         let first = fault.map_or(first, |(_, cause)| Event::Ended(Err(Fault::new(*cause, "it has failed"))));
+        let emptied = nodes.emptied.filter(|name| verb == "save" && parts.contains(&part(name)));
+        let first =
+            emptied.map_or(first, |name| Event::Ended(Err(Fault::new(Cause::Vanished, "empty").of_volume(name))));
         for done_bytes in (500..nodes.copy_ms).step_by(500) {
             nodes.events.push((
                 nodes.now_ms + done_bytes,

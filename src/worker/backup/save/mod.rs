@@ -26,6 +26,7 @@ use crate::base::types::Timestamp;
 use crate::base::types::workload::backup::order::{Event, Outcome, Phase, Reply, Save, Volume};
 use crate::base::types::workload::backup::repository::{Listed, Ownership, Part};
 use crate::base::types::workload::backup::{Cause, Fault, Method};
+use crate::base::types::workload::volumes::paths::quoted;
 use crate::worker::data::{Copies, Source, Staged, Stores};
 use crate::worker::restic::{Pass, Repository, Summary};
 
@@ -58,9 +59,14 @@ pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {
             Copied { summaries: vec![command::dump(job, &item.repository, dump, &pass)?], time, pause_ms: 0 }
         }
         (Method::Dump, ..) => return Err(Fault::new(Cause::Other, "a dump needs one volume and a command")),
-        (Method::Live, ..) => {
-            Copied { summaries: items.iter().map(Item::copy_live).collect::<Result<_, _>>()?, time, pause_ms: 0 }
-        }
+        (Method::Live, ..) => Copied {
+            summaries: items
+                .iter()
+                .map(|item| item.copy_live().map_err(|fault| item.blame(fault)))
+                .collect::<Result<_, _>>()?,
+            time,
+            pause_ms: 0,
+        },
         (Method::Freeze | Method::Stop, ..) => copy_paused(job, save, &items, copies.as_ref())?,
     };
     for (item, now) in items.iter().zip(locate(job, save)?) {
@@ -114,7 +120,7 @@ enum Prepared<'a> {
 fn copy_paused(job: &Context<'_>, save: &Save, items: &[Item<'_>], copies: Option<&Copies>) -> Result<Copied, Fault> {
     let mut prepared = Vec::new();
     for item in items {
-        prepared.push((item, item.prepare(copies, items)?));
+        prepared.push((item, item.prepare(copies, items).map_err(|fault| item.blame(fault))?));
     }
     let Reply::Pause { tasks } = job.ask(&Event::ReadyToPause)? else { return Err(unexpected()) };
     job.progress(Phase::Paused, 0, 0);
@@ -202,6 +208,11 @@ impl Item<'_> {
         baseline.touch_recent(&|| self.go_on()).map_err(self.failed("mark the changed files of"))
     }
 
+    /// A fault of the repository's server or of the node would fail the other volumes too.
+    fn blame(&self, fault: Fault) -> Fault {
+        if matches!(fault.cause, Cause::Incomplete | Cause::Vanished) { fault.of_volume(self.name) } else { fault }
+    }
+
     fn go_on(&self) -> io::Result<()> {
         if self.job.is_cancelled() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
     }
@@ -249,11 +260,11 @@ fn locate(job: &Context<'_>, save: &Save) -> Result<Vec<Source>, Fault> {
             found.map_err(|why| Fault::new(Cause::Other, format!("cannot save {name}: {why}")).with_hint(EXCLUDE))?;
         let source = found.ok_or_else(|| {
             Fault::new(Cause::Vanished, format!("{name} is gone from its node"))
-                .with_hint(format!("`skep volume restore {name}` brings back the last good copy"))
+                .with_hint(format!("`skep volume restore --only {}` brings back the last good copy", quoted(name)))
         })?;
         check(volume, save.method, &source).map(|()| source)
     };
-    save.volumes.iter().map(find).collect()
+    save.volumes.iter().map(|volume| find(volume).map_err(|fault| fault.of_volume(&volume.subject.name))).collect()
 }
 
 fn check(volume: &Volume, method: Method, Source { contents, .. }: &Source) -> Result<(), Fault> {
@@ -292,10 +303,11 @@ fn in_parallel<T: Sync, R: Send>(all: &[T], work: impl Fn(&T) -> Result<R, Fault
 
 fn emptied(name: &str) -> Fault {
     let hint = format!(
-        "`skep volume restore {name}` brings back the last good copy; if it is meant to be empty, run \
-         `skep backup now --force {name}`"
+        "if it is meant to be empty, run `skep backup now --force {0}`; else `skep volume restore --only {0}` brings back \
+         the last good copy",
+        quoted(name)
     );
-    Fault::new(Cause::Vanished, format!("{name} has become empty")).with_hint(hint)
+    Fault::new(Cause::Vanished, format!("{name} has become empty")).with_hint(hint).of_volume(name)
 }
 
 fn unexpected() -> Fault {

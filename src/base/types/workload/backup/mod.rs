@@ -255,6 +255,9 @@ pub struct Fault {
     pub message: String,
     /// What to type or set.
     pub hint: Option<String>,
+    /// The one part of a backup that it concerns. The others can be saved without that one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub part: Option<Part>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -296,7 +299,12 @@ pub enum Cause {
 
 impl Fault {
     pub fn new(cause: Cause, message: impl Into<String>) -> Self {
-        Self { cause, message: message.into(), hint: None }
+        Self { cause, message: message.into(), hint: None, part: None }
+    }
+
+    /// Says that only the volume with this name is at fault.
+    pub fn of_volume(self, name: &str) -> Self {
+        Self { part: Some(Part::of_claim(name)), ..self }
     }
 
     pub fn with_hint(self, hint: impl Into<String>) -> Self {
@@ -305,7 +313,7 @@ impl Fault {
 }
 
 impl From<Fault> for crate::base::types::Status {
-    fn from(Fault { cause, message, hint }: Fault) -> Self {
+    fn from(Fault { cause, message, hint, .. }: Fault) -> Self {
         use crate::base::types::Code;
         let code = if cause == Cause::Interrupted { Code::Aborted } else { Code::FailedPrecondition };
         Self::new(code, message).with_hint(hint.unwrap_or_default())
