@@ -163,6 +163,12 @@ impl Pass<'_> {
                 return None;
             }
         }
+        // A backup that is made up after a boot meets the tasks as they start.
+        let is_disturbed = fault.cause == Cause::Writer && fault.part.is_none() && job.requests.is_empty();
+        if is_disturbed && !self.memory.resting.contains_key(&job.node) {
+            self.memory.resting.insert(job.node, (self.clock.now_ms() + START_MS, 1));
+            return None;
+        }
         let is_of_node = match job.purpose {
             Purpose::Swarm(_) => {
                 matches!(fault.cause, Cause::NoRestic | Cause::NodeDown | Cause::Incomplete | Cause::Vanished)
@@ -221,3 +227,4 @@ const PROGRESS_MS: u64 = 2 * SECOND_MS;
 /// Together enough for a cancelled job to end, and for a node to find a new leader.
 const REST_MS: u64 = 3 * SECOND_MS;
 const MAX_RESTS: u32 = 10;
+const START_MS: u64 = 20 * SECOND_MS;

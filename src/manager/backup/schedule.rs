@@ -44,7 +44,10 @@ impl<'a> Calendar<'a> {
             last.ended.0 + (first_ms << state.failures.saturating_sub(1).min(16)).min(longest_ms)
         };
         match fault.cause {
+            // Data that has fitted into its pause before was more likely held up by the repository.
+            Cause::PauseTooLong if state.failures == 1 && state.last_good.is_some() => last.ended.0 + 5 * MINUTE_MS,
             // Each attempt pauses the service for nothing, so a frequent schedule does not shorten this.
+            Cause::PauseTooLong if state.last_good.is_some() => retry_ms(3 * HOUR_MS, 24 * HOUR_MS),
             Cause::PauseTooLong => retry_ms(6 * HOUR_MS, 24 * HOUR_MS),
             _ if last.ended.0 < self.settings_changed_ms => last.ended.0,
             Cause::Interrupted | Cause::Busy | Cause::NodeDown | Cause::Held | Cause::AwaitsLoad => {

@@ -36,3 +36,13 @@ fn a_volume_that_cannot_be_saved_does_not_stop_the_others_of_its_service() {
     swarm.nodes().emptied = None;
     assert_eq!(swarm.saves(4 * HOUR), ["save data+inbox on n3"]);
 }
+
+#[test]
+fn a_scheduled_backup_that_meets_a_starting_task_is_repeated_without_a_failure() {
+    let (swarm, _) = &mut deployed(&[]);
+    swarm.put(&settings());
+    await_pause(swarm);
+    swarm.start_task("db", 3);
+    assert!(!swarm.run_until(MINUTE, |it| it.of("data").failures > 0));
+    assert!(swarm.of("data").last_good.is_some());
+}

@@ -224,7 +224,7 @@ fn the_hold_of_stop_ends_at_its_limit_under_a_new_leader_and_with_backups() {
 
 #[test]
 fn failures_back_off_by_their_harm_and_remove_no_copy() {
-    for (cause, in_an_hour) in [(Cause::Interrupted, 9), (Cause::Unreachable, 6), (Cause::PauseTooLong, 1)] {
+    for (cause, in_an_hour) in [(Cause::Interrupted, 9), (Cause::Unreachable, 6), (Cause::PauseTooLong, 2)] {
         let (swarm, _) = &mut saved(&[]);
         swarm.nodes().faults.insert(SAVE, cause);
         swarm.ask("data", Work::Save, false);
