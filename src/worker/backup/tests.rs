@@ -169,7 +169,7 @@ fn the_swarm_is_saved_listed_thinned_out_checked_and_read_back() {
         node.run(job, &[Message::Data(state.into()), Message::End]).map(|(outcome, _)| outcome)
     };
     assert_eq!(node.run(Job::Find, &[]).unwrap().0, Outcome::Found(false));
-    assert!(save(&named, "early").unwrap_err().message.ends_with("are gone"));
+    assert!(save(&named, "early").unwrap_err().message.contains("finds no repositories"));
     node.run(Job::Probe { creates: true }, &[]).unwrap();
     assert_eq!(node.count("probe/locks") + node.count("probe/snapshots"), 0);
     save(&named, "first").unwrap();

@@ -95,8 +95,14 @@ impl Repository<'_> {
     pub fn check_place(&self) -> Result<(), Fault> {
         match (Repository { part: Part::probe(), ..*self }).id(false) {
             Err(fault) if fault.cause == Cause::NoRepository => {
-                let why = format!("the repositories at {} are gone", self.restic.access.location.shown);
-                let hint = "mount the disk of the repositories, or begin anew there with `skep backup enable`";
+                let location = &self.restic.access.location;
+                let why = format!("this node finds no repositories at {}", location.shown);
+                let hint = if render::local_dir(location).is_some() {
+                    "each node with data needs that very directory: mount it on this node, or choose a place that all \
+                     nodes reach with `skep backup enable`"
+                } else {
+                    "if they were deleted, begin anew there with `skep backup enable`"
+                };
                 Err(Fault::new(Cause::Unreachable, why).with_hint(hint))
             }
             // A wrong password shows as well that it exists.
