@@ -214,6 +214,7 @@ fn failed_backup(state: &State, part: &PartStatus, problem: &Problem) -> Alert {
         ProblemKind::Overdue => format!("the backup of {what} is overdue"),
         ProblemKind::CheckFailed => format!("the check of the backups of {what} has failed"),
         ProblemKind::RetentionFailed => format!("old backups of {what} are not removed"),
+        ProblemKind::Unsaved => format!("{what} is not backed up"),
         ProblemKind::Failed | ProblemKind::Other => format!("the backup of {what} has failed"),
     };
     let subject = Subject {
@@ -229,7 +230,7 @@ fn failed_backup(state: &State, part: &PartStatus, problem: &Problem) -> Alert {
 /// Without a name, it is about all parts.
 fn backup_hint(problem: &Problem, name: Option<&str>) -> String {
     let again = match (problem.kind, name) {
-        (ProblemKind::AwaitsLoad, _) => return problem.hint.clone().unwrap_or_default(),
+        (ProblemKind::AwaitsLoad | ProblemKind::Unsaved, _) => return problem.hint.clone().unwrap_or_default(),
         (ProblemKind::CheckFailed, Some(name)) => format!("`skep backup check {name}`"),
         (ProblemKind::CheckFailed, None) => "`skep backup check`".to_owned(),
         (_, Some(name)) => format!("`skep backup now {name}`"),

@@ -87,8 +87,10 @@ impl<'a> Data<'a> {
     /// The method and the pause are its own. Its group may raise them.
     fn plan(&self, state: &State, settings: &BackupSettings, claim: &Claim) -> Result<Plan, Gap> {
         let (name, hostname) = (self.name, &claim.hostname);
-        let former = self.own.is_empty().then(|| records::get::<BackupState>(state, Part::of_claim(name).as_str()));
-        let former = former.flatten();
+        let known = records::get::<BackupState>(state, Part::of_claim(name).as_str());
+        // What was saved stays saved until a label leaves it out, whichever directory deploys next.
+        let was_saved = known.as_ref().is_some_and(|known| !known.is_left_out);
+        let former = if self.own.is_empty() { known } else { None };
         self.left_out().map_or(Ok(()), Err)?;
         if former.as_ref().is_some_and(|it| it.is_left_out) {
             return Err(gap(Reason::Excluded, "it had no backup when a service last mounted it"));
@@ -96,7 +98,7 @@ impl<'a> Data<'a> {
         let dump = self.dump()?;
         let is_wanted = |it: &Use<'_>| labels::is_wanted_path(it.labels(), &it.mount);
         if path_of(name).is_some()
-            && former.is_none()
+            && !was_saved
             && dump.is_none()
             && !self.own.iter().any(is_wanted)
             && !stacks::is_project_path(state, name)

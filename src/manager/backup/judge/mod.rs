@@ -11,7 +11,7 @@ use crate::base::types::Timestamp;
 use crate::base::types::api::PAGE_BYTES;
 use crate::base::types::duration::{ago, short_duration};
 use crate::base::types::labels::schedule::{Schedule, time_zone};
-use crate::base::types::workload::backup::coverage::{Covered, DEFAULT_SCHEDULE};
+use crate::base::types::workload::backup::coverage::{Covered, DEFAULT_SCHEDULE, Reason};
 use crate::base::types::workload::backup::repository::Part;
 use crate::base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
 use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault};
@@ -72,6 +72,17 @@ impl Judge {
             let text = format!("{name} was emptied for a dump that has not been loaded, and is not saved");
             let hint = Some(format!("`skep volume restore {name}` restores it"));
             part.problems.push(Problem { kind: ProblemKind::AwaitsLoad, cause: None, text, hint });
+        }
+        let had_copies = state.last_good.is_some() || state.former.is_some();
+        // A removed node has no data left to save, and its services have the alert.
+        let gap = part.gap.as_ref().filter(|gap| !gap.reason.is_harmless() && gap.reason != Reason::NodeRemoved);
+        if had_copies
+            && self.is_on
+            && !self.is_on_standby
+            && let Some(gap) = gap
+        {
+            let text = format!("{name} is no longer saved: {}", gap.message);
+            part.problems.push(Problem { kind: ProblemKind::Unsaved, cause: None, text, hint: gap.hint.clone() });
         }
         let is_wanted = part.gap.as_ref().is_none_or(|gap| !gap.reason.is_harmless() && state.last_good.is_some());
         if self.is_on && is_wanted {
@@ -147,7 +158,7 @@ mod tests {
     use super::ProblemKind::{AwaitsLoad, Blocked, CheckFailed, Failed, Overdue, RetentionFailed};
     use super::*;
     use crate::base::types::workload::backup::Attempt;
-    use crate::base::types::workload::backup::coverage::{Gap, Reason};
+    use crate::base::types::workload::backup::coverage::Gap;
     use crate::base::types::workload::backup::repository::Listed;
 
     /// The age in hours and the problems at `hour`, of a volume with generation 2 whose good copy is from 03:00.

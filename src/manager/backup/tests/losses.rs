@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::base::types::workload::backup::loss::Continuity;
+use crate::base::types::workload::backup::status::ProblemKind;
+use crate::manager::backup::judge;
 
 #[test]
 fn the_first_copy_after_a_removal_or_a_release_is_marked_unless_a_restore_came_first() {
@@ -45,4 +47,25 @@ fn a_scheduled_backup_that_meets_a_starting_task_is_repeated_without_a_failure()
     swarm.start_task("db", 3);
     assert!(!swarm.run_until(MINUTE, |it| it.of("data").failures > 0));
     assert!(swarm.of("data").last_good.is_some());
+}
+
+/// Returns the names whose data is missing from the backups, which opens an alert.
+fn unsaved(swarm: &Swarm) -> Vec<String> {
+    let parts = judge::status(&swarm.state(), 0).parts.into_iter();
+    parts.filter(|part| part.has(ProblemKind::Unsaved)).map(|part| part.name).collect()
+}
+
+#[test]
+fn a_saved_path_stays_saved_from_another_directory_and_a_volume_that_loses_its_claim_is_reported() {
+    let (swarm, _) = &mut saved(&[]);
+    swarm.create("web", &["/p/up"], &[]);
+    swarm.pin("s:/p/up", 2);
+    swarm.run(MINUTE);
+    swarm.remove_service("web");
+    swarm.create("web", &["/p/up"], &["com.docker.compose.project.working_dir=/other"]);
+    assert_eq!(swarm.saves(DAY).len(), 2);
+    assert_eq!(unsaved(swarm), NOTHING);
+    swarm.remove::<Claim>("data");
+    swarm.run(MINUTE);
+    assert_eq!(unsaved(swarm), ["data"], "promise 24");
 }

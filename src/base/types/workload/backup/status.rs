@@ -69,6 +69,8 @@ pub enum ProblemKind {
     CheckFailed,
     /// Old copies were not removed.
     RetentionFailed,
+    /// Data has left the backups or is missing from them, and no label says so.
+    Unsaved,
     #[serde(other)]
     Other,
 }
