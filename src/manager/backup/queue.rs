@@ -313,6 +313,7 @@ impl<'a> Pass<'a> {
             subject: Subject { name: covered.name.clone(), is_of_process, ..Subject::default() },
             generation: self.claims[&covered.name].generation,
             may_be_empty: was_empty || self.is_forced(&covered.part),
+            writers: covered.plan.as_ref().map(|plan| plan.writers.clone()).unwrap_or_default(),
             continuity: match &self.states[&covered.part] {
                 state if state.last_good.is_some() => Continuity::Continues,
                 state if state.former.is_some() => Continuity::BegunAnew,

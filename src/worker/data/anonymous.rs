@@ -28,7 +28,7 @@ use crate::worker::shim::{self, Record};
 
 pub struct Anonymous<'a> {
     pub volume: AnonymousVolume,
-    /// Its stack, or its Compose project.
+    /// Its stack, or its Compose project. It is empty for a service without a stack.
     pub owner: String,
     source: Source<'a>,
 }
@@ -40,7 +40,7 @@ enum Source<'a> {
     Volume(&'a Store, &'a str),
 }
 
-/// Those of running tasks of stacks, and of all containers of Compose.
+/// Those of running tasks, and of all containers of Compose.
 pub fn list(stores: &Stores) -> Vec<Anonymous<'_>> {
     let mut all = Vec::new();
     for (dir, plan) in builtin_tasks(&stores.data_dir) {
@@ -68,6 +68,17 @@ pub fn list(stores: &Stores) -> Vec<Anonymous<'_>> {
         }
     }
     all
+}
+
+/// Returns the volumes of running tasks that are not empty.
+pub fn anonymous_data(stores: &Stores) -> Vec<AnonymousVolume> {
+    let has_data = |found: &Anonymous<'_>| match &found.source {
+        Source::Directory(dir) => !is_empty(dir),
+        Source::Volume(store, name) => {
+            store.find(name).ok().flatten().is_some_and(|volume| directory(&volume).is_ok_and(|dir| !is_empty(dir)))
+        }
+    };
+    list(stores).into_iter().filter(|found| found.volume.is_task && has_data(found)).map(|found| found.volume).collect()
 }
 
 /// Does nothing if the volume has got its data from the same place before. Refuses one that has other data.
@@ -184,7 +195,7 @@ fn of_task(container: &str, labels: &BTreeMap<String, String>) -> Option<(String
     let service = labels.get("com.docker.swarm.service.name").filter(|_| !is_one_off)?.clone();
     let volume =
         AnonymousVolume { container: container.to_owned(), is_task: true, service, slot, target: String::new() };
-    Some((labels.get(STACK_LABEL)?.clone(), volume))
+    Some((labels.get(STACK_LABEL).cloned().unwrap_or_default(), volume))
 }
 
 /// Leaves out the containers of `docker compose run`.

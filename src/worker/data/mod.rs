@@ -40,7 +40,7 @@ mod tests;
 mod transfer;
 mod unlisted;
 
-pub use anonymous::adopt;
+pub use anonymous::{adopt, anonymous_data};
 pub use copies::{Copies, Staged};
 pub use source::Source;
 pub use stores::Stores;

@@ -97,7 +97,7 @@ pub fn unlisted(spec: &ServiceSpec, paths: &[String]) -> Vec<String> {
         // An image may declare anything, and a target is a template.
         let is_path = mount.target.starts_with('/') && !path.contains("{{");
         let is_mounted = mounts(spec).iter().any(|other| Path::new(&other.target) == Path::new(path));
-        is_path && !is_mounted && !is_scratch(path) && !volumes::is_disposable(&spec.annotations.labels, &mount)
+        is_path && !is_mounted && !system::is_scratch(path) && !volumes::is_disposable(&spec.annotations.labels, &mount)
     };
     paths.iter().filter(is_unlisted).cloned().collect()
 }
@@ -135,7 +135,8 @@ fn data_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
             MountKind::Bind(_) => system::is_data(mount),
             MountKind::Tmpfs(_) | MountKind::Npipe => false,
         };
-        let is_disposable = volumes::is_disposable(&spec.annotations.labels, mount) || is_scratch(&mount.target);
+        let is_disposable =
+            volumes::is_disposable(&spec.annotations.labels, mount) || system::is_scratch(&mount.target);
         lasts && !mount.read_only && !is_disposable
     })
 }
@@ -150,9 +151,4 @@ fn named(target: &str, service: &str) -> Mount {
     };
     name_volume(&mut mount, service);
     mount
-}
-
-/// Images declare these for speed, and keep nothing in them.
-fn is_scratch(path: &str) -> bool {
-    ["/tmp", "/var/tmp", "/run", "/var/run", "/sys"].iter().any(|it| Path::new(path).starts_with(it))
 }

@@ -1,5 +1,6 @@
 //! Says what is wrong with the backups. `skep backup ls`, `skep doctor` and the metrics show this, and judge nothing themselves.
 
+mod anonymous;
 pub mod metrics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,8 @@ pub fn status(state: &State, now_ms: u64) -> BackupStatus {
         let status = PartStatus { name, part, node, hostname, services, method, gap, state, ..PartStatus::default() };
         parts.push(judge.part(status, &schedules, generation));
     }
+    let anonymous = anonymous::rows(state, &parts);
+    parts.extend(anonymous);
     let lineage = state.lineage().to_string();
     BackupStatus { now: judge.now, settings, is_on_standby, lineage, parts, is_cut: false }
 }

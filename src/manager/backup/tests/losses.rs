@@ -69,3 +69,13 @@ fn a_saved_path_stays_saved_from_another_directory_and_a_volume_that_loses_its_c
     swarm.run(MINUTE);
     assert_eq!(unsaved(swarm), ["data"], "promise 24");
 }
+
+#[test]
+fn data_in_an_anonymous_volume_is_reported_unless_a_label_gives_it_up() {
+    let (swarm, _) = &mut saved(&["skep.volumes.disposable=/cache"]);
+    let mut state = swarm.of("data");
+    let found = ["/at/data/pg", "/cache", "/tmp"].map(|target| ("db".to_owned(), target.to_owned()));
+    state.last_good.as_mut().unwrap().anonymous = found.into();
+    swarm.put(&state);
+    assert_eq!(unsaved(swarm), ["db at /at/data/pg"]);
+}

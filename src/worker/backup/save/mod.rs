@@ -27,7 +27,7 @@ use crate::base::types::workload::backup::order::{Event, Outcome, Phase, Reply, 
 use crate::base::types::workload::backup::repository::{Listed, Ownership, Part};
 use crate::base::types::workload::backup::{Cause, Fault, Method};
 use crate::base::types::workload::volumes::paths::quoted;
-use crate::worker::data::{Copies, Source, Staged, Stores};
+use crate::worker::data::{Copies, Source, Staged, Stores, anonymous_data};
 use crate::worker::restic::{Pass, Repository, Summary};
 
 pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {
@@ -80,9 +80,12 @@ pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {
     {
         return Err(emptied(&volume.subject.name));
     }
+    let anonymous = Stores::open(job.data_dir, job.setup).map(|stores| anonymous_data(&stores)).unwrap_or_default();
     let Reply::Confirm = job.ask(&Event::Copied)? else { return Err(unexpected()) };
     let mark = |(item, summary): (&Item<'_>, &Summary)| {
         let mut listed = item.describe(save, summary, &copied);
+        let of_writers = anonymous.iter().filter(|it| item.volume.writers.contains(&it.service)).take(MAX_ANONYMOUS);
+        listed.anonymous = of_writers.map(|it| (it.service.clone(), format!("{:.200}", it.target))).collect();
         if let Some(previous) = &item.previous {
             listed.note_loss(previous, item.volume.continuity, item.volume.generation);
         }
@@ -318,4 +321,6 @@ fn unexpected() -> Fault {
 const COPIES_NAME: &str = "(backup)";
 /// Each restic needs its own memory.
 const MAX_PASSES_AT_ONCE: usize = 4;
+/// They must fit into the tag of a marker.
+const MAX_ANONYMOUS: usize = 16;
 const EXCLUDE: &str = "name it in the service's label skep.backup.exclude to do without a backup";

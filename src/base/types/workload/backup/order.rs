@@ -87,6 +87,9 @@ pub struct Volume {
     pub may_be_empty: bool,
     #[serde(skip_serializing_if = "Continuity::continues")]
     pub continuity: Continuity,
+    /// The services that write to it.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub writers: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 //! Each [`Part`] is a restic repository of its own, one level below the address that the user has given. A password opens a
 //! whole repository, so each has its own, which derives from the recovery key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -136,6 +136,9 @@ pub struct Listed {
     /// The largest recent loss before this copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loss: Option<Loss>,
+    /// The services and targets at which its writers had data in anonymous volumes. The copy lacks that data.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub anonymous: BTreeSet<(String, String)>,
 }
 
 impl Listed {

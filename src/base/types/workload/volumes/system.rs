@@ -4,6 +4,11 @@ use std::path::Path;
 
 use crate::base::types::object::Mount;
 
+/// Whether a path in a container is one that images declare as a `VOLUME` for speed, and keep nothing in.
+pub fn is_scratch(target: &str) -> bool {
+    ["/tmp", "/var/tmp", "/run", "/var/run", "/sys"].iter().any(|it| Path::new(target).starts_with(it))
+}
+
 /// Whether a bind mount has the user's files, and not those of the system. Only those may be claimed, and so moved.
 pub fn is_data(mount: &Mount) -> bool {
     let path = Path::new(&mount.source);

@@ -1,0 +1,60 @@
+//! Lists the anonymous volumes in which the nodes have found data of a service that is backed up.
+//!
+//! An image's `VOLUME` is in no spec. If it lies inside a pinned volume, the copy of that one is good and has no data.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::base::types::Kind;
+use crate::base::types::labels::{BACKUP_EXCLUDE, DISPOSABLE_VOLUMES};
+use crate::base::types::object::ServiceSpec;
+use crate::base::types::workload::backup::coverage::{Gap, Reason};
+use crate::base::types::workload::backup::labels::Choice;
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::backup::status::{PartStatus, Problem, ProblemKind};
+use crate::base::types::workload::volumes::system;
+use crate::consensus::store::State;
+
+/// Returns a row for each such volume that the last copies of `parts` name, and that its service still does not account for.
+pub(super) fn rows(state: &State, parts: &[PartStatus]) -> Vec<PartStatus> {
+    let mut rows = BTreeMap::new();
+    for part in parts.iter().filter(|part| part.gap.is_none()) {
+        for (name, target) in part.last_good().into_iter().flat_map(|copy| &copy.anonymous) {
+            let service = state.by_name(Kind::Service, name).and_then(|found| state.service(found.object.id()));
+            if service.is_some_and(|service| !accounts_for(&service.spec, target)) {
+                rows.insert((name, target), row(name, target, part));
+            }
+        }
+    }
+    rows.into_values().collect()
+}
+
+fn accounts_for(spec: &ServiceSpec, target: &str) -> bool {
+    let labels = &spec.annotations.labels;
+    let mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
+    let mut known = BACKUP_EXCLUDE.of(labels);
+    known.extend(DISPOSABLE_VOLUMES.of(labels));
+    known.extend(mounts.map(|mount| mount.target.clone()));
+    let is_known = known.iter().any(|path| Path::new(path) == Path::new(target));
+    is_known || system::is_scratch(target) || Choice::of(labels) == Choice::None
+}
+
+fn row(service: &str, target: &str, saved: &PartStatus) -> PartStatus {
+    let name = format!("{service} at {target}");
+    let message = "its image keeps data in an anonymous volume, which ends with the task".to_owned();
+    let hint = Some(format!(
+        "in a Compose project, list {target} under the service's volumes, and the next deploy brings the data along; else \
+         copy the data out before you mount a pinned volume there; for a cache, set skep.volumes.disposable={target}"
+    ));
+    let text = format!("{name} is not saved: {message}");
+    PartStatus {
+        part: Part::of_claim(&name),
+        name,
+        node: saved.node,
+        hostname: saved.hostname.clone(),
+        services: [service.to_owned()].into(),
+        problems: vec![Problem { kind: ProblemKind::Unsaved, cause: None, text, hint: hint.clone() }],
+        gap: Some(Gap { reason: Reason::Unpinned, message, hint }),
+        ..PartStatus::default()
+    }
+}
