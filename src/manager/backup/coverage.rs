@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::types::labels::{BACKUP_KEEP, BACKUP_MAX_PAUSE, BACKUP_SCHEDULE};
 use crate::base::types::object::{Mount, MountKind, Service};
-use crate::base::types::workload::backup::coverage::{Commands, Covered, DEFAULT_SCHEDULE, Gap, Plan, Reason};
+use crate::base::types::workload::backup::coverage::{Commands, Cost, Covered, DAILY_SCHEDULE, Gap, Plan, Reason};
 use crate::base::types::workload::backup::labels::Choice;
 use crate::base::types::workload::backup::repository::Part;
 use crate::base::types::workload::backup::{
@@ -46,6 +46,7 @@ pub fn coverage(state: &State) -> Vec<Covered> {
     }
     fold_nested(&mut all, &claims);
     form_groups(&mut all, &uses);
+    add_default_schedules(&mut all, state, &settings);
     all
 }
 
@@ -118,10 +119,7 @@ impl<'a> Data<'a> {
             Some(_) => {}
         }
         let all = || self.own.iter().chain(self.writers.iter().copied()).map(Use::labels);
-        let mut schedules = BTreeSet::from_iter(all().filter_map(|labels| BACKUP_SCHEDULE.of(labels)));
-        if schedules.is_empty() {
-            schedules.insert(settings.schedule.as_deref().unwrap_or(DEFAULT_SCHEDULE).to_owned());
-        }
+        let schedules = all().filter_map(|labels| BACKUP_SCHEDULE.of(labels)).collect();
         let keep = all().filter_map(|labels| BACKUP_KEEP.of(labels)).reduce(Retention::union);
         // Without a writer nothing is frozen, but one may start during the backup.
         let of_files = self.writers.iter().map(|it| it.method()).max().unwrap_or(Method::Freeze);
@@ -129,6 +127,7 @@ impl<'a> Data<'a> {
             method: if dump.is_some() { Method::Dump } else { of_files },
             dump,
             schedules,
+            daily_because: None,
             keep: keep.or(former.and_then(|it| it.keep)).unwrap_or(settings.keep),
             longest_pause_ms: self.writers.iter().filter_map(|it| BACKUP_MAX_PAUSE.of(it.labels())).min().unwrap_or(0),
             group: name.to_owned(),
@@ -289,6 +288,24 @@ fn form_groups(all: &mut [Covered], uses: &Uses<'_>) {
         let (method, pause_ms, name) = shared[group].clone();
         let default_ms = if method == Method::Stop { DEFAULT_STOP_MS } else { DEFAULT_PAUSE_MS };
         (plan.method, plan.longest_pause_ms, plan.group) = (method, pause_ms.unwrap_or(default_ms), name);
+    }
+}
+
+/// Gives a schedule to each part whose labels name none. The groups must have their methods.
+fn add_default_schedules(all: &mut [Covered], state: &State, settings: &BackupSettings) {
+    for Covered { part, plan, .. } in all {
+        let Some(plan) = plan.as_mut().ok().filter(|plan| plan.schedules.is_empty()) else { continue };
+        if settings.is_hourly && settings.schedule.is_none() {
+            plan.daily_because = match plan.method {
+                Method::Stop => Some(Cost::Stop),
+                Method::Dump => Some(Cost::Dump),
+                Method::Freeze | Method::Live => {
+                    records::get::<BackupState>(state, part.as_str()).and_then(|it| it.cost())
+                }
+            };
+        }
+        let schedule = if plan.daily_because.is_some() { DAILY_SCHEDULE } else { settings.usual_schedule() };
+        plan.schedules.insert(schedule.to_owned());
     }
 }
 

@@ -108,6 +108,9 @@ impl Controller for Backups {
             _ if !self.is_enabled => false,
             Changed::Service { old, new } => old.map(|it| &it.spec) != new.map(|it| &it.spec),
             Changed::Node { old, new } => old.map(essentials) != new.map(essentials),
+            Changed::Record { old: Some(old), new: Some(new) } if new.is::<BackupState>() => {
+                old.decode::<BackupState>().map(|it| it.cost()) != new.decode::<BackupState>().map(|it| it.cost())
+            }
             Changed::Record { .. } => record.is_some_and(|it| it.is::<Claim>()),
             Changed::Task { .. } | Changed::Network { .. } | Changed::Cluster => false,
         };

@@ -16,7 +16,8 @@ impl Rules for BackupSettings {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { location, key: _, schedule: _, time_zone: _, check_schedule: _, keep: _, limits: _ } = &self;
+        let Self { location, key: _, schedule: _, is_hourly: _, time_zone: _, check_schedule: _, keep: _, limits: _ } =
+            &self;
         // With the names, a client's update replaces the variables instead of adding to them.
         let [environment, files] = [&location.environment, &location.files]
             .map(|values| values.keys().map(|name| (name.clone(), Default::default())).collect());

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::tz::TimeZone;
 
 use crate::base::types::labels::schedule::{Schedule, time_zone};
-use crate::base::types::workload::backup::coverage::{Covered, DEFAULT_CHECK_SCHEDULE, DEFAULT_SCHEDULE};
+use crate::base::types::workload::backup::coverage::{Covered, DEFAULT_CHECK_SCHEDULE};
 use crate::base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause};
 
 pub(super) const SECOND_MS: u64 = 1000;
@@ -24,7 +24,7 @@ pub(super) struct Calendar<'a> {
 
 impl<'a> Calendar<'a> {
     pub fn new(settings: &'a BackupSettings, covered: &'a [Covered], now_ms: u64, settings_changed_ms: u64) -> Self {
-        let saves = settings.schedule.as_deref().unwrap_or(DEFAULT_SCHEDULE);
+        let saves = settings.usual_schedule();
         let checks = settings.check_schedule.as_deref().unwrap_or(DEFAULT_CHECK_SCHEDULE);
         let of_labels = covered.iter().flat_map(|it| &it.plan).flat_map(|plan| &plan.schedules).map(String::as_str);
         let mut parsed = BTreeMap::new();

@@ -9,7 +9,8 @@ use crate::consensus::store::State;
 use crate::manager::records;
 
 pub(super) fn check_settings(settings: &BackupSettings) -> Result<(), Status> {
-    let BackupSettings { location, key, schedule, time_zone: zone, check_schedule, keep, limits } = settings;
+    let BackupSettings { location, key, schedule, is_hourly: _, time_zone: zone, check_schedule, keep, limits } =
+        settings;
     check_location(location)?;
     if key.0.0.len() < MIN_KEY_BYTES || !key.0.0.iter().all(u8::is_ascii_graphic) {
         return Err(invalid(format!("the recovery key needs at least {MIN_KEY_BYTES} visible ASCII characters"))

@@ -11,6 +11,8 @@ use crate::worker::restic::{Contents, Marker, Snapshot};
 pub struct Removal {
     pub markers: Vec<String>,
     pub data: Vec<String>,
+    /// A prune reads the whole index and rewrites packs, so only the first backup of a day is followed by one.
+    pub prunes: bool,
 }
 
 /// Touches only what `lineage` has made.
@@ -56,7 +58,8 @@ pub fn choose(contents: &Contents, lineage: &str, keep: &Retention, now: Timesta
         is_untouched && it.lineage.as_deref() == Some(lineage) && it.time_ms < newest.snapshot.time_ms
     };
     let data = contents.data.iter().filter(|it| (is_leftover(it) || names(&removed, it)) && !names(&staying, it));
-    Removal { data: data.map(|snapshot| snapshot.id.clone()).collect(), markers }
+    let prunes = copies.get(1).is_some_and(|before| before.copy.time.0 / DAY_MS != newest.copy.time.0 / DAY_MS);
+    Removal { data: data.map(|snapshot| snapshot.id.clone()).collect(), markers, prunes }
 }
 
 /// Numbers the hours, the days or the like, in UTC.

@@ -43,7 +43,7 @@ fn add_copy(contents: &mut Contents, hour: u64, lineage: &str, is_empty: bool) {
 
 /// The hours of the snapshots that stay.
 fn kept(contents: &Contents, keep: Retention) -> Vec<u64> {
-    let Removal { markers, data } = retention::choose(contents, "own", &keep, Timestamp(10_000 * HOUR_MS));
+    let Removal { markers, data, .. } = retention::choose(contents, "own", &keep, Timestamp(10_000 * HOUR_MS));
     assert!(contents.markers.iter().all(|it| markers.contains(&it.snapshot.id) == data.contains(&it.copy.snapshot)));
     contents.data.iter().filter(|it| !data.contains(&it.id)).map(|it| it.id.parse().unwrap()).collect()
 }
@@ -99,6 +99,15 @@ fn the_last_copy_from_before_a_loss_outlives_retention_for_thirty_days() {
     contents.markers[3].copy.may_follow_loss = true;
     contents.markers[5].copy.size_bytes = 100;
     assert_eq!(kept(&contents, NOTHING), [9500, 9501, 9600, 9601, 9603], "promise 25");
+}
+
+#[test]
+fn only_the_first_backup_of_a_day_is_followed_by_a_prune() {
+    let mut contents = Contents::default();
+    for hour in 20..50 {
+        add_copy(&mut contents, hour, "own", false);
+        assert_eq!(retention::choose(&contents, "own", &NOTHING, Timestamp(hour * HOUR_MS)).prunes, hour % 24 == 0);
+    }
 }
 
 struct Node {
@@ -192,7 +201,7 @@ fn the_swarm_is_saved_listed_thinned_out_checked_and_read_back() {
     let restored = Vec::from_iter(fs::read_dir(node.path("out/blobs")).unwrap().map(|it| it.unwrap().file_name()));
     assert_eq!(restored, [named.hex()]);
 
-    repository.forget(&[images], false).unwrap();
+    repository.forget(&[images]).unwrap();
     assert!(check().unwrap_err().message.ends_with("is gone"));
     let dirs = fs::read_dir(node.path("repositories/swarm/data")).unwrap();
     for pack in dirs.flat_map(|dir| fs::read_dir(dir.unwrap().path()).unwrap()) {
@@ -240,8 +249,9 @@ fn the_lock_of_a_restic_that_was_killed_here_is_cleared() {
 
     let stranger = Restic::new(&node.access, None, || false).unwrap();
     let ids = [first.snapshot];
-    assert_eq!(stranger.repository(&Part::swarm()).unwrap().forget(&ids, true).unwrap_err().cause, Cause::Locked);
-    repository.forget(&ids, true).unwrap();
+    assert_eq!(stranger.repository(&Part::swarm()).unwrap().forget(&ids).unwrap_err().cause, Cause::Locked);
+    repository.forget(&ids).unwrap();
+    repository.prune().unwrap();
     assert_eq!(node.count("swarm/snapshots") + node.count("swarm/locks"), 0);
 
     let hurried = Pass { deadline: Some(Duration::from_millis(100)), ..urgent };

@@ -53,8 +53,12 @@ pub fn forget(job: &Context<'_>, part: &Part, lineage: &str, keep: &Retention) -
     // The data of a marker that could not be read would look like that of a failed run.
     contents.gap.clone().map_or(Ok(()), Err)?;
     let removal = retention::choose(&contents, lineage, keep, Timestamp(wall_ms()));
-    repository.forget(&removal.markers, false)?;
-    repository.forget(&removal.data, true).map(|()| Outcome::Done)
+    repository.forget(&removal.markers)?;
+    repository.forget(&removal.data)?;
+    if removal.prunes {
+        repository.prune()?;
+    }
+    Ok(Outcome::Done)
 }
 
 pub fn check(job: &Context<'_>, part: &Part, percent: u8) -> Result<Outcome, Fault> {

@@ -242,29 +242,36 @@ impl Repository<'_> {
         drained.map_err(|error| fault_of(error, "cannot pass the copy on")).and(ended).map(drop)
     }
 
-    /// Removes snapshots. With `prunes`, also the data that no snapshot needs.
-    pub fn forget(&self, ids: &[String], prunes: bool) -> Result<(), Fault> {
-        let batches = ids.chunks(FORGOTTEN_AT_ONCE);
-        let count = batches.len();
-        for (index, batch) in batches.enumerate() {
+    /// Removes snapshots. Their data stays until [`Self::prune`].
+    pub fn forget(&self, ids: &[String]) -> Result<(), Fault> {
+        for batch in ids.chunks(FORGOTTEN_AT_ONCE) {
             let mut arguments = words(&["forget"]);
-            arguments.extend((prunes && index + 1 == count).then(|| "--prune".into()));
             for id in batch {
                 arguments.push(checked_id(id)?.into());
             }
-            let ended =
-                self.run(&Call { arguments, kind: Kind::Background, locks: true, ..Call::default() }, &mut |_| {})?;
-            // Some versions exit with 0 all the same.
-            let is_refused = ended.errors.contains("unable to remove")
-                || (ended.code != Some(0) && ended.errors.contains("Remove(<snapshot/"));
-            if is_refused {
-                let fault = faults::explain(Cause::Other, &ended.errors, &self.restic.access.location, &self.part);
-                let message = format!("old copies cannot be removed: {}", fault.message);
-                let hint = "if the server is append-only, remove them there; else let the credentials delete";
-                return Err(Fault { message, ..fault }.with_hint(hint));
-            } else if ended.code != Some(0) {
-                return Err(self.fault(&ended));
-            }
+            self.remove(arguments)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the data that no snapshot needs.
+    pub fn prune(&self) -> Result<(), Fault> {
+        self.remove(words(&["prune"]))
+    }
+
+    fn remove(&self, arguments: Vec<OsString>) -> Result<(), Fault> {
+        let ended =
+            self.run(&Call { arguments, kind: Kind::Background, locks: true, ..Call::default() }, &mut |_| {})?;
+        // Some versions exit with 0 all the same.
+        let is_refused = ended.errors.contains("unable to remove")
+            || (ended.code != Some(0) && ended.errors.contains("Remove(<snapshot/"));
+        if is_refused {
+            let fault = faults::explain(Cause::Other, &ended.errors, &self.restic.access.location, &self.part);
+            let message = format!("old copies cannot be removed: {}", fault.message);
+            let hint = "if the server is append-only, remove them there; else let the credentials delete";
+            return Err(Fault { message, ..fault }.with_hint(hint));
+        } else if ended.code != Some(0) {
+            return Err(self.fault(&ended));
         }
         Ok(())
     }

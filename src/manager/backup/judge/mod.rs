@@ -12,7 +12,7 @@ use crate::base::types::Timestamp;
 use crate::base::types::api::PAGE_BYTES;
 use crate::base::types::duration::{ago, short_duration};
 use crate::base::types::labels::schedule::{Schedule, time_zone};
-use crate::base::types::workload::backup::coverage::{Covered, DEFAULT_SCHEDULE, Reason};
+use crate::base::types::workload::backup::coverage::{Covered, DAILY_SCHEDULE, Reason};
 use crate::base::types::workload::backup::repository::Part;
 use crate::base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
 use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault};
@@ -25,18 +25,30 @@ pub fn status(state: &State, now_ms: u64) -> BackupStatus {
     let zone = settings.as_ref().and_then(|it| time_zone(it.time_zone.as_deref()?).ok()).unwrap_or(TimeZone::UTC);
     let judge = Judge { now: Timestamp(now_ms), zone, is_on: settings.is_some(), is_on_standby };
     let mut states = BTreeMap::from_iter(records::list::<BackupState>(state).map(|it| (it.part.clone(), it)));
-    let schedule = settings.as_ref().and_then(|it| it.schedule.as_deref()).unwrap_or(DEFAULT_SCHEDULE);
+    let schedule = settings.as_ref().map_or(DAILY_SCHEDULE, BackupSettings::usual_schedule);
     let (name, part) = (Part::swarm().to_string(), Part::swarm());
     let swarm = PartStatus { name, state: states.remove(&part), part, ..PartStatus::default() };
     let mut parts = vec![judge.part(swarm, &[schedule.to_owned()].into(), 0)];
     for Covered { name, part, node, hostname, services, plan } in coverage(state) {
         let generation = volumes::find(state, &name).map_or(0, |claim| claim.generation);
+        let daily_because = plan.as_ref().ok().and_then(|plan| plan.daily_because);
         let (method, schedules, gap) = match plan {
             Ok(plan) => (Some(plan.method), plan.schedules, None),
             Err(gap) => (None, BTreeSet::new(), Some(gap)),
         };
         let state = states.remove(&part);
-        let status = PartStatus { name, part, node, hostname, services, method, gap, state, ..PartStatus::default() };
+        let status = PartStatus {
+            name,
+            part,
+            node,
+            hostname,
+            services,
+            method,
+            daily_because,
+            gap,
+            state,
+            ..PartStatus::default()
+        };
         parts.push(judge.part(status, &schedules, generation));
     }
     let anonymous = anonymous::rows(state, &parts);

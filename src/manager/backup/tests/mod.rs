@@ -71,6 +71,18 @@ fn everything_is_saved_at_once_and_then_daily_whatever_is_declined() {
 }
 
 #[test]
+fn a_new_set_up_saves_hourly_what_is_cheap_to_save() {
+    for (labels, copy_ms, until_night) in [(&[][..], SECOND, 19), (&DUMP[..], SECOND, 1), (&[][..], 11 * MINUTE, 1)] {
+        let (swarm, _) = &mut deployed(labels);
+        swarm.nodes().copy_ms = copy_ms;
+        swarm.put(&BackupSettings { is_hourly: true, ..settings() });
+        swarm.run(30 * MINUTE);
+        swarm.nodes().copy_ms = SECOND;
+        assert_eq!(swarm.saves(19 * HOUR).len(), until_night, "{labels:?}, {copy_ms}");
+    }
+}
+
+#[test]
 fn a_schedule_follows_its_zone_and_a_missed_time_is_made_up_once() {
     let (swarm, _) = &mut saved(&["skep.backup.schedule=0 10 * * *"]);
     swarm.put(&BackupSettings { time_zone: Some("Europe/Berlin".into()), ..settings() });

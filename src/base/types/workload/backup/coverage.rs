@@ -9,7 +9,9 @@ use super::{Method, Retention};
 use crate::base::types::NodeId;
 
 /// When a backup is made if nothing else is set.
-pub const DEFAULT_SCHEDULE: &str = "0 3 * * *";
+pub const HOURLY_SCHEDULE: &str = "0 * * * *";
+/// The default of costly backups, and of set-ups from before 0.5.0.
+pub const DAILY_SCHEDULE: &str = "0 3 * * *";
 /// When the data is read back if nothing else is set.
 pub const DEFAULT_CHECK_SCHEDULE: &str = "0 5 * * 0";
 
@@ -36,12 +38,36 @@ pub struct Plan {
     pub dump: Option<Commands>,
     /// Five cron fields each. It is saved at the times of all.
     pub schedules: BTreeSet<String>,
+    /// Why it is saved daily although the default is hourly.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub daily_because: Option<Cost>,
     pub keep: Retention,
     pub longest_pause_ms: u64,
     /// The first name among the claims that are copied at one moment.
     pub group: String,
     /// The services that can write to it.
     pub writers: BTreeSet<String>,
+}
+
+/// What makes a backup too costly for every hour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cost {
+    Stop,
+    Dump,
+    LongPause,
+    LongRun,
+}
+
+impl Cost {
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::Stop => "its backup stops its services",
+            Self::Dump => "it is dumped",
+            Self::LongPause => "its last pause was over 2 s",
+            Self::LongRun => "its last backup took over 10 minutes",
+        }
+    }
 }
 
 /// The labels of the service whose task makes and loads a dump.

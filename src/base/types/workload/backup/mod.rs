@@ -18,12 +18,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use self::coverage::Cost;
 use self::repository::{Listed, Location, Part, RecoveryKey};
 use crate::base::types::record::Record;
 use crate::base::types::{NodeId, ObjectId, Timestamp};
 
 /// The feature level of managers and nodes that make backups.
 pub const LEVEL: u32 = 5;
+/// The feature level from which a new set-up saves hourly.
+pub const HOURLY_LEVEL: u32 = 6;
 /// How long the writers of a volume stay frozen at most, unless a label allows more.
 pub const DEFAULT_PAUSE_MS: u64 = 15_000;
 /// How long they stay stopped at most.
@@ -35,8 +38,11 @@ pub const DEFAULT_STOP_MS: u64 = 300_000;
 pub struct BackupSettings {
     pub location: Location,
     pub key: RecoveryKey,
-    /// Five cron fields. `None` is daily.
+    /// Five cron fields. `None` is the default.
     pub schedule: Option<String>,
+    /// The default schedule is hourly, except for the parts whose backup is costly. Set-ups from before 0.5.0 lack it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_hourly: bool,
     /// `None` is UTC.
     pub time_zone: Option<String>,
     /// When the data is read back. `None` is weekly.
@@ -47,6 +53,12 @@ pub struct BackupSettings {
 
 impl BackupSettings {
     pub const KEY: &'static str = "swarm";
+
+    /// Returns the schedule of the parts that have none of their own.
+    pub fn usual_schedule(&self) -> &str {
+        let default = if self.is_hourly { coverage::HOURLY_SCHEDULE } else { coverage::DAILY_SCHEDULE };
+        self.schedule.as_deref().unwrap_or(default)
+    }
 }
 
 impl Record for BackupSettings {
@@ -139,6 +151,17 @@ pub struct BackupState {
 }
 
 impl BackupState {
+    /// Says what the last backup has cost, if that is too much for every hour.
+    pub fn cost(&self) -> Option<Cost> {
+        const LONG_PAUSE_MS: u64 = 2000;
+        const LONG_RUN_MS: u64 = 10 * 60_000;
+        if self.last_good.as_ref()?.pause_ms > LONG_PAUSE_MS {
+            return Some(Cost::LongPause);
+        }
+        let last = self.last_save.as_ref()?;
+        (last.ended.0.saturating_sub(last.began.0) > LONG_RUN_MS).then_some(Cost::LongRun)
+    }
+
     /// What the last check has found. A new copy shares data with the old ones, and so perhaps their damage.
     pub fn damage(&self) -> Option<&Fault> {
         self.last_check.as_ref()?.fault.as_ref().filter(|fault| fault.cause == Cause::Damaged)

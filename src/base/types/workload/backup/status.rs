@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::coverage::Gap;
+use super::coverage::{Cost, Gap};
 use super::repository::{Listed, Part};
 use super::{BackupSettings, BackupState, Cause, Method};
 use crate::base::types::{NodeId, Timestamp};
@@ -36,6 +36,9 @@ pub struct PartStatus {
     pub services: BTreeSet<String>,
     /// `None` for the swarm, and with a gap.
     pub method: Option<Method>,
+    /// Why it is saved daily although the default is hourly.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub daily_because: Option<Cost>,
     /// Why it is not saved, even while backups are on.
     pub gap: Option<Gap>,
     pub state: Option<BackupState>,

@@ -8,10 +8,11 @@ use super::key::KeyFile;
 use super::list;
 use super::source::SourceArgs;
 use super::trial::Trial;
-use crate::base::types::Expect;
+use crate::base::types::api::Filter;
 use crate::base::types::labels::schedule::{Schedule, time_zone};
 use crate::base::types::workload::backup::repository::Location;
-use crate::base::types::workload::backup::{BackupSettings, Retention};
+use crate::base::types::workload::backup::{BackupSettings, HOURLY_LEVEL, Retention};
+use crate::base::types::{Expect, Kind, Object};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{DONE, Ended, Failure};
@@ -26,7 +27,7 @@ pub struct EnableArgs {
     repository: Option<String>,
     #[command(flatten)]
     source: SourceArgs,
-    /// When backups are made, as five cron fields [default: 0 3 * * *]
+    /// When backups are made, as five cron fields [default: hourly, and daily for a part whose backup is costly]
     #[arg(long, value_name = "CRON", value_parser = schedule)]
     schedule: Option<String>,
     /// The time zone of the schedules, such as Europe/Berlin [default: UTC]
@@ -68,6 +69,11 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
     let (location, key) = args.read_files(stored.is_some(), is_json)?;
     let before = stored.as_ref().map(|stored| stored.value.clone()).unwrap_or_default();
     let (mut settings, mut nodes) = (args.apply(before.clone()), Vec::new());
+    if stored.is_none() || args.unset.contains(&Setting::Schedule) {
+        let knows_it = |object: Object| matches!(object, Object::Cluster(it) if it.feature_level >= HOURLY_LEVEL);
+        let clusters = context.client.list_as(Kind::Cluster, &Filter::default(), false, context.timeout, knows_it)?;
+        settings.is_hourly = clusters.contains(&true);
+    }
     // A schedule can be changed while the repository is away.
     if location != Location::default() || !args.names_settings() {
         let status = context.client.backup_status(false, context.timeout)?;

@@ -6,7 +6,7 @@ use super::{claim_name, find, not_found, with_hint};
 use crate::base::sys::order::Order as _;
 use crate::base::types::duration::{ago, short_duration};
 use crate::base::types::size::binary_size;
-use crate::base::types::workload::backup::coverage::{DEFAULT_CHECK_SCHEDULE, DEFAULT_SCHEDULE, Gap};
+use crate::base::types::workload::backup::coverage::{DEFAULT_CHECK_SCHEDULE, Gap};
 use crate::base::types::workload::backup::repository::{Listed, Part};
 use crate::base::types::workload::backup::status::{BackupStatus, PartStatus};
 use crate::base::types::workload::backup::{Method, Work};
@@ -90,6 +90,7 @@ pub fn document(status: &BackupStatus) -> Value {
             "node": node(part),
             "services": part.services,
             "method": part.method,
+            "daily_because": part.daily_because,
             "state": state_word(status, part),
             "age_seconds": part.age_ms.map(|ms| ms / 1000),
             "last_good": part.last_good().map(|copy| copy_row(status, copy)),
@@ -118,7 +119,7 @@ pub fn document(status: &BackupStatus) -> Value {
         "enabled": settings.is_some(),
         "standby": status.is_on_standby,
         "repository": settings.map(|it| &it.location.shown),
-        "schedule": settings.map(|it| it.schedule.as_deref().unwrap_or(DEFAULT_SCHEDULE)),
+        "schedule": settings.map(|it| it.usual_schedule()),
         "time_zone": settings.map(|it| it.time_zone.as_deref().unwrap_or("UTC")),
         "check_schedule": settings.map(|it| it.check_schedule.as_deref().unwrap_or(DEFAULT_CHECK_SCHEDULE)),
         "keep": settings.map(|it| it.keep),
@@ -151,7 +152,7 @@ pub fn summary(status: &BackupStatus) -> String {
     };
     let schedule = format!(
         "{} ({}); check at {}",
-        settings.schedule.as_deref().unwrap_or(DEFAULT_SCHEDULE),
+        settings.usual_schedule(),
         settings.time_zone.as_deref().unwrap_or("UTC"),
         settings.check_schedule.as_deref().unwrap_or(DEFAULT_CHECK_SCHEDULE)
     );
@@ -196,6 +197,13 @@ pub fn pause(copy: &Listed) -> Option<String> {
 fn notes(status: &BackupStatus) -> String {
     let mut notes = Vec::new();
     for part in status.saved() {
+        if let Some(cost) = part.daily_because {
+            let why = cost.text();
+            notes.push(format!(
+                "{} is saved daily, because {why}; the label skep.backup.schedule sets other times",
+                part.name
+            ));
+        }
         let generation = part.state.as_ref().map(|state| state.generation);
         let loss = part.last_good().and_then(|copy| copy.loss);
         if let Some(loss) = loss.filter(|loss| loss.is_recent(status.now) && Some(loss.generation) == generation) {
