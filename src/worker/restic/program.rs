@@ -49,6 +49,11 @@ impl Restic {
         show(self.version)
     }
 
+    /// An older restic stores the target of a link as a JSON string, and so replaces the bytes that are not UTF-8.
+    pub fn keeps_any_link_target(&self) -> bool {
+        self.version >= [0, 16, 0]
+    }
+
     /// For the job that holds the node's lock: it uses the cache that outlives jobs.
     pub fn share_cache(&mut self) {
         self.scratch.share_cache();

@@ -25,6 +25,8 @@ pub struct Baseline<'a> {
     /// A tmpfs writes nothing back, so its mapped files may change at any time.
     is_in_memory: bool,
     pub size: Size,
+    /// The first symbolic link whose target is not UTF-8.
+    pub odd_link: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,6 +44,7 @@ impl<'a> Baseline<'a> {
     pub fn take(top: &'a Path, go_on: GoOn<'_>) -> io::Result<Self> {
         let (wall_ms, uptime_ms, file, mut size) = (clock_ms(), uptime_ms(), File::open(top)?, Size::default());
         rustix::fs::syncfs(&file)?;
+        let mut odd_link = None;
         walk(top, &mut |entry| {
             let bytes = if entry.kind() == FileType::RegularFile { entry.stat.stx_size } else { 0 };
             (size.entries, size.bytes) = (size.entries + 1, size.bytes.saturating_add(bytes));
@@ -50,10 +53,16 @@ impl<'a> Baseline<'a> {
                 // It takes the lock that a write holds. The answer does not matter.
                 let _ = entry.open().and_then(|file| rustix::fs::seek(file, SeekFrom::Data(0)));
             }
+            if entry.kind() == FileType::Symlink
+                && odd_link.is_none()
+                && rustix::fs::readlinkat(entry.dir, entry.name, Vec::new()).is_ok_and(|it| it.to_str().is_err())
+            {
+                odd_link = Some(format!("{:.200}", entry.path.to_string_lossy()));
+            }
             go_on()
         })?;
         let is_in_memory = rustix::fs::fstatfs(&file)?.f_type == TMPFS_MAGIC;
-        Ok(Self { top, wall_ms, uptime_ms, is_in_memory, size })
+        Ok(Self { top, wall_ms, uptime_ms, is_in_memory, size, odd_link })
     }
 
     /// Whether no file and no directory can have changed since. The writers must be paused.

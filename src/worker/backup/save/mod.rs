@@ -15,6 +15,7 @@ mod walk;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use self::changes::Baseline;
 use super::command;
@@ -50,6 +51,7 @@ pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {
             repository,
             parent,
             previous,
+            garbled_link: OnceLock::new(),
         });
     }
     let time = Timestamp(wall_ms());
@@ -106,6 +108,7 @@ struct Item<'a> {
     parent: Option<String>,
     /// The newest good copy of this swarm, or else of the one that it comes from.
     previous: Option<Listed>,
+    garbled_link: OnceLock<String>,
 }
 
 struct Copied {
@@ -204,7 +207,13 @@ impl Item<'_> {
     }
 
     fn baseline(&self) -> Result<Baseline<'_>, Fault> {
-        Baseline::take(&self.source.path, &|| self.go_on()).map_err(self.failed("read"))
+        let baseline = Baseline::take(&self.source.path, &|| self.go_on()).map_err(self.failed("read"))?;
+        if !self.job.restic.keeps_any_link_target()
+            && let Some(link) = &baseline.odd_link
+        {
+            self.garbled_link.get_or_init(|| link.clone());
+        }
+        Ok(baseline)
     }
 
     fn touch_recent(&self, baseline: &Baseline<'_>) -> Result<(), Fault> {
@@ -247,6 +256,7 @@ impl Item<'_> {
             is_file: self.source.path.is_file(),
             settings: contents.settings.clone(),
             owners: contents.owners,
+            garbled_link: self.garbled_link.get().cloned(),
             top: top.map(|it| Ownership { uid: it.uid(), gid: it.gid(), mode: it.mode() & 0o7777 }),
             ..Listed::default()
         }

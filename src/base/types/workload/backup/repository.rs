@@ -136,12 +136,24 @@ pub struct Listed {
     /// The largest recent loss before this copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loss: Option<Loss>,
+    /// The first symbolic link whose target the restic of that node could not store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub garbled_link: Option<String>,
     /// The services and targets at which its writers had data in anonymous volumes. The copy lacks that data.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub anonymous: BTreeSet<(String, String)>,
 }
 
 impl Listed {
+    pub fn link_warning(&self) -> Option<String> {
+        let Self { name, hostname, .. } = self;
+        let link = self.garbled_link.as_ref()?;
+        Some(format!(
+            "the copy of {name} has wrong targets for links that are not UTF-8, such as {link}; restic 0.16 or later on \
+             {hostname} saves them"
+        ))
+    }
+
     /// Whether a wrong clock has dated it. It must not count as newer than all the copies that follow.
     pub const fn is_ahead(&self, now: Timestamp) -> bool {
         const TOLERANCE_MS: u64 = 10 * 60_000;

@@ -204,6 +204,7 @@ fn notes(status: &BackupStatus) -> String {
                 part.name
             ));
         }
+        notes.extend(part.last_good().and_then(Listed::link_warning));
         let generation = part.state.as_ref().map(|state| state.generation);
         let loss = part.last_good().and_then(|copy| copy.loss);
         if let Some(loss) = loss.filter(|loss| loss.is_recent(status.now) && Some(loss.generation) == generation) {

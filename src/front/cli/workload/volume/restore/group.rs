@@ -146,6 +146,7 @@ impl Group {
                 Fate::Restored(copy) => {
                     lines.push(format!("  {name}: {}", describe_copy(copy)));
                     warnings.extend(doubts(copy, first.map(|(_, it)| it)).map(|it| format!("the copy of {name} {it}")));
+                    warnings.extend(copy.link_warning());
                     let loss = copy.loss.filter(|loss| loss.is_recent(Timestamp(wall_ms())));
                     warnings.extend(
                         loss.map(|loss| format!("this copy is from after a loss: {}", loss.describe(&copy.name))),
