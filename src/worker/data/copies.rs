@@ -10,8 +10,8 @@
 //!           old                              replaced
 //! ```
 //!
-//! Invariants: a record is durable before its directory has data. Only [`Copies::delete_replaced`] deletes data that a task
-//! has seen.
+//! Invariants: a record is durable before its directory has data. Only [`Copies::delete_replaced`] deletes the last copy of data
+//! that a task has seen.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -23,6 +23,7 @@ use rustix::fs::{CWD, FlockOperation, RenameFlags, XattrFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
+use super::mount_point;
 use super::paths::is_empty;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::files::{RealDisk, replace};
@@ -33,6 +34,7 @@ use crate::base::types::record;
 use crate::base::types::workload::volumes::path_of;
 use crate::base::types::workload::volumes::transfer::Replaced;
 use crate::worker::oci::bundle::VOLUMES_DIR;
+use crate::worker::oci::copy_up::copy_volume;
 use crate::worker::oci::volumes::disk_usage;
 
 /// The copies of one name, which no other process changes while this exists.
@@ -112,6 +114,20 @@ impl Copies {
         moved.and(kept)
     }
 
+    /// Moves a replaced copy to an area on another file system, and returns its new place. After an error it is where it was.
+    pub fn relocate(&self, kept: &Path, area: &Area) -> io::Result<PathBuf> {
+        let staged = Staged { copies: self, record: self.begin(area)? };
+        let place = staged.record.dir.join(OLD);
+        copy_volume(kept, &staged.path())?;
+        fs::rename(staged.path(), &place)?;
+        sync_parent(&place)?;
+        for record in self.own().iter().filter(|record| kept.starts_with(&record.dir)) {
+            // What cannot be deleted stays listed.
+            let _ = record.delete();
+        }
+        Ok(place)
+    }
+
     fn begin(&self, area: &Area) -> io::Result<Record> {
         let id = format!("{:016x}", OsEntropy.next_u64());
         let (file, dir) = (self.dir.join(format!("{id}.json")), area.dir.join(format!("{}{id}", area.prefix)));
@@ -160,6 +176,10 @@ impl Staged<'_> {
         replace(&RealDisk, &file_of(dir, name, GENERATION), generation.to_string().as_bytes())?;
         (self.record.installs, self.record.at_ms) = (Some(new.symlink_metadata()?.ino()), wall_ms());
         self.record.save()?;
+        if self.record.dir.parent() == Some(contents) {
+            mount_point::exchange(&new, contents, &old)?;
+            return self.record.settle();
+        }
         match rustix::fs::renameat_with(CWD, &new, CWD, contents, RenameFlags::EXCHANGE) {
             Ok(()) => fs::rename(&new, &old)?,
             // Older versions of ZFS have no exchange.

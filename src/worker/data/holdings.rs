@@ -9,7 +9,7 @@ use rustix::fs::{AtFlags, CWD, StatxFlags};
 
 use super::containers::text;
 use super::copies::{Area, Copies, records_dir};
-use super::paths::{Place, is_empty};
+use super::paths::{INNER_COPY_PREFIX, Place, is_empty};
 use super::stores::{Contents, Store, StoreKind, Stores};
 use crate::base::http::encode_path;
 use crate::base::sys::order::Order as _;
@@ -121,6 +121,9 @@ impl<'a> Holdings<'a> {
     /// Where to stage the data that is to take the place of [`Self::mounted`]. Creates nothing.
     pub fn area(&self) -> Result<Area, String> {
         if let Some(holding) = &self.mounted {
+            if holding.path.is_dir() && is_mount_point(&holding.path) {
+                return Ok(Area { dir: holding.path.clone(), prefix: INNER_COPY_PREFIX.to_owned() });
+            }
             return self.area_of(holding);
         }
         if let Some(path) = self.subject.path() {
@@ -168,7 +171,7 @@ impl<'a> Holdings<'a> {
     }
 
     fn area_of(&self, Holding { path, store, .. }: &Holding<'_>) -> Result<Area, String> {
-        if path.parent().is_none_or(|parent| mount_of(parent).0 != mount_of(path).0) {
+        if is_mount_point(path) {
             return Err(format!(
                 "{} is a mount point, which cannot be replaced; mount the disk above it, or put the data into a new volume \
                  (with --as in a restore) and copy it by hand",
@@ -226,7 +229,11 @@ fn owners_in(store: &Store) -> Result<Owners, String> {
     Ok(remapped(root_of(store)?).unwrap_or_default())
 }
 
-fn beside(path: &Path) -> Result<Area, String> {
+fn is_mount_point(path: &Path) -> bool {
+    path.parent().is_none_or(|parent| mount_of(parent).0 != mount_of(path).0)
+}
+
+pub fn beside(path: &Path) -> Result<Area, String> {
     let (dir, name) = path.parent().zip(path.file_name()).ok_or_else(|| format!("{} has no name", path.display()))?;
     Ok(Area { dir: dir.to_owned(), prefix: format!(".{:.50}.skep-", name.to_string_lossy()) })
 }

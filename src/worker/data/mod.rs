@@ -19,6 +19,7 @@
 //! | `stores` | **locates a volume**, and knows which store the tasks use |
 //! | `anonymous` | lists volumes without a name, and gives their data to a named one |
 //! | `unlisted` | the writers that no engine of the node lists |
+//! | `mount_point` | replaces the contents of a mount point |
 //! | `copies` | stages a volume's new contents, puts them in place, and keeps what they replace |
 //! | `holdings` | what the node has under one name, who uses it, and where a copy can be made |
 //! | `transfer` | serves an export, an import or a move, and replaces data for a restore |
@@ -30,6 +31,7 @@ mod containers;
 mod copies;
 pub mod disks;
 mod holdings;
+mod mount_point;
 mod paths;
 mod source;
 pub mod stores;

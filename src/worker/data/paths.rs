@@ -145,7 +145,14 @@ impl Place {
 
 /// A directory that cannot be read may have data.
 pub fn is_empty(dir: &Path) -> bool {
-    fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none())
+    fs::read_dir(dir).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(|entry| !is_data(&entry))))
+}
+
+/// The top of a disk also has the empty directory of `fsck`, and the copies that skep makes inside a mount point.
+pub fn is_data(entry: &fs::DirEntry) -> bool {
+    let name = entry.file_name();
+    let is_of_fsck = name == "lost+found" && fs::read_dir(entry.path()).is_ok_and(|mut found| found.next().is_none());
+    !is_of_fsck && !name.to_string_lossy().starts_with(INNER_COPY_PREFIX)
 }
 
 pub fn is_network_file_system(kind: &str) -> bool {
@@ -154,5 +161,6 @@ pub fn is_network_file_system(kind: &str) -> bool {
 
 const NETWORK_FILE_SYSTEMS: &str = "nfs nfs4 cifs smb3 ceph ceph-fuse glusterfs lustre beegfs gpfs afs gfs2 ocfs2 davfs sshfs \
                                     rclone s3fs gcsfuse juicefs seaweedfs mfs";
+pub const INNER_COPY_PREFIX: &str = ".skep-copy-";
 /// As the kernel's.
 const MAX_LINKS: u32 = 40;

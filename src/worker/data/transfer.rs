@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::copies::{self, Copies, Staged};
-use super::holdings::Holdings;
+use super::holdings::{Holdings, beside};
 use super::paths::is_empty;
 use super::stores::Stores;
 use crate::base::image::space::check_space;
@@ -83,7 +83,12 @@ pub fn replace<E>(
     };
     let install = |found: &Holdings<'_>| {
         found.check_unused().and_then(|()| check_replaceable(found, staging))?;
-        let mut kept = staged.install(&found.create()?, generation).map_err(cannot("put the data in place"))?;
+        let contents = found.create()?;
+        let mut kept = staged.install(&contents, generation).map_err(cannot("put the data in place"))?;
+        // Inside a mount point the tasks would see the former data. It stays there only if the disk above has no room.
+        if let Some(inside) = kept.as_ref().filter(|kept| kept.starts_with(&contents)) {
+            kept = copies.relocate(inside, &beside(&contents)?).ok().or(kept);
+        }
         for other in &found.others {
             kept = found.set_aside(other, &copies)?.or(kept);
         }

@@ -1,0 +1,57 @@
+//! Replaces the contents of a directory that is a mount point, which no rename can replace as a whole.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::Path;
+
+use super::paths::is_data;
+
+/// Moves the entries of `point` into the new directory `old`, and those of `new` into their place. All are on one file system.
+///
+/// It takes a rename for each entry. An error undoes them, and a crash between two deletes nothing.
+pub fn exchange(new: &Path, point: &Path, old: &Path) -> io::Result<()> {
+    fs::create_dir(old)?;
+    take_owner_and_mode(old, point)?;
+    if let Err(error) = move_entries(point, old) {
+        return move_entries(old, point).and(Err(error));
+    }
+    if let Err(error) = move_entries(new, point) {
+        move_entries(point, new)?;
+        return move_entries(old, point).and(Err(error));
+    }
+    take_owner_and_mode(point, new)?;
+    Ok(rustix::fs::syncfs(File::open(point)?)?)
+}
+
+fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
+    let entries: Vec<fs::DirEntry> = fs::read_dir(from)?.collect::<io::Result<_>>()?;
+    for entry in entries.into_iter().filter(is_data) {
+        fs::rename(entry.path(), to.join(entry.file_name()))?;
+    }
+    Ok(())
+}
+
+fn take_owner_and_mode(dir: &Path, model: &Path) -> io::Result<()> {
+    let model = fs::metadata(model)?;
+    chown(dir, Some(model.uid()), Some(model.gid()))?;
+    fs::set_permissions(dir, model.permissions())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_data_changes_places_and_the_directory_of_fsck_stays() {
+        let point = tempfile::tempdir().unwrap();
+        let at = |path: &str| point.path().join(path);
+        for dir in ["lost+found", "former", ".skep-copy-1/new/restored", ".skep-copy-1/new/lost+found"] {
+            fs::create_dir_all(at(dir)).unwrap();
+        }
+        exchange(&at(".skep-copy-1/new"), point.path(), &at(".skep-copy-1/old")).unwrap();
+        let found = ["restored", "lost+found", ".skep-copy-1/old/former", "former"].map(|path| at(path).exists());
+        assert_eq!(found, [true, true, true, false]);
+    }
+}
