@@ -94,9 +94,10 @@ impl Copies {
         self.own().iter().filter(|record| record.replaced().is_none()).try_for_each(Record::delete)
     }
 
-    /// Returns how many there were.
-    pub fn delete_replaced(&self) -> io::Result<usize> {
-        let records = self.own();
+    /// Deletes the copy at `path`, or without one all of them. Returns how many there were.
+    pub fn delete_replaced(&self, path: Option<&Path>) -> io::Result<usize> {
+        let mut records = self.own();
+        records.retain(|record| path.is_none_or(|path| path.starts_with(&record.dir)));
         records.iter().try_for_each(Record::delete).map(|()| records.len())
     }
 
@@ -121,10 +122,8 @@ impl Copies {
         copy_volume(kept, &staged.path())?;
         fs::rename(staged.path(), &place)?;
         sync_parent(&place)?;
-        for record in self.own().iter().filter(|record| kept.starts_with(&record.dir)) {
-            // What cannot be deleted stays listed.
-            let _ = record.delete();
-        }
+        // What cannot be deleted stays listed.
+        let _ = self.delete_replaced(Some(kept));
         Ok(place)
     }
 
@@ -249,8 +248,9 @@ pub fn list(data_dir: &Path) -> Vec<Replaced> {
     records(&records_dir(data_dir)).into_iter().filter_map(describe).collect()
 }
 
-pub fn newest_replaced(data_dir: &Path, name: &str) -> Option<PathBuf> {
-    records(&records_dir(data_dir)).iter().rev().filter(|record| record.name == name).find_map(Record::replaced)
+/// Returns the replaced copies of one name, oldest first.
+pub fn replaced(data_dir: &Path, name: &str) -> Vec<PathBuf> {
+    records(&records_dir(data_dir)).iter().filter(|record| record.name == name).filter_map(Record::replaced).collect()
 }
 
 /// It is also the area of the node's own volumes.
@@ -340,7 +340,7 @@ mod tests {
         assert_eq!(kept(), [("1".into(), false), ("2".into(), false), ("killed".into(), true)]);
         copies.delete_unfinished().unwrap();
         assert_eq!(kept(), [("1".into(), false), ("2".into(), false)]);
-        assert_eq!((copies.delete_replaced().unwrap(), kept()), (2, Vec::new()));
+        assert_eq!((copies.delete_replaced(None).unwrap(), kept()), (2, Vec::new()));
         assert_eq!((read(&contents), generation(dir, "v"), generation(dir, "other")), ("3".into(), 8, 0));
     }
 }

@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::io::{self, BufRead, Read};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::Mode;
 use rustix::process::umask;
@@ -37,10 +37,12 @@ pub fn transfer(data_dir: &Path, setup: &StoreSetup, action: &Action, stream: &S
             Action::Write { subject, staging } => node.write(subject, staging),
             Action::Retire { subject, generation } => node.retire(subject, *generation).map_err(refused),
             Action::ListReplaced => Ok(json!(copies::list(data_dir))),
-            Action::DeleteReplaced { name } => {
-                let deleted = Copies::lock(data_dir, name).and_then(|copies| copies.delete_replaced());
-                deleted.map(Value::from).map_err(failed("delete the copies"))
+            Action::DeleteReplaced { name } => node.delete(name, None),
+            Action::ReadCopy { subject, path } => {
+                let known = copies::replaced(data_dir, &subject.name);
+                node.send(subject, known.into_iter().find(|copy| copy == Path::new(path)))
             }
+            Action::DeleteCopy { name, path } => node.delete(name, Some(Path::new(path))),
         }
     };
     serve().map_or_else(Message::Failed, |answer| Message::Json(answer.to_string()))
@@ -139,9 +141,18 @@ impl Node<'_> {
         let path = match origin {
             Origin::Mounted => self.look(subject, |found| Ok(found.mounted.as_ref().map(|it| it.path.clone()))),
             Origin::OtherStore => self.look(subject, |found| Ok(found.others.first().map(|it| it.path.clone()))),
-            Origin::Replaced => Ok(copies::newest_replaced(self.data_dir, &subject.name)),
+            Origin::Replaced => Ok(copies::replaced(self.data_dir, &subject.name).pop()),
         };
-        let path = path.map_err(refused)?.ok_or_else(|| Status::new(Code::NotFound, "the node has no such copy"))?;
+        self.send(subject, path.map_err(refused)?)
+    }
+
+    fn delete(&self, name: &str, path: Option<&Path>) -> Result<Value, Status> {
+        let deleted = Copies::lock(self.data_dir, name).and_then(|copies| copies.delete_replaced(path));
+        deleted.map(Value::from).map_err(failed("delete the copies"))
+    }
+
+    fn send(&self, subject: &Subject, path: Option<PathBuf>) -> Result<Value, Status> {
+        let path = path.ok_or_else(|| Status::new(Code::NotFound, "the node has no such copy"))?;
         self.stream.send(&Message::Accepted)?;
         let mut output = Outgoing { stream: self.stream, hasher: Xxh3::new() };
         let file_name = Path::new(&subject.name).file_name().unwrap_or_default();

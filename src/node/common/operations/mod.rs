@@ -300,13 +300,14 @@ fn user_action(name: String, edit: &Edit) -> Action {
 }
 
 fn transfer_action(action: &transfer::Action) -> Rule {
-    use transfer::Action::{DeleteReplaced, Inspect, ListReplaced, Retire, Write};
+    use transfer::Action::{DeleteCopy, DeleteReplaced, Inspect, ListReplaced, ReadCopy, Retire, Write};
     let (verb, name) = match action {
         Inspect { .. } | ListReplaced => return (Administer, None),
-        transfer::Action::Read { subject, .. } => ("exports", &subject.name),
+        transfer::Action::Read { subject, .. } | ReadCopy { subject, .. } => ("exports", &subject.name),
         Write { subject, .. } => ("imports", &subject.name),
         Retire { subject, .. } => ("sets aside", &subject.name),
         DeleteReplaced { name } => ("deletes the replaced copies of", name),
+        DeleteCopy { name, .. } => ("deletes a replaced copy of", name),
     };
     named(Administer, verb, "the volume", name.clone())
 }

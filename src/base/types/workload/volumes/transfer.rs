@@ -21,6 +21,8 @@ use crate::base::types::workload::survey::Writer;
 
 /// The feature level that the swarm and both nodes need.
 pub const LEVEL: u32 = 5;
+/// The feature level from which a single replaced copy can be chosen.
+pub const COPY_LEVEL: u32 = 6;
 /// A hold that is not renewed for this long ends.
 pub const LEASE_MS: u64 = 15_000;
 
@@ -137,6 +139,10 @@ pub enum Action {
     ListReplaced,
     /// Deletes the replaced copies. Answered with the `Json` of their number.
     DeleteReplaced { name: String },
+    /// As `Read`, for the replaced copy with this [`Replaced::path`]. It needs [`COPY_LEVEL`].
+    ReadCopy { subject: Subject, path: String },
+    /// As `DeleteReplaced`, for that copy alone. It needs [`COPY_LEVEL`].
+    DeleteCopy { name: String, path: String },
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -293,6 +299,14 @@ pub struct Replaced {
     pub size_bytes: u64,
     /// It is what an interrupted transfer has staged, and replaces nothing.
     pub is_unfinished: bool,
+}
+
+impl Replaced {
+    /// Returns the end of the random name of its directory.
+    pub fn id(&self) -> &str {
+        let (dir, _) = self.path.rsplit_once('/').unwrap_or_default();
+        dir.get(dir.len().saturating_sub(8)..).unwrap_or(dir)
+    }
 }
 
 /// Whether both names are of paths, and `inner` is `outer` or lies below it.

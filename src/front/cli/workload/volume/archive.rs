@@ -38,6 +38,9 @@ pub struct ExportArgs {
     /// Read the newest copy that a move, an import or a restore has replaced
     #[arg(long)]
     replaced: bool,
+    /// Read this copy from `skep volume ls --replaced` instead of the newest
+    #[arg(long, requires = "replaced")]
+    id: Option<String>,
     /// Show no progress
     #[arg(short, long)]
     quiet: bool,
@@ -81,8 +84,13 @@ fn write_archive(session: &mut Session<'_>, args: &ExportArgs) -> Result<(), Fai
     }
     let name = resolve_name(session.context, &args.volume)?;
     let named = args.node.as_deref().map(|node| Peer::named(session.context, node)).transpose()?;
+    let mut chosen_path = None;
     let source = match named {
-        _ if args.replaced => replaced::node_of_newest(session.context, &name, named)?,
+        _ if args.replaced => {
+            let (peer, copy) = replaced::choose(session.context, &name, args.id.as_deref(), named)?;
+            chosen_path = args.id.is_some().then_some(copy.path);
+            peer
+        }
         Some(peer) => peer,
         None => locate(session.context, &name)?.ok_or_else(not_found)?,
     };
@@ -103,7 +111,12 @@ fn write_archive(session: &mut Session<'_>, args: &ExportArgs) -> Result<(), Fai
         session
             .warn(&format!("{name} is in use, so the archive may be inconsistent; stop its services for a sound one"));
     }
-    let (stream, mut hasher, mut bytes) = (source.open(Action::Read { subject, origin })?, Xxh3::new(), 0);
+    let stream = source.open(match chosen_path {
+        Some(path) => Action::ReadCopy { subject, path },
+        None => Action::Read { subject, origin },
+    })?;
+    let mut hasher = Xxh3::new();
+    let mut bytes = 0;
     loop {
         let data = match source.receive(&stream)? {
             Message::Data(data) => data,

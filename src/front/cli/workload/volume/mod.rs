@@ -82,6 +82,9 @@ pub enum VolumeCommand {
         /// Delete only the copies that moves, imports and restores have replaced
         #[arg(long)]
         replaced: bool,
+        /// Delete only this copy from `skep volume ls --replaced`
+        #[arg(long, requires = "replaced")]
+        id: Option<String>,
         /// Do not ask
         #[arg(long)]
         yes: bool,
@@ -102,8 +105,10 @@ pub fn volume(context: &mut CommandContext, command: &VolumeCommand) -> Ended {
         VolumeCommand::Release { volume, node, yes, write } => {
             release(context, volume, node.clone(), *yes, write).map_err(cannot("release volume", volume))?;
         }
-        VolumeCommand::Rm { volumes, replaced: false, yes } => remove(context, volumes, *yes)?,
-        VolumeCommand::Rm { volumes, replaced: true, yes } => replaced::remove(context, volumes, *yes)?,
+        VolumeCommand::Rm { volumes, replaced: false, yes, .. } => remove(context, volumes, *yes)?,
+        VolumeCommand::Rm { volumes, replaced: true, id, yes } => {
+            replaced::remove(context, volumes, id.as_deref(), *yes)?
+        }
     }
     DONE
 }

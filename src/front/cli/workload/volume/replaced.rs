@@ -8,10 +8,13 @@ use super::nodes::{Peer, ask_each, history, resolve_name, subject};
 use super::session::Session;
 use crate::base::sys::order::Order as _;
 use crate::base::types::size::binary_size;
-use crate::base::types::workload::volumes::transfer::{Action, Replaced, Retired, Step, Subject};
+use crate::base::types::workload::backup::BackupState;
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::volumes::transfer::{Action, COPY_LEVEL, Replaced, Retired, Step, Subject};
 use crate::base::types::workload::volumes::{Claim, PLACE_PREFIX};
-use crate::base::types::{Code, Timestamp};
+use crate::base::types::{Code, Role, Timestamp};
 use crate::front::cli::workload::service::cannot;
+use crate::front::command::backup_jobs::nodes;
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
@@ -89,6 +92,7 @@ pub fn list(context: &mut CommandContext, is_quiet: bool) -> Result<(), Failure>
         let (state, at) = (if copy.is_unfinished { "unfinished" } else { "replaced" }, Timestamp(copy.replaced_ms));
         let mut row =
             json!({ "name": copy.name, "node": peer.hostname, "state": state, "since": at, "path": copy.path });
+        row["id"] = copy.id().into();
         if is_json {
             (row["size_bytes"], row["node_id"]) = (json!(copy.size_bytes), json!(peer.id));
         } else {
@@ -103,11 +107,17 @@ pub fn list(context: &mut CommandContext, is_quiet: bool) -> Result<(), Failure>
         ("SIZE", "size"),
         ("SINCE", "since"),
         ("PATH", "path"),
+        ("ID", "id"),
     ];
     context.out.rows(&columns, &Vec::<Value>::from_iter(copies.iter().map(row))).map(drop)
 }
 
-pub fn remove(context: &mut CommandContext, names: &[String], is_confirmed: bool) -> Result<(), Failure> {
+pub fn remove(
+    context: &mut CommandContext,
+    names: &[String],
+    id: Option<&str>,
+    is_confirmed: bool,
+) -> Result<(), Failure> {
     let resolve = |name: &String| resolve_name(context, name).map_err(cannot("remove the copies of", name));
     let names = names.iter().map(resolve).collect::<Result<BTreeSet<_>, _>>()?;
     let mut session = Session::new(context, false);
@@ -116,6 +126,17 @@ pub fn remove(context: &mut CommandContext, names: &[String], is_confirmed: bool
     let peers = Peer::all(context)?;
     let mut copies = copies(context, peers);
     copies.retain(|(_, copy)| names.contains(&copy.name));
+    if let Some(id) = id {
+        copies = vec![with_id(context, copies, id)?];
+    }
+    for name in &names {
+        let state = context.client.record::<BackupState>(Part::of_claim(name).as_str(), false, context.timeout)?;
+        if state.is_some_and(|state| state.value.awaits_load_from.is_some()) {
+            let text =
+                format!("{name} awaits a dump that has not been loaded, so a replaced copy may be its ONLY data");
+            warn(context.out.json, &clean(&text));
+        }
+    }
     let line = |(peer, copy): &(Peer, Replaced)| {
         let (Replaced { name, path, .. }, size) = (copy, binary_size(copy.size_bytes));
         let since = word(&json!(Timestamp(copy.replaced_ms)));
@@ -127,9 +148,12 @@ pub fn remove(context: &mut CommandContext, names: &[String], is_confirmed: bool
     let text = Vec::from_iter(copies.iter().map(line)).join("\n");
     question::ask(&text, is_confirmed || copies.is_empty(), context.out.json, std::io::stdin().lock())?;
     let mut done = BTreeSet::new();
-    for (peer, Replaced { name, .. }) in copies.iter().filter(|(peer, copy)| done.insert((peer.id, &copy.name))) {
-        peer.ask::<usize>(Action::DeleteReplaced { name: name.clone() })
-            .map_err(cannot("remove the copies of", name))?;
+    for (peer, Replaced { name, path, .. }) in copies.iter().filter(|(peer, copy)| done.insert((peer.id, &copy.name))) {
+        let action = match id {
+            Some(_) => Action::DeleteCopy { name: name.clone(), path: path.clone() },
+            None => Action::DeleteReplaced { name: name.clone() },
+        };
+        peer.ask::<usize>(action).map_err(cannot("remove the copies of", name))?;
     }
     for name in names.iter().filter(|name| copies.iter().all(|(_, copy)| copy.name != **name)) {
         warn(context.out.json, &clean(&format!("no node has shown a replaced copy of {name}")));
@@ -142,13 +166,37 @@ pub fn remove(context: &mut CommandContext, names: &[String], is_confirmed: bool
     deleted.into_iter().try_for_each(|name| context.out.line(name).map(drop))
 }
 
-/// `only` restricts the search to one node.
-pub fn node_of_newest(context: &mut CommandContext, name: &str, only: Option<Peer>) -> Result<Peer, Failure> {
+/// Returns the copy with this id, or without one the newest. `only` restricts the search to one node.
+pub fn choose(
+    context: &mut CommandContext,
+    name: &str,
+    id: Option<&str>,
+    only: Option<Peer>,
+) -> Result<(Peer, Replaced), Failure> {
     let peers = only.map_or_else(|| Peer::all(context), |peer| Ok(vec![peer]))?;
-    let own = copies(context, peers).into_iter().filter(|(_, copy)| copy.name == name && !copy.is_unfinished);
-    own.max_by_key(|(_, copy)| copy.replaced_ms).map(|(peer, _)| peer).ok_or_else(|| {
-        Failure::refused(Code::NotFound, "it has no replaced copy").with_hint("`skep volume ls --replaced` lists them")
-    })
+    let mut own = copies(context, peers);
+    own.retain(|(_, copy)| copy.name == name && !copy.is_unfinished);
+    if let Some(id) = id {
+        return with_id(context, own, id);
+    }
+    if own.len() > 1 {
+        let text = format!("this is the newest of {} replaced copies; {LISTED}, and --id chooses one", own.len());
+        warn(context.out.json, &text);
+    }
+    own.pop().ok_or_else(|| Failure::refused(Code::NotFound, "it has no replaced copy").with_hint(LISTED))
+}
+
+fn with_id(context: &mut CommandContext, copies: Vec<(Peer, Replaced)>, id: &str) -> Result<(Peer, Replaced), Failure> {
+    let (peer, copy) = copies.into_iter().find(|(_, copy)| copy.id() == id).ok_or_else(|| {
+        Failure::refused(Code::NotFound, format!("it has no replaced copy with the id {id:.40}")).with_hint(LISTED)
+    })?;
+    let mut involved = nodes(context)?.into_iter().filter(|node| node.id == peer.id || node.role == Role::Manager);
+    if let Some(old) = involved.find(|node| node.description.feature_level() < Some(COPY_LEVEL)) {
+        let why = format!("node {} has a skep too old for --id", old.description.hostname);
+        let hint = format!("upgrade it; the copy is in {} on {}", copy.path, peer.hostname);
+        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(hint));
+    }
+    Ok((peer, copy))
 }
 
 /// In order of name and age. Warns of each node that does not answer.
@@ -163,3 +211,5 @@ fn copies(context: &CommandContext, peers: Vec<Peer>) -> Vec<(Peer, Replaced)> {
     all.order_by_key(|(_, copy)| (copy.name.clone(), copy.replaced_ms));
     all
 }
+
+const LISTED: &str = "`skep volume ls --replaced` lists them";
