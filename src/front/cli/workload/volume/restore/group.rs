@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::{Value, json};
+
 use super::super::nodes::{Peer, subject};
 use super::super::relocate::owners_differ;
 use super::super::replaced;
@@ -23,6 +25,8 @@ pub struct Group {
     pub intent: Intent,
     pub plan: Plan,
     pub target: Peer,
+    /// Where the target keeps the replaced data of each name, once the group is installed.
+    pub kept: BTreeMap<String, String>,
     /// The volume whose copy is restored under the intent's name.
     trial_of: Option<Subject>,
     /// Without the claims that stay as they are.
@@ -55,7 +59,7 @@ impl Group {
         trial_of: Option<Subject>,
     ) -> Result<Self, Failure> {
         let (plan, up) = (session.plan(&intent)?, Peer::up(session.context)?);
-        let mut group = Self { intent, plan, target, trial_of, members: Vec::new() };
+        let mut group = Self { intent, plan, target, kept: BTreeMap::new(), trial_of, members: Vec::new() };
         let saved = || group.plan.claims.iter().filter(|claim| copies.contains_key(&claim.name));
         let mut members = Vec::new();
         for claim in &group.plan.claims {
@@ -131,6 +135,24 @@ impl Group {
         self.members.iter().filter_map(|member| Some((&member.claim.name, member.copy()?)))
     }
 
+    /// Returns the command's result for programs.
+    pub fn document(&self) -> Value {
+        let node = &self.target.hostname;
+        json!({ "name": self.intent.name, "node": node, "volumes": self.rows(), "services": self.plan.users })
+    }
+
+    pub fn rows(&self) -> Vec<Value> {
+        let row = |(name, copy): (&String, &Listed)| {
+            let replaced = self.kept.get(name);
+            json!({ "name": name, "id": copy.snapshot, "time": copy.time, "replaced": replaced })
+        };
+        self.copies().map(row).collect()
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.plan.claims.iter().any(|claim| claim.name == name)
+    }
+
     /// What is about to happen, and the warnings that go with it.
     pub fn describe(&self) -> (Vec<String>, Vec<String>) {
         let (hostname, first) = (&self.target.hostname, self.copies().find(|(name, _)| **name == self.intent.name));
@@ -178,8 +200,8 @@ impl Group {
         (lines, warnings)
     }
 
-    /// The tasks run on until all data is staged. Returns where the target keeps the replaced data of each name.
-    pub fn install(&mut self, session: &mut Session<'_>) -> Result<BTreeMap<String, String>, Failure> {
+    /// The tasks run on until all data is staged.
+    pub fn install(&mut self, session: &mut Session<'_>) -> Result<(), Failure> {
         let restored = || self.members.iter().filter_map(|member| Some((member, member.copy()?)));
         let size = |copy: &Listed| if self.is_loaded(copy) { 0 } else { copy.size_bytes };
         let (mut expected_bytes, mut staged) = (restored().map(|(_, copy)| size(copy)).sum::<u64>(), Vec::new());
@@ -208,14 +230,14 @@ impl Group {
                 dump::mark(session, &member.claim.name, copy, from)?;
             }
         }
-        let kept =
+        self.kept =
             session.commit(staged, self.members.iter().map(|it| (it.claim.name.clone(), it.exists())).collect())?;
         for member in &self.members {
             if !member.copy().is_some_and(|copy| self.is_loaded(copy)) {
                 dump::clear(session, &member.claim.name)?;
             }
         }
-        Ok(kept)
+        Ok(())
     }
 
     /// Takes the names from the copies that the former nodes have.

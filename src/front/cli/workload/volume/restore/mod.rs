@@ -7,13 +7,13 @@
 pub mod dump;
 mod group;
 mod job;
+mod lost_node;
 pub mod pick;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal as _, stdin};
 
 use clap::Args;
-use serde_json::json;
 
 use self::group::Group;
 use self::pick::Moment;
@@ -35,7 +35,11 @@ use crate::manager::backup::not_enabled;
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
     /// A volume, or a path that a stack mounts
-    volume: String,
+    #[arg(required_unless_present = "from_node")]
+    volume: Option<String>,
+    /// Restore everything that this lost node had
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["volume", "trial", "only"])]
+    from_node: Option<String>,
     /// The node that gets the data [default: the volume's own, or if that is lost one that suits its services]
     #[arg(long)]
     node: Option<String>,
@@ -61,7 +65,32 @@ pub struct RestoreArgs {
 
 pub fn run(context: &mut CommandContext, args: &RestoreArgs) -> Result<(), Failure> {
     let mut session = Session::new(context, args.quiet);
-    let (group, kept) = restore(&mut session, args).map_err(cannot("restore volume", &args.volume))?;
+    if let Some(node) = &args.from_node {
+        return lost_node::run(&mut session, node, args).map_err(cannot("restore the volumes of node", node));
+    }
+    let volume = args.volume.as_deref().expect("clap requires it without --from-node");
+    let groups = restore(&mut session, volume, args).map_err(cannot("restore volume", volume))?;
+    finish(&mut session, &groups, args)?;
+    let first = &groups[0];
+    let mut document = first.document();
+    document["volumes"] = groups.iter().flat_map(Group::rows).collect();
+    let out = &mut session.context.out;
+    if out.json { out.document(&document) } else { out.line(&first.intent.name) }.map(drop)
+}
+
+/// Loads the dumps, and waits for the services. One group's services may need those of another.
+fn finish(session: &mut Session<'_>, groups: &[Group], args: &RestoreArgs) -> Result<(), Failure> {
+    let mut services = BTreeSet::new();
+    let mut result = Ok(());
+    for group in groups {
+        result = result.and(start(session, group, args).map(|started| services.extend(started)));
+    }
+    result?;
+    if args.detach || services.is_empty() { Ok(()) } else { session.await_services(&services) }
+}
+
+/// Returns the services that can run now.
+fn start(session: &mut Session<'_>, group: &Group, args: &RestoreArgs) -> Result<BTreeSet<String>, Failure> {
     let (name, target) = (&group.intent.name, &group.target);
     if args.trial.is_some() {
         session.note(&format!(
@@ -72,19 +101,13 @@ pub fn run(context: &mut CommandContext, args: &RestoreArgs) -> Result<(), Failu
     } else if session.context.client.record::<Standby>(Standby::KEY, false, session.context.timeout)?.is_some() {
         session.note("the swarm is on standby; `skep backup resume` starts the tasks, and loads dumps");
     } else {
-        let loaded = group.dumps().map(|(name, copy)| dump::load(&mut session, name, copy, target, kept.get(name)));
+        let loaded = group.dumps().map(|(name, copy)| dump::load(session, name, copy, target, group.kept.get(name)));
         Vec::from_iter(loaded).into_iter().collect::<Result<(), _>>()?;
         let services = session.able_to_run(name, &group.plan, target);
         session.note_host_ports(&services, target);
-        if !args.detach {
-            session.await_services(&services)?;
-        }
+        return Ok(services);
     }
-    let row = |(name, copy): (&String, &Listed)| json!({ "name": name, "id": copy.snapshot, "time": copy.time, "replaced": kept.get(name) });
-    let volumes = Vec::from_iter(group.copies().map(row));
-    let document = json!({ "name": name, "node": target.hostname, "volumes": volumes, "services": group.plan.users });
-    let out = &mut session.context.out;
-    if out.json { out.document(&document) } else { out.line(name) }.map(drop)
+    Ok(BTreeSet::new())
 }
 
 /// Brings `names` and all that is tied to them to `node` in one change, without a question and without waiting for tasks. A
@@ -106,29 +129,63 @@ pub fn restore_claims(
         let intent = Intent { restored: names.iter().cloned().collect(), ..Intent::restore(name, node, true) };
         let target = Peer::named(session.context, &node.to_string())?;
         let mut group = Group::new(&mut session, intent, target, &copies, None)?;
-        if group.is_empty() { Ok(()) } else { group.install(&mut session).map(drop) }
+        if group.is_empty() { Ok(()) } else { group.install(&mut session) }
     };
     attempt().map_err(cannot("restore volume", name))
 }
 
-fn restore(session: &mut Session<'_>, args: &RestoreArgs) -> Result<(Group, BTreeMap<String, String>), Failure> {
-    let (name, timeout) = (resolve_name(session.context, &args.volume)?, session.context.timeout);
+/// Returns the group of `volume` first.
+fn restore(session: &mut Session<'_>, volume: &str, args: &RestoreArgs) -> Result<Vec<Group>, Failure> {
+    let name = resolve_name(session.context, volume)?;
+    let mut groups = vec![prepare(session, &name, args, None)?];
+    let together = format!("These belong together; --only restores {name} alone.");
+    let remark = (groups[0].copies().count() > 1).then_some(together);
+    confirm(session, &groups, remark, args.yes || args.trial.is_some())?;
+    install(session, &mut groups)?;
+    Ok(groups)
+}
+
+fn install(session: &mut Session<'_>, groups: &mut [Group]) -> Result<(), Failure> {
+    for group in groups {
+        group.install(session)?;
+        group.retire(session);
+    }
+    Ok(())
+}
+
+/// Chooses the node and the copies for a volume and all that is tied to it. It changes nothing.
+///
+/// `beside` is the copy of another volume that an id in `--at` has named.
+fn prepare(
+    session: &mut Session<'_>,
+    name: &str,
+    args: &RestoreArgs,
+    beside: Option<&Listed>,
+) -> Result<Group, Failure> {
+    let timeout = session.context.timeout;
     session.context.client.record::<BackupSettings>(BackupSettings::KEY, false, timeout)?.ok_or_else(not_enabled)?;
     if let Some(new) = &args.trial {
-        check_unused_name(session.context, new, &name)?;
+        check_unused_name(session.context, new, name)?;
     }
     let intent_for = |node| match &args.trial {
         Some(new) => Intent::restore(new, node, false),
-        None => Intent::restore(&name, node, !args.only),
+        None => Intent::restore(name, node, !args.only),
     };
-    let (target, own) = find_target(session, &name, args.node.as_deref(), &intent_for)?;
+    let (target, own) = find_target(session, name, args.node.as_deref(), &intent_for)?;
     let (mut intent, states) =
         (intent_for(target.id), session.context.client.records::<BackupState>("", false, timeout)?);
     let states = Vec::from_iter(states.into_iter().map(|state| state.value));
     let lineages = lineages(session.context, &states);
-    let last_good = Vec::from_iter(states.into_iter().filter_map(|state| state.last_good));
-    let first = pick::choose(&own, &lineages, args.at.as_ref()).ok_or_else(|| no_copy(&name, &own))?;
-    if let Some(warning) = pick::clock_warning(&name, &own) {
+    // The last copy of a volume that a label leaves out may be of any age, so only naming that volume restores it.
+    let (left_out, saved): (Vec<_>, Vec<_>) = states.into_iter().partition(|state| state.is_left_out);
+    let is_left_out = |name: &str| left_out.iter().any(|state| state.part == Part::of_claim(name));
+    let last_good: Vec<Listed> = saved.into_iter().filter_map(|state| state.last_good).collect();
+    let first = match beside {
+        Some(other) => pick::companion(&own, &lineages, args.at.as_ref(), other),
+        None => pick::choose(&own, &lineages, args.at.as_ref()),
+    };
+    let first = first.ok_or_else(|| no_copy(name, &own))?;
+    if let Some(warning) = pick::clock_warning(name, &own) {
         session.warn(&warning);
     }
     if pick::is_foreign(first, &own, &lineages) {
@@ -148,7 +205,7 @@ fn restore(session: &mut Session<'_>, args: &RestoreArgs) -> Result<(Group, BTre
             }
         }
         for claim in session.plan(&intent)?.claims {
-            if !copies.contains_key(&claim.name) {
+            if !copies.contains_key(&claim.name) && !is_left_out(&claim.name) {
                 let all = list(session, &target, &claim.name)?;
                 if all.is_empty() && last_good.iter().any(|copy| copy.name == claim.name) {
                     return Err(missing_copy(&claim.name, &target));
@@ -161,17 +218,14 @@ fn restore(session: &mut Session<'_>, args: &RestoreArgs) -> Result<(Group, BTre
     }
     let trial_of = args.trial.as_ref().map(|_| {
         // The plan only tells which store the tasks use.
-        let plan = session.context.client.plan_transfer(&Intent::import(&name, target.id, target.id), timeout);
-        subject(&name, plan.ok().as_ref())
+        let plan = session.context.client.plan_transfer(&Intent::import(name, target.id, target.id), timeout);
+        subject(name, plan.ok().as_ref())
     });
-    let mut group = Group::new(session, intent, target, &copies, trial_of)?;
+    let group = Group::new(session, intent, target, &copies, trial_of)?;
     if args.trial.is_some() && !group.plan.users.is_empty() {
         return Err(in_use(&group.intent.name, &format!("{} mounts it", listed(&group.plan.users))));
     }
-    confirm(session, &group, args.yes || args.trial.is_some())?;
-    let kept = group.install(session)?;
-    group.retire(session);
-    Ok((group, kept))
+    Ok(group)
 }
 
 /// The node that gets the data, and the copies as it lists them. That also shows that it can reach the repository.
@@ -258,11 +312,15 @@ fn lineages(context: &CommandContext, states: &[BackupState]) -> Vec<String> {
     [context.client.hello().lineage.to_string()].into_iter().chain(of_swarm).collect()
 }
 
-fn confirm(session: &mut Session<'_>, group: &Group, is_confirmed: bool) -> Result<(), Failure> {
-    let (mut lines, warnings) = group.describe();
-    if group.copies().count() > 1 {
-        lines.push(format!("These belong together; --only restores {} alone.", group.intent.name));
-    }
+fn confirm(
+    session: &mut Session<'_>,
+    groups: &[Group],
+    remark: Option<String>,
+    is_confirmed: bool,
+) -> Result<(), Failure> {
+    let (lines, warnings): (Vec<_>, Vec<_>) = groups.iter().map(Group::describe).unzip();
+    let lines: Vec<String> = lines.into_iter().flatten().chain(remark).collect();
+    let warnings = warnings.concat();
     let is_asked = !is_confirmed && stdin().is_terminal();
     if !is_asked {
         lines.iter().for_each(|line| session.note(line));
