@@ -5,6 +5,7 @@ use std::path::Path;
 
 use crate::base::types::labels::{
     BACKUP, BACKUP_DUMP, BACKUP_DUMP_VOLUME, BACKUP_EXCLUDE, BACKUP_LOAD, BACKUP_MAX_PAUSE, BACKUP_PATHS,
+    REPLICATED_VOLUMES,
 };
 use crate::base::types::object::{Mount, MountKind, ServiceSpec};
 use crate::base::types::workload::backup::Method;
@@ -37,6 +38,10 @@ pub fn dump(spec: &ServiceSpec) -> Result<Option<(&Mount, Commands)>, Status> {
         Choice::By(Method::Dump) if spec.mode.is_job() => {
             return refuse(BACKUP_DUMP.key, "a job has no task in which a dump could run", "remove the label");
         }
+        Choice::By(Method::Dump) if REPLICATED_VOLUMES.of(labels) => {
+            let why = "with skep.volumes.replicated, a restore would load a dump into each replica";
+            return refuse(BACKUP_DUMP.key, why, "remove the labels of the dump; the files are then saved");
+        }
         Choice::By(Method::Dump) => {}
         Choice::By(_) | Choice::Unset => {
             return refuse(BACKUP.key, "it contradicts skep.backup.dump", "remove one of the two");
@@ -67,6 +72,10 @@ pub fn is_wanted_path(labels: &BTreeMap<String, String>, mount: &Mount) -> bool 
 
 pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let (labels, mut warnings) = (&spec.annotations.labels, Vec::new());
+    if REPLICATED_VOLUMES.of(labels) && !written(spec).iter().any(|mount| mount.source.contains(".Task.Slot")) {
+        let key = REPLICATED_VOLUMES.key;
+        warnings.push(format!("label {key} has no effect: no volume has {{{{.Task.Slot}}}} in its name"));
+    }
     let Some(first) = labels.keys().find(|key| key.starts_with(BACKUP.key)) else { return warnings };
     let mut ignored = |what: &str, why: &str| warnings.push(format!("label {what:.120} has no effect: {why}"));
     let (choice, mounts) = (Choice::of(labels), spec.task.container().map_or(&[][..], |it| &it.mounts));

@@ -25,6 +25,7 @@ pub mod mounts;
 pub mod overlap;
 mod places;
 pub mod presence;
+pub mod replicas;
 pub mod search;
 mod servers;
 pub mod stacks;

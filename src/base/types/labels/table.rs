@@ -305,6 +305,20 @@ table! {
         page: Some("reference/compose.md#where-a-service-runs"),
     };
 
+    REPLICATED_VOLUMES: bool = Label {
+        key: "skep.volumes.replicated",
+        reader: Reader::new(boolean, || false),
+        level: 6,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "true|false",
+        example: "true",
+        default: "false",
+        help: "The replicas copy their data from each other. A lost one starts empty on request, and a restore takes all together.",
+        set_by: None,
+        page: Some("guides/replication.md"),
+    };
+
     DOCKER_SOCKET: bool = Label {
         key: docker_socket::LABEL,
         reader: Reader::protection(|text| keyword(text, docker_socket::READ_ONLY)),

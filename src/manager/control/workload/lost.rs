@@ -6,28 +6,33 @@ use crate::base::types::object::{NodeState, Task, TaskState};
 use crate::base::types::workload::backup::BackupState;
 use crate::base::types::workload::backup::repository::Part;
 use crate::base::types::workload::details::TaskCause;
+use crate::base::types::workload::volumes::paths::quoted;
 use crate::base::types::workload::volumes::transfer::Intent;
 use crate::base::types::workload::volumes::{Claim, vanished};
 use crate::base::types::{NodeId, Selector, Timestamp};
 use crate::consensus::store::State;
+use crate::manager::volumes::replicas;
 use crate::manager::{backup, records, volumes};
 
 /// The command that restores lost data.
 pub(crate) struct Remedy {
     /// When to run it, and the command.
     text: String,
-    copy_time: Timestamp,
+    /// `None` if the command starts a replica empty.
+    copy_time: Option<Timestamp>,
 }
 
 impl Remedy {
     /// For a text that is read later.
     pub fn dated(&self) -> String {
-        format!("{} brings back its copy of {:.16} UTC", self.text, self.copy_time.to_string().replace('T', " "))
+        let Some(copy_time) = self.copy_time else { return self.text.clone() };
+        format!("{} brings back its copy of {:.16} UTC", self.text, copy_time.to_string().replace('T', " "))
     }
 }
 
 pub(super) fn advice(state: &State, now_ms: u64, task: &Task) -> Option<String> {
     let Remedy { text, copy_time } = remedy(state, task)?;
+    let Some(copy_time) = copy_time else { return Some(text) };
     Some(format!("{text} brings back its copy of {} ago", short_duration(now_ms.saturating_sub(copy_time.0))))
 }
 
@@ -37,8 +42,10 @@ pub(crate) fn remedy(state: &State, task: &Task) -> Option<Remedy> {
     if backup::is_on_standby(state) {
         return None;
     }
+    let replicated = replicated_volumes(state, task);
     volumes::claims(state, task).iter().find_map(|claim| {
-        let (name, copy) = (&claim.name, backups(state, claim)?.last_good?);
+        let name = &claim.name;
+        let copy_time = if replicated.contains(name) { None } else { Some(backups(state, claim)?.last_good?.time) };
         let (case, node) = match state.node(claim.node) {
             None => (format!("{name} was on a removed node"), other_node(state, claim)),
             Some(node) if node.status.state == NodeState::Down => {
@@ -49,8 +56,29 @@ pub(crate) fn remedy(state: &State, task: &Task) -> Option<Remedy> {
             Some(_) => return None,
         };
         let node = node.and_then(|id| reference(state, id)).unwrap_or_else(|| "NODE".to_owned());
-        Some(Remedy { text: format!("{case}: `skep volume restore {name} --node {node}`"), copy_time: copy.time })
+        let is_of_set = task.service_id.and_then(|id| state.service(id)).is_some_and(replicas::is_set);
+        let text = if copy_time.is_none() {
+            let commands: Vec<String> =
+                replicated.iter().map(|name| format!("`skep volume release {name} --node {node}`")).collect();
+            format!("{case}: {} starts this replica empty, and it copies from the others", commands.join(" with "))
+        } else if is_of_set {
+            format!("{case}: `skep volume restore {}`", quoted(name))
+        } else {
+            format!("{case}: `skep volume restore {} --node {node}`", quoted(name))
+        };
+        Some(Remedy { text, copy_time })
     })
+}
+
+/// Returns the task's volumes that it can copy from another replica whose node is up.
+fn replicated_volumes(state: &State, task: &Task) -> Vec<String> {
+    let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return Vec::new() };
+    let own = replicas::of_slot(service, task.slot);
+    let has_data = |name: &String| {
+        let claim = volumes::find(state, name).filter(|claim| claim.exists);
+        claim.and_then(|claim| state.node(claim.node)).is_some_and(|node| node.status.state != NodeState::Down)
+    };
+    if replicas::all(service).iter().any(|name| !own.contains(name) && has_data(name)) { own } else { Vec::new() }
 }
 
 /// Says that a volume of the task was emptied for a dump which has not been loaded.

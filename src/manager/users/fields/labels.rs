@@ -97,6 +97,8 @@ mod tests {
         &BACKUP_PATHS,
         &BACKUP_SCHEDULE,
         &DEVICES,
+        // It decides what a restore brings back.
+        &REPLICATED_VOLUMES,
         // Such a volume gets no backup.
         &DISPOSABLE_VOLUMES,
         &DOCKER_SOCKET,

@@ -128,7 +128,7 @@ impl Run<'_> {
         let attempted = if is_stopped { "stop service" } else { "start service" };
         let written = self
             .lease
-            .write(self.context, |client, timeout| set_label(client, timeout, &service.id.to_string(), is_stopped));
+            .write(self.context, |client, timeout| set_stopped(client, timeout, &service.id.to_string(), is_stopped));
         let written = written.map_err(cannot(attempted, name))?;
         let action = if written.is_some() { verb } else { "keep" };
         if self.context.out.json {
@@ -142,7 +142,7 @@ impl Run<'_> {
 }
 
 /// Changes nothing else, also if somebody writes the service meanwhile.
-fn set_label(
+pub fn set_stopped(
     client: &mut Client,
     timeout: Duration,
     id: &str,

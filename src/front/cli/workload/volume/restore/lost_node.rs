@@ -4,7 +4,8 @@ use super::super::nodes::Peer;
 use super::super::session::Session;
 use super::group::Group;
 use super::pick::Moment;
-use super::{RestoreArgs, confirm, finish, install, prepare};
+use super::sets::Set;
+use super::{RestoreArgs, Siblings, confirm, finish, install, prepare};
 use crate::base::types::Code;
 use crate::base::types::workload::backup::BackupState;
 use crate::base::types::workload::backup::repository::Part;
@@ -23,14 +24,15 @@ pub fn run(session: &mut Session<'_>, node: &str, args: &RestoreArgs) -> Result<
         let state = states.iter().map(|stored| &stored.value).find(|state| state.part == Part::of_claim(name));
         state.is_some_and(|state| !state.is_left_out && (state.last_good.is_some() || state.former.is_some()))
     };
+    let replicated: Vec<String> = Set::all(session.context)?.into_iter().flat_map(|set| set.volumes).collect();
     let mut groups: Vec<Group> = Vec::new();
-    for name in names.iter().filter(|name| is_saved(name)) {
+    for name in names.iter().filter(|name| is_saved(name) && !replicated.contains(name)) {
         if !groups.iter().any(|group| group.has(name)) {
-            groups.push(prepare(session, name, args, None).map_err(cannot("restore volume", name))?);
+            groups.push(prepare(session, name, args, &Siblings::default()).map_err(cannot("restore volume", name))?);
         }
     }
     for name in names.iter().filter(|name| !groups.iter().any(|group| group.has(name))) {
-        let why = "has no backup";
+        let why = if replicated.contains(name) { "is a replica, and is not restored alone" } else { "has no backup" };
         let target = args.node.as_deref().unwrap_or("NODE");
         session
             .warn(&format!("{name} {why}; `skep volume release {} --node {target}` lets it start empty", quoted(name)));

@@ -9,6 +9,7 @@ mod group;
 mod job;
 mod lost_node;
 pub mod pick;
+mod sets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal as _, stdin};
@@ -17,6 +18,7 @@ use clap::Args;
 
 use self::group::Group;
 use self::pick::Moment;
+use self::sets::Set;
 use super::nodes::{Peer, ask_each, history, resolve_name, subject};
 use super::session::{Session, listed};
 use crate::base::sys::order::Order as _;
@@ -61,6 +63,15 @@ pub struct RestoreArgs {
     /// Show no progress
     #[arg(short, long)]
     quiet: bool,
+}
+
+/// What was chosen for the other replicas of a set.
+#[derive(Default)]
+struct Siblings {
+    /// The copy that an id in `--at` has named.
+    copy: Option<Listed>,
+    /// A lost replica goes to another node than these, if it can.
+    nodes: Vec<NodeId>,
 }
 
 pub fn run(context: &mut CommandContext, args: &RestoreArgs) -> Result<(), Failure> {
@@ -137,7 +148,11 @@ pub fn restore_claims(
 /// Returns the group of `volume` first.
 fn restore(session: &mut Session<'_>, volume: &str, args: &RestoreArgs) -> Result<Vec<Group>, Failure> {
     let name = resolve_name(session.context, volume)?;
-    let mut groups = vec![prepare(session, &name, args, None)?];
+    let sets = if args.trial.is_none() { Set::all(session.context)? } else { Vec::new() };
+    if let Some(set) = sets.iter().find(|set| set.volumes.contains(&name)) {
+        return set.restore(session, &name, args);
+    }
+    let mut groups = vec![prepare(session, &name, args, &Siblings::default())?];
     let together = format!("These belong together; --only restores {name} alone.");
     let remark = (groups[0].copies().count() > 1).then_some(together);
     confirm(session, &groups, remark, args.yes || args.trial.is_some())?;
@@ -154,14 +169,7 @@ fn install(session: &mut Session<'_>, groups: &mut [Group]) -> Result<(), Failur
 }
 
 /// Chooses the node and the copies for a volume and all that is tied to it. It changes nothing.
-///
-/// `beside` is the copy of another volume that an id in `--at` has named.
-fn prepare(
-    session: &mut Session<'_>,
-    name: &str,
-    args: &RestoreArgs,
-    beside: Option<&Listed>,
-) -> Result<Group, Failure> {
+fn prepare(session: &mut Session<'_>, name: &str, args: &RestoreArgs, siblings: &Siblings) -> Result<Group, Failure> {
     let timeout = session.context.timeout;
     session.context.client.record::<BackupSettings>(BackupSettings::KEY, false, timeout)?.ok_or_else(not_enabled)?;
     if let Some(new) = &args.trial {
@@ -171,7 +179,7 @@ fn prepare(
         Some(new) => Intent::restore(new, node, false),
         None => Intent::restore(name, node, !args.only),
     };
-    let (target, own) = find_target(session, name, args.node.as_deref(), &intent_for)?;
+    let (target, own) = find_target(session, name, args.node.as_deref(), &siblings.nodes, &intent_for)?;
     let (mut intent, states) =
         (intent_for(target.id), session.context.client.records::<BackupState>("", false, timeout)?);
     let states = Vec::from_iter(states.into_iter().map(|state| state.value));
@@ -180,7 +188,7 @@ fn prepare(
     let (left_out, saved): (Vec<_>, Vec<_>) = states.into_iter().partition(|state| state.is_left_out);
     let is_left_out = |name: &str| left_out.iter().any(|state| state.part == Part::of_claim(name));
     let last_good: Vec<Listed> = saved.into_iter().filter_map(|state| state.last_good).collect();
-    let first = match beside {
+    let first = match &siblings.copy {
         Some(other) => pick::companion(&own, &lineages, args.at.as_ref(), other),
         None => pick::choose(&own, &lineages, args.at.as_ref()),
     };
@@ -233,6 +241,7 @@ fn find_target(
     session: &mut Session<'_>,
     name: &str,
     named: Option<&str>,
+    taken: &[NodeId],
     intent_for: &dyn Fn(NodeId) -> Intent,
 ) -> Result<(Peer, Vec<Listed>), Failure> {
     let claim = history(session.context, name)?.filter(|it| !it.is_place());
@@ -246,7 +255,9 @@ fn find_target(
         return Ok((target, copies));
     }
     let mut lacking = None;
-    for target in suitable_nodes(session.context, name, intent_for)? {
+    let mut suitable = suitable_nodes(session.context, name, intent_for)?;
+    suitable.order_by_key(|peer| taken.contains(&peer.id));
+    for target in suitable {
         match try_list(session, &target, name)? {
             Err(fault) if fault.cause == Cause::NoRestic => {
                 lacking = lacking.or(Some(failure_on(&target.hostname, fault)))

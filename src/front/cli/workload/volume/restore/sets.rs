@@ -1,0 +1,94 @@
+//! Restores all slots of a service with `skep.volumes.replicated`, while none of them runs.
+//!
+//! The service is stopped by its label, which outlasts the command. So an interrupted restore never leaves old and new members
+//! running together.
+
+use super::super::nodes::history;
+use super::super::session::Session;
+use super::group::Group;
+use super::pick::Moment;
+use super::{RestoreArgs, Siblings, confirm, install, prepare};
+use crate::base::types::Code;
+use crate::base::types::api::Filter;
+use crate::base::types::labels::STOPPED;
+use crate::base::types::object::Service;
+use crate::front::cli::workload::service::cannot;
+use crate::front::cli::workload::stack::set_stopped;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::Failure;
+use crate::manager::volumes::{replicas, slots};
+
+pub struct Set {
+    service: String,
+    pub volumes: Vec<String>,
+}
+
+impl Set {
+    pub fn all(context: &mut CommandContext) -> Result<Vec<Self>, Failure> {
+        let mut sets = Vec::new();
+        for summary in context.client.services(&Filter::default(), false, context.timeout)? {
+            let volumes = claimed_volumes(context, &summary.service)?;
+            if !volumes.is_empty() {
+                sets.push(Self { service: summary.service.spec.annotations.name, volumes });
+            }
+        }
+        Ok(sets)
+    }
+
+    /// Returns the group of `name` first.
+    pub fn restore(&self, session: &mut Session<'_>, name: &str, args: &RestoreArgs) -> Result<Vec<Group>, Failure> {
+        let service = &self.service;
+        if args.only || args.node.is_some() {
+            let node = args.node.as_deref().unwrap_or("NODE");
+            let why = format!("the replicas of {service} copy each other, so none is restored alone");
+            return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(format!(
+                "for a lost replica, `skep volume release {name} --node {node}` starts it empty; without --only and \
+                 --node, all replicas go back to their copies"
+            )));
+        }
+        let mut groups = vec![prepare(session, name, args, &Siblings::default())?];
+        let mut siblings = Siblings::default();
+        if let Some(Moment::Id(_)) = args.at {
+            siblings.copy = groups[0].copies().find(|(own, _)| *own == name).map(|(_, copy)| copy.clone());
+        }
+        for other in &self.volumes {
+            if !groups.iter().any(|group| group.has(other)) {
+                siblings.nodes = groups.iter().map(|group| group.target.id).collect();
+                groups.push(prepare(session, other, args, &siblings).map_err(cannot("restore volume", other))?);
+            }
+        }
+        let remark =
+            format!("The replicas of {service} copy each other, so ALL of them stop now, and go back together.");
+        confirm(session, &groups, Some(remark), args.yes)?;
+
+        let start = format!("`skep service update --label-rm {} {service}` starts it", STOPPED.key);
+        let was_running = set_stopped(&mut session.context.client, session.context.timeout, service, true)?.is_some();
+        session.note(&format!("{service} is stopped; if this is interrupted, run the command again"));
+        install(session, &mut groups).inspect_err(|_| {
+            session.warn(&format!("{service} stays stopped until all replicas are restored; run the command again"));
+        })?;
+        if was_running {
+            set_stopped(&mut session.context.client, session.context.timeout, service, false)?;
+        } else {
+            session.warn(&format!("{service} was stopped before, and stays so; {start}"));
+        }
+        Ok(groups)
+    }
+}
+
+/// A set that was scaled to 0 for the restore still has the claims of its slots.
+fn claimed_volumes(context: &mut CommandContext, service: &Service) -> Result<Vec<String>, Failure> {
+    if !slots(service).is_empty() {
+        return Ok(replicas::all(service));
+    }
+    let mut volumes = Vec::new();
+    for slot in 1.. {
+        let own = replicas::of_slot(service, slot);
+        let Some(first) = own.first() else { break };
+        if history(context, first)?.is_none_or(|claim| claim.is_place()) {
+            break;
+        }
+        volumes.extend(own);
+    }
+    Ok(volumes)
+}
