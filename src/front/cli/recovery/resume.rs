@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::args::ResumeArgs;
-use super::successors::{Lost, Plan, Swarm};
+use super::successors::{Lost, Plan, Swarm, tied_node};
 use crate::base::sys::time::{monotonic, wall_ms};
 use crate::base::types::api::{Filter, Write};
 use crate::base::types::duration::ago;
@@ -32,6 +32,7 @@ use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
 use crate::front::command::output::warn;
 use crate::front::command::question;
+use crate::front::stack::NODE_CONSTRAINT;
 use crate::manager::constraint::host;
 use crate::manager::https;
 
@@ -213,6 +214,13 @@ fn rebuild(
     }
     for (name, to) in successors().flat_map(|(lost, to)| lost.volumes.iter().map(move |name| (name, to))) {
         restore_claims(context, std::slice::from_ref(name), to, copies)?;
+    }
+    for (lost, to) in successors() {
+        for service in swarm.services.iter().filter(|service| tied_node(service) == Some(lost.id)) {
+            let mut spec = service.spec.clone();
+            spec.task.placement.get_or_insert_default().constraints = vec![format!("{NODE_CONSTRAINT}{to}")];
+            context.client.update_service(&service.id.to_string(), spec, None, context.timeout)?;
+        }
     }
     for lost in plan.lost.iter().filter(|lost| lost.node.is_some()) {
         context.client.write(Write::RemoveNode { node: lost.id.to_string(), force: true }, context.timeout)?;

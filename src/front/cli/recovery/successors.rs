@@ -12,6 +12,7 @@ use crate::base::types::workload::volumes::VolumeSummary;
 use crate::base::types::{Code, NodeId, Role};
 use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
+use crate::front::stack::NODE_CONSTRAINT;
 use crate::manager::constraint::{Constraint, has_platform};
 
 /// The swarm on standby, as the command has read it.
@@ -79,7 +80,7 @@ impl Swarm {
         for former in &mut lost {
             let labels = former.node.iter().flat_map(|node| node.spec.annotations.labels.clone());
             former.labels = labels.collect();
-            if former.volumes.is_empty() && former.labels.is_empty() {
+            if former.volumes.is_empty() && former.labels.is_empty() && self.users(former).next().is_none() {
                 continue;
             }
             let id = given.get(&former.id).copied().map_or_else(|| self.choose(former, &nodes, &given), Ok)?;
@@ -91,8 +92,9 @@ impl Swarm {
         }
         let is_placed = |service: &Service| {
             let mut bound = lost.iter().filter(|it| self.users(it).any(|user| user.id == service.id));
-            let suits_successor = |it: &Lost| nodes.iter().any(|node| given[&it.id] == node.id && suits(service, node));
-            nodes.iter().chain(&kept).any(|node| suits(service, node)) && bound.all(suits_successor)
+            let suits_successor =
+                |it: &Lost| nodes.iter().any(|node| given[&it.id] == node.id && self.suits(service, node));
+            nodes.iter().chain(&kept).any(|node| self.suits(service, node)) && bound.all(suits_successor)
         };
         let unplaced = self.services.iter().filter(|it| !is_placed(it)).map(|it| it.spec.annotations.name.clone());
         let unplaced = unplaced.collect();
@@ -126,14 +128,15 @@ impl Swarm {
 
     /// A node that suits the services with the former node's volumes once it has its labels, and succeeds the fewest others.
     fn choose(&self, former: &Lost, nodes: &[Node], given: &BTreeMap<NodeId, NodeId>) -> Result<NodeId, Failure> {
-        let is_fit = |node: &&Node| {
-            let mut labelled = (*node).clone();
+        let can_run = |service: &Service, node: &Node| {
+            let mut labelled = node.clone();
             labelled.spec.annotations.labels = former.labels.clone();
             labelled.spec.annotations.labels.extend(node.spec.annotations.labels.clone());
-            let has_executor =
-                |it: &Service| node.description.executor(it.spec.task.executor()) != ExecutorState::Missing;
-            node.spec.availability == Availability::Active
-                && self.users(former).all(|service| suits(service, &labelled) && has_executor(service))
+            let has_executor = node.description.executor(service.spec.task.executor()) != ExecutorState::Missing;
+            has_executor && self.suits(service, &labelled)
+        };
+        let is_fit = |node: &&Node| {
+            node.spec.availability == Availability::Active && self.users(former).all(|service| can_run(service, node))
         };
         let rank = |node: &&Node| {
             let has_other_role = former.node.as_ref().is_some_and(|it| it.role != node.role);
@@ -142,7 +145,13 @@ impl Swarm {
         let only = nodes.first().filter(|_| nodes.len() == 1);
         nodes.iter().filter(is_fit).min_by_key(rank).or(only).map(|node| node.id).ok_or_else(|| {
             let name = clean(&former.name);
-            Failure::refused(Code::FailedPrecondition, format!("no node suits the services with volumes on {name}"))
+            let why = match self.users(former).find(|service| !nodes.iter().any(|node| can_run(service, node))) {
+                Some(service) => {
+                    format!("no node suits {}, which has volumes on {name}", service.spec.annotations.name)
+                }
+                None => format!("no node suits the services with volumes on {name}"),
+            };
+            Failure::refused(Code::FailedPrecondition, why)
                 .with_hint(format!("join a node with that name, or name one with --map {name}=NODE"))
         })
     }
@@ -150,12 +159,23 @@ impl Swarm {
     fn users<'a>(&'a self, former: &'a Lost) -> impl Iterator<Item = &'a Service> {
         let volumes = self.volumes.iter().filter(|volume| volume.claim.node == former.id);
         let names = BTreeSet::from_iter(volumes.flat_map(|volume| &volume.services));
-        self.services.iter().filter(move |service| names.contains(&service.spec.annotations.name))
+        self.services.iter().filter(move |service| {
+            names.contains(&service.spec.annotations.name) || tied_node(service) == Some(former.id)
+        })
+    }
+
+    /// A tie to a former node passes to that node's successor.
+    fn suits(&self, service: &Service, node: &Node) -> bool {
+        let is_tied = tied_node(service).is_some_and(|id| self.standby.former_nodes.contains_key(&id));
+        let is_allowed = is_tied || Constraint::of(&service.spec.task).iter().all(|it| it.holds(node));
+        is_allowed && has_platform(&service.spec.task, node)
     }
 }
 
-fn suits(service: &Service, node: &Node) -> bool {
-    Constraint::of(&service.spec.task).iter().all(|it| it.holds(node)) && has_platform(&service.spec.task, node)
+/// Returns the node of a service whose only constraint is that node's id. A deploy writes it for a port at one address.
+pub fn tied_node(service: &Service) -> Option<NodeId> {
+    let [constraint] = &service.spec.task.placement.as_ref()?.constraints[..] else { return None };
+    constraint.strip_prefix(NODE_CONSTRAINT)?.parse().ok()
 }
 
 fn is_named(id: NodeId, name: &str, reference: &str) -> bool {
@@ -226,6 +246,7 @@ mod tests {
             (&[m, w], "node.labels.disk==ssd", "w"),
             (&[m, w], "node.role==manager", "m"),
             (&[m], "node.hostname==a", "m !db"),
+            (&[m], &format!("node.id=={}", NodeId(1)), "m"),
         ] {
             let expected = format!(r#"["data"] {{"disk": "ssd"}} {expected}"#);
             assert_eq!(planned(&swarm(nodes, constraint), &ResumeArgs::default()), expected);

@@ -149,7 +149,7 @@ fn constraints(spec: &ServiceSpec) -> &[String] {
 }
 
 /// Begins the constraint that a deploy adds.
-const NODE_CONSTRAINT: &str = "node.id==";
+pub const NODE_CONSTRAINT: &str = "node.id==";
 
 #[cfg(test)]
 mod tests;
