@@ -83,7 +83,7 @@ pub struct ResumeArgs {
     /// Take back a former worker that has survived, with its own volumes; may be repeated
     #[arg(long, value_name = "NODE", conflicts_with = "drill")]
     pub keep: Vec<String>,
-    /// Let this volume start empty although it has been saved; may be repeated
+    /// Do not restore this volume: it keeps what its new node has, or starts empty; may be repeated
     #[arg(long, value_name = "VOLUME")]
     pub without: Vec<String>,
     /// Start the tasks, but order no certificate, take no floating address, send no alert and make no backup

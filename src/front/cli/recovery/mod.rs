@@ -25,5 +25,6 @@ pub mod recover;
 mod repository;
 mod resume;
 pub mod snapshot;
+mod sources;
 mod successors;
 pub mod wal;

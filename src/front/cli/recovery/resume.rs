@@ -2,31 +2,30 @@
 //!
 //! Each step is found from the swarm's state, so a command that is repeated skips what is done.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::args::ResumeArgs;
+use super::sources::{self, Volume, Volumes};
 use super::successors::{Lost, Plan, Swarm, tied_node};
-use crate::base::sys::time::{monotonic, wall_ms};
+use crate::base::sys::time::monotonic;
 use crate::base::types::api::{Filter, Write};
-use crate::base::types::duration::ago;
 use crate::base::types::labels::BACKUP_LOAD;
 use crate::base::types::object::{Node, NodeState};
 use crate::base::types::record::Versioned;
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::backup::repository::{Listed, Part};
-use crate::base::types::workload::backup::{BackupState, Method, Standby};
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::backup::{BackupState, Standby};
 use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::{Code, Kind, Object, Role, Timestamp};
+use crate::base::types::workload::volumes::paths::quoted;
+use crate::base::types::{Code, Kind, Object, Role};
 use crate::front::cli::workload::service::progress::Progress;
 use crate::front::cli::workload::service::wait::{Goal, Target, Waiter};
 use crate::front::cli::workload::service::{CommandError, WaitArgs, sites};
 use crate::front::cli::workload::volume::nodes::resolve_name;
 use crate::front::cli::workload::volume::restore::dump::load_dumps;
-use crate::front::cli::workload::volume::restore::{pick, restore_claims};
-use crate::front::command::backup_jobs::list_copies;
+use crate::front::cli::workload::volume::restore::restore_claims;
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
@@ -36,21 +35,18 @@ use crate::front::stack::NODE_CONSTRAINT;
 use crate::manager::constraint::host;
 use crate::manager::https;
 
-/// By the name of the claim. A volume that is not in it starts empty.
-type Copies = BTreeMap<String, Listed>;
-
 pub fn run(context: &mut CommandContext, args: &ResumeArgs) -> Result<(), Failure> {
     let swarm = read(context)?;
     let without = args.without.iter().map(|name| resolve_name(context, name)).collect::<Result<_, _>>()?;
     let args = &ResumeArgs { without, ..args.clone() };
     let plan = swarm.plan(args)?;
-    let copies = find_copies(context, &swarm, &plan, args)?;
-    show(context, &plan, &copies)?;
+    let volumes = sources::find(context, &swarm, &plan, &args.without)?;
+    show(context, &plan, &volumes)?;
     if args.dry_run {
         return Ok(());
     }
-    question::ask(&question(&plan, &copies, args), args.yes, context.out.json, std::io::stdin().lock())?;
-    rebuild(context, &swarm, &plan, &copies, &args.without).map_err(|failure| {
+    question::ask(&question(&plan, &volumes, args), args.yes, context.out.json, std::io::stdin().lock())?;
+    rebuild(context, &swarm, &plan, &volumes, &args.without).map_err(|failure| {
         let separator = if failure.hint.is_empty() { "" } else { "; " };
         let hint = format!("{}{separator}{AGAIN}", failure.hint);
         failure.with_hint(hint)
@@ -93,50 +89,18 @@ fn read(context: &mut CommandContext) -> Result<Swarm, Failure> {
     Ok(Swarm { standby, nodes, services, volumes: context.client.volumes(false, context.timeout)? })
 }
 
-/// Only of the lineage that was restored, or else of its nearest ancestor. Any other has diverged from the restored state.
-fn find_copies(context: &mut CommandContext, swarm: &Swarm, plan: &Plan, args: &ResumeArgs) -> Result<Copies, Failure> {
-    if let Some(name) = args.without.iter().find(|name| swarm.volumes.iter().all(|it| it.claim.name != **name)) {
-        return Err(Failure::refused(Code::NotFound, format!("no volume has the name {}", clean(name)))
-            .with_hint("`skep volume ls` lists them"));
-    }
-    let states = context.client.records::<BackupState>("", false, context.timeout)?;
-    let (standby, mut progress, mut found) = (&swarm.standby, Progress::new(context.out.json), Copies::new());
-    for name in plan.lost.iter().flat_map(|lost| &lost.volumes).filter(|name| !args.without.contains(name)) {
-        let (part, shown) = (Part::of_claim(name), clean(name));
-        progress.show(&format!("looking for copies of {shown}"), Vec::new);
-        let listed = list_copies(context, &part);
-        progress.clear();
-        let mut copies = pick::oldest_first(listed?);
-        if let Some(warning) = pick::clock_warning(&shown, &copies) {
-            warn(context.out.json, &warning);
-        }
-        copies.retain(|copy| standby.until.is_none_or(|until| copy.time <= until));
-        let mut lineages = std::iter::once(&standby.lineage).chain(&standby.ancestors);
-        let own = lineages.find_map(|lineage| copies.iter().rfind(|copy| copy.lineage == *lineage));
-        if own.is_none() && states.iter().any(|it| it.value.part == part && it.value.last_good.is_some()) {
-            let why = format!("{shown} has been saved, but the repository lists no copy that belongs to this swarm");
-            return Err(Failure::refused(Code::NotFound, why)
-                .with_hint(format!("check the repository; --without {shown} lets the volume start empty")));
-        }
-        if let Some(Listed { snapshot, time, .. }) = copies.last().filter(|newest| Some(*newest) != own) {
-            let text = format!(
-                "another swarm has made a newer copy of {name}, at {time}; `skep volume restore {name} --at \
-                 {snapshot:.8}` takes that afterwards"
-            );
-            warn(context.out.json, &clean(&text));
-        }
-        found.extend(own.map(|copy| (name.clone(), copy.clone())));
-    }
-    Ok(found)
-}
-
-fn show(context: &mut CommandContext, plan: &Plan, copies: &Copies) -> Result<(), Failure> {
-    let (out, now) = (&mut context.out, Timestamp(wall_ms()));
+fn show(context: &mut CommandContext, plan: &Plan, volumes: &Volumes) -> Result<(), Failure> {
+    let out = &mut context.out;
     let kept = Vec::from_iter(plan.kept.iter().map(|node| &node.description.hostname));
     if out.json {
         let volume = |name: &String| {
-            let copy = copies.get(name);
-            json!({ "name": name, "copy": copy.map(|it| &it.snapshot), "time": copy.map(|it| it.time) })
+            let copy = volumes.get(name).and_then(Volume::copy);
+            json!({
+                "name": name,
+                "copy": copy.map(|it| &it.snapshot),
+                "time": copy.map(|it| it.time),
+                "successor_has_data": volumes.get(name).map(|volume| volume.has_data),
+            })
         };
         let node = |it: &Lost| {
             let (successor, volumes) = (it.successor.as_ref().map(|it| &it.1), it.volumes.iter().map(volume));
@@ -145,18 +109,13 @@ fn show(context: &mut CommandContext, plan: &Plan, copies: &Copies) -> Result<()
         out.document(&json!({ "lost": Value::from_iter(plan.lost.iter().map(node)), "kept": kept }))?;
     } else {
         let mut lines = Vec::from_iter(kept.iter().map(|name| format!("former node {name} stays, with its volumes")));
-        for Lost { name, successor, labels, volumes, .. } in &plan.lost {
+        for Lost { name, successor, labels, volumes: names, .. } in &plan.lost {
             let successor = successor.as_ref().map(|(_, new)| format!(", and {new} gets")).unwrap_or_default();
             lines.push(format!("former node {name} is removed{successor}"));
             lines.extend(labels.iter().map(|(key, value)| format!("  label {key}={value}")));
-            lines.extend(volumes.iter().map(|name| match copies.get(name) {
-                Some(it) => {
-                    let kind = if it.method == Method::Dump { "dump" } else { "copy" };
-                    let (age, size) = (ago(it.time, now), binary_size(it.size_bytes));
-                    format!("  volume {name}, from the {kind} {:.8} made {age} ({size})", it.snapshot)
-                }
-                None => format!("  volume {name}, EMPTY, without a copy"),
-            }));
+            for (name, volume) in volumes.iter().filter(|(name, _)| names.contains(name)) {
+                lines.push(format!("  volume {name}, {}", volume.describe()));
+            }
         }
         if lines.is_empty() {
             lines.push("no former node is left, and no volume has to be restored".to_owned());
@@ -173,7 +132,7 @@ fn show(context: &mut CommandContext, plan: &Plan, copies: &Copies) -> Result<()
     Ok(())
 }
 
-fn question(plan: &Plan, copies: &Copies, args: &ResumeArgs) -> String {
+fn question(plan: &Plan, volumes: &Volumes, args: &ResumeArgs) -> String {
     let mut text = match args.drill {
         true => "This starts all tasks, with the real secrets. They can send mail and call other systems.".to_owned(),
         false => {
@@ -182,8 +141,14 @@ fn question(plan: &Plan, copies: &Copies, args: &ResumeArgs) -> String {
                 .to_owned()
         }
     };
-    let empty = plan.lost.iter().flat_map(|lost| &lost.volumes).filter(|name| !copies.contains_key(*name));
-    let empty = Vec::from_iter(empty.map(|name| clean(name)));
+    for (name, _) in volumes.iter().filter(|(_, volume)| volume.replaces_data()) {
+        let name = clean(&quoted(name));
+        text += &format!(
+            "\nIt REPLACES {name} on its new node, which may be newer than the copy; --without {name} keeps that."
+        );
+    }
+    let empty: Vec<_> =
+        volumes.iter().filter(|(_, volume)| volume.starts_empty()).map(|(name, _)| clean(name)).collect();
     if !empty.is_empty() {
         text += &format!("\nThese volumes start empty: {}.", empty.join(", "));
     }
@@ -198,7 +163,7 @@ fn rebuild(
     context: &mut CommandContext,
     swarm: &Swarm,
     plan: &Plan,
-    copies: &Copies,
+    volumes: &Volumes,
     without: &[String],
 ) -> Result<(), Failure> {
     let successors = || plan.lost.iter().filter_map(|lost| Some((lost, lost.successor.as_ref()?.0)));
@@ -212,6 +177,7 @@ fn rebuild(
         let update = Write::UpdateNode { node, role: None, availability: None, set, remove, if_version: None };
         context.client.write(update, context.timeout)?;
     }
+    let copies = &volumes.iter().filter_map(|(name, volume)| Some((name.clone(), volume.copy()?.clone()))).collect();
     for (name, to) in successors().flat_map(|(lost, to)| lost.volumes.iter().map(move |name| (name, to))) {
         restore_claims(context, std::slice::from_ref(name), to, copies)?;
     }

@@ -1,0 +1,231 @@
+//! Decides where each volume of a restored swarm gets its data from, and looks at what the new machines have.
+
+use std::collections::BTreeMap;
+
+use super::successors::{Plan, Swarm};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::duration::ago;
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::backup::repository::{Listed, Part};
+use crate::base::types::workload::backup::{BackupState, Method, Standby};
+use crate::base::types::workload::volumes::paths::quoted;
+use crate::base::types::workload::volumes::transfer::Subject;
+use crate::base::types::workload::volumes::{Claim, path_of};
+use crate::base::types::{Code, NodeId, Timestamp};
+use crate::front::cli::workload::service::progress::Progress;
+use crate::front::cli::workload::volume::nodes::Peer;
+use crate::front::cli::workload::volume::restore::pick;
+use crate::front::command::backup_jobs::list_copies;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::warn;
+use crate::manager::volumes::replicas;
+use crate::manager::volumes::tied::overlap;
+
+/// The volumes of the lost nodes, by the names of their claims.
+pub type Volumes = BTreeMap<String, Volume>;
+
+pub struct Volume {
+    claim: Claim,
+    successor: NodeId,
+    source: Source,
+    /// The successor has data under this name.
+    pub has_data: bool,
+}
+
+enum Source {
+    Copy(Box<Listed>),
+    /// It comes back with the path of this claim.
+    Outer(String),
+    NoCopy,
+    /// `--without` names it.
+    PassedOver,
+    /// A replica of its set has survived, so it must not go back in time.
+    OtherReplicas,
+}
+
+impl Volume {
+    pub fn copy(&self) -> Option<&Listed> {
+        if let Source::Copy(copy) = &self.source { Some(copy) } else { None }
+    }
+
+    pub fn starts_empty(&self) -> bool {
+        !self.has_data && !matches!(self.source, Source::Copy(_) | Source::Outer(_))
+    }
+
+    pub fn replaces_data(&self) -> bool {
+        self.has_data && self.copy().is_some()
+    }
+
+    /// Returns the rest of its line in the plan.
+    pub fn describe(&self) -> String {
+        let start = if self.has_data { "as that node has it" } else { "EMPTY" };
+        match &self.source {
+            Source::Copy(copy) => {
+                let kind = if copy.method == Method::Dump { "dump" } else { "copy" };
+                let age = ago(copy.time, Timestamp(wall_ms()));
+                let end = if self.has_data { ", which REPLACES what that node has" } else { "" };
+                format!("from the {kind} {:.8} made {age} ({}){end}", copy.snapshot, binary_size(copy.size_bytes))
+            }
+            Source::Outer(outer) => format!("with {outer}"),
+            Source::NoCopy => format!("{start}, without a copy"),
+            Source::PassedOver => format!("{start}, because of --without"),
+            Source::OtherReplicas => format!("{start}, and copies from the replicas that have survived"),
+        }
+    }
+}
+
+pub fn find(context: &mut CommandContext, swarm: &Swarm, plan: &Plan, without: &[String]) -> Result<Volumes, Failure> {
+    let claims = context.client.records::<Claim>("", false, context.timeout)?;
+    let claims: Vec<Claim> = claims.into_iter().map(|stored| stored.value).filter(|claim| !claim.is_place()).collect();
+    if let Some(name) = without.iter().find(|name| claims.iter().all(|claim| claim.name != **name)) {
+        return Err(Failure::refused(Code::NotFound, format!("no volume has the name {}", clean(name)))
+            .with_hint("`skep volume ls` lists them"));
+    }
+    let states = context.client.records::<BackupState>("", false, context.timeout)?;
+    let has_survived = |name: &String| {
+        claims.iter().any(|claim| claim.name == *name && plan.kept.iter().any(|node| node.id == claim.node))
+    };
+    let living_sets: Vec<String> =
+        swarm.services.iter().map(replicas::all).filter(|set| set.iter().any(has_survived)).flatten().collect();
+    let mut volumes = Volumes::new();
+    for lost in &plan.lost {
+        let Some((successor, _)) = lost.successor else { continue };
+        let peer = Peer::named(context, &successor.to_string())?;
+        let own = || claims.iter().filter(|claim| claim.node == lost.id);
+        for claim in own() {
+            let name = &claim.name;
+            let state = states.iter().map(|stored| &stored.value).find(|state| state.part == Part::of_claim(name));
+            // Two stacks that mount one path mean the same data.
+            let is_same = |other: &Claim| other.name == *name || other.lies_in(claim) && claim.lies_in(other);
+            let has_inner = own().any(|other| other.name != *name && other.lies_in(claim));
+            let source = if own().any(|other| without.contains(&other.name) && is_same(other)) {
+                Source::PassedOver
+            } else if living_sets.contains(name) {
+                Source::OtherReplicas
+            } else if has_inner && state.is_some_and(|state| state.is_left_out) {
+                // Its old copy would hide the newer ones of the paths inside it.
+                Source::NoCopy
+            } else {
+                newest_copy(context, &swarm.standby, name, state)?
+                    .map_or(Source::NoCopy, |copy| Source::Copy(copy.into()))
+            };
+            let mut volume = Volume { claim: claim.clone(), successor, source, has_data: false };
+            let settings = volume.copy().map(|copy| copy.settings.clone()).unwrap_or_default();
+            let mut subject = Subject { name: name.clone(), settings, is_of_process: false };
+            subject.follow_link(claim, own());
+            volume.has_data = match peer.inspect(&subject, false) {
+                Ok(found) => found.has_data(),
+                Err(_) if volume.copy().is_none() => false,
+                Err(status) => return Err(with_way_past(status.into(), name)),
+            };
+            volumes.insert(name.clone(), volume);
+        }
+    }
+    fold_nested(&mut volumes);
+    check_collisions(&volumes)?;
+    Ok(volumes)
+}
+
+/// Only a copy of the lineage that was restored counts, or else one of its nearest ancestor. Any other has diverged.
+fn newest_copy(
+    context: &mut CommandContext,
+    standby: &Standby,
+    name: &str,
+    state: Option<&BackupState>,
+) -> Result<Option<Listed>, Failure> {
+    let mut progress = Progress::new(context.out.json);
+    progress.show(&format!("looking for copies of {}", clean(name)), Vec::new);
+    let listed = list_copies(context, &Part::of_claim(name));
+    progress.clear();
+    let mut copies = pick::oldest_first(listed.map_err(|failure| with_way_past(failure, name))?);
+    copies.retain(|copy| standby.until.is_none_or(|until| copy.time <= until));
+    let mut lineages = std::iter::once(&standby.lineage).chain(&standby.ancestors);
+    let own = lineages.find_map(|lineage| copies.iter().rfind(|copy| copy.lineage == *lineage));
+    if own.is_none() && state.is_some_and(|state| state.last_good.is_some()) {
+        let why =
+            format!("{} has been saved, but the repository lists no copy that belongs to this swarm", clean(name));
+        return Err(with_way_past(Failure::refused(Code::NotFound, why).with_hint("check the repository"), name));
+    }
+    let mut warnings: Vec<String> = pick::clock_warning(name, &copies).into_iter().collect();
+    warnings.extend(own.and_then(|copy| copy.loss).map(|loss| loss.describe(name)));
+    if let Some(Listed { snapshot, time, .. }) = copies.last().filter(|newest| Some(*newest) != own) {
+        warnings.push(format!(
+            "another swarm has made a newer copy of {name}, at {time}; `skep volume restore {} --at {snapshot:.8}` takes \
+             that afterwards",
+            quoted(name)
+        ));
+    }
+    for warning in warnings {
+        warn(context.out.json, &clean(&warning));
+    }
+    Ok(own.cloned())
+}
+
+/// A path comes back with the outermost path around it that has a copy. Of two stacks with one path, the newer copy counts.
+fn fold_nested(volumes: &mut Volumes) {
+    let mut nested = Vec::new();
+    for (name, inner) in volumes.iter() {
+        let saved = volumes.values().filter_map(|outer| Some((&outer.claim, outer.copy()?.time)));
+        let around = saved.filter(|(outer, _)| outer.node == inner.claim.node && inner.claim.lies_in(outer));
+        if let Some((outer, _)) = around.min_by_key(|(outer, time)| (path_of(&outer.name), std::cmp::Reverse(*time)))
+            && outer.name != *name
+        {
+            nested.push((name.clone(), outer.name.clone()));
+        }
+    }
+    for (name, outer) in nested {
+        volumes.entry(name).and_modify(|volume| volume.source = Source::Outer(outer));
+    }
+}
+
+/// Two former nodes may have had different data under one path.
+fn check_collisions(volumes: &Volumes) -> Result<(), Failure> {
+    let restored = || volumes.values().filter(|volume| volume.copy().is_some());
+    for Volume { claim, successor, .. } in restored() {
+        let mut others = restored().filter(|other| other.successor == *successor && other.claim.node != claim.node);
+        if let Some(other) = others.find(|other| overlap(&other.claim.name, &claim.name)) {
+            let why = format!(
+                "{} and {} were on different nodes, and would now overwrite each other",
+                claim.name, other.claim.name
+            );
+            let hint = format!("--map {}=NODE keeps them apart", claim.hostname);
+            return Err(with_way_past(Failure::refused(Code::FailedPrecondition, why).with_hint(hint), &claim.name));
+        }
+    }
+    Ok(())
+}
+
+fn with_way_past(failure: Failure, name: &str) -> Failure {
+    let separator = if failure.hint.is_empty() { "" } else { "; " };
+    let hint = format!("{}{separator}--without {} passes over the volume", failure.hint, clean(&quoted(name)));
+    failure.with_hint(hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each row has a name, its former node and the time of its copy. Returns the names that are downloaded to one new node.
+    fn check(rows: &[(&str, u128, u64)]) -> Result<Vec<String>, Failure> {
+        let mut volumes = Volumes::new();
+        for &(name, node, time) in rows {
+            let claim = Claim { name: name.to_owned(), node: NodeId(node), ..Claim::default() };
+            let source = Source::Copy(Box::new(Listed { time: Timestamp(time), ..Listed::default() }));
+            volumes.insert(name.to_owned(), Volume { claim, successor: NodeId(9), source, has_data: false });
+        }
+        fold_nested(&mut volumes);
+        check_collisions(&volumes)?;
+        volumes.retain(|_, volume| volume.copy().is_some());
+        Ok(volumes.into_keys().collect())
+    }
+
+    #[test]
+    fn the_overlapping_paths_of_one_node_come_back_once_and_those_of_two_are_kept_apart() {
+        assert_eq!(check(&[("a:/p", 1, 5), ("b:/p", 1, 6), ("a:/p/q", 1, 7)]), Ok(vec!["b:/p".to_owned()]));
+        assert!(
+            check(&[("a:/p", 1, 5), ("b:/p/q", 2, 5)]).is_err_and(|failure| failure.hint.contains("--without a:/p"))
+        );
+    }
+}
