@@ -60,7 +60,7 @@ pub use plan::{Action, Change, DeployPlan, Step, keep_digest};
 pub use project::Project;
 use project::check_service_count;
 pub use rollback::Rollback;
-pub use storage::{MountRow, NODE_CONSTRAINT, StoragePlan};
+pub use storage::{MountRow, MountState, NODE_CONSTRAINT, StoragePlan};
 pub use variables::read_credentials;
 
 use crate::base::types::object::{Annotations, Driver, Mount, NetworkSpec, Sensitive, ServiceSpec};

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::args::DeployArgs;
+use super::backups::{self, KnownGaps};
 use super::files::Disk;
 use super::former::Reading;
 use super::lease::Lease;
@@ -83,7 +84,9 @@ pub fn deploy(
         settled: None,
     };
     let mut before_unknown_image = None;
-    let planned = plan(context, stack, args, run.observer).and_then(|plan| settle_storage(context, &lease, plan));
+    let planned = plan(context, stack, args, run.observer);
+    let known_gaps = planned.as_ref().ok().and_then(|plan| KnownGaps::read(context, plan));
+    let planned = planned.and_then(|plan| settle_storage(context, &lease, plan));
     let mut result = match planned {
         Ok(mut plan) => {
             before_unknown_image = plan.storage.before_unknown_image.take();
@@ -122,6 +125,9 @@ pub fn deploy(
     let has_revisions = lease.is_held();
     lease.finish(context, outcome);
     result.map_err(|stopped| *stopped.error)?;
+    if let Some(known_gaps) = known_gaps {
+        known_gaps.warn_of_new(context);
+    }
     let history = has_revisions.then(|| history::read(context, &name).ok()).flatten();
     Ok(history.and_then(|history| history.revisions.last().map(|revision| revision.number)))
 }
@@ -154,6 +160,7 @@ fn plan(
         plan.steps.retain(|step| !(removes_data(step) && step.id.is_some_and(|id| kept.contains(&id))));
     }
     mounts::review(json, &mut plan.storage, args.dry_run).map_err(ClientError::Refused)?;
+    backups::warn_of_empty_volumes(context, &stack.name, &plan);
     mounts::confirm(json, &plan.storage.losses, args.yes || args.dry_run).map_err(ClientError::Refused)?;
     let loose = plan.steps.iter().filter(|step| step.created().is_some_and(pinned::is_loose));
     if let names @ [_, ..] = &Vec::from_iter(loose.map(|step| step.name.as_str()))[..] {

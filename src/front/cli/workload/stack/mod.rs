@@ -1,6 +1,7 @@
 //! `skep stack`: the command line over [`crate::front::stack`].
 
 mod args;
+mod backups;
 mod change;
 mod files;
 mod former;

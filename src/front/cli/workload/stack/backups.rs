@@ -1,0 +1,71 @@
+//! Says what a deploy means for the backups: an empty volume that has copies, and a new mount that gets none.
+//!
+//! These are warnings, so a read that fails or is not allowed only leaves them out.
+
+use std::collections::BTreeSet;
+
+use crate::base::sys::time::wall_ms;
+use crate::base::types::duration::ago;
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::backup::BackupState;
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::volumes::paths::quoted;
+use crate::base::types::workload::volumes::{is_name, path_name};
+use crate::base::types::{Kind, Timestamp};
+use crate::front::command::context::CommandContext;
+use crate::front::command::output::warn;
+use crate::front::stack::{Action, DeployPlan, MountState};
+
+/// The data that had no backup before a deploy.
+pub struct KnownGaps {
+    /// The services that the deploy writes.
+    services: BTreeSet<String>,
+    names: BTreeSet<String>,
+}
+
+impl KnownGaps {
+    /// Returns `None` if backups are off, or if the plan cannot add a mount.
+    pub fn read(context: &mut CommandContext, plan: &DeployPlan) -> Option<Self> {
+        let written = plan.steps.iter().filter(|step| step.kind == Kind::Service && step.action() != Action::Keep);
+        let services: BTreeSet<String> = written.map(|step| step.name.clone()).collect();
+        if !plan.storage.rows.iter().any(|row| services.contains(&row.service)) {
+            return None;
+        }
+        let status = context.client.backup_status(false, context.timeout).ok()?;
+        status.settings.as_ref()?;
+        Some(Self { services, names: status.unsaved().map(|(part, _)| part.name.clone()).collect() })
+    }
+
+    pub fn warn_of_new(&self, context: &mut CommandContext) {
+        let Ok(status) = context.client.backup_status(false, context.timeout) else { return };
+        for (part, gap) in status.unsaved() {
+            if !self.names.contains(&part.name) && !self.services.is_disjoint(&part.services) {
+                let hint = gap.hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
+                warn(context.out.json, &format!("{} gets no backup: {}{hint}", part.name, gap.message));
+            }
+        }
+    }
+}
+
+pub fn warn_of_empty_volumes(context: &mut CommandContext, stack: &str, plan: &DeployPlan) {
+    let empty = plan.storage.rows.iter().filter(|row| row.state == MountState::Empty);
+    let name_of = |source: &str| if is_name(source) { source.to_owned() } else { path_name(stack, source) };
+    let names: BTreeSet<String> = empty.map(|row| name_of(&row.source)).collect();
+    for name in names {
+        let Ok(state) = context.client.record::<BackupState>(Part::of_claim(&name).as_str(), false, context.timeout)
+        else {
+            return;
+        };
+        let copy = state.and_then(|stored| stored.value.last_good.or(stored.value.former));
+        if let Some(copy) = copy.filter(|copy| !copy.is_empty) {
+            let text = format!(
+                "{name} will be empty, and has a backup of {} from {}; `skep volume restore {} --at {:.19}Z` brings it back",
+                binary_size(copy.size_bytes),
+                ago(copy.time, Timestamp(wall_ms())),
+                quoted(&name),
+                copy.time.to_string()
+            );
+            warn(context.out.json, &text);
+        }
+    }
+}
