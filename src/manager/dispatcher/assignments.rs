@@ -55,6 +55,8 @@ pub struct Assignments<K> {
     gathering: Gathering<K>,
     /// The streams whose [`peers::PeerFeed`] has started.
     with_peers: BTreeSet<K>,
+    /// The streams with withheld tasks.
+    withholding: BTreeSet<K>,
 }
 
 impl<K> Default for Assignments<K> {
@@ -73,6 +75,7 @@ impl<K> Default for Assignments<K> {
             starts: Pacer::default(),
             gathering: Gathering::default(),
             with_peers: BTreeSet::new(),
+            withholding: BTreeSet::new(),
         }
     }
 }
@@ -189,11 +192,21 @@ impl<K: Copy + Ord> Assignments<K> {
         stream.sync_tunnels(state, self.tunnels.get_or_insert_with(|| Tunnels::of(state).into()), &self.routes);
         stream.fill(state, &self.routes, &mut self.overlays, &self.sites, &mut self.stops);
         self.with_peers.extend(stream.peers.is_started().then_some(key));
+        if !stream.withheld_tasks.is_empty() {
+            self.withholding.insert(key);
+        }
         stream.take_part(room)
     }
 
     /// Collects in `services` those whose routes may have changed.
     fn route(&mut self, change: Changed<'_>, services: &mut BTreeSet<ObjectId>) {
+        if matches!(change, Changed::Record { .. } | Changed::Service { .. }) {
+            for key in std::mem::take(&mut self.withholding) {
+                let Some(stream) = self.streams.get_mut(&key) else { continue };
+                stream.dirty_tasks.append(&mut stream.withheld_tasks);
+                self.woken.insert(key);
+            }
+        }
         if Tunnels::depend_on(change) && self.tunnels.take().is_some() {
             self.woken.extend(self.streams.keys());
         }

@@ -17,6 +17,7 @@ use crate::consensus::store::State;
 use crate::manager::allocator::networks;
 use crate::manager::constraint::host;
 use crate::manager::controller::Changed;
+use crate::manager::orchestrator::isolation;
 use crate::manager::volumes::hostnames;
 
 /// The overlays that streams have sent. One is computed again only when a stream is about to send it.
@@ -100,6 +101,9 @@ fn overlay(state: &State, id: ObjectId) -> Option<Overlay> {
     let (mut nodes, mut endpoints) = (BTreeMap::new(), Vec::new());
     let mut process_hosts = BTreeMap::<ObjectId, BTreeSet<String>>::new();
     for task in state.tasks(Selector::ReferencedNetwork(id)).filter(|task| !task.status.state.is_terminal()) {
+        if isolation::is_isolated(task) {
+            continue;
+        }
         let Some(node) = task.node_id.and_then(|node| state.node(node)) else { continue };
         let (state, service) = (endpoint_state(task, node), task.service_id);
         if let Some(service) = service.filter(|_| state == EndpointState::Ready && !is_container(task)) {

@@ -7,6 +7,7 @@ use crate::base::types::workload::{Backend, Route};
 use crate::consensus::store::State;
 use crate::manager::allocator::TaskPorts;
 use crate::manager::constraint::host;
+use crate::manager::orchestrator::isolation;
 use crate::manager::settings::proxy_protocol;
 
 /// A route for each ingress port. Its backends are the tasks that run, are healthy, and are meant to go on.
@@ -20,6 +21,7 @@ pub fn routes_of(state: &State, service: &Service) -> Vec<Route> {
         return Vec::new();
     }
     let serving = state.tasks(Selector::Service(service.id)).filter(|it| it.is_wanted() && it.is_serving());
+    let serving = serving.filter(|task| !isolation::is_isolated(task));
     let placed = serving.filter_map(|task| Some((task, state.node(task.node_id?)?)));
     let mut reachable: Vec<(&Task, &Node)> = placed.filter(|(_, node)| node.takes_traffic()).collect();
     let wanted = proxy_protocol::of_spec(&service.spec);

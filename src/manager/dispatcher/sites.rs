@@ -19,7 +19,7 @@ use crate::manager::backup::is_on_standby;
 use crate::manager::constraint::host;
 use crate::manager::controller::Changed;
 use crate::manager::https::{self, backends, users};
-use crate::manager::orchestrator::outlook;
+use crate::manager::orchestrator::{isolation, outlook};
 use crate::manager::records;
 
 /// What all streams share. It is empty while HTTPS is off.
@@ -162,7 +162,11 @@ impl Sites {
         if routes.is_empty() {
             return before.is_some();
         }
-        let (service_name, backends) = (service.spec.annotations.name.clone(), backends::of(state, service, &routes));
+        let service_name = service.spec.annotations.name.clone();
+        let mut backends = backends::of(state, service, &routes);
+        for of_port in backends.values_mut() {
+            of_port.retain(|backend| !state.task(backend.task).is_some_and(isolation::is_isolated));
+        }
         let outlook = outlook::of(state, service);
         let now = ServiceRoutes { service: id, service_name, routes, users, outlook, backends };
         let has_changed = before.is_none_or(|(_, before)| before != now);

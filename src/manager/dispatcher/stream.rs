@@ -21,6 +21,7 @@ use crate::base::types::{Kind, NodeId, Object, ObjectId, Revision, Selector, Tim
 use crate::consensus::store::State;
 use crate::manager::allocator::networks::lacks_addresses;
 use crate::manager::images::names;
+use crate::manager::orchestrator::isolation;
 use crate::manager::{records, volumes};
 
 #[derive(Debug)]
@@ -30,6 +31,8 @@ pub struct Stream {
     pub dirty_tasks: BTreeSet<ObjectId>,
     /// New tasks that become dirty at the stream's turn among those with such tasks.
     pub deferred_tasks: Vec<ObjectId>,
+    /// Tasks that must not start on a volume that awaits a dump. They become dirty when a record or a service changes.
+    pub withheld_tasks: BTreeSet<ObjectId>,
     pub dirty_routes: BTreeSet<ObjectId>,
     /// For each secret or config that the node holds, how many tasks need it.
     files: BTreeMap<ObjectId, usize>,
@@ -66,6 +69,7 @@ impl Stream {
             sent: BTreeMap::new(),
             dirty_tasks: state.tasks(Selector::Node(node.into())).map(|task| task.id).collect(),
             deferred_tasks: Vec::new(),
+            withheld_tasks: BTreeSet::new(),
             dirty_routes,
             files: BTreeMap::new(),
             overlays: BTreeMap::new(),
@@ -190,6 +194,13 @@ impl Stream {
 
     fn sync_task(&mut self, state: &State, id: ObjectId, is_stop_held: bool) {
         let before = self.sent.remove(&id);
+        // The scheduler may assign a task before the orchestrator has replaced it with an isolated one.
+        let is_withheld = before.is_none()
+            && state.task(id).is_some_and(|task| task.is_wanted() && isolation::must_not_start(state, task));
+        if is_withheld {
+            self.withheld_tasks.insert(id);
+            return;
+        }
         let is_held_back = |task: &Task| task.is_wanted() && !task.status.state.is_terminal() && lacks_addresses(task);
         let task = state.task(id).filter(|task| task.status.state >= TaskState::Assigned && !is_held_back(task));
         let is_connected = |task: &&Task| !task.status.state.is_terminal() && !lacks_addresses(task);
@@ -212,7 +223,7 @@ impl Stream {
             .map_or_else(|| if may_start { self.send_files(state, task) } else { Vec::new() }, |it| it.files.into());
         if is_changed {
             let whole = (is_new && may_start).then(|| names::labelled(state, docker_socket::guarded(task.clone())));
-            let whole = whole.map(|task| volumes::labelled(state, task));
+            let whole = whole.map(|task| isolation::applied(volumes::labelled(state, task)));
             let (desired_state, state, timestamp) = progress;
             let (executor, task) = (task.spec.executor().to_owned(), whole.map(Box::new));
             self.push(&Assignment::Task(AssignedTask { id, executor, desired_state, state, timestamp, task }));

@@ -18,6 +18,7 @@
 //! | `unplaced` | which tasks without a node an update does not wait for |
 //! | `schedule` | when a scheduled job runs next |
 //! | `stopped` | what happens to the tasks of a stopped service |
+//! | `isolation` | which tasks run without networks and ports, because their volume awaits a dump |
 //! | `one_off` | what the task of `skep service run` is, and when it is removed |
 //! | `enforcer` | what happens to tasks whose node has shrunk or is gone for good |
 //! | `reaper` | which ended tasks are deleted |
@@ -52,6 +53,7 @@ mod first_start;
 mod global;
 pub mod health;
 mod index;
+pub mod isolation;
 mod jobs;
 pub mod one_off;
 pub mod outlook;
@@ -139,6 +141,13 @@ impl Controller for Orchestrator {
 
     fn changed(&mut self, state: &State, change: Changed<'_>) {
         self.update_indexes(state, change);
+        if isolation::may_change(change) {
+            for service in state.services().filter(|service| isolation::loads_dumps(service)) {
+                self.indexes.remove(&service.id);
+                self.agendas.remove(&service.id);
+                self.services.mark(service.id);
+            }
+        }
         if !self.probed.is_empty() && probes::may_change(state, change) {
             for id in std::mem::take(&mut self.probed) {
                 self.indexes.remove(&id);

@@ -1,6 +1,7 @@
 //! Turns the steps of a pass into operations.
 
 use super::first_start;
+use super::isolation;
 use super::record::Record;
 use super::restart;
 use super::view::{Entry, Slot, SlotKey, View};
@@ -84,7 +85,7 @@ impl<'p, 'a> Plan<'p, 'a> {
         record.hostname = self.hostname(slot, spec);
         let default_log_driver = || self.view.state.cluster()?.spec.default_log_driver.clone();
         self.guard();
-        let task = Task {
+        let mut task = Task {
             id: self.batch.new_id(),
             spec: spec.clone(),
             networks: spec.networks.iter().map(attachment).collect(),
@@ -93,7 +94,6 @@ impl<'p, 'a> Plan<'p, 'a> {
             service_id: Some(service.id),
             slot: number,
             node_id,
-            annotations: Annotations { labels: record.labels(), ..Annotations::default() },
             service_annotations: service_annotations(service, model, self.view.state.feature_level()),
             status: TaskStatus {
                 timestamp: now,
@@ -107,6 +107,11 @@ impl<'p, 'a> Plan<'p, 'a> {
             job_iteration: service.job_status.map(|job| job.iteration),
             ..Task::default()
         };
+        record.is_isolated = isolation::is_needed(self.view.state, &task);
+        if record.is_isolated {
+            task.networks.clear();
+        }
+        task.annotations.labels = record.labels();
         self.batch.push(Operation::Create(task.into()));
         self.mark_lost(slot);
     }

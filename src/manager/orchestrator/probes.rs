@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use super::isolation;
 use super::record::Cause;
 use super::view::{Entry, View};
 use crate::base::types::NodeId;
@@ -72,6 +73,10 @@ impl<'a> RouteProbes<'a> {
 
     /// The worst result that keeps the task from counting as answered. All entry nodes in `required` must reach it.
     pub fn unanswered(&self, task: &Task, required: &[NodeId]) -> Option<Unanswered> {
+        // No entry node knows such a task, and the load of its dump must not wait for one.
+        if isolation::is_isolated(task) {
+            return None;
+        }
         let is_reached = self.entry_nodes.iter().any(|it| self.failure(it, task).is_none());
         let awaited = self.entry_nodes.iter().filter(|it| !is_reached || required.contains(&it.node.id));
         awaited.filter_map(|it| self.failure(it, task)).max_by_key(|failure| failure.result)

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use super::isolation;
 use crate::base::types::object::Task;
 use crate::base::types::workload::{GLOBAL_JOB_LABEL, pull};
 use crate::base::types::{NodeId, Revision};
@@ -35,8 +36,8 @@ pub struct Record {
     pub is_lost: bool,
     /// A rebalance wants the task replaced.
     pub must_move: bool,
-    /// It was its slot's newest task when the service was stopped, a hold of its volume has stopped it, or it ran
-    /// when the restored swarm was saved.
+    /// It was its slot's newest task when the service was stopped, a hold of its volume or a change of its isolation has
+    /// stopped it, or it ran when the restored swarm was saved.
     pub was_stopped: bool,
     pub is_global_job: bool,
     /// The task's node was asked to pull the image of the spec with this version.
@@ -51,6 +52,8 @@ pub struct Record {
     pub has_exited_early: bool,
     /// The host name that the slot keeps from task to task.
     pub hostname: Option<String>,
+    /// The task runs without networks and ports, because its volume awaited a dump when it was created.
+    pub is_isolated: bool,
 }
 
 /// The restarts of a slot with one task template.
@@ -101,6 +104,7 @@ impl Record {
             reached_by: reached_by.filter_map(|node| node.parse().ok()).collect(),
             has_exited_early: labels.contains_key(EXITED_EARLY),
             hostname: hostnames::of(task).map(str::to_owned),
+            is_isolated: isolation::is_isolated(task),
         }
     }
 
@@ -120,6 +124,7 @@ impl Record {
             (ENDED, self.ended_ms),
             (LOST, positive(self.is_lost.into())),
             (EXITED_EARLY, positive(self.has_exited_early.into())),
+            (isolation::LABEL, positive(self.is_isolated.into())),
             (MUST_MOVE, positive(self.must_move.into())),
             (WAS_STOPPED, positive(self.was_stopped.into())),
             (GLOBAL_JOB_LABEL, positive(self.is_global_job.into())),

@@ -3,7 +3,7 @@
 use super::plan::Plan;
 use super::record::{Cause, Record};
 use super::view::{Entry, Slot, View};
-use super::{first_start, global, probes, restart, update};
+use super::{first_start, global, isolation, probes, restart, update};
 use crate::base::types::object::{Task, TaskState};
 use crate::base::types::workload::https::entry::ProbeResult;
 use crate::base::types::{Kind, Object};
@@ -56,7 +56,7 @@ pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, deadline: Deadline)
 /// Retires a task that has ended, or that cannot stay on its node.
 fn retire_if_over(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Step {
     let (view, task) = (plan.view, entry.task);
-    if holds::must_stop(view.state, task) {
+    if holds::must_stop(view.state, task) || isolation::is_outdated(view.state, task) {
         plan.retire(task);
         plan.set_record(task, &Record { was_stopped: true, ..entry.record.clone() });
         return Step::Taken;

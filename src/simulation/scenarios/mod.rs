@@ -21,6 +21,7 @@ mod failed_updates;
 mod gaps;
 mod hostnames;
 mod jobs;
+mod loading;
 mod moves;
 mod networks;
 mod nodes;

@@ -3,6 +3,7 @@
 mod databases;
 mod faults;
 mod guests;
+mod loading;
 mod losses;
 mod speed;
 

@@ -19,6 +19,7 @@ use crate::manager::allocator::{TaskPorts, fixed_address, links, networks, port_
 use crate::manager::backup::standby;
 use crate::manager::constraint::has_platform;
 use crate::manager::https::judge;
+use crate::manager::orchestrator::isolation;
 use crate::manager::orchestrator::progress::{self, CrashLoop, Holdup};
 use crate::manager::scheduler::{self, Loads, Needs, Obstacle};
 use crate::manager::settings::Settings;
@@ -208,6 +209,9 @@ impl<'a> Explainer<'a> {
         let warnings = task.details().notes.warnings;
         if !warnings.is_empty() {
             self.add(Some(task), format!("runs, but {warnings}"));
+        }
+        if task.is_wanted() && isolation::is_isolated(task) {
+            self.add(Some(task), "is cut off from its clients until its dump is loaded".to_owned());
         }
         // The restore itself waits for a new task, and must not be warned of its own work.
         let has_run = self.now_ms.saturating_sub(task.status.timestamp.0) > 10_000;

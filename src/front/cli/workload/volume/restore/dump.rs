@@ -1,6 +1,7 @@
 //! The second half of restoring a dump: the task runs on an empty volume, and loads it.
 //!
-//! In between, the volume's `BackupState` says which dump it awaits. That keeps the empty database from being saved as good.
+//! In between, the volume's `BackupState` says which dump it awaits. That keeps the empty database from being saved as good,
+//! and its task [isolated](isolation) from clients.
 
 use std::time::Duration;
 
@@ -9,32 +10,42 @@ use super::super::session::Session;
 use super::job;
 use crate::base::sys::time::monotonic;
 use crate::base::types::labels::STOPPED;
-use crate::base::types::object::TaskState;
+use crate::base::types::object::{Task, TaskState};
 use crate::base::types::workload::TaskFilter;
 use crate::base::types::workload::backup::coverage::Commands;
 use crate::base::types::workload::backup::order::Job;
 use crate::base::types::workload::backup::repository::{Listed, Part};
 use crate::base::types::workload::backup::{BackupState, Cause, Fault};
 use crate::base::types::workload::volumes::transfer::{Intent, Plan};
-use crate::base::types::{Code, Expect, ObjectId};
+use crate::base::types::{Code, Expect};
 use crate::front::command::backup_jobs::failure_on;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::Failure;
+use crate::manager::orchestrator::isolation;
 use crate::manager::volumes::{self, slots};
 use crate::transport::client::ClientError;
 
 /// Loads each dump that a volume awaits, once its service runs. One that fails does not keep the others from loading.
 pub fn load_dumps(context: &mut CommandContext) -> Result<(), Failure> {
     let (mut session, mut result) = (Session::new(context, false), Ok(()));
+    let mut loaded = Vec::new();
     for state in session.context.client.records::<BackupState>("", false, session.context.timeout)? {
         let Some((from, copy)) = state.value.awaits_load_from.zip(state.value.awaited_dump) else { continue };
         let claim = history(session.context, &copy.name)?.filter(|it| !it.is_place() && it.generation >= from);
         if let Some(claim) = claim {
             let peer = Peer::of_claim(session.context, &claim);
-            result = result.and(load(&mut session, &claim.name, &copy, &peer, None));
+            match load_in_service(&mut session, &claim.name, &copy, &peer, None) {
+                Ok(service) => loaded.push(service),
+                Err(failure) => result = result.and(Err(failure)),
+            }
         }
     }
-    result
+    result?;
+    if loaded.is_empty() {
+        return Ok(());
+    }
+    // Their clients start next.
+    session.await_services(&loaded.into_iter().collect())
 }
 
 /// Refuses a dump that no service knows how to load.
@@ -80,13 +91,24 @@ pub(super) fn load(
     peer: &Peer,
     kept: Option<&String>,
 ) -> Result<(), Failure> {
+    load_in_service(session, name, copy, peer, kept).map(drop)
+}
+
+/// Returns the service that has loaded the dump. Its task is being replaced by one that clients reach.
+fn load_in_service(
+    session: &mut Session<'_>,
+    name: &str,
+    copy: &Listed,
+    peer: &Peer,
+    kept: Option<&String>,
+) -> Result<String, Failure> {
     let again = format!("run `skep volume restore {name} --at {:.8}`", copy.snapshot);
     session.note(&format!("{name} is empty until its dump is loaded; if this is interrupted, {again}"));
     let former = match kept {
         Some(path) => format!("the former data is in {path} on {}", peer.hostname),
         None => "`skep volume ls --replaced` lists any former data".to_owned(),
     };
-    feed(session, name, copy, peer).map_err(|failure| Failure {
+    let service = feed(session, name, copy, peer).map_err(|failure| Failure {
         attempted: format!("{name} is EMPTY or partly filled, because its dump was not loaded"),
         hint: format!(
             "{}{}{former}; {again} to try again",
@@ -96,17 +118,47 @@ pub(super) fn load(
         ..failure
     })?;
     session.note(&format!("{name}: the dump is loaded"));
-    clear(session, name)
+    clear(session, name)?;
+    await_release(session.context, &service, name)?;
+    Ok(service)
+}
+
+/// Waits until the leader has retired the isolated task. Until then the service looks as if it were ready.
+fn await_release(context: &mut CommandContext, service: &str, name: &str) -> Result<(), Failure> {
+    let deadline = monotonic() + START_WAIT;
+    while let Some(task) = serving_task(context, service, name)?.filter(isolation::is_isolated) {
+        if awaits_dump(context, &task)? {
+            break;
+        }
+        if monotonic() >= deadline {
+            let why = format!("the dump of {name} is loaded, but {service} is still cut off from its clients");
+            return Err(Failure::refused(Code::FailedPrecondition, why)
+                .with_hint(format!("`skep service why {service}` says more")));
+        }
+        std::thread::sleep(RELEASE_POLL);
+    }
+    Ok(())
+}
+
+/// A task with several volumes stays isolated until the last dump is loaded.
+fn awaits_dump(context: &mut CommandContext, task: &Task) -> Result<bool, Failure> {
+    for name in volumes::names(task) {
+        let stored = context.client.record::<BackupState>(Part::of_claim(&name).as_str(), false, context.timeout)?;
+        if stored.is_some_and(|it| it.value.awaits_load_from.is_some()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// A database may refuse connections for a while after its task has started, as that of the postgres image does.
-fn feed(session: &mut Session<'_>, name: &str, copy: &Listed, peer: &Peer) -> Result<(), Failure> {
+fn feed(session: &mut Session<'_>, name: &str, copy: &Listed, peer: &Peer) -> Result<String, Failure> {
     let plan = session.context.client.plan_transfer(&Intent::restore(name, peer.id, false), session.context.timeout)?;
     let Commands { service, load, .. } = loader(&plan, name)?;
     session.await_services(&[service.clone()].into())?;
     let (deadline, mut is_first) = (monotonic() + START_WAIT, true);
     loop {
-        let outcome = match serving_task(session.context, service, name)? {
+        let outcome = match serving_task(session.context, service, name)?.map(|task| task.id) {
             Some(task) => {
                 let (part, copy) = (Part::of_claim(name), Box::new(copy.clone()));
                 let open =
@@ -116,7 +168,7 @@ fn feed(session: &mut Session<'_>, name: &str, copy: &Listed, peer: &Peer) -> Re
             None => Err(Fault::new(Cause::Other, format!("no task of {service} runs with it"))),
         };
         match outcome {
-            Ok(()) => return Ok(()),
+            Ok(()) => return Ok(service.clone()),
             Err(fault) if matches!(fault.cause, Cause::DumpFailed | Cause::Other) && monotonic() < deadline => {
                 if std::mem::take(&mut is_first) {
                     session.note(&format!("{name}: {}; trying again while {service} starts", fault.message));
@@ -128,11 +180,11 @@ fn feed(session: &mut Session<'_>, name: &str, copy: &Listed, peer: &Peer) -> Re
     }
 }
 
-fn serving_task(context: &mut CommandContext, service: &str, name: &str) -> Result<Option<ObjectId>, Failure> {
+fn serving_task(context: &mut CommandContext, service: &str, name: &str) -> Result<Option<Task>, Failure> {
     let filter = TaskFilter { desired_states: vec![TaskState::Running], ..TaskFilter::of_service(service) };
     let tasks = context.client.tasks(&filter, false, context.timeout)?.into_iter().map(|it| it.task);
     let mounting = tasks.filter(|task| task.is_serving() && volumes::names(task).iter().any(|it| it == name));
-    Ok(mounting.min_by_key(|task| task.slot).map(|task| task.id))
+    Ok(mounting.min_by_key(|task| task.slot))
 }
 
 /// The leader writes the same record.
@@ -158,4 +210,5 @@ fn change(context: &mut CommandContext, name: &str, edit: impl Fn(&mut BackupSta
 
 const START_WAIT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const RELEASE_POLL: Duration = Duration::from_millis(100);
 const CONFLICTS: [Code; 3] = [Code::Aborted, Code::AlreadyExists, Code::NotFound];

@@ -1,0 +1,93 @@
+//! Keeps clients from a database while its volume awaits a dump.
+//!
+//! A task that is created in that time is *isolated* for its whole life. It joins no network, and the dispatcher sends its
+//! container without ports, so nodes of any version follow. The task is replaced when the volume no longer awaits the dump.
+//! The stored spec and ports stay as they are: no update begins, and no other task takes a port in host mode meanwhile.
+//!
+//! A process listens on its host, and needs its ports to start. It is only left out of routes and names.
+
+use std::collections::BTreeSet;
+
+use crate::base::types::labels::BACKUP_LOAD;
+use crate::base::types::object::{Runtime, Service, Task, TaskState};
+use crate::base::types::workload::backup::BackupState;
+use crate::base::types::workload::backup::repository::Part;
+use crate::base::types::workload::volumes::Claim;
+use crate::consensus::store::State;
+use crate::manager::controller::Changed;
+use crate::manager::{records, volumes};
+
+/// The label of an isolated task.
+pub(super) const LABEL: &str = "skep.isolated";
+
+pub fn is_isolated(task: &Task) -> bool {
+    task.annotations.labels.contains_key(LABEL)
+}
+
+/// Whether the task was created before its volume was emptied, and would let clients in if it started.
+///
+/// A restore stops all tasks first. One that runs is therefore from before an upgrade, which must not cut it off.
+pub fn must_not_start(state: &State, task: &Task) -> bool {
+    task.status.state <= TaskState::Assigned && !is_isolated(task) && is_needed(state, task)
+}
+
+/// Returns the task as its node gets it. The names of an isolated container lead to itself, because its health check and its
+/// load command may use them.
+pub fn applied(mut task: Task) -> Task {
+    if !is_isolated(&task) {
+        return task;
+    }
+    let names = own_names(&task);
+    if let Runtime::Container(container) = &mut task.spec.runtime
+        && !container.is_host()
+    {
+        container.hosts.extend(names.iter().map(|name| format!("127.0.0.1 {name}")));
+        task.endpoint = None;
+    }
+    task
+}
+
+/// Whether the task's service loads dumps, and one of the task's volumes awaits one.
+pub(super) fn is_needed(state: &State, task: &Task) -> bool {
+    let awaits_dump = |claim: &Claim| {
+        let known = records::get::<BackupState>(state, Part::of_claim(&claim.name).as_str());
+        known.and_then(|it| it.awaits_load_from).is_some_and(|from| claim.generation >= from)
+    };
+    task.service_id.and_then(|id| state.service(id)).is_some_and(loads_dumps)
+        && state.feature_level() >= LEVEL
+        && volumes::claims(state, task).iter().any(awaits_dump)
+}
+
+/// Whether the task must be replaced to begin or to end the isolation.
+pub(super) fn is_outdated(state: &State, task: &Task) -> bool {
+    let is_released = is_isolated(task) && !task.status.state.is_terminal() && !is_needed(state, task);
+    is_released || must_not_start(state, task)
+}
+
+pub(super) fn loads_dumps(service: &Service) -> bool {
+    !service.spec.mode.is_job() && service.spec.annotations.labels.contains_key(BACKUP_LOAD.key)
+}
+
+/// Whether the change may alter which volumes await a dump.
+pub(super) fn may_change(change: Changed<'_>) -> bool {
+    let Changed::Record { old, new } = change else { return false };
+    let [before, after] = [old, new].map(|record| match record {
+        Some(record) if record.is::<BackupState>() => record.decode::<BackupState>()?.awaits_load_from,
+        Some(record) if record.is::<Claim>() => Some(record.decode::<Claim>()?.generation),
+        _ => None,
+    });
+    before != after
+}
+
+/// Returns the names that the task would have on its networks.
+fn own_names(task: &Task) -> BTreeSet<String> {
+    let aliases = task.spec.networks.iter().flat_map(|network| &network.aliases);
+    let mut names = BTreeSet::from([task.full_name()]);
+    for name in aliases.chain([&task.service_annotations.name]) {
+        names.extend([name.clone(), format!("{name}.{}", task.slot), format!("tasks.{name}")]);
+    }
+    names
+}
+
+/// An older manager would send the ports, and as the leader would never end the isolation.
+const LEVEL: u32 = 6;
