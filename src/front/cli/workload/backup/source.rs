@@ -122,13 +122,31 @@ fn read_variables(file: &TextFile, warnings: &mut Vec<String>) -> Result<Locatio
             warnings.extend(variable.starts_with(char::is_uppercase).then(|| format!("{name}: {variable} is empty")));
         } else if NAMING_FILES.contains(&variable.as_str()) {
             let unread = |why| invalid(format!("{name}: cannot read the file that {variable} names: {why}"));
-            let contents = read_named(&value).map_err(unread)?;
+            let read = if variable == "RESTIC_CACERT" { read_roots(&value) } else { read_named(&value) };
+            let contents = read.map_err(unread)?;
             location.files.insert(variable, contents);
         } else {
             location.environment.insert(variable, Sensitive(value.into_bytes()));
         }
     }
     Ok(location)
+}
+
+/// Joins the files of `RESTIC_CACERT`, which restic splits at commas, into one PEM file.
+fn read_roots(paths: &str) -> Result<Sensitive, String> {
+    // Earlier versions of skep accepted one file with a comma in its name.
+    if Path::new(paths).exists() {
+        return read_named(paths);
+    }
+    let mut joined = Sensitive::default();
+    for path in paths.split(',') {
+        joined.0.extend_from_slice(&read_named(path)?.0);
+        joined.0.push(b'\n');
+        if joined.0.len() >= MAX_FILE_BYTES {
+            return Err(format!("the files together must be smaller than {} KiB", MAX_FILE_BYTES >> 10));
+        }
+    }
+    Ok(joined)
 }
 
 fn read_named(path: &str) -> Result<Sensitive, String> {
@@ -222,5 +240,23 @@ mod tests {
         ] {
             assert!(check_address(address).is_err(), "{address}");
         }
+    }
+
+    #[test]
+    fn several_files_with_roots_travel_as_one() -> std::io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let large = "x".repeat(MAX_FILE_BYTES / 2);
+        for (name, text) in [("a", "one"), ("b", "two"), ("c,d", "three"), ("large", large.as_str())] {
+            std::fs::write(dir.path().join(name), text)?;
+        }
+        let read = |paths: &str| {
+            let paths = paths.replace("DIR", &dir.path().to_string_lossy());
+            check(&format!("RESTIC_CACERT={paths}")).map(|(variables, _)| variables.concat())
+        };
+        assert_eq!(read("DIR/a,DIR/b"), Ok("RESTIC_CACERT=one\ntwo\n".to_owned()));
+        assert_eq!(read("DIR/c,d"), Ok("RESTIC_CACERT=three".to_owned()));
+        assert!(read("DIR/a,DIR/missing").is_err());
+        assert!(read("DIR/large,DIR/large").is_err_and(|why| why.contains("together")));
+        Ok(())
     }
 }
