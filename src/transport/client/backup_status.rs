@@ -1,11 +1,12 @@
-//! The managers' judgement of the backups.
+//! The managers' judgement of the backups, and the key that opens them.
 
 use std::time::Duration;
 
 use super::{Client, ClientError};
-use crate::base::types::record;
+use crate::base::types::workload::backup::repository::RecoveryKey;
 use crate::base::types::workload::backup::status::BackupStatus;
 use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use crate::base::types::{Code, Status, record};
 
 impl Client {
     pub(crate) fn backup_status(&mut self, stale: bool, timeout: Duration) -> Result<BackupStatus, ClientError> {
@@ -23,4 +24,17 @@ impl Client {
             }
         }
     }
+
+    pub(crate) fn recovery_key(&mut self, stale: bool, timeout: Duration) -> Result<RecoveryKey, ClientError> {
+        if self.hello.feature_level < RECOVERY_KEY_LEVEL {
+            let status = Status::new(Code::Unimplemented, "this node's version of skep is too old");
+            return Err(ClientError::Refused(status.with_hint("upgrade the managers with `skep cluster upgrade`")));
+        }
+        match self.read_workload(WorkloadRead::RecoveryKey, stale, timeout)? {
+            WorkloadAnswer::RecoveryKey(key) => Ok(RecoveryKey(key)),
+            _ => Err(self.unexpected()),
+        }
+    }
 }
+
+const RECOVERY_KEY_LEVEL: u32 = 6;

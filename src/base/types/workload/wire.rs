@@ -218,6 +218,8 @@ pub(crate) enum WorkloadRead {
     },
     /// Needs a manager of feature level 6.
     Readiness(String),
+    /// Reads the key that opens all backups. Needs a manager of feature level 6.
+    RecoveryKey,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -246,6 +248,7 @@ pub(crate) enum WorkloadAnswer {
     BackupStatus(String),
     /// The JSON of a [`Readiness`](super::readiness::Readiness).
     Readiness(String),
+    RecoveryKey(Sensitive),
 }
 
 /// What `skep top` and the metrics show of a task besides its usage.

@@ -9,7 +9,7 @@
 //! | `image` | `skep image` |
 //! | `volume` | `skep volume` |
 //! | `stack` | `skep stack`, and `up`, `down`, `ps`, `logs` and `restart` |
-//! | `backup` | `skep backup enable`, `disable`, `now`, `ls` and `check` |
+//! | `backup` | `skep backup enable`, `disable`, `now`, `ls`, `check` and `key` |
 //! | `https` | `skep https` and `skep route` |
 //! | `cert` | `skep cert` |
 //! | `reach` | `skep exec`, `skep port-forward` and `skep top` |

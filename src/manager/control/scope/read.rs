@@ -97,6 +97,7 @@ impl Scope {
             WorkloadRead::Overview => return Err(self.outside("the overview of", "all stacks")),
             WorkloadRead::PlanTransfer(_) => return Err(self.for_admins("changing a volume")),
             WorkloadRead::BackupStatus { .. } => return Err(self.for_admins("reading the state of backups")),
+            WorkloadRead::RecoveryKey => return Err(self.for_admins("reading keys")),
         }
         let mut answer = workload::read(state, now_ms, what)?;
         match self.is_viewer() {
@@ -158,6 +159,7 @@ impl Scope {
             | WorkloadAnswer::Overview(_)
             | WorkloadAnswer::TransferPlan(_)
             | WorkloadAnswer::BackupStatus(_)
+            | WorkloadAnswer::RecoveryKey(_)
             | WorkloadAnswer::Logs(_)
             | WorkloadAnswer::Raft(_) => {}
         }
@@ -244,6 +246,7 @@ fn remove_values(state: &State, now_ms: u64, what: &WorkloadRead, answer: &mut W
         WorkloadAnswer::Logs(_)
         | WorkloadAnswer::Equals(_)
         | WorkloadAnswer::TransferPlan(_)
+        | WorkloadAnswer::RecoveryKey(_)
         | WorkloadAnswer::BackupStatus(_) => {}
     }
     Ok(())

@@ -75,6 +75,10 @@ pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Wo
         WorkloadRead::HttpRoutes { filter, after } => {
             WorkloadAnswer::Https(http_routes(state, now_ms, filter, *after)?)
         }
+        WorkloadRead::RecoveryKey => {
+            let settings = backup::settings(state).ok_or_else(backup::not_enabled)?;
+            WorkloadAnswer::RecoveryKey(settings.key.0)
+        }
         WorkloadRead::BackupStatus { skip } => {
             WorkloadAnswer::BackupStatus(backup::judge::page(state, now_ms, *skip as usize))
         }

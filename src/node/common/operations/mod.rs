@@ -165,6 +165,7 @@ fn workload_query(query: &WorkloadQuery) -> Rule {
         | WorkloadRead::Volumes { .. } => (Observe, None),
         // The error of a backup may quote the command that dumps a database.
         WorkloadRead::PlanTransfer(_) | WorkloadRead::BackupStatus { .. } => (Read, None),
+        WorkloadRead::RecoveryKey => does(ReadKeys, "reads", "the recovery key"),
         WorkloadRead::Records(RecordRead { kind, .. }) => {
             let permission = read_permission(kind);
             (permission, (permission == ReadKeys).then(|| Action::new("reads", "records").with(of_kind(kind))))

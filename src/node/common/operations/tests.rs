@@ -41,6 +41,7 @@ fn a_read_is_decided_by_what_it_reads() {
         (query(QueryKind::Inspect(Kind::Config, "c".into())), ADMINS, ""),
         (query(QueryKind::Token(Role::Worker)), ADMINS, "reads the join token for workers"),
         (query(QueryKind::UnlockKey), ADMINS, "reads the unlock key"),
+        (read(WorkloadRead::RecoveryKey), ADMINS, "reads the recovery key"),
         (read(WorkloadRead::Service("web".into())), VIEWERS, ""),
         (read(WorkloadRead::ExplainService("web".into())), ADMINS, ""),
         (v2(Call::Query, &WorkloadQuery::Logs { node: NodeId(1), tasks: Vec::new(), relayed: false }), ADMINS, ""),

@@ -1,9 +1,11 @@
-//! The file with the recovery key, as `skep backup enable` reads or creates it.
+//! The file with the recovery key, as `skep backup enable` reads or creates it, and `skep backup key`.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+
+use serde_json::json;
 
 use super::source::SourceArgs;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
@@ -11,7 +13,10 @@ use crate::base::sys::error::describe;
 use crate::base::types::Code;
 use crate::base::types::object::Sensitive;
 use crate::base::types::workload::backup::repository::RecoveryKey;
-use crate::front::command::exit::Failure;
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::{tell, warn};
 
 pub struct KeyFile {
     pub path: PathBuf,
@@ -60,6 +65,37 @@ impl KeyFile {
     fn directory(&self) -> io::Result<PathBuf> {
         self.path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new(".")).canonicalize()
     }
+}
+
+/// Runs `skep backup key`.
+pub fn write_out(context: &mut CommandContext, path: &Path) -> Ended {
+    let is_printed = path == Path::new("-");
+    if !is_printed && path.symlink_metadata().is_ok() {
+        return Err(Failure::refused(Code::AlreadyExists, format!("{} exists already", path.display()))
+            .with_hint("name a new file; this one may hold the key of other backups"));
+    }
+    let key = context.client.recovery_key(context.stale, context.timeout)?;
+    if is_printed {
+        let text = String::from_utf8_lossy(&key.0.0);
+        match context.out.json {
+            true => context.out.document(&json!({ "key": text }))?,
+            false => context.out.line(&text)?,
+        };
+        return DONE;
+    }
+    let file = KeyFile { path: path.to_owned(), key, is_new: false };
+    file.create()?;
+    let shown = path.to_string_lossy();
+    if let Some(project) = file.project() {
+        let advice = "move it before it is committed or built into an image";
+        warn(context.out.json, &format!("{shown} lies in the project {}; {advice}", project.display()));
+    }
+    if context.out.json {
+        context.out.document(&json!({ "file": shown }))?;
+    } else {
+        tell(&format!("{} has the recovery key. Keep it OUTSIDE the swarm.", clean(&shown)));
+    }
+    DONE
 }
 
 const LEAST_CHARACTERS: usize = 20;

@@ -7,7 +7,7 @@ mod request;
 pub mod source;
 mod trial;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 
@@ -51,6 +51,12 @@ pub enum Command {
     },
     /// Read the copies back from the repository; exits 5 if one is damaged
     Check(request::RequestArgs),
+    /// Write out the recovery key, which opens all backups
+    Key {
+        /// A new file, which only you can read, or - for standard output
+        #[arg(value_name = "FILE", default_value = "-")]
+        file: PathBuf,
+    },
 }
 
 pub fn run(common: &Common, command: &Command, out: Output) -> Ended {
@@ -60,6 +66,7 @@ pub fn run(common: &Common, command: &Command, out: Output) -> Ended {
         Command::Disable { yes } => disable(context, *yes).map_err(cannot("disable", "backups")),
         Command::Now { args, force } => request::run(context, args, Work::Save, *force),
         Command::Check(args) => request::run(context, args, Work::Check, false),
+        Command::Key { file } => key::write_out(context, file).map_err(cannot("write out", "the recovery key")),
         Command::Ls { name: None } => list::parts(context).map_err(cannot("list", "backups")),
         Command::Ls { name: Some(name) } => list::copies(context, name).map_err(cannot("list the copies of", name)),
     };
@@ -70,8 +77,8 @@ pub fn run(common: &Common, command: &Command, out: Output) -> Ended {
 fn disable(context: &mut CommandContext, is_confirmed: bool) -> Ended {
     let stored = context.client.record::<BackupSettings>(BackupSettings::KEY, false, context.timeout)?;
     if let Some(stored) = &stored {
-        let text =
-            "This stops all backups, and the swarm forgets the key. Without your key file no copy can be read again.";
+        let text = "This stops all backups, and the swarm forgets the key. Without your key file no copy can be read again.\n\
+             If you have lost that file, run `skep backup key FILE` first.";
         question::ask(text, is_confirmed, context.out.json, std::io::stdin().lock())?;
         context.client.remove_record::<BackupSettings>(BackupSettings::KEY, Some(stored.version), context.timeout)?;
     }

@@ -112,8 +112,12 @@ impl Trial<'_> {
                     true => format!("the repository is in use already, and {path} does not exist"),
                     false => format!("the key in {path} does not open the repository"),
                 };
-                return Err(Failure::refused(Code::FailedPrecondition, why)
-                    .with_hint("name the key file that it was created with, or an empty place for the backups"));
+                let is_own = status.settings.as_ref().is_some_and(|it| it.location.shown == self.location.shown);
+                let hint = match is_own {
+                    true => "name the key file that it was created with; `skep backup key FILE` writes it out again",
+                    false => "name the key file that it was created with, or an empty place for the backups",
+                };
+                return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(hint));
             }
             Err(fault) => return Ok(Some(fault)),
         }

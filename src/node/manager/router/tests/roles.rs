@@ -282,6 +282,7 @@ fn the_swarm_and_its_keys_are_an_admins_and_no_user_acts_as_a_node() {
         (Call::Diagnose, Vec::new()),
         query(QueryKind::Token(Role::Worker)),
         query(QueryKind::UnlockKey),
+        (Call::Query, envelope::encode_v2(&WorkloadQuery::Read { stale: false, what: WorkloadRead::RecoveryKey })),
         write(Write::RotateUnlockKey { key: key() }),
         write(Write::RotateToken { role: Role::Worker, token: key() }),
         write(Write::CreateToken { role: Role::Worker, labels: labels(), ttl_ms: None, uses: None, token: key() }),
