@@ -11,7 +11,7 @@ use crate::base::types::object::{Node, NodeState};
 use crate::base::types::size::binary_size;
 use crate::base::types::workload::backup::order::{Access, Event, Job, Order, Outcome, Phase, Progress, Reply};
 use crate::base::types::workload::backup::repository::{Listed, Part};
-use crate::base::types::workload::backup::{Cause, Fault, LEVEL};
+use crate::base::types::workload::backup::{BackupSettings, Cause, Fault, LEVEL};
 use crate::base::types::workload::stream::{Message, Request};
 use crate::base::types::{Code, Kind, NodeId, Object, Role, Status, record};
 use crate::transport::client::{Dialer, of_manager};
@@ -148,6 +148,17 @@ pub fn nodes(context: &mut CommandContext) -> Result<Vec<Node>, Failure> {
     Ok(nodes)
 }
 
+/// The directory, if the repository is one on the node itself.
+pub fn local_path(address: &str) -> Option<&str> {
+    Some(address.strip_prefix("local:").unwrap_or(address)).filter(|path| path.starts_with('/'))
+}
+
+/// Returns the directory that the backups go to, if they go to one. It only decides about advice, so a failed read counts as no.
+pub fn local_directory(context: &mut CommandContext) -> Option<String> {
+    let settings = context.client.record::<BackupSettings>(BackupSettings::KEY, true, context.timeout).ok()??;
+    local_path(&settings.value.location.shown).map(str::to_owned)
+}
+
 pub fn can_be_asked(node: &Node) -> bool {
     node.status.state != NodeState::Down && node.description.feature_level() >= Some(LEVEL)
 }
@@ -184,4 +195,7 @@ fn not_accepted(status: Status) -> Fault {
     }
 }
 
+/// This advice is for a node that lacks the directory of the backups.
+pub const SHARE_DIRECTORY: &str = "mount one network file system at this path on each node, or give `skep backup enable` \
+     a server that all nodes reach";
 const MAX_LIST_BYTES: usize = 256 << 20;

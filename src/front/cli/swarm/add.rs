@@ -14,6 +14,7 @@ use crate::base::types::Kind;
 use crate::base::types::api::{Filter, Write};
 use crate::base::types::object::{Object, Sensitive};
 use crate::front::command::args::{RoleArg, WriteArgs};
+use crate::front::command::backup_jobs::{SHARE_DIRECTORY, local_directory};
 use crate::front::command::context::{CommandContext, SHARED_SOCKET, SYSTEM_DATA_DIR, unexpected};
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::nodes;
@@ -81,6 +82,14 @@ pub fn add_nodes(context: &mut CommandContext, args: &AddArgs) -> Ended {
         }
         rows.push(json!({ "host": destination, "error": failure.as_ref().map(Failure::json) }));
         failures.extend(failure.map(|failure| (destination.as_str(), failure)));
+    }
+    if failures.len() < args.hosts.len()
+        && let Some(directory) = local_directory(context)
+    {
+        warn(
+            json,
+            &format!("backups go to {directory}, and a node without that directory makes none; {SHARE_DIRECTORY}"),
+        );
     }
     if json {
         context.out.document(&rows.into())?;

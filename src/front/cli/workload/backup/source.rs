@@ -11,6 +11,7 @@ use crate::base::sys::error::describe;
 use crate::base::types::Code;
 use crate::base::types::object::Sensitive;
 use crate::base::types::workload::backup::repository::{Location, RecoveryKey};
+pub use crate::front::command::backup_jobs::local_path;
 use crate::front::command::context::read_data;
 use crate::front::command::exit::Failure;
 use crate::front::command::output::warn;
@@ -64,11 +65,6 @@ impl SourceArgs {
         let key = RecoveryKey::of_file(&Zeroizing::new(read_data(self.key_path()?, MAX_FILE_BYTES)?));
         if key.0.0.is_empty() { Err(invalid("the key file is empty")) } else { Ok(key) }
     }
-}
-
-/// The directory, if the repository is one on the node itself.
-pub fn local_path(address: &str) -> Option<&str> {
-    Some(address.strip_prefix("local:").unwrap_or(address)).filter(|path| path.starts_with('/'))
 }
 
 fn check_address(address: &str) -> Result<(), Failure> {

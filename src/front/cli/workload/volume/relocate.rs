@@ -9,6 +9,7 @@ use serde_json::json;
 use super::nodes::{Peer, locate, not_found, resolve_name, subject};
 use super::replaced;
 use super::session::{Session, Upload, check_writers, listed};
+use crate::base::types::workload::backup::order::{Job, Outcome};
 use crate::base::types::workload::stream::Message;
 use crate::base::types::workload::volumes::transfer::{
     Action, Contents, Inspection, Intent, Origin, Owners, Plan, Staging, Subject, Summary, contains,
@@ -16,9 +17,11 @@ use crate::base::types::workload::volumes::transfer::{
 use crate::base::types::workload::volumes::{Claim, path_of};
 use crate::base::types::{Code, Status};
 use crate::front::cli::workload::service::cannot;
+use crate::front::command::backup_jobs::{self, Runner, SHARE_DIRECTORY};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
+use crate::front::command::output::warn;
 use crate::front::command::question;
 use crate::transport::client::of_manager;
 use crate::transport::stream::{Stream, unexpected};
@@ -83,6 +86,7 @@ fn relocate(session: &mut Session<'_>, args: &MoveArgs) -> Result<(String, Peer,
         if rebound.keys().any(|other| *other != name) {
             session.note(&format!("{name} is tied to other data; moving {}", listed(rebound.keys())));
         }
+        warn_of_missing_backups(session.context, &rebound, &target);
         confirm(session.context, &parts, &target, args.yes)?;
         copy(session, &intent, &plan, &parts, &target).and_then(|uploads| session.commit(uploads, rebound))?;
     }
@@ -180,6 +184,22 @@ fn rebound(plan: &Plan, parts: &[Part], target: &Peer) -> Result<BTreeMap<String
         rebound.extend((claim.node != target.id).then(|| (claim.name.clone(), claim.exists)));
     }
     Ok(rebound)
+}
+
+/// Warns if data that is saved to a directory goes to a node which cannot save it there.
+fn warn_of_missing_backups(context: &mut CommandContext, moved: &BTreeMap<String, bool>, target: &Peer) {
+    let Some(directory) = backup_jobs::local_directory(context) else { return };
+    let status = context.client.backup_status(true, context.timeout).unwrap_or_default();
+    let names = listed(status.saved().map(|part| &part.name).filter(|name| moved.contains_key(*name)));
+    if names.is_empty() {
+        return;
+    }
+    let why = match Runner::new(context, target.id, &target.hostname).run(Job::Find, None) {
+        Ok(Outcome::Found(true)) => return,
+        Ok(_) => format!("lacks the backups in {directory}; {SHARE_DIRECTORY}"),
+        Err(fault) => format!("cannot open the backups in {directory}: {}", fault.message),
+    };
+    warn(context.out.json, &format!("{names} will get no backup, because node {} {why}", target.hostname));
 }
 
 fn confirm(context: &CommandContext, parts: &[Part], target: &Peer, is_confirmed: bool) -> Result<(), Failure> {
