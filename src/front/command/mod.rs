@@ -27,6 +27,7 @@
 //! | `nodes` | questions about nodes |
 //! | `steps` | list, inspect, write, remove |
 //! | `backup_jobs` | jobs with restic on a node |
+//! | `live_data` | the data that services lose with a node |
 
 pub mod address;
 pub mod advertise;
@@ -39,6 +40,7 @@ pub mod format;
 pub mod heartbeat;
 pub mod journal;
 pub mod labels;
+pub mod live_data;
 pub mod nodes;
 pub mod objects;
 pub mod output;

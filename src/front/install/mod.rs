@@ -90,7 +90,7 @@ pub struct UninstallArgs {
     /// Do not ask
     #[arg(short, long)]
     yes: bool,
-    /// Go on if the swarm may lose its majority, or if the container engine does not answer
+    /// Go on if the swarm may lose its majority or a service's data, or if the container engine does not answer
     #[arg(long)]
     force: bool,
 }

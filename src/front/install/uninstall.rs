@@ -16,13 +16,14 @@ use super::{CONFIG_DIR, OPTIONS_FILE, OWN_BINARY, TOKEN_FILE, UninstallArgs, exc
 use crate::base::sys::time::monotonic;
 use crate::base::sys::tree;
 use crate::base::types::api::{Admin, Answer, Filter, QueryKind, RaftState};
+use crate::base::types::workload::volumes::VolumeSummary;
 use crate::base::types::{Code, Kind, Role};
 use crate::front::command::args::{Common, WriteArgs};
 use crate::front::command::context::{CommandContext, SYSTEM_DATA_DIR, unexpected};
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::output::{Output, warn};
-use crate::front::command::{nodes, question};
+use crate::front::command::{live_data, nodes, question};
 use crate::front::daemon::shutdown;
 use crate::node;
 use crate::worker::docker::{Discovery, Leftovers};
@@ -69,6 +70,11 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
     let standing = standing(daemon.as_mut(), is_installed).or_else(|it| unless_forced(it).map(|()| Standing::Alone))?;
     let leftovers = find_leftovers(&flags).or_else(|it| unless_forced(it).map(|()| Leftovers::default()))?;
     let volumes = [leftovers.volumes(), &Volumes::of(dir).names()].concat();
+    // The last node takes the services with it, and the question says so.
+    if args.purge && standing != Standing::Alone {
+        let live = daemon.as_mut().and_then(|daemon| live_data::find(daemon, standing == Standing::Manager));
+        check_unused(live.as_deref(), &volumes).or_else(unless_forced)?;
+    }
     question::ask(&consequences(args, standing, &volumes), args.yes, json, std::io::stdin().lock())?;
 
     // The question may have outlasted the connection.
@@ -142,6 +148,22 @@ fn standing(daemon: Option<&mut CommandContext>, is_installed: bool) -> Result<S
         (count, _) => Err(refusal(
             format!("this is the only manager of a swarm of {count} nodes"),
             "promote another with `skep node promote NODE`, or remove the others with `skep node rm NODE`",
+        )),
+    }
+}
+
+/// Refuses if a service has data on this node, or if that cannot be ruled out for the volumes that would be deleted.
+fn check_unused(live: Option<&[VolumeSummary]>, deleted: &[String]) -> Result<(), Failure> {
+    match live {
+        Some([]) => Ok(()),
+        Some(live) => {
+            let why = format!("services have their data on this node: {}", live_data::describe(live));
+            Err(refusal(why, live_data::advice(live)))
+        }
+        None if deleted.is_empty() => Ok(()),
+        None => Err(refusal(
+            format!("no manager has said whether services need the volumes on this node: {}", deleted.join(", ")),
+            "check with `skep volume ls` on a manager that none is pinned to this node",
         )),
     }
 }
@@ -252,3 +274,25 @@ fn report(out: &mut Output, is_changed: bool, summary: &str) -> Ended {
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(200);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::workload::volumes::Claim;
+
+    #[test]
+    fn a_purge_is_refused_while_a_service_has_data_on_the_node() {
+        let claim = Claim { name: "data".to_owned(), ..Claim::default() };
+        let live = [VolumeSummary { claim, services: vec!["db".to_owned()], is_node_removed: false }];
+        let failure = check_unused(Some(&live), &[]).expect_err("a refusal");
+        assert!(failure.message.ends_with("data (used by db)"), "{failure:?}");
+        assert_eq!(failure.hint, "first run `skep volume move data NODE` on a manager");
+        assert_eq!(check_unused(Some(&[]), &["unused".to_owned()]), Ok(()));
+    }
+
+    #[test]
+    fn without_a_manager_only_a_node_without_volumes_is_purged() {
+        assert_eq!(check_unused(None, &[]), Ok(()));
+        assert!(check_unused(None, &["data".to_owned()]).is_err_and(|failure| failure.message.ends_with(": data")));
+    }
+}

@@ -250,6 +250,20 @@ pub fn list(state: &State, after: &str) -> Vec<VolumeSummary> {
     claims.into_iter().map(summary).collect()
 }
 
+/// Returns the claims of a node that hold a service's data, as many as fit on one page.
+pub fn live_on(state: &State, node: NodeId) -> Vec<VolumeSummary> {
+    let mut live = Vec::new();
+    let mut after = String::new();
+    while live.len() < PAGE_CLAIMS {
+        let page = list(state, &after);
+        let Some(last) = page.last() else { break };
+        after.clone_from(&last.claim.name);
+        live.extend(page.into_iter().filter(|volume| volume.is_live_on(node)));
+    }
+    live.truncate(PAGE_CLAIMS);
+    live
+}
+
 fn has_volumes(service: &Service) -> bool {
     !service.spec.mode.is_global() && service.spec.task.container().is_some_and(ContainerSpec::has_local_volume)
 }

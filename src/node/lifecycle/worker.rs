@@ -19,6 +19,7 @@ use crate::base::sys::thread::Thread;
 use crate::base::sys::time::{correction_ms, wall_ms};
 use crate::base::types::api::{Admin, Answer, Call, Query, QueryKind, RaftState, SessionItem, StatusReport};
 use crate::base::types::object::NodeDescription;
+use crate::base::types::workload::volumes::VolumeSummary;
 use crate::base::types::workload::wire::{NodeCall, NodeReport};
 use crate::base::types::{ClusterId, Code, NodeId, Role, Status};
 use crate::manager::control;
@@ -330,6 +331,9 @@ impl StartupHandler for WorkerHandler {
         {
             return Ok(envelope::encode_v2(&self.tasks.shutdown(begins)).into());
         }
+        if request.call == Call::Session && matches!(envelope::decode_v2(&request.body), Ok(NodeCall::LiveVolumes)) {
+            return self.live_volumes().map(|volumes| envelope::encode_v2(&volumes).into());
+        }
         if request.call == Call::Admin
             && let Ok(Admin::Leave { force }) = envelope::decode(&request.body, request.body.len())
         {
@@ -375,6 +379,17 @@ impl StartupHandler for WorkerHandler {
 }
 
 impl WorkerHandler {
+    /// Asks a manager which data the swarm would lose with this worker. It blocks the control socket meanwhile.
+    fn live_volumes(&self) -> Result<Vec<VolumeSummary>, Status> {
+        // The claims of a duplicate's node are about the other machine's data.
+        if self.link.duplicate().is_some() {
+            return Ok(Vec::new());
+        }
+        let ask = |mut client: Client| client.live_volumes(LEAVE_TIMEOUT).map_err(ClientError::into_status);
+        // With this code the caller does not try again.
+        self.tasks.connect().and_then(ask).map_err(|status| Status::new(Code::FailedPrecondition, status.message))
+    }
+
     /// Asks the leader to remove this worker, and blocks the control socket until the leader answers. The removal stops
     /// the node, so the caller could not poll for the answer later.
     fn leave(&self, force: bool) -> Result<(), Status> {

@@ -26,6 +26,7 @@ use crate::manager::dispatcher::presence::SessionTable;
 use crate::manager::dispatcher::status::StatusInbox;
 use crate::manager::dispatcher::takeover::Tenure;
 use crate::manager::roles::level::PeerLevels;
+use crate::manager::volumes::live_on;
 use crate::node::common::task_host::TaskHost;
 use crate::transport::net::handler::{Incoming, StreamId};
 use crate::transport::net::requests::{Pull, Step};
@@ -139,6 +140,10 @@ impl Workloads {
                         _ => return Err(Status::new(Code::PermissionDenied, "a node can shut down only itself")),
                     },
                     NodeCall::Logs { .. } => Step::Elsewhere,
+                    NodeCall::LiveVolumes if !confirmed => Step::Barrier,
+                    NodeCall::LiveVolumes => {
+                        Step::Answer(envelope::encode_v2(&live_on(&store.snapshot(), node()?)).into())
+                    }
                     NodeCall::Usage { request, result } => {
                         self.rendezvous.deliver_usage(request, node()?, result);
                         Step::Answer(Bytes::new())

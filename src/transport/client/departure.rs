@@ -7,6 +7,7 @@ use crate::base::codec::envelope;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::types::ChangeId;
 use crate::base::types::api::Call;
+use crate::base::types::workload::volumes::VolumeSummary;
 use crate::base::types::workload::wire::{NodeCall, NodeReport, ShutdownState};
 
 impl Client {
@@ -18,6 +19,12 @@ impl Client {
     /// Whether the node of this control socket was told to [`Self::shut_down`].
     pub(crate) fn is_shut_down(&mut self, timeout: Duration) -> Result<bool, ClientError> {
         Ok(self.shutdown_state(false, timeout)? != ShutdownState::NotBegun)
+    }
+
+    /// Returns the claims that hold a service's data on the calling node, or on the node of this control socket.
+    pub(crate) fn live_volumes(&mut self, timeout: Duration) -> Result<Vec<VolumeSummary>, ClientError> {
+        let body = envelope::encode_v2(&NodeCall::LiveVolumes);
+        self.read(timeout, |client, deadline| client.attempt_with(Call::Session, &body, deadline, envelope::decode_v2))
     }
 
     /// Removes the calling worker from the swarm.

@@ -36,7 +36,7 @@ fn a_site_outlasts_the_upkeep_of_its_machines() {
     two.reboot();
     await_site(&one, &two);
     for guest in [&two, &one] {
-        guest.op("sudo skep uninstall --purge --yes; sudo rm -rf /etc/skep").ok();
+        guest.op("sudo skep uninstall --purge --yes --force; sudo rm -rf /etc/skep").ok();
         assert_eq!(guest.root(LEFTOVERS).ok(), "", "on {}", guest.name);
     }
 }

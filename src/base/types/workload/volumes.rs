@@ -72,6 +72,13 @@ pub struct VolumeSummary {
     pub is_node_removed: bool,
 }
 
+impl VolumeSummary {
+    /// Returns whether a service would lose its data with this node.
+    pub(crate) fn is_live_on(&self, node: NodeId) -> bool {
+        self.claim.node == node && self.claim.exists && !self.services.is_empty()
+    }
+}
+
 /// The released bincode of a claim in a list. A field that [`Claim`] gains gets `#[serde(skip)]` here.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Claim")]

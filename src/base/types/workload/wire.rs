@@ -298,6 +298,9 @@ pub(crate) enum NodeCall {
     Usage { request: u64, result: Result<Vec<TaskUsage>, String> },
     /// As [`Self::Assignments`], unless another instance holds the node. Needs a manager of feature level 5.
     AssignmentsOf(super::instance::Instance),
+    /// Asks for a [`VolumeSummary`] of each claim of this node that holds a service's data. A worker's control socket passes
+    /// the call on. A node below feature level 6 refuses it.
+    LiveVolumes,
 }
 
 /// How far a node is with stopping its tasks for a shutdown.

@@ -22,7 +22,7 @@ use crate::front::command::nodes::{member_reports, resolve_all, resolve_self, ro
 use crate::front::command::output::{tell, word};
 use crate::front::command::parse::{self, FilterTerm};
 use crate::front::command::steps::{ids, inspect, list, pairs, write_and_show};
-use crate::front::command::{labels, objects, several};
+use crate::front::command::{labels, live_data, objects, several};
 use crate::front::docker_api::node_documents;
 use crate::front::syntax::values::{self, choice};
 use crate::manager::control::even_managers;
@@ -223,6 +223,9 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
         NodeCommand::Promote(args) => each_node(context, args, "promote", |node| role_of(node, Role::Manager)),
         NodeCommand::Demote(args) => each_node(context, args, "demote", |node| role_of(node, Role::Worker)),
         NodeCommand::Rm { force, nodes } => {
+            for name in resolve_all(context, &nodes.nodes)? {
+                warn_of_live_data(context, name);
+            }
             each_node(context, nodes, "remove", |node| Write::RemoveNode { node, force: *force })
         }
         NodeCommand::Update { object, availability, role, wait, label, label_rm, version, write } => {
@@ -255,6 +258,17 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
             }
             DONE
         }
+    }
+}
+
+/// Names the data that services lose with a node. If the node is not found, its removal says so.
+fn warn_of_live_data(context: &mut CommandContext, name: String) {
+    let answer = context.client.query(QueryKind::Inspect(Kind::Node, name), true, context.timeout);
+    if let Ok(Answer::Object(object)) = answer
+        && let Object::Node(node) = &*object
+    {
+        let text = format!("its tasks cannot run once that node is removed; {}", live_data::WAY_BACK);
+        pinned::report(context, |volume| volume.is_live_on(node.id), &text);
     }
 }
 

@@ -7,13 +7,14 @@ use serde_json::{Value, json};
 
 use crate::base::sys::time::monotonic;
 use crate::base::types::MemberRole;
-use crate::base::types::api::{Admin, Answer, Call, QueryKind, RaftReport, RaftState};
+use crate::base::types::api::{Admin, Answer, Call, QueryKind, RaftReport, RaftState, StatusReport};
 use crate::base::types::duration::short_duration;
 use crate::front::cli::recovery::bundle;
 use crate::front::command::context::{CommandContext, unexpected};
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::nodes::resolve_self;
 use crate::front::command::output::{table, tell, warn, word};
+use crate::front::command::{live_data, question};
 use crate::front::daemon::shutdown;
 
 #[derive(Clone, Debug, Subcommand)]
@@ -38,9 +39,12 @@ pub enum RaftCommand {
 
 #[derive(Clone, Debug, Args)]
 pub struct LeaveArgs {
-    /// Leave even if the other managers lose their majority, or no leader answers
+    /// Leave even if the other managers lose their majority, or no leader answers; implies --yes
     #[arg(short, long)]
     pub force: bool,
+    /// Do not ask if services have pinned volumes on this node
+    #[arg(short, long)]
+    pub yes: bool,
 }
 
 /// `skep raft`.
@@ -167,6 +171,9 @@ pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
     let Answer::Status(status) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
     let is_manager = status.role != RaftState::Worker;
     let is_duplicate = status.state == crate::node::DUPLICATE_STATE;
+    if !is_duplicate {
+        confirm_leaving_data(context, args, &status).map_err(|failure| failure.while_attempting(attempted))?;
+    }
     // A manager may be refused, and must then still have its tasks. The removal stops what is left, in a hurry.
     let has_stopped_tasks =
         !is_manager && (args.force || status.manager.is_some()) && shutdown::stop_tasks(context).is_ok();
@@ -195,4 +202,26 @@ pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
         });
     }
     DONE
+}
+
+/// Asks before services lose their pinned data. Leaving deletes nothing, so it goes on if no manager tells.
+fn confirm_leaving_data(context: &mut CommandContext, args: &LeaveArgs, status: &StatusReport) -> Result<(), Failure> {
+    let is_manager = status.role != RaftState::Worker;
+    let is_connected = if is_manager { status.leader.is_some() } else { status.manager.is_some() };
+    let is_json = context.out.json;
+    let found = if is_connected { live_data::find(context, is_manager) } else { None };
+    let Some(volumes) = found else {
+        warn(is_json, "services may have pinned volumes on this node; `skep volume ls` on a manager lists them");
+        return Ok(());
+    };
+    if volumes.is_empty() {
+        return Ok(());
+    }
+    let names = live_data::describe(&volumes);
+    let advice = live_data::advice(&volumes);
+    let text = format!("This node has {names}. Those services cannot run without it.\nTo keep them running, {advice}.");
+    question::ask(&text, args.yes || args.force, is_json, std::io::stdin().lock())
+        .map_err(|failure| failure.with_hint(format!("{advice}, or add --yes to leave the data behind")))?;
+    warn(is_json, &format!("the swarm loses {names} with node {}; {}", status.name, live_data::WAY_BACK));
+    Ok(())
 }

@@ -368,6 +368,7 @@ fn node_call(call: &NodeCall) -> Rule {
         NodeCall::Assignments | NodeCall::AssignmentsOf(_) => as_node("reads assignments"),
         NodeCall::Shutdown { begins: true } => polled(Node, Action::new("stops", "this node's tasks")),
         NodeCall::Shutdown { begins: false }
+        | NodeCall::LiveVolumes
         | NodeCall::Heartbeat
         | NodeCall::Logs { .. }
         | NodeCall::Confirm { .. }

@@ -1,0 +1,34 @@
+//! The pinned data that services lose when a node goes, for `skep leave` and `skep uninstall --purge`.
+
+use super::context::CommandContext;
+use super::escape::clean;
+use crate::base::types::workload::volumes::VolumeSummary;
+use crate::base::types::workload::volumes::paths::quoted;
+
+/// Returns the claims that hold a service's data on the node that answers, or `None` if no manager tells.
+pub fn find(context: &mut CommandContext, is_manager: bool) -> Option<Vec<VolumeSummary>> {
+    if !is_manager {
+        return context.client.live_volumes(context.timeout).ok();
+    }
+    // Older managers answer this read too.
+    let mut volumes = context.client.volumes(false, context.timeout).ok()?;
+    volumes.retain(|volume| volume.is_live_on(context.client.hello().node_id));
+    Some(volumes)
+}
+
+/// Names the volumes with their services.
+pub fn describe(volumes: &[VolumeSummary]) -> String {
+    let named = |volume: &VolumeSummary| format!("{} (used by {})", volume.claim.name, volume.services.join(", "));
+    clean(&volumes.iter().map(named).collect::<Vec<_>>().join(", "))
+}
+
+/// Says how the services keep their data.
+pub fn advice(volumes: &[VolumeSummary]) -> String {
+    let command = |volume: &VolumeSummary| format!("`skep volume move {} NODE`", quoted(&volume.claim.name));
+    let commands: Vec<String> = volumes.iter().map(command).collect();
+    format!("first run {} on a manager", clean(&commands.join(" and ")))
+}
+
+/// This advice is for data on a machine that is no node any more.
+pub const WAY_BACK: &str = "the data stays on that machine; to use it again, join the machine with its volumes \
+     (docs/guides/recovery.md, \"Clearing a node\"), and run `skep volume release NAME --node NODE`";
