@@ -54,8 +54,8 @@ impl Daemon for Node {
                 reason: "this node is no longer a member of the swarm: it left the swarm or was removed from it"
                     .to_owned(),
                 hint: format!(
-                    "to join again, move {0} away and start with --join HOST:PORT and a token; run `skep shim --stop \
-                     --data-dir {0}` before the move",
+                    "to join again, move {0} away (keep it: it holds the node's volumes) and start with --join \
+                     HOST:PORT and a token; run `skep shim --stop --data-dir {0}` before the move",
                     self.data_dir().display()
                 ),
                 exit: Exit::Refused,
@@ -69,8 +69,8 @@ impl Daemon for Node {
                 reason: why,
                 hint: format!(
                     "to use the recovered swarm, stop the node's tasks (`skep shim --stop --data-dir {0}`), move \
-                     {0} away and start with --join HOST:PORT and one of its tokens; otherwise stop that swarm's \
-                     managers and start this one again",
+                     {0} away (keep it: it holds the node's volumes) and start with --join HOST:PORT and one of its \
+                     tokens; otherwise stop that swarm's managers and start this one again",
                     self.data_dir().display()
                 ),
                 exit: Exit::Refused,
@@ -79,8 +79,9 @@ impl Daemon for Node {
                 reason: why,
                 hint: format!(
                     "the other managers are not affected; `skep run` rebuilds the state from the log; if this \
-                     happens again, stop the node's tasks (`skep shim --stop --data-dir {0}`), move {0} away and \
-                     join again with a token to copy the state from the others",
+                     happens again, stop the node's tasks (`skep shim --stop --data-dir {0}`), move {0} away (keep \
+                     it: it holds the node's volumes) and join again with a token to copy the state from the \
+                     others",
                     self.data_dir().display()
                 ),
                 exit: Exit::Damaged,
@@ -90,8 +91,9 @@ impl Daemon for Node {
                 hint: format!(
                     "the other managers are not affected; to rejoin, run `skep node rm --force NODE` on another \
                      manager (unless this node also runs elsewhere), stop the node's tasks (`skep shim --stop \
-                     --data-dir {0}`), move {0} away and join again with `skep run --join`; if the others have no \
-                     majority, keep the directory for `skep recover`: it may hold changes that they lack",
+                     --data-dir {0}`), move {0} away (keep it: it holds the node's volumes) and join again with \
+                     `skep run --join`; if the others have no majority, keep the directory for `skep recover`: it \
+                     may hold changes that they lack",
                     self.data_dir().display()
                 ),
                 exit: Exit::Damaged,
@@ -110,8 +112,8 @@ impl Daemon for Node {
                 reason: format!("{why}: faulty memory is likely"),
                 hint: format!(
                     "test this machine's memory; then `skep run` rebuilds the state from disk, or stop the node's \
-                     tasks (`skep shim --stop --data-dir {0}`), move {0} away and join again with a token to copy \
-                     the state from the others",
+                     tasks (`skep shim --stop --data-dir {0}`), move {0} away (keep it: it holds the node's volumes) \
+                     and join again with a token to copy the state from the others",
                     self.data_dir().display()
                 ),
                 exit: Exit::Damaged,

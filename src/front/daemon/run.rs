@@ -290,7 +290,8 @@ fn config(common: &Common, args: &RunArgs) -> Result<Config, Failure> {
     if token.is_some() && join.is_none() && !args.existing && !data_dir.join("node.json").exists() {
         let warning = format!(
             "the join token is ignored without --join, and this node creates a new swarm; to join one instead, stop it, \
-             run `skep shim --stop --data-dir {0}`, move {0} away and add --join HOST:PORT",
+             run `skep shim --stop --data-dir {0}`, move {0} away (keep it: it holds the node's volumes) and add \
+             --join HOST:PORT",
             data_dir.display()
         );
         warn(common.json, &warning);
@@ -379,7 +380,8 @@ fn foreign_token(args: &RunArgs, environment: Option<String>, dir: &Path) -> Opt
     is_foreign(&token, dir).then(|| {
         format!(
             "the join token is not for this node's swarm, or is older than its root certificate; the node stays in its \
-             swarm; to join another, stop it, run `skep shim --stop --data-dir {0}` and move {0} away first",
+             swarm; to join another, stop it, run `skep shim --stop --data-dir {0}` and move {0} away first (keep \
+             it: it holds the node's volumes)",
             dir.display()
         )
     })

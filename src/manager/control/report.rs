@@ -156,7 +156,7 @@ pub fn no_majority(state: &State, context: &Context) -> Option<Status> {
     let hint = if context.notices.iter().any(|notice| notice.starts_with(OUTLIVED)) {
         format!(
             "to use the swarm that rejects this manager: stop this manager and its tasks (`skep shim --stop \
-             --data-dir {dir}`), move {dir} away and join with `skep run \
+             --data-dir {dir}`), move {dir} away (keep it: it holds the node's volumes) and join with `skep run \
              --join HOST:PORT --token-file FILE`; otherwise stop that swarm's managers and restart those of this \
              one; until then reads work with `--stale`"
         )

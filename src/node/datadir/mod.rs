@@ -194,8 +194,8 @@ const PLACEHOLDERS: [&str; 8] =
 const IO_HINT: &str = "check the disk (`df`, `dmesg`) and the permissions, then run the same command again";
 /// The hint for a missing or unreadable `node.json`.
 const NODE_FILE_HINT: &str = "restore node.json as it was at the last start (a manager with an older copy is rejected), or \
-     stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole directory aside and join again; if \
-     this was the last manager, use `skep recover`";
+     stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole directory aside (keep it: it holds \
+     the node's volumes) and join again; if this was the last manager, use `skep recover`";
 const OURS: [&str; 5] = [NODE_FILE, "peers.json", "managers.json", "pki", "raft"];
 
 /// Names the boot and the directory in which a worker has had a session.

@@ -77,7 +77,7 @@ pub(in crate::node) fn node_keys(
         }
         let hint = "restore the missing files of pki/ from a backup, but never overwrite node.key with an older \
              copy: only the current one opens the log; or stop the node's tasks (`skep shim --stop --data-dir \
-             DIR`), move the whole directory aside and join again";
+             DIR`), move the whole directory aside (keep it: it holds the node's volumes) and join again";
         StartError::new(StartFailure::Damaged, what(), "its certificate or key is missing", hint)
     })
 }
@@ -95,16 +95,16 @@ pub(in crate::node) fn member_keys(
         if let Some(aside) = dir.retired() {
             let why = format!("this node left the swarm or was removed from it; its log was moved to {aside}");
             let hint = format!(
-                "to join again, move the whole directory aside and start with --join HOST:PORT and a token; run `skep \
-                 shim --stop --data-dir DIR` before the move; if no other manager is left, move {aside} back to \
-                 raft and run `skep recover`"
+                "to join again, move the whole directory aside (keep it: it holds the node's volumes) and start with \
+                 --join HOST:PORT and a token; run `skep shim --stop --data-dir DIR` before the move; if no other \
+                 manager is left, move {aside} back to raft and run `skep recover`"
             );
             return Err(StartError::refused(what(), why, hint));
         }
         let why = "its log is gone (raft/ is missing or empty): a member that lost acknowledged writes must not vote";
         let hint = "check that its disk is mounted, or restore raft/; or remove this member on another manager \
              (`skep node rm --force NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the \
-             whole directory aside and join again with `skep run --join`";
+             whole directory aside (keep it: it holds the node's volumes) and join again with `skep run --join`";
         return Err(StartError::refused(what(), why, hint));
     }
     Ok(keys)
@@ -193,7 +193,7 @@ pub(in crate::node) fn recover_error(dir: &DataDir, error: &RecoverError) -> Sta
         _ => {
             let what = format!("cannot replay the log in {}", dir.raft().display());
             let hint = "stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole directory aside \
-                 and join again with --join and a token";
+                 (keep it: it holds the node's volumes) and join again with --join and a token";
             StartError::new(StartFailure::Damaged, what, error, hint)
         }
     }

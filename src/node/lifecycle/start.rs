@@ -200,8 +200,9 @@ fn must_not_vote(file: &NodeFile, dir: &DataDir) -> Option<StartError> {
     };
     let hint = format!(
         "with a majority of the other managers alive: remove this member there unless it runs elsewhere (`skep node \
-         rm --force NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the directory aside and \
-         join again with `skep run --join`; without one: make it a swarm of its own with `skep recover --data-dir {}`",
+         rm --force NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the directory aside \
+         (keep it: it holds the node's volumes) and join again with `skep run --join`; without one: make it a swarm \
+         of its own with `skep recover --data-dir {}`",
         dir.path().display()
     );
     Some(StartError::new(failure, format!("cannot start from {}", dir.path().display()), why, hint))

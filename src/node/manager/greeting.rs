@@ -359,9 +359,10 @@ pub fn same_history(hello: &Hello, lineage: Lineage, ours: Revision) -> Result<(
 }
 
 const REMOVED_HINT: &str = "to join again, start it on an empty data directory with a join token";
-const TWICE_HINT: &str = "keep one of the two processes, and delete the other's data directory";
+const TWICE_HINT: &str = "keep one of the two processes, and move the other's data directory away (keep it: it \
+     holds that machine's volumes)";
 const ROLLED_BACK_HINT: &str = "stop the node's tasks (`skep shim --stop --data-dir DIR`), move its data directory \
-     away and start it on an empty one with --join and a token";
+     away (keep it: it holds the node's volumes) and start it on an empty one with --join and a token";
 
 fn refused(code: Code, message: String, hint: &str) -> Verdict {
     Verdict::Refused(Status::new(code, message).with_hint(hint))

@@ -158,7 +158,7 @@ impl Recovery {
         let certificate = *keys.identity.identity();
         let Some(cluster) = state.cluster() else {
             let hint = "stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole directory aside \
-                 and join again with --join and a token";
+                 (keep it: it holds the node's volumes) and join again with --join and a token";
             let why = "the swarm's data has not reached this manager yet: there is nothing to recover";
             return Err(StartError::refused(what(), why, hint));
         };

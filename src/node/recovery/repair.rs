@@ -53,9 +53,10 @@ impl Repair {
             error @ RepairError::Hopeless { .. } => {
                 let hint = "with a majority of the other managers alive: remove this member there (`skep node rm \
                      --force NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the directory \
-                     aside and join again with `skep run --join`; without one: check the others with `skep recover \
-                     --dry-run` and this manager's newest intact snapshot with `skep recover --from-snapshot \
-                     --dry-run`, or restore a backup with `skep backup restore FILE`";
+                     aside (keep it: it holds the node's volumes) and join again with `skep run --join`; without \
+                     one: check the others with `skep recover --dry-run` and this manager's newest intact snapshot \
+                     with `skep recover --from-snapshot --dry-run`, or restore a backup with `skep backup restore \
+                     FILE`";
                 StartError::new(StartFailure::Damaged, what(), error, hint)
             }
         })?;

@@ -76,7 +76,7 @@ fn taken(path: &Path, why: &str) -> StartError {
         what(path),
         why,
         "choose an empty directory with --data-dir, or stop this one's tasks \
-         (`skep shim --stop --data-dir DIR`) and move it away",
+         (`skep shim --stop --data-dir DIR`) and move it away (keep it: it holds the node's volumes)",
     )
 }
 

@@ -163,6 +163,8 @@ fn next(recovered: &Recovered, is_older: bool, dir: &str, advertise: Option<&str
          3. join it again: `skep run --join {} --token-file FILE`, with the token that `skep token show --role \
          manager` prints here; the tokens are unchanged\n\
          4. the lost managers stay in `skep node ls` as down: `skep node rm ID` removes them; {workers}\n\
+         Keep each data directory that you move away: it holds that node's volumes. After the node has joined, carry \
+         them over (`mv -T OLD/volumes DIR/volumes`), and run `skep volume release NAME --node NODE` for each.\n\
          {lock}{older}",
         recovered.lineage,
         recovered.revision,

@@ -93,7 +93,8 @@ fn mend(out: &mut Output, dir: &Path, yes: bool, dry_run: bool, args: &UnlockArg
              permanently.\n\
              If a majority of the other managers is alive, do not do this: remove this member there (`skep node rm \
              --force NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the data directory \
-             aside and join again with `skep run --join`. That loses nothing.\n\
+             aside (keep it: it holds the node's volumes) and join again with `skep run --join`. That loses \
+             nothing.\n\
              After the repair this manager cannot rejoin its swarm; its data can only be used with `skep recover`."
         )
     };
@@ -115,8 +116,9 @@ fn next(dir: &Path, covered: bool) -> String {
     }
     format!(
         "with a majority of the other managers alive: remove this member there (`skep node rm --force NODE`), stop \
-         the node's tasks (`skep shim --stop --data-dir DIR`), move the directory aside and join again with `skep \
-         run --join`; without one: make it a swarm of its own with `skep recover --data-dir {dir}`"
+         the node's tasks (`skep shim --stop --data-dir DIR`), move the directory aside (keep it: it holds the \
+         node's volumes) and join again with `skep run --join`; without one: make it a swarm of its own with `skep \
+         recover --data-dir {dir}`"
     )
 }
 

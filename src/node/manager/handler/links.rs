@@ -98,8 +98,9 @@ impl NodeHandler {
             }
             Reaction::Log => error!(
                 "{by} rejected this node: {why}; this node keeps running. To use that swarm, stop this manager, \
-                 stop the node's tasks (`skep shim --stop --data-dir DIR`), move its data directory away and start \
-                 it with --join HOST:PORT and a token of that swarm; otherwise stop that swarm's managers"
+                 stop the node's tasks (`skep shim --stop --data-dir DIR`), move its data directory away (keep it: \
+                 it holds the node's volumes) and start it with --join HOST:PORT and a token of that swarm; \
+                 otherwise stop that swarm's managers"
             ),
             Reaction::Continue => {}
         }

@@ -94,7 +94,7 @@ pub(super) fn log(facts: &Facts) -> Vec<Found> {
     // A retired log alone is no failure: a demoted manager keeps one, and gets a new log if it is promoted again.
     if let Some(retired) = dir.retired.as_ref().filter(|_| member && !dir.has_log) {
         let hint = "to join again, stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole \
-             directory aside and start with --join and a token";
+             directory aside (keep it: it holds the node's volumes) and start with --join and a token";
         return fail(format!("this node left the swarm or was removed; its log was moved to {retired}"), hint);
     }
     if let Some(what) = &dir.damage {
@@ -138,7 +138,8 @@ pub(super) fn directory(facts: &Facts) -> Vec<Found> {
         Some(Err(why)) => damage(
             format!("{path}/node.json: {why}"),
             "restore the file from a backup, or stop the node's tasks (`skep shim --stop --data-dir DIR`), move the \
-             whole directory aside and join again; if this was the last manager, use `skep recover`",
+             whole directory aside (keep it: it holds the node's volumes) and join again; if this was the last \
+             manager, use `skep recover`",
         ),
         Some(Ok(phase)) => {
             let joined = phase == "member" || phase == "worker";
@@ -147,7 +148,7 @@ pub(super) fn directory(facts: &Facts) -> Vec<Found> {
                     "pki/root.crt" => "copy the file from any other manager; it is the same on all",
                     _ => {
                         "restore the file from a backup, or stop the node's tasks (`skep shim --stop --data-dir \
-                         DIR`), move the directory aside and join again"
+                         DIR`), move the directory aside (keep it: it holds the node's volumes) and join again"
                     }
                 };
                 return damage(format!("{path}/{name} is missing"), hint);
@@ -190,8 +191,8 @@ fn size(bytes: u64) -> String {
 }
 
 const REJOIN_HINT: &str = "with a majority of the others alive, remove this member there (`skep node rm --force \
-     NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the data directory aside and join \
-     again with `skep run --join HOST:PORT --token-file FILE`";
+     NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the data directory aside (keep it: it \
+     holds the node's volumes) and join again with `skep run --join HOST:PORT --token-file FILE`";
 /// Fail below this much free space, which fits only one segment and its preallocated successor.
 const SPACE_FAILURE: u64 = 64 * MIB;
 /// Warn above this 99th-percentile sync latency, which noticeably delays writes. etcd recommends 10 ms.

@@ -43,9 +43,9 @@ pub(super) fn quorum(facts: &Facts) -> Vec<Found> {
             // Do not suggest `skep recover`: it would create yet another swarm.
             format!(
                 "another swarm rejects this manager (see warnings above): to use that swarm, stop this manager and \
-                 its tasks (`skep shim --stop --data-dir {0}`), move {0} away \
-                 and join with `skep run --join HOST:PORT --token-file FILE`; otherwise stop that swarm's \
-                 managers and restart those of this one",
+                 its tasks (`skep shim --stop --data-dir {0}`), move {0} away (keep it: it holds the node's volumes) \
+                 and join with `skep run --join HOST:PORT --token-file FILE`; otherwise stop that swarm's managers \
+                 and restart those of this one",
                 facts.dir.path.display()
             )
         } else {
@@ -147,7 +147,7 @@ pub(super) fn alarm(facts: &Facts) -> Vec<Found> {
         return ok("the replicas agreed when they were last compared");
     }
     let hint = "save `skep debug bundle FILE` on every manager; then move away the data directory of the manager \
-         that differs, and join it again with a token";
+         that differs (keep it: it holds the node's volumes), and join it again with a token";
     alarms.iter().flat_map(|alarm| damage(alarm, hint)).collect()
 }
 
