@@ -12,7 +12,7 @@ use super::session::{Session, Upload, check_writers, listed};
 use crate::base::types::workload::backup::order::{Job, Outcome};
 use crate::base::types::workload::stream::Message;
 use crate::base::types::workload::volumes::transfer::{
-    Action, Contents, Inspection, Intent, Origin, Owners, Plan, Staging, Subject, Summary, contains,
+    Action, Contents, Inspection, Intent, Origin, Owners, Plan, Staging, Subject, Summary,
 };
 use crate::base::types::workload::volumes::{Claim, path_of};
 use crate::base::types::{Code, Status};
@@ -76,7 +76,7 @@ fn relocate(session: &mut Session<'_>, args: &MoveArgs) -> Result<(String, Peer,
     let mut plan = session.plan(&intent)?;
     let mut parts = Vec::new();
     for claim in plan.claims.iter().filter(|claim| outer(&plan, claim).is_none()) {
-        parts.extend(Part::of(session.context, subject(&claim.name, Some(&plan)), claim, &target)?);
+        parts.extend(Part::of(session.context, &plan, claim, &target)?);
     }
     let rebound = rebound(&plan, &parts, &target)?;
     if rebound.is_empty() {
@@ -98,13 +98,9 @@ fn relocate(session: &mut Session<'_>, args: &MoveArgs) -> Result<(String, Peer,
 
 impl Part {
     /// `None` if the data is where the target's tasks look.
-    fn of(
-        context: &CommandContext,
-        mut subject: Subject,
-        claim: &Claim,
-        target: &Peer,
-    ) -> Result<Option<Self>, Failure> {
+    fn of(context: &CommandContext, plan: &Plan, claim: &Claim, target: &Peer) -> Result<Option<Self>, Failure> {
         let (source, name, stays) = (Peer::of_claim(context, claim), &claim.name, claim.node == target.id);
+        let mut subject = subject(name, Some(plan));
         let found = source.inspect(&subject, true)?;
         let data = chosen(&found, stays);
         if stays && data.is_none() {
@@ -113,6 +109,7 @@ impl Part {
         check_writers(&source, name, &found)?;
         let contents = data.and_then(|origin| found.of(origin)).cloned().unwrap_or_default();
         subject.settings = contents.settings.clone();
+        subject.follow_link(claim, plan.claims.iter());
         let there = target.inspect(&subject, false)?;
         check_portable(&contents, &source, there.owners, target)?;
         check_writers(target, name, &there)?;
@@ -169,7 +166,7 @@ fn chosen(found: &Inspection, stays: bool) -> Option<Origin> {
 /// The outermost claimed path that has this one inside it.
 fn outer<'p>(plan: &'p Plan, claim: &Claim) -> Option<&'p Claim> {
     // A path sorts before those below it. Of two stacks that name one path, the first counts.
-    let all = plan.claims.iter().filter(|it| contains(&it.name, &claim.name));
+    let all = plan.claims.iter().filter(|it| claim.lies_in(it));
     all.min_by_key(|it| path_of(&it.name)).filter(|it| it.name != claim.name)
 }
 
