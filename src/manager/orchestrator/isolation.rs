@@ -90,4 +90,4 @@ fn own_names(task: &Task) -> BTreeSet<String> {
 }
 
 /// An older manager would send the ports, and as the leader would never end the isolation.
-const LEVEL: u32 = 6;
+pub const LEVEL: u32 = 6;

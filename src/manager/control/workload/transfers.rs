@@ -8,6 +8,7 @@ use crate::base::types::workload::volumes::{Claim, is_name, path_of};
 use crate::base::types::{Code, NodeId, Operation, Selector, Status, record};
 use crate::consensus::store::State;
 use crate::manager::backup;
+use crate::manager::orchestrator::isolation;
 use crate::manager::orchestrator::record::Record;
 use crate::manager::records::{self, Writer};
 use crate::manager::scheduler::{Needs, NodeLoad, holds_resources};
@@ -55,6 +56,7 @@ pub(super) fn plan(state: &State, intent: &Intent) -> Result<Plan, Status> {
     Ok(Plan {
         users: users.map(|spec| spec.annotations.name.clone()).collect(),
         loaders: claims.iter().filter(|_| is_restore).filter_map(loader).collect(),
+        isolates_loads: is_restore && state.feature_level() >= isolation::LEVEL,
         services: wanted.map(|task| task.service_annotations.name.clone()).collect(),
         of_processes: samples.filter(is_process).flat_map(volumes::volume_names).collect(),
         tasks: tasks.iter().map(|task| task.full_name()).collect(),

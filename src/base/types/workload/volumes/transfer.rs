@@ -82,6 +82,9 @@ pub struct Plan {
     pub users: BTreeSet<String>,
     /// For a restore: how each volume that is dumped gets its dump back.
     pub loaders: BTreeMap<String, Commands>,
+    /// A container has no network while it loads a dump.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub isolates_loads: bool,
     /// The volumes that processes mount.
     pub of_processes: BTreeSet<String>,
     /// The tasks that may still use them, on nodes that are up.

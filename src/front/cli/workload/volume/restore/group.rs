@@ -193,9 +193,12 @@ impl Group {
             lines.push(format!("Once the data is downloaded, it restarts {}.", listed(&self.plan.users)));
         }
         for (name, _) in self.dumps() {
-            warnings.push(format!(
-                "{name} is empty until its dump is loaded; stop the programs that write to that database first"
-            ));
+            let clients = if self.plan.isolates_loads && !self.plan.of_processes.contains(name) {
+                "its service has no network until then"
+            } else {
+                "stop the programs that write to that database first"
+            };
+            warnings.push(format!("{name} is empty until its dump is loaded; {clients}"));
         }
         (lines, warnings)
     }
