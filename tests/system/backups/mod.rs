@@ -2,6 +2,7 @@
 
 mod databases;
 mod faults;
+mod guards;
 mod guests;
 mod loading;
 mod losses;

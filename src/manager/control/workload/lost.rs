@@ -47,7 +47,7 @@ pub(crate) fn remedy(state: &State, task: &Task) -> Option<Remedy> {
         let name = &claim.name;
         let copy_time = if replicated.contains(name) { None } else { Some(backups(state, claim)?.last_good?.time) };
         let (case, node) = match state.node(claim.node) {
-            None => (format!("{name} was on a removed node"), other_node(state, claim)),
+            None => (format!("{name} was on a removed node; if that machine still has it, join it again with its volumes, or else"), other_node(state, claim)),
             Some(node) if node.status.state == NodeState::Down => {
                 (format!("if node {} is lost for good", node.description.hostname), other_node(state, claim))
             }
