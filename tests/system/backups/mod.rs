@@ -6,6 +6,7 @@ mod guards;
 mod guests;
 mod loading;
 mod losses;
+mod mistakes;
 mod speed;
 
 use serde_json::Value;
