@@ -14,6 +14,8 @@ use crate::command::Ended;
 impl Life<'_> {
     /// Deploys the live version where no stack is.
     pub fn create(&mut self, actor: Actor) -> Verdict {
+        self.model.revisions.clear();
+        self.model.can_roll_back = false;
         let mut ended = self.up(actor, self.model.live, "up");
         // A new route is an admin's.
         if actor.role == Role::Deployer && ended.code == Some(REFUSED) && judge_hint(&ended)?.contains("admin") {
@@ -61,8 +63,6 @@ impl Life<'_> {
 
     pub fn remove_and_deploy(&mut self, actor: Actor) -> Verdict {
         judge_exit(&self.world.skep(actor.as_admin(), "stack rm shop"), &[0], "an admin can remove a stack")?;
-        self.model.revisions.clear();
-        self.model.can_roll_back = false;
         self.create(actor)
     }
 

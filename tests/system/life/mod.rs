@@ -9,7 +9,7 @@
 //! | `project` | the application and its versions |
 //! | `steps` | what can happen, and the generator |
 //! | `play` | plays a list of steps |
-//! | `deploys`, `accidents` | carry out the steps |
+//! | `deploys`, `accidents`, `data` | carry out the steps |
 //! | `model` | what must be true by now |
 //! | `visitor` | writes rows all the while |
 //! | `judges` | compare the site with the model |
@@ -19,6 +19,7 @@
 //! leaves a site that works. A new weight changes the life of every seed.
 
 mod accidents;
+mod data;
 mod deploys;
 mod judges;
 mod model;
@@ -71,7 +72,7 @@ fn check(options: &Options, seed: u64) -> Option<String> {
     let mut steps = steps::generate(seed, options.only.iter().copied().max().unwrap_or(options.steps));
     steps.retain(|step| options.only.is_empty() || options.only.contains(&step.number));
     let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("life/{seed}"));
-    let mut failure = play(options, &format!("seed {seed}"), &steps, &logs)?;
+    let mut failure = play(options, seed, &format!("seed {seed}"), &steps, &logs)?;
     let rule = failure.finding.rule;
     println!("seed {seed} breaks the rule: {rule}");
 
@@ -82,7 +83,7 @@ fn check(options: &Options, seed: u64) -> Option<String> {
         let name = format!("seed {seed}, try {tries}");
         let logs = logs.join(format!("try-{tries}"));
         // A try that cannot be played must not lose the finding.
-        let shorter = catch_unwind(|| play(options, &name, steps, &logs)).ok()?;
+        let shorter = catch_unwind(|| play(options, seed, &name, steps, &logs)).ok()?;
         failure = shorter.filter(|shorter| shorter.finding.rule == rule)?;
         Some(failure.begun)
     });

@@ -28,8 +28,8 @@ pub struct Failure {
 }
 
 /// Returns `None` if the life has passed or was skipped. `name` begins each line of progress.
-pub fn play(options: &Options, name: &str, steps: &[Step], logs: &Path) -> Option<Failure> {
-    let world = World::start(logs)?;
+pub fn play(options: &Options, seed: u64, name: &str, steps: &[Step], logs: &Path) -> Option<Failure> {
+    let world = World::start(logs, seed.is_multiple_of(SEEDS_PER_BUCKET))?;
     let mut life = Life { options, model: Model::begin(), visitor: Visitor::default(), entries: Vec::new(), world };
     if let Err(finding) = life.begin() {
         return Some(life.fail(finding, 0));
@@ -43,6 +43,12 @@ pub fn play(options: &Options, name: &str, steps: &[Step], logs: &Path) -> Optio
         println!("{name}, {title} ({} s)", began.elapsed().as_secs());
         if let Err(finding) = verdict {
             return Some(life.fail(finding, index + 1));
+        }
+    }
+    if options.has_judge("recovery") {
+        life.world.note("all machines are lost");
+        if let Err(finding) = life.lose_all_machines() {
+            return Some(life.fail(finding, steps.len()));
         }
     }
     println!("{name} has passed, with {} rows", life.visitor.acknowledged("db").len());
@@ -70,6 +76,10 @@ impl Life<'_> {
             Action::SendInvoices => self.send_invoices(actor),
             Action::KillContainer(service) => self.kill_container(service),
             Action::HideUploads => self.hide_uploads(),
+            Action::RestoreDatabase => self.restore_database(),
+            Action::MoveQueue => self.move_queue(),
+            Action::DeleteDatabase => self.delete_database(),
+            Action::EmptyUploads => self.empty_uploads(),
         }?;
         self.judge_data()?;
         self.judge_jobs()
@@ -81,3 +91,6 @@ impl Life<'_> {
         Failure { finding, begun, commands: self.world.commands() }
     }
 }
+
+/// An S3 server is costly, so the other lives save to a directory.
+const SEEDS_PER_BUCKET: u64 = 5;

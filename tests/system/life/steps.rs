@@ -42,6 +42,12 @@ pub enum Action {
     KillContainer(&'static str),
     /// Takes the uploads away from their node while `web` restarts, and then puts them back.
     HideUploads,
+    RestoreDatabase,
+    MoveQueue,
+    /// Deletes the database's volume, deploys again, and then brings the real data back.
+    DeleteDatabase,
+    /// Deletes the files of the uploads, and restores them.
+    EmptyUploads,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,6 +151,10 @@ const ACTIONS: &[(u64, Action)] = &[
     (1, Action::KillContainer("db")),
     (1, Action::KillContainer("queue")),
     (2, Action::HideUploads),
+    (1, Action::RestoreDatabase),
+    (1, Action::MoveQueue),
+    (1, Action::DeleteDatabase),
+    (1, Action::EmptyUploads),
 ];
 
 #[test]

@@ -10,6 +10,9 @@ use crate::frame::Https;
 #[derive(Default)]
 pub struct Visitor(Arc<Mutex<Seen>>);
 
+/// The numbers of the rows that each place has acknowledged.
+pub type Rows = BTreeMap<String, BTreeSet<usize>>;
+
 #[derive(Clone, Debug)]
 pub struct FailedRequest {
     pub service: &'static str,
@@ -19,6 +22,20 @@ pub struct FailedRequest {
 }
 
 impl Visitor {
+    /// Returns a visitor who expects these rows, and writes no more.
+    pub fn with_rows(rows: Rows) -> Self {
+        Self(Arc::new(Mutex::new(Seen { rows, failures: Vec::new() })))
+    }
+
+    pub fn rows(&self) -> Rows {
+        self.0.lock().unwrap().rows.clone()
+    }
+
+    /// Gives up the rows of one place that are not in `saved`.
+    pub fn keep_only(&self, place: &str, saved: &Rows) {
+        self.0.lock().unwrap().rows.insert(place.to_owned(), saved.get(place).cloned().unwrap_or_default());
+    }
+
     pub fn start(&self, entries: &[Https]) {
         self.visit(entries.to_vec(), "web", "write");
         self.visit(entries.to_vec(), "api", "version");
@@ -62,7 +79,7 @@ impl Visitor {
 
 #[derive(Default)]
 struct Seen {
-    rows: BTreeMap<String, BTreeSet<usize>>,
+    rows: Rows,
     failures: Vec<FailedRequest>,
 }
 

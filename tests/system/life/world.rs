@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use super::project;
 use super::steps::{Actor, Role};
 use crate::command::Ended;
-use crate::frame::{Host, Https, Lan, Runtime};
+use crate::frame::{Bucket, Host, Https, Lan, Runtime};
 use crate::needs;
 
 /// Three managers with ufw and a laptop with Docker, each in its own subnet.
@@ -17,6 +17,8 @@ pub struct World {
     pub nodes: Vec<Host>,
     pub laptop: Host,
     pub lan: Lan,
+    /// The address of the backups, with the flags that open them.
+    pub repository: String,
     commands: RefCell<Vec<String>>,
     logs: PathBuf,
     transcript: File,
@@ -24,8 +26,9 @@ pub struct World {
 
 impl World {
     /// Replaces the directory `logs`. Returns `None` if the machine lacks root or a program.
-    pub fn start(logs: &Path) -> Option<Self> {
-        let mut lan = ["docker", "dockerd", "haproxy", "ufw"].into_iter().all(needs::tool).then(Lan::start)??;
+    pub fn start(logs: &Path, has_bucket: bool) -> Option<Self> {
+        let mut lan =
+            ["docker", "dockerd", "haproxy", "restic", "ufw"].into_iter().all(needs::tool).then(Lan::start)??;
         lan.outside.patience = PATIENCE;
         let host = |name, runtime| {
             let mut host = lan.routed_host(name, runtime);
@@ -44,6 +47,13 @@ impl World {
         }
         first.until_eq(3, || first.rows("members").iter().filter(|member| member["role"] == "voter").count());
         first.skep("https enable --timeout 2m").ok();
+        let repository = if has_bucket {
+            format!("{} {}", Bucket::ADDRESS, Bucket::start(&lan)?.flags())
+        } else {
+            format!("{0}/repository --key-file {0}/key", lan.outside.path().display())
+        };
+        // With the least retention, only the rule for losses keeps a copy.
+        first.skep(&format!("backup enable {repository} --keep last=1")).ok();
         laptop.write("admin", first.skep("user add op --role admin").ok());
         laptop.write("deployer", first.skep("user add ci --role deployer --stack shop").ok());
         laptop.start_engine_with("--bridge none --iptables=false");
@@ -52,7 +62,17 @@ impl World {
         let _ = fs::remove_dir_all(logs);
         fs::create_dir_all(logs).unwrap();
         let transcript = File::create(logs.join("commands.log")).unwrap();
-        Some(Self { nodes, laptop, lan, commands: RefCell::default(), logs: logs.to_owned(), transcript })
+        Some(Self { nodes, laptop, lan, repository, commands: RefCell::default(), logs: logs.to_owned(), transcript })
+    }
+
+    /// Wipes all nodes, and sets up one empty machine.
+    pub fn replace_nodes(&mut self) {
+        self.save_logs();
+        self.nodes.clear();
+        let mut node = self.lan.routed_host("new", Runtime::Crun);
+        node.patience = PATIENCE;
+        node.sh(FIREWALL).ok();
+        self.nodes.push(node);
     }
 
     /// Returns a client of each entry node. The swarm has its private root only after the first deploy.
@@ -104,7 +124,9 @@ impl World {
             fs::write(self.logs.join(format!("{}.log", node.name)), node.log("node")).unwrap();
         }
         let mut state = String::new();
-        for line in ["stack ps shop", "stack history shop", "volume ls", "route ls", "stack logs -t -n 5 shop"] {
+        for line in
+            ["stack ps shop", "stack history shop", "volume ls", "backup ls", "route ls", "stack logs -t -n 5 shop"]
+        {
             state += &format!("$ skep {line}\n{}\n", self.nodes[0].skep(&format!("{line} 2>&1")).stdout);
         }
         fs::write(self.logs.join("state.log"), state).unwrap();

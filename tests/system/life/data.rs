@@ -1,0 +1,93 @@
+//! The steps that save, lose and restore data, and the last judge, which wipes all machines.
+
+use super::judges::{Finding, GRACE, RECOVERY, Verdict, judge_exit};
+use super::model::now_s;
+use super::play::Life;
+use super::steps::Actor;
+use super::visitor::{Rows, Visitor};
+use crate::command::Ended;
+
+impl Life<'_> {
+    pub fn restore_database(&self) -> Verdict {
+        let saved = self.back_up("shop_db")?;
+        self.admin("volume restore --yes shop_db", "a good copy restores")?;
+        self.went_back("db", &saved)
+    }
+
+    pub fn move_queue(&self) -> Verdict {
+        let claims = self.world.nodes[0].rows("volume ls --timeout 1m");
+        let is_home = |name: &str| claims.iter().any(|claim| claim["name"] == "shop_queue" && claim["node"] == name);
+        let other = self.world.nodes.iter().find(|node| !is_home(&node.name)).unwrap();
+        self.admin(&format!("volume move --yes shop_queue {}", other.name), "a volume can be moved")?;
+        self.judge_site("a service follows its volume", GRACE)
+    }
+
+    /// The fresh database is saved twice before anybody notices.
+    pub fn delete_database(&mut self) -> Verdict {
+        let saved = self.back_up("shop_db")?;
+        self.admin("stack rm --detach=false shop", "an admin can remove a stack")?;
+        self.admin("volume rm --yes shop_db", "an admin can delete a volume")?;
+        self.create(Actor::FIRST)?;
+        for _ in 0..2 {
+            self.back_up("shop_db")?;
+        }
+        self.follow_hint(&self.admin("backup ls shop_db", "the copies are listed")?.stdout)?;
+        self.went_back("db", &saved)
+    }
+
+    /// The stack is stopped meanwhile, because the visitor would fill the directory again.
+    pub fn empty_uploads(&mut self) -> Verdict {
+        let (node, path) = self.uploads()?;
+        let saved = self.back_up(&format!("shop:{path}"))?;
+        self.admin("down", "a project can be stopped")?;
+        self.world.run(node, &format!("rm -r {path}/*")).ok();
+        let failed = self.world.skep(Actor::FIRST, &format!("backup now shop:{path}"));
+        judge_exit(&failed, &[4], "an emptied directory is not saved as good")?;
+        self.follow_hint(&failed.stderr)?;
+        self.visitor.keep_only("uploads", &saved);
+        self.admin("stack start shop", "a stopped project starts again")?;
+        self.model.scheduled_since_s = now_s();
+        self.judge_site("a service returns with its restored data", GRACE)
+    }
+
+    pub fn lose_all_machines(&mut self) -> Verdict {
+        const RULE: &str = "the key and the repository bring the site back";
+        let saved = self.back_up("")?;
+        self.visitor = Visitor::with_rows(saved);
+        let restore = format!("skep backup restore --yes --from {}", self.world.repository);
+        self.world.replace_nodes();
+        let node = &self.world.nodes[0];
+        judge_exit(&node.sh(&restore), &[0], RULE)?;
+        node.start_node(node.container_flags());
+        node.until_says("node ls", "ready");
+        judge_exit(&node.skep("backup resume --yes"), &[0], RULE)?;
+        self.entries = self.world.entries();
+        self.judge_site(RULE, RECOVERY)?;
+        self.judge_data()
+    }
+
+    /// Returns the rows that the copy must have.
+    fn back_up(&self, name: &str) -> Verdict<Rows> {
+        let rows = self.visitor.rows();
+        self.admin(&format!("backup now {name}"), "a backup of a working site succeeds")?;
+        Ok(rows)
+    }
+
+    fn follow_hint(&self, text: &str) -> Verdict {
+        let arguments = text.split('`').find_map(|part| part.strip_prefix("skep volume restore"));
+        let arguments = arguments.ok_or_else(|| Finding { rule: "a loss has a hint", evidence: text.to_owned() })?;
+        self.admin(&format!("volume restore --yes{arguments}"), "the command in a hint works").map(drop)
+    }
+
+    /// The restore's question has named the loss of the rows after the copy.
+    fn went_back(&self, place: &str, saved: &Rows) -> Verdict {
+        self.judge_site("a service returns with its restored data", GRACE)?;
+        self.visitor.keep_only(place, saved);
+        Ok(())
+    }
+
+    fn admin(&self, line: &str, rule: &'static str) -> Verdict<Ended> {
+        let ended = self.world.skep(Actor::FIRST, line);
+        judge_exit(&ended, &[0], rule).map(|()| ended)
+    }
+}
