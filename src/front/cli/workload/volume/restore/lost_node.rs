@@ -1,11 +1,13 @@
 //! `skep volume restore --from-node`: restores all that a lost node had, after one question.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::super::nodes::Peer;
 use super::super::session::Session;
 use super::group::Group;
 use super::pick::Moment;
-use super::sets::Set;
-use super::{RestoreArgs, Siblings, confirm, finish, install, prepare};
+use super::sets::{self, Set};
+use super::{RestoreArgs, Siblings, confirm, install, prepare, start};
 use crate::base::types::Code;
 use crate::base::types::workload::backup::BackupState;
 use crate::base::types::workload::backup::repository::Part;
@@ -20,36 +22,55 @@ pub fn run(session: &mut Session<'_>, node: &str, args: &RestoreArgs) -> Result<
     }
     let names = lost_names(session.context, node)?;
     let states = session.context.client.records::<BackupState>("", false, session.context.timeout)?;
-    let is_saved = |name: &str| {
-        let state = states.iter().map(|stored| &stored.value).find(|state| state.part == Part::of_claim(name));
-        state.is_some_and(|state| !state.is_left_out && (state.last_good.is_some() || state.former.is_some()))
-    };
-    let replicated: Vec<String> = Set::all(session.context)?.into_iter().flat_map(|set| set.volumes).collect();
+    let is_left_out =
+        |name: &str| states.iter().any(|it| it.value.part == Part::of_claim(name) && it.value.is_left_out);
+    let sets = Set::all(session.context)?;
+    let is_replica = |name: &String| sets.iter().any(|set| set.volumes.contains(name));
     let mut groups: Vec<Group> = Vec::new();
-    for name in names.iter().filter(|name| is_saved(name) && !replicated.contains(name)) {
-        if !groups.iter().any(|group| group.has(name)) {
-            groups.push(prepare(session, name, args, &Siblings::default()).map_err(cannot("restore volume", name))?);
+    let mut failures = BTreeMap::new();
+    for name in names.iter().filter(|name| !is_left_out(name) && !is_replica(name)) {
+        if groups.iter().any(|group| group.has(name)) {
+            continue;
+        }
+        match prepare(session, name, args, &Siblings::default()).and_then(|group| sets::check_apart(&sets, group)) {
+            Ok(group) => groups.push(group),
+            Err(failure) => {
+                failures.insert(name, failure);
+            }
         }
     }
+    failures.retain(|name, _| !groups.iter().any(|group| group.has(name)));
     for name in names.iter().filter(|name| !groups.iter().any(|group| group.has(name))) {
-        let why = if replicated.contains(name) { "is a replica, and is not restored alone" } else { "has no backup" };
         let target = args.node.as_deref().unwrap_or("NODE");
-        session
-            .warn(&format!("{name} {why}; `skep volume release {} --node {target}` lets it start empty", quoted(name)));
+        let release = format!("`skep volume release {} --node {target}` lets it start empty", quoted(name));
+        session.warn(&match failures.get(name) {
+            Some(Failure { message, hint, .. }) => format!("{name} is not restored: {message}; {hint}"),
+            None if is_replica(name) => format!(
+                "{name} is a replica, and is not restored alone; if another replica has survived, {release}; if none \
+                 has, `skep volume restore {name}` restores all"
+            ),
+            None => format!("{name} has no backup; {release}"),
+        });
     }
     if groups.is_empty() {
         return Err(Failure::refused(Code::NotFound, "none of its volumes can be restored")
             .with_hint("`skep backup ls` shows what is saved"));
     }
     confirm(session, &groups, None, args.yes)?;
-    // A group that was installed must get its dump also if a later one fails, because a repeated command no longer sees it.
-    for index in 0..groups.len() {
-        if let Err(failure) = install(session, &mut groups[index..=index]) {
-            finish(session, &groups[..index], &RestoreArgs { detach: true, ..args.clone() })?;
-            return Err(failure);
-        }
+    // Each group gets its dump at once, because a repeated command no longer finds that group on the lost node.
+    let mut services = BTreeSet::new();
+    let mut result = Ok(());
+    for group in &mut groups {
+        let started = install(session, std::slice::from_mut(group)).and_then(|()| start(session, group, args));
+        result = result.and(started.map(|started| services.extend(started)));
     }
-    finish(session, &groups, args)?;
+    result?;
+    if let Some((name, failure)) = failures.pop_first() {
+        return Err(cannot("restore volume", name)(failure));
+    }
+    if !args.detach {
+        session.await_services(&services)?;
+    }
     let out = &mut session.context.out;
     if out.json {
         return out.document(&groups.iter().map(Group::document).collect()).map(drop);

@@ -152,7 +152,7 @@ fn restore(session: &mut Session<'_>, volume: &str, args: &RestoreArgs) -> Resul
     if let Some(set) = sets.iter().find(|set| set.volumes.contains(&name)) {
         return set.restore(session, &name, args);
     }
-    let mut groups = vec![prepare(session, &name, args, &Siblings::default())?];
+    let mut groups = vec![sets::check_apart(&sets, prepare(session, &name, args, &Siblings::default())?)?];
     let together = format!("These belong together; --only restores {name} alone.");
     let remark = (groups[0].copies().count() > 1).then_some(together);
     confirm(session, &groups, remark, args.yes || args.trial.is_some())?;

@@ -12,6 +12,7 @@ use crate::base::types::Code;
 use crate::base::types::api::Filter;
 use crate::base::types::labels::STOPPED;
 use crate::base::types::object::Service;
+use crate::base::types::workload::volumes::paths::quoted;
 use crate::front::cli::workload::service::cannot;
 use crate::front::cli::workload::stack::set_stopped;
 use crate::front::command::context::CommandContext;
@@ -54,7 +55,13 @@ impl Set {
         for other in &self.volumes {
             if !groups.iter().any(|group| group.has(other)) {
                 siblings.nodes = groups.iter().map(|group| group.target.id).collect();
-                groups.push(prepare(session, other, args, &siblings).map_err(cannot("restore volume", other))?);
+                let group = prepare(session, other, args, &siblings).map_err(|failure| {
+                    let way_past =
+                        format!("to do without this replica, scale {service} below it and delete its volume");
+                    let hint = format!("{}; {way_past}", failure.hint);
+                    failure.with_hint(hint.trim_start_matches("; "))
+                });
+                groups.push(group.map_err(cannot("restore volume", other))?);
             }
         }
         let remark =
@@ -74,6 +81,19 @@ impl Set {
         }
         Ok(groups)
     }
+}
+
+/// Refuses a group that would take only some replicas of a set along.
+pub fn check_apart(sets: &[Set], group: Group) -> Result<Group, Failure> {
+    for Set { service, volumes } in sets {
+        if group.copies().any(|(name, _)| volumes.contains(name)) && !volumes.iter().all(|name| group.has(name)) {
+            let why = format!("it is tied to one replica of {service}, which is not restored alone");
+            let hint =
+                format!("`skep volume restore --only {}` leaves the replica as it is", quoted(&group.intent.name));
+            return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(hint));
+        }
+    }
+    Ok(group)
 }
 
 /// A set that was scaled to 0 for the restore still has the claims of its slots.
