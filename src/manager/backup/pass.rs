@@ -133,6 +133,11 @@ impl<'a> Pass<'a> {
             if is_replaced && state.failures > 0 {
                 (state.failures, state.last_save) = (0, None);
             }
+            // A volume that was deleted or released after a failed load begins without that dump.
+            if self.claims.get(name).is_some_and(|claim| !claim.exists && claim.hold.is_none()) {
+                state.awaits_load_from = None;
+                state.awaited_dump = None;
+            }
             if self.claims.get(name).is_some_and(|claim| !claim.exists) {
                 begin_anew(&mut state, now);
             } else if is_replaced && generation > 0 {

@@ -51,7 +51,7 @@ pub fn applied(mut task: Task) -> Task {
 pub(super) fn is_needed(state: &State, task: &Task) -> bool {
     let awaits_dump = |claim: &Claim| {
         let known = records::get::<BackupState>(state, Part::of_claim(&claim.name).as_str());
-        known.and_then(|it| it.awaits_load_from).is_some_and(|from| claim.generation >= from)
+        known.and_then(|it| it.awaits_known_dump_from()).is_some_and(|from| claim.generation >= from)
     };
     task.service_id.and_then(|id| state.service(id)).is_some_and(loads_dumps)
         && state.feature_level() >= LEVEL
@@ -72,7 +72,7 @@ pub(super) fn loads_dumps(service: &Service) -> bool {
 pub(super) fn may_change(change: Changed<'_>) -> bool {
     let Changed::Record { old, new } = change else { return false };
     let [before, after] = [old, new].map(|record| match record {
-        Some(record) if record.is::<BackupState>() => record.decode::<BackupState>()?.awaits_load_from,
+        Some(record) if record.is::<BackupState>() => record.decode::<BackupState>()?.awaits_known_dump_from(),
         Some(record) if record.is::<Claim>() => Some(record.decode::<Claim>()?.generation),
         _ => None,
     });

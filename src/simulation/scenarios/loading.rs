@@ -28,7 +28,8 @@ fn swarm(restart: RestartCondition) -> World {
 }
 
 fn set_mark(world: &mut World, awaits_load_from: Option<u64>) {
-    let record = BackupState { part: Part::of_claim("data"), awaits_load_from, ..BackupState::default() };
+    let awaited_dump = awaits_load_from.is_some().then(Default::default);
+    let record = BackupState { part: Part::of_claim("data"), awaits_load_from, awaited_dump, ..BackupState::default() };
     world.commit(records::put(&world.state(), &record).unwrap());
 }
 

@@ -359,7 +359,7 @@ fn states_follow_the_repository_the_claims_and_the_end_of_backups() {
     swarm.remove::<Claim>("data");
     swarm.ask("swarm", Work::Save, false);
     swarm.run(500);
-    assert_eq!((records::of_kind(&swarm.state(), BackupState::KIND).count(), swarm.nodes().jobs.len()), (1, 1));
+    assert_eq!((records::of_kind(&swarm.state(), BackupState::KIND).count(), swarm.nodes().jobs.len()), (2, 1));
     swarm.remove::<BackupSettings>(BackupSettings::KEY);
     swarm.run(100);
     assert_eq!((swarm.state().count(Kind::Resource), swarm.nodes().jobs.len()), (0, 0));

@@ -151,6 +151,11 @@ pub struct BackupState {
 }
 
 impl BackupState {
+    /// As [`Self::awaits_load_from`], unless `resume --without` has given the dump up.
+    pub fn awaits_known_dump_from(&self) -> Option<u64> {
+        self.awaited_dump.as_ref().and(self.awaits_load_from)
+    }
+
     /// Says what the last backup has cost, if that is too much for every hour.
     pub fn cost(&self) -> Option<Cost> {
         const LONG_PAUSE_MS: u64 = 2000;

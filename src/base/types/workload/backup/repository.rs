@@ -145,6 +145,11 @@ pub struct Listed {
 }
 
 impl Listed {
+    /// Returns only what a restore needs. A leader of 0.4.0 refuses a record with the other fields.
+    pub fn without_remarks(&self) -> Self {
+        Self { may_follow_loss: false, loss: None, garbled_link: None, anonymous: BTreeSet::new(), ..self.clone() }
+    }
+
     pub fn link_warning(&self) -> Option<String> {
         let Self { name, hostname, .. } = self;
         let link = self.garbled_link.as_ref()?;

@@ -74,7 +74,7 @@ pub(super) fn mark(session: &mut Session<'_>, name: &str, copy: &Listed, generat
     change(session.context, name, |state| {
         // An earlier attempt may have emptied it already.
         state.awaits_load_from = Some(state.awaits_load_from.map_or(generation, |earlier| earlier.min(generation)));
-        state.awaited_dump = Some(Listed { name: name.to_owned(), ..copy.clone() });
+        state.awaited_dump = Some(Listed { name: name.to_owned(), ..copy.without_remarks() });
     })
 }
 
@@ -144,7 +144,7 @@ fn await_release(context: &mut CommandContext, service: &str, name: &str) -> Res
 fn awaits_dump(context: &mut CommandContext, task: &Task) -> Result<bool, Failure> {
     for name in volumes::names(task) {
         let stored = context.client.record::<BackupState>(Part::of_claim(&name).as_str(), false, context.timeout)?;
-        if stored.is_some_and(|it| it.value.awaits_load_from.is_some()) {
+        if stored.is_some_and(|it| it.value.awaits_known_dump_from().is_some()) {
             return Ok(true);
         }
     }
