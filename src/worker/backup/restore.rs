@@ -31,7 +31,7 @@ pub(super) fn run(
             let (repository, download) = (job.restic.repository(part)?, staged.path().join(DOWNLOAD));
             let top =
                 repository.restore(copy, &download, &mut |done, total| job.progress(Phase::Restoring, done, total))?;
-            check(&top, &download, copy.size_bytes)?;
+            check(&top, &download, if copy.has_new_id { 0 } else { copy.size_bytes })?;
             arrange(staged, &top, path_of(&subject.name).is_some()).map_err(failed)?;
             // restic has brought the labels of the node that made the copy.
             existing.map_or(Ok(()), |it| staged.label_as(it)).map_err(failed)?;

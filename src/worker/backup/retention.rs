@@ -58,8 +58,14 @@ pub fn choose(contents: &Contents, lineage: &str, keep: &Retention, now: Timesta
         is_untouched && it.lineage.as_deref() == Some(lineage) && it.time_ms < newest.snapshot.time_ms
     };
     let data = contents.data.iter().filter(|it| (is_leftover(it) || names(&removed, it)) && !names(&staying, it));
-    let prunes = copies.get(1).is_some_and(|before| before.copy.time.0 / DAY_MS != newest.copy.time.0 / DAY_MS);
-    Removal { data: data.map(|snapshot| snapshot.id.clone()).collect(), markers, prunes }
+    let data: Vec<String> = data.map(|snapshot| snapshot.id.clone()).collect();
+    let time_ms = |index: usize| copies.get(index).map(|marker| marker.copy.time.0);
+    let day = |index: usize| time_ms(index).map(|ms| ms / DAY_MS);
+    // If only one of yesterday's frequent copies is left, earlier runs have forgotten the others. Where nothing is ever
+    // forgotten, the server may be append-only.
+    let is_frequent = time_ms(1).is_some_and(|ms| newest.copy.time.0 <= ms + DAY_MS / 2);
+    let has_forgotten = !data.is_empty() || is_frequent && day(2) != day(1);
+    Removal { data, markers, prunes: has_forgotten && day(1).is_some() && day(1) != day(0) }
 }
 
 /// Numbers the hours, the days or the like, in UTC.

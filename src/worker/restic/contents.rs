@@ -27,7 +27,7 @@ pub struct Snapshot {
     pub time_ms: i64,
     /// `None` if skep has not made it.
     pub lineage: Option<String>,
-    /// The id that it had before restic's `tag`, `copy`, `rewrite` or `repair` gave it another.
+    /// Its former id. restic's `tag` and `copy` keep the first one here, and `rewrite` and `repair` the last.
     pub original: Option<String>,
     /// It has a tag that is not skep's, which is the usual way to protect a snapshot.
     pub is_tagged: bool,
@@ -87,6 +87,7 @@ impl Contents {
                     && let Some(successor) = self.data.iter().find(|snapshot| snapshot.was(id))
                 {
                     id.clone_from(&successor.id);
+                    copy.has_new_id = true;
                 }
             }
         }

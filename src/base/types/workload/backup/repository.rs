@@ -136,6 +136,9 @@ pub struct Listed {
     /// The largest recent loss before this copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loss: Option<Loss>,
+    /// A person has changed its snapshot with restic, which may have removed files. No marker stores this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_new_id: bool,
     /// The first symbolic link whose target the restic of that node could not store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub garbled_link: Option<String>,
@@ -147,7 +150,14 @@ pub struct Listed {
 impl Listed {
     /// Returns only what a restore needs. A leader of 0.4.0 refuses a record with the other fields.
     pub fn without_remarks(&self) -> Self {
-        Self { may_follow_loss: false, loss: None, garbled_link: None, anonymous: BTreeSet::new(), ..self.clone() }
+        Self {
+            may_follow_loss: false,
+            loss: None,
+            has_new_id: false,
+            garbled_link: None,
+            anonymous: BTreeSet::new(),
+            ..self.clone()
+        }
     }
 
     pub fn link_warning(&self) -> Option<String> {

@@ -291,6 +291,7 @@ fn describe_copy(copy: &Listed) -> String {
 fn doubts(copy: &Listed, first: Option<&Listed>) -> impl Iterator<Item = &'static str> + use<> {
     let all = [
         (copy.is_empty, "is EMPTY; --at chooses an earlier one"),
+        (copy.has_new_id, "has a new id from restic; after `rewrite` or `repair` it may lack files"),
         (copy.method == Method::Live, "was made without a pause, so a database that was running may be corrupt in it"),
         (first.is_some_and(|first| first.run != copy.run), "is not from the same moment as the others"),
     ];
