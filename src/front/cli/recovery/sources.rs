@@ -38,6 +38,8 @@ enum Source {
     Copy(Box<Listed>),
     /// It comes back with the path of this claim.
     Outer(String),
+    /// It has no copy, and gets the files of this claim, which was on another node.
+    Shared(String),
     NoCopy,
     /// `--without` names it.
     PassedOver,
@@ -51,7 +53,7 @@ impl Volume {
     }
 
     pub fn starts_empty(&self) -> bool {
-        !self.has_data && !matches!(self.source, Source::Copy(_) | Source::Outer(_))
+        !self.has_data && !matches!(self.source, Source::Copy(_) | Source::Outer(_) | Source::Shared(_))
     }
 
     pub fn replaces_data(&self) -> bool {
@@ -69,6 +71,7 @@ impl Volume {
                 format!("from the {kind} {:.8} made {age} ({}){end}", copy.snapshot, binary_size(copy.size_bytes))
             }
             Source::Outer(outer) => format!("with {outer}"),
+            Source::Shared(other) => format!("which SHARES the files of {other}; --map keeps them apart"),
             Source::NoCopy => format!("{start}, without a copy"),
             Source::PassedOver => format!("{start}, because of --without"),
             Source::OtherReplicas => format!("{start}, and copies from the replicas that have survived"),
@@ -124,6 +127,12 @@ pub fn find(context: &mut CommandContext, swarm: &Swarm, plan: &Plan, without: &
         }
     }
     fold_nested(&mut volumes);
+    for name in without {
+        if let Some(Volume { source: Source::Outer(outer), has_data: true, .. }) = volumes.get(name) {
+            let why = format!("{name} lies in {outer}, whose copy would replace what the node has there");
+            return Err(with_way_past(Failure::refused(Code::FailedPrecondition, why), outer));
+        }
+    }
     check_collisions(&volumes)?;
     Ok(volumes)
 }
@@ -150,6 +159,11 @@ fn newest_copy(
     }
     let mut warnings: Vec<String> = pick::clock_warning(name, &copies).into_iter().collect();
     warnings.extend(own.and_then(|copy| copy.loss).map(|loss| loss.describe(name)));
+    if own.is_some_and(|copy| copy.has_new_id) {
+        warnings.push(format!(
+            "the copy of {name} has a new id from restic; after `rewrite` or `repair` it may lack files"
+        ));
+    }
     if let Some(Listed { snapshot, time, .. }) = copies.last().filter(|newest| Some(*newest) != own) {
         warnings.push(format!(
             "another swarm has made a newer copy of {name}, at {time}; `skep volume restore {} --at {snapshot:.8}` takes \
@@ -172,20 +186,28 @@ fn fold_nested(volumes: &mut Volumes) {
         if let Some((outer, _)) = around.min_by_key(|(outer, time)| (path_of(&outer.name), std::cmp::Reverse(*time)))
             && outer.name != *name
         {
-            nested.push((name.clone(), outer.name.clone()));
+            nested.push((name.clone(), Source::Outer(outer.name.clone())));
+        } else if inner.copy().is_none()
+            && let Some(other) = colliding(volumes, inner)
+        {
+            nested.push((name.clone(), Source::Shared(other.claim.name.clone())));
         }
     }
-    for (name, outer) in nested {
-        volumes.entry(name).and_modify(|volume| volume.source = Source::Outer(outer));
+    for (name, source) in nested {
+        volumes.entry(name).and_modify(|volume| volume.source = source);
     }
 }
 
 /// Two former nodes may have had different data under one path.
+fn colliding<'a>(volumes: &'a Volumes, Volume { claim, successor, .. }: &Volume) -> Option<&'a Volume> {
+    let mut restored = volumes.values().filter(|other| other.copy().is_some() && other.successor == *successor);
+    restored.find(|other| other.claim.node != claim.node && overlap(&other.claim.name, &claim.name))
+}
+
 fn check_collisions(volumes: &Volumes) -> Result<(), Failure> {
-    let restored = || volumes.values().filter(|volume| volume.copy().is_some());
-    for Volume { claim, successor, .. } in restored() {
-        let mut others = restored().filter(|other| other.successor == *successor && other.claim.node != claim.node);
-        if let Some(other) = others.find(|other| overlap(&other.claim.name, &claim.name)) {
+    for volume in volumes.values().filter(|volume| volume.copy().is_some()) {
+        let claim = &volume.claim;
+        if let Some(other) = colliding(volumes, volume) {
             let why = format!(
                 "{} and {} were on different nodes, and would now overwrite each other",
                 claim.name, other.claim.name

@@ -58,6 +58,9 @@ pub fn warn_of_empty_volumes(context: &mut CommandContext, stack: &str, plan: &D
         };
         let copy = state.and_then(|stored| stored.value.last_good.or(stored.value.former));
         if let Some(copy) = copy.filter(|copy| !copy.is_empty) {
+            if let Some(loss) = copy.loss {
+                warn(context.out.json, &loss.describe(&name));
+            }
             let text = format!(
                 "{name} will be empty, and has a backup of {} from {}; `skep volume restore {} --at {:.19}Z` brings it back",
                 binary_size(copy.size_bytes),
