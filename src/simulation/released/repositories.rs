@@ -73,7 +73,7 @@ pub fn record(dir: &Path) -> Vec<Sample> {
     let volume = restic.repository(&Part::of_claim(VOLUME)).unwrap();
     volume.create().unwrap();
     let pass = Pass { lineage: LINEAGE.to_owned(), ..Pass::default() };
-    let saved = volume.backup(&data_dir.join("data"), &pass, &mut |_, _| {}).unwrap();
+    let saved = volume.backup(&data_dir.join("data"), &[], &pass, &mut |_, _| {}).unwrap();
     let copy = Listed {
         snapshot: saved.snapshot,
         root: saved.root,

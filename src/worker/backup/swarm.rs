@@ -68,7 +68,7 @@ fn save_images(
     // An unfinished blob has a suffix.
     let patterns = Vec::from_iter(others.chain(["*.*".to_owned()]).map(|name| format!("{BLOBS_DIR}/{name}")));
     let mut progress = |done, total| job.progress(Phase::Copying, done, total);
-    let summary = repository.backup_without(&dir, &patterns, pass, &mut progress)?;
+    let summary = repository.backup(&dir, &patterns, pass, &mut progress)?;
     check_present(&dir, &names).map(|()| summary)
 }
 

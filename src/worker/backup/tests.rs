@@ -227,7 +227,7 @@ fn input_that_fails_is_not_saved_and_a_directory_comes_back_as_it_was() {
     fs::create_dir(node.path("-data")).unwrap();
     fs::write(node.path("-data/file"), "contents").unwrap();
     fs::set_permissions(node.path("-data"), fs::Permissions::from_mode(0o751)).unwrap();
-    let summary = repository.backup(&node.path("-data"), &Pass::default(), &mut |_, _| {}).unwrap();
+    let summary = repository.backup(&node.path("-data"), &[], &Pass::default(), &mut |_, _| {}).unwrap();
     let copy = Listed { snapshot: summary.snapshot, root: summary.root, ..Listed::default() };
     let restored = repository.restore(&copy, &node.path("out"), &mut |_, _| {}).unwrap();
     assert_eq!(fs::read(restored.join("file")).unwrap(), b"contents");

@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use super::mount_point;
 use super::paths::is_empty;
+use crate::base::image::space::check_space;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::files::{RealDisk, replace};
 use crate::base::sys::order::Order as _;
@@ -117,6 +118,7 @@ impl Copies {
 
     /// Moves a replaced copy to an area on another file system, and returns its new place. After an error it is where it was.
     pub fn relocate(&self, kept: &Path, area: &Area) -> io::Result<PathBuf> {
+        check_space(&area.dir, disk_usage(kept)?)?;
         let staged = Staged { copies: self, record: self.begin(area)? };
         let place = staged.record.dir.join(OLD);
         copy_volume(kept, &staged.path())?;

@@ -44,6 +44,7 @@ mod unlisted;
 
 pub use anonymous::{adopt, anonymous_data};
 pub use copies::{Copies, Staged};
+pub use paths::INNER_COPY_PREFIX;
 pub use source::Source;
 pub use stores::Stores;
 pub use survey::survey;

@@ -5,12 +5,28 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::Path;
 
-use super::paths::is_data;
+use super::paths::{UNFINISHED_EXCHANGE, is_data, is_empty};
 
 /// Moves the entries of `point` into the new directory `old`, and those of `new` into their place. All are on one file system.
 ///
-/// It takes a rename for each entry. An error undoes them, and a crash between two deletes nothing.
+/// It takes a rename for each entry. An error undoes them, and a crash between two deletes nothing. After such a crash,
+/// the file [`UNFINISHED_EXCHANGE`] keeps tasks off the path until another exchange has ended.
 pub fn exchange(new: &Path, point: &Path, old: &Path) -> io::Result<()> {
+    let mark = point.join(UNFINISHED_EXCHANGE);
+    let was_whole = mark.symlink_metadata().is_err();
+    if was_whole {
+        File::create_new(&mark)?;
+        File::open(point)?.sync_all()?;
+    }
+    let result = move_all(new, point, old);
+    if result.is_ok() || was_whole && is_empty(old) {
+        fs::remove_file(mark)?;
+        File::open(point)?.sync_all()?;
+    }
+    result
+}
+
+fn move_all(new: &Path, point: &Path, old: &Path) -> io::Result<()> {
     fs::create_dir(old)?;
     take_owner_and_mode(old, point)?;
     if let Err(error) = move_entries(point, old) {
@@ -41,6 +57,7 @@ fn take_owner_and_mode(dir: &Path, model: &Path) -> io::Result<()> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use super::super::paths::MountTable;
     use super::*;
 
     #[test]
@@ -50,8 +67,11 @@ mod tests {
         for dir in ["lost+found", "former", ".skep-copy-1/new/restored", ".skep-copy-1/new/lost+found"] {
             fs::create_dir_all(at(dir)).unwrap();
         }
+        fs::write(at(UNFINISHED_EXCHANGE), "").unwrap();
+        assert_eq!(MountTable::parse("").survey(point.path()), Ok(None));
         exchange(&at(".skep-copy-1/new"), point.path(), &at(".skep-copy-1/old")).unwrap();
         let found = ["restored", "lost+found", ".skep-copy-1/old/former", "former"].map(|path| at(path).exists());
         assert_eq!(found, [true, true, true, false]);
+        assert!(!at(UNFINISHED_EXCHANGE).exists());
     }
 }

@@ -51,6 +51,9 @@ impl MountTable {
             return Ok(Some(Found { has_forbidden_link: true, ..Found::default() }));
         }
         let place = self.follow(path)?;
+        if place.path().is_some_and(|real| real.join(UNFINISHED_EXCHANGE).symlink_metadata().is_ok()) {
+            return Ok(None);
+        }
         let Some(mut found) = place.describe() else { return Ok(None) };
         // A link to a network file system has no known end, so only a direct path tells that mount point.
         let Some(real) = place.path().or_else(|| self.is_remote(path).then_some(path)) else { return Ok(Some(found)) };
@@ -162,5 +165,6 @@ pub fn is_network_file_system(kind: &str) -> bool {
 const NETWORK_FILE_SYSTEMS: &str = "nfs nfs4 cifs smb3 ceph ceph-fuse glusterfs lustre beegfs gpfs afs gfs2 ocfs2 davfs sshfs \
                                     rclone s3fs gcsfuse juicefs seaweedfs mfs";
 pub const INNER_COPY_PREFIX: &str = ".skep-copy-";
+pub const UNFINISHED_EXCHANGE: &str = ".skep-copy-unfinished";
 /// As the kernel's.
 const MAX_LINKS: u32 = 40;

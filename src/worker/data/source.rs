@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::copies::{self, Area};
 use super::holdings::Holdings;
-use super::paths::is_empty;
+use super::paths::{UNFINISHED_EXCHANGE, is_empty};
 use super::stores::Stores;
 use crate::base::types::workload::volumes::transfer::{Contents, Subject};
 use crate::worker::oci::paths::cannot;
@@ -28,6 +28,9 @@ impl Source {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             path => path.map_err(cannot(&format!("read {}", holding.path.display())))?,
         };
+        if path.join(UNFINISHED_EXCHANGE).exists() {
+            return Ok(None);
+        }
         let is_mounted = found.mounted.as_ref().is_some_and(|mounted| mounted.path == holding.path);
         Ok(Some(Self {
             path,

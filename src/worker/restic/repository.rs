@@ -126,12 +126,8 @@ impl Repository<'_> {
     }
 
     /// Saves a directory or a file under its name. Named from its parent, it keeps its owner and mode.
-    pub fn backup(&self, path: &Path, pass: &Pass, progress: Progress<'_>) -> Result<Summary, Fault> {
-        self.backup_without(path, &[], pass, progress)
-    }
-
-    /// As [`Self::backup`], without what matches these patterns of restic.
-    pub fn backup_without(
+    /// It leaves out what matches these patterns of restic.
+    pub fn backup(
         &self,
         path: &Path,
         patterns: &[String],

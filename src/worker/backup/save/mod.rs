@@ -28,7 +28,7 @@ use crate::base::types::workload::backup::order::{Event, Outcome, Phase, Reply, 
 use crate::base::types::workload::backup::repository::{Listed, Ownership, Part};
 use crate::base::types::workload::backup::{Cause, Fault, Method};
 use crate::base::types::workload::volumes::paths::quoted;
-use crate::worker::data::{Copies, Source, Staged, Stores, anonymous_data};
+use crate::worker::data::{Copies, INNER_COPY_PREFIX, Source, Staged, Stores, anonymous_data};
 use crate::worker::restic::{Pass, Repository, Summary};
 
 pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {
@@ -37,7 +37,11 @@ pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {
     let mut items = Vec::new();
     for (volume, source) in save.volumes.iter().zip(locate(job, save)?) {
         let repository = job.restic.repository(&Part::of_claim(&volume.subject.name))?;
-        let mut earlier = repository.open_or_create()?.copies();
+        let contents = repository.open_or_create().map_err(|fault| match fault.cause {
+            Cause::Damaged | Cause::WrongKey => fault.of_volume(&volume.subject.name),
+            _ => fault,
+        })?;
+        let mut earlier = contents.copies();
         earlier.retain(|copy| !copy.is_ahead(Timestamp(wall_ms())));
         let parent = earlier.iter().rfind(|copy| copy.method != Method::Dump).map(|copy| copy.snapshot.clone());
         let mut lineages = std::iter::once(&save.run.lineage).chain(&save.run.ancestors);
@@ -182,7 +186,7 @@ impl Item<'_> {
             Prepared::Live(_, live) => {
                 let (lineage, parent) = (self.lineage.to_owned(), Some(live.snapshot.clone()));
                 let pass = Pass { lineage, parent, is_urgent: true, deadline: pause.time_left() };
-                let summary = self.repository.backup(&self.source.path, &pass, &mut |_, _| {})?;
+                let summary = self.repository.backup(&self.source.path, &inner_copies(), &pass, &mut |_, _| {})?;
                 Ok(Some(Summary { added_bytes: live.added_bytes + summary.added_bytes, ..summary }))
             }
         }
@@ -203,7 +207,8 @@ impl Item<'_> {
     /// At low priority.
     fn pass(&self, path: &Path) -> Result<Summary, Fault> {
         let pass = Pass { lineage: self.lineage.to_owned(), parent: self.parent.clone(), ..Pass::default() };
-        self.repository.backup(path, &pass, &mut |done, total| self.job.progress(Phase::Copying, done, total))
+        self.repository
+            .backup(path, &inner_copies(), &pass, &mut |done, total| self.job.progress(Phase::Copying, done, total))
     }
 
     fn baseline(&self) -> Result<Baseline<'_>, Fault> {
@@ -312,6 +317,11 @@ fn in_parallel<T: Sync, R: Send>(all: &[T], work: impl Fn(&T) -> Result<R, Fault
         });
         results.collect()
     })
+}
+
+/// Returns the pattern of the copies that a restore makes inside a mount point.
+fn inner_copies() -> [String; 1] {
+    [format!("{INNER_COPY_PREFIX}{}", "[0-9a-f]".repeat(16))]
 }
 
 fn emptied(name: &str) -> Fault {
