@@ -225,7 +225,7 @@ node_add_joins_a_manager() {
 the_swarm_has_one_node() { holds 'length == 1' node ls; }
 
 purge_leaves_nothing() {
-    skep uninstall --purge --yes
+    skep uninstall --purge --force --yes
     lacks . leftovers
     docker volume inspect foreign
 }
