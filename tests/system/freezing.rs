@@ -185,7 +185,7 @@ fn create_writer(m: &Host, flags: &str) {
 
 /// Returns after the first backup.
 fn enable(m: &Host) {
-    m.skep("backup enable $PWD/repository --key-file key").ok();
+    m.skep("backup enable --schedule @weekly $PWD/repository --key-file key").ok();
     m.skep("backup now").ok();
 }
 

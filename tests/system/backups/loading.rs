@@ -11,7 +11,7 @@ fn clients_that_keep_writing_leave_nothing_in_a_database_that_awaits_its_dump() 
     let m = lan.host("m");
     m.start_node("--containers builtin");
     m.skep(&format!("image push -q {}", image.archive("postgres:latest"))).ok();
-    m.skep("backup enable $PWD/repository --key-file recovery.key").ok();
+    m.skep("backup enable --schedule @weekly $PWD/repository --key-file recovery.key").ok();
     m.skep("network create back").ok();
     m.skep(&format!("service create -q --name db --network back {DATABASE} postgres")).ok();
     let query =

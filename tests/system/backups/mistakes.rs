@@ -17,6 +17,7 @@ fn the_real_copy_outlives_a_fresh_volume_an_emptied_inbox_and_new_ids() {
     m.skep(&format!("backup enable {} --keep last=1", repository(&lan))).ok();
     save(&m);
     assert_eq!(m.skep("--json backup ls").json()["schedule"], "0 * * * *");
+    m.skep("backup enable --schedule @weekly").ok();
 
     m.sh("skep stack rm --detach=false shop; skep volume rm --yes shop_data; rm /srv/shop/inbox/a").ok();
     let said = up(&m, "shop", project);
@@ -56,7 +57,7 @@ fn shared_paths_links_mount_points_and_tied_services_come_back_on_a_new_machine(
     up(&m, "viewer", "volumes: ['/srv/shop/files:/files']");
     up(&m, "local", "ports: ['127.0.0.1:8099:80']");
     m.skep("exec shop_app sh -c 'echo photo >/files/a; echo rows >/db/a; echo old >/newer/a'").ok();
-    m.skep(&format!("backup enable {}", repository(&lan))).ok();
+    m.skep(&format!("backup enable --schedule @weekly {}", repository(&lan))).ok();
     save(&m);
     drop(m);
 
@@ -94,7 +95,7 @@ fn data_without_a_backup_is_named_and_one_command_restores_a_lost_node() {
         m.skep(&format!("exec {name} sh -c 'echo {name} >/data/rows'")).ok();
     }
     m.skep("exec one touch /data/inner/rows").ok();
-    m.skep(&format!("backup enable {}", repository(&lan))).ok();
+    m.skep(&format!("backup enable --schedule @weekly {}", repository(&lan))).ok();
     save(&m);
     let listed = m.skep("backup ls").ok();
     assert!(listed.contains("one at /data/inner is not saved") && !listed.contains("two at"), "{listed}");

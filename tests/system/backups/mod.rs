@@ -29,7 +29,7 @@ fn a_volume_is_saved_and_restored_and_restic_alone_reads_it_as_the_manual_says()
     let saved = in_task(describe);
 
     m.skep("backup now").refused_with_hint(3, &["not enabled"]);
-    m.skep("backup enable $PWD/repository --key-file recovery.key --env-file s3.env").ok();
+    m.skep("backup enable --schedule @weekly $PWD/repository --key-file recovery.key --env-file s3.env").ok();
     m.skep("backup now shop_data").ok();
     in_task("echo newer >file; touch stray");
     m.skep("volume restore shop_data").refused_with_hint(3, &["--yes"]);
@@ -61,7 +61,7 @@ fn three_managers() -> Option<Swarm> {
 
 #[track_caller]
 fn enable(manager: &Host, bucket: &Bucket<'_>, flags: &str) {
-    manager.skep(&format!("backup enable {} {} {flags}", Bucket::ADDRESS, bucket.flags())).ok();
+    manager.skep(&format!("backup enable --schedule @weekly {} {} {flags}", Bucket::ADDRESS, bucket.flags())).ok();
 }
 
 /// Of `backup ls`.

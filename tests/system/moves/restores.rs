@@ -98,7 +98,7 @@ fn a_restored_manager_leaves_a_living_worker_alone_until_it_is_kept() {
     in_task(&m, "echo rows >/data/rows");
     m.sh("skep exec web.1 sh -c 'echo saved >/files/a'; skep cluster update --autolock").ok();
     let repository = format!("{}/repository", lan.outside.path().display());
-    m.sh(&format!("skep backup enable {repository} --key-file recovery.key; skep backup now")).ok();
+    m.sh(&format!("skep backup enable --schedule @weekly {repository} --key-file recovery.key; skep backup now")).ok();
     m.skep("exec web.1 sh -c 'echo newer >/files/a'").ok();
     let survivor = || w.sh("pgrep -fx 'sleep 2000'").stdout;
     let before = survivor();
@@ -130,6 +130,11 @@ fn a_restored_manager_leaves_a_living_worker_alone_until_it_is_kept() {
 
 /// Returns when everything has a good copy.
 fn enable(lan: &Lan, manager: &Host) {
-    manager.skep(&format!("backup enable {}/repository --key-file recovery.key", lan.outside.path().display())).ok();
+    manager
+        .skep(&format!(
+            "backup enable --schedule @weekly {}/repository --key-file recovery.key",
+            lan.outside.path().display()
+        ))
+        .ok();
     manager.skep("backup now").ok();
 }
