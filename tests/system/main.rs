@@ -50,6 +50,7 @@ mod page;
 mod project;
 mod reach;
 mod registries;
+mod replication;
 mod revisions;
 mod routed_tasks;
 mod runtimes;

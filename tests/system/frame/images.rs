@@ -60,18 +60,9 @@ impl Image {
 
     /// As [`Self::postgres`], with its database in another directory.
     pub fn postgres_in(data: &str) -> Option<Self> {
-        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().map(|entry| entry.unwrap().path());
-        let home = versions.filter(|home| home.join("bin/postgres").exists()).max();
-        needs::condition(home.is_some(), "Debian's postgresql");
-        let home = home?;
         let image =
             Self::of_programs(&[], json!({"Cmd": ["sh", "/start"], "User": "postgres", "StopSignal": "SIGINT"}))?;
-        for name in ["postgres", "initdb", "psql", "pg_isready", "pg_dump", "pg_restore"] {
-            image.add_program(&home.join("bin").join(name));
-        }
-        for file in ["lib/plpgsql.so", "lib/dict_snowball.so", "/usr/share/postgresql", "/usr/share/zoneinfo/UTC"] {
-            image.add(&home.join(file));
-        }
+        image.add_postgres(&["pg_dump", "pg_restore"], &[])?;
         // A new volume gets the owner of the image's directory.
         image.create_dir(data, 0o700);
         chown(image.path(data), Some(POSTGRES_UID), Some(POSTGRES_UID)).unwrap();
@@ -113,6 +104,34 @@ impl Image {
         let finder = "import ctypes.util; ctypes.util.find_library = {'pq': 'libpq.so.5', 'c': 'libc.so.6'}.get";
         image.write(library.join("sitecustomize.py").to_str().unwrap(), finder);
         image.write_program("/bin/pip", "#!/bin/sh\n");
+        Some(image)
+    }
+
+    /// Has PostgreSQL, etcd, HAProxy and the Patroni that a requirement of pip names. Its `apt-get` and `useradd` do nothing.
+    pub fn patroni(requirement: &str) -> Option<Self> {
+        let image = Self::python()?;
+        image.add_postgres(
+            &["pg_basebackup", "pg_controldata", "pg_ctl", "pg_rewind", "pg_waldump"],
+            &["libpqwalreceiver"],
+        )?;
+        for name in ["etcd", "etcdctl", "haproxy"] {
+            image.add_program(&find(name)?);
+        }
+        image.add(Path::new("/usr/lib/locale/C.utf8"));
+        // The wheels are linked for an older glibc, in which this was a library of its own.
+        image.add(Path::new(&format!("/lib/{}-linux-gnu/libpthread.so.0", std::env::consts::ARCH)));
+        let packages = Path::new("/usr/lib/python3/dist-packages");
+        output(Command::new("cp").arg("-rT").arg(from_pypi(requirement)?).arg(image.path(packages.to_str().unwrap())));
+        for name in ["patroni", "patronictl"] {
+            symlink(packages.join("bin").join(name), image.path("/bin").join(name)).unwrap();
+        }
+        for path in ["/bin/apt-get", "/bin/useradd"] {
+            image.write_program(path, "#!/bin/sh\n");
+        }
+        // The copies have new times, so Python would otherwise compile its modules again at each start.
+        let compile =
+            ["/usr/bin/python3", "-c", "import patroni.ctl, patroni.api, patroni.ha, patroni.dcs.etcd3, psycopg"];
+        output(Command::new("/usr/sbin/chroot").arg(image.path("/")).args(compile).env_clear());
         Some(image)
     }
 
@@ -193,6 +212,24 @@ impl Image {
         Some(image)
     }
 
+    /// Adds the server with `psql` and `pg_isready`, and further programs and modules of its version.
+    fn add_postgres(&self, programs: &[&str], modules: &[&str]) -> Option<()> {
+        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().map(|entry| entry.unwrap().path());
+        let home = versions.filter(|home| home.join("bin/postgres").exists()).max();
+        needs::condition(home.is_some(), "Debian's postgresql");
+        let home = home?;
+        for name in ["postgres", "initdb", "psql", "pg_isready"].iter().chain(programs) {
+            self.add_program(&home.join("bin").join(name));
+        }
+        for name in ["plpgsql", "dict_snowball"].iter().chain(modules) {
+            self.add(&home.join(format!("lib/{name}.so")));
+        }
+        for path in ["/usr/share/postgresql", "/usr/share/zoneinfo/UTC"] {
+            self.add(Path::new(path));
+        }
+        Some(())
+    }
+
     fn add_program(&self, path: &Path) {
         self.add(path);
         if !path.starts_with("/bin") {
@@ -213,6 +250,23 @@ impl Image {
 fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").filter(|_| needs::tool(program))?;
     std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file())
+}
+
+/// Returns a directory with a Python package and its dependencies. Later runs use the same download.
+fn from_pypi(requirement: &str) -> Option<PathBuf> {
+    let cache = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let packages = cache.join(requirement);
+    if !packages.exists() {
+        if !needs::condition(Path::new("/usr/lib/python3/dist-packages/pip").exists(), "python3-pip") {
+            return None;
+        }
+        let scratch = tempfile::tempdir_in(cache).unwrap();
+        let download = scratch.path().join("packages");
+        let install = ["-m", "pip", "install", "--no-compile", requirement, "--target"];
+        output(Command::new("/usr/bin/python3").args(install).arg(&download));
+        fs::rename(download, &packages).unwrap();
+    }
+    Some(packages)
 }
 
 #[track_caller]
