@@ -134,6 +134,13 @@ pub fn find(context: &mut CommandContext, swarm: &Swarm, plan: &Plan, without: &
         }
     }
     check_collisions(&volumes)?;
+    for service in &swarm.services {
+        let copies: Vec<_> =
+            replicas::all(service).iter().filter_map(|name| volumes.get(name)).map(Volume::copy).collect();
+        if let Some(warning) = pick::set_warning(&service.spec.annotations.name, &copies) {
+            warn(context.out.json, &warning);
+        }
+    }
     Ok(volumes)
 }
 

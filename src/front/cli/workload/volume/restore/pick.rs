@@ -84,6 +84,21 @@ pub fn clock_warning(name: &str, copies: &[Listed]) -> Option<String> {
     ))
 }
 
+/// Returns a warning if the replicas of a set would not come back from one backup. `None` stands for one without a copy.
+pub fn set_warning(service: &str, copies: &[Option<&Listed>]) -> Option<String> {
+    const ONE_ROUND_MS: u64 = 10 * 60_000;
+    let times = || copies.iter().flatten().map(|copy| copy.time);
+    let oldest = times().min()?;
+    let difference = if copies.contains(&None) {
+        "some start EMPTY".to_owned()
+    } else if times().any(|time| time.0 > oldest.0 + ONE_ROUND_MS) {
+        format!("one has a copy as old as {oldest}")
+    } else {
+        return None;
+    };
+    Some(format!("any replica of {service} may become the one that the others copy, and {difference}"))
+}
+
 pub fn of_run<'c>(copies: &'c [Listed], first: &Listed) -> Option<&'c Listed> {
     copies.iter().find(|copy| copy.run == first.run && !copy.run.is_empty())
 }
@@ -145,6 +160,14 @@ mod tests {
         assert_eq!(choose(&copies, &[], None), Some(&copies[0]));
         assert_eq!(choose(&copies[1..], &[], None), Some(&copies[1]));
         assert_eq!(oldest_first(copies.to_vec()).last(), Some(&copies[0]));
+    }
+
+    #[test]
+    fn replicas_that_come_from_different_backups_get_a_warning() {
+        let [old, new] = [1, 2].map(|day| copy("a", day, "own", ""));
+        let warns = |copies: [Option<&Listed>; 2]| set_warning("pg", &copies).is_some();
+        assert!(warns([Some(&old), Some(&new)]) && warns([Some(&new), None]));
+        assert!(!warns([Some(&new), Some(&new)]) && !warns([None, None]));
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use super::super::nodes::history;
 use super::super::session::Session;
 use super::group::Group;
-use super::pick::Moment;
+use super::pick::{self, Moment};
 use super::{RestoreArgs, Siblings, confirm, install, prepare};
 use crate::base::types::Code;
 use crate::base::types::api::Filter;
@@ -63,6 +63,10 @@ impl Set {
                 });
                 groups.push(group.map_err(cannot("restore volume", other))?);
             }
+        }
+        let copies: Vec<_> = groups.iter().flat_map(Group::copies).map(|(_, copy)| Some(copy)).collect();
+        if let Some(warning) = pick::set_warning(service, &copies) {
+            session.warn(&warning);
         }
         let remark =
             format!("The replicas of {service} copy each other, so ALL of them stop now, and go back together.");
