@@ -36,6 +36,29 @@ fn a_deploy_that_could_not_read_its_image_fails_when_the_volume_turns_out_to_hav
     up("db:18", "/db").refused(3, &["without its data", "`- data:/db`"]);
 }
 
+#[test]
+#[ignore = "takes half a minute"]
+fn a_mistyped_target_asks_and_so_does_its_mend_but_not_a_target_that_follows_the_image() {
+    let Some(lan) = Lan::start() else { return };
+    let node = lan.host("m");
+    node.start_node(node.container_flags());
+    let old = Image::busybox().unwrap().with_volume("/db/data").push(&lan, "db:17");
+    let new = Image::busybox().unwrap().with_volume("/db").push(&lan, "db:18");
+    let up = |image: &str, target: &str, flags: &str| {
+        let service = format!("{{image: '{image}', command: sleep 1000, init: true, volumes: ['data:{target}']}}");
+        node.write("shop/compose.yaml", format!("services: {{db: {service}}}\nvolumes: {{data: {{}}}}"));
+        node.sh(&format!("cd shop && skep up --pull missing {flags}"))
+    };
+    up(&old, "/db/data", "").ok();
+    node.skep("exec shop_db touch /db/data/row").ok();
+    up(&old, "/db/dta", "").refused(3, &["no longer at /db/data"]);
+    up(&old, "/db/dta", "--yes").ok();
+    up(&old, "/db/data", "").refused(3, &["loses what its running task has written there"]);
+    up(&old, "/db/data", "--yes").ok();
+    up(&new, "/db", "").ok();
+    node.skep("exec shop_db test -e /db/row").ok();
+}
+
 fn check(lan: &Lan, node: &Host) {
     let Some(busybox) = Image::busybox() else { return };
     let project = PROJECT.replace("IMAGE", &busybox.push(lan, "busybox:latest"));

@@ -82,6 +82,7 @@ impl KeptData {
         warnings: &mut Warnings,
     ) {
         plan.losses = losses::losses(stack, &self.past, &self.places, &self.facts);
+        plan.losses.extend(losses::of_anonymous_volumes(stack, facts));
         plan.is_notable |= !plan.losses.is_empty();
         plan.record = self.places.record;
         for service in &stack.services {

@@ -11,7 +11,7 @@ use crate::base::types::object::ServiceSpec;
 use crate::base::types::workload::volumes::path_of;
 use crate::base::types::workload::volumes::paths::DataMount;
 use crate::front::stack::Stack;
-use crate::front::stack::images::volumes::has_given_name;
+use crate::front::stack::images::volumes::{self as images, has_given_name};
 use crate::manager::volumes::stacks::{data_mounts, written_mounts};
 
 /// Returns one clause for each loss. The mounts of `stack` must be final.
@@ -24,11 +24,17 @@ pub(super) fn losses(stack: &Stack, past: &Past, places: &Places, facts: &Facts)
         let mounts = data_mounts(&service.spec, |_| true);
         let is_new = !past.services.contains(name) && past.mounts.iter().all(|old| old.service != *name);
         let disposable = DISPOSABLE_VOLUMES.of(&service.spec.annotations.labels);
+        let declared = images::declared(&stack.known_images, &service.spec).unwrap_or_default();
+        let is_declared = |mount: &DataMount| declared.iter().any(|path| Path::new(path) == mount.target);
+        // Any other change of a target may be a typing error, after which the program finds nothing at its path.
+        let follows_image = |old: &DataMount, new: &DataMount| is_declared(new) && !is_declared(old);
         for old in &past.mounts {
             let Some(claim) = facts.claim(&old.name).filter(|claim| claim.exists) else { continue };
             let successor = mounts.iter().find(|new| new.target == old.target);
+            let elsewhere = mounts.iter().find(|new| new.name == old.name);
             let is_loss = if old.service == *name {
-                successor.is_some() || !written.contains(&old.name) && mounts.iter().all(|new| new.name != old.name)
+                successor.is_some()
+                    || elsewhere.map_or_else(|| !written.contains(&old.name), |new| !follows_image(old, new))
             } else {
                 is_new
                     && successor.is_some()
@@ -44,7 +50,10 @@ pub(super) fn losses(stack: &Stack, past: &Past, places: &Places, facts: &Facts)
             let target = old.target.display();
             losses.push(match successor {
                 Some(new) => format!("{name} gets {} at {target}, and its data stays behind in {data}", describe(new)),
-                None => format!("{name} no longer mounts {target}, and its data stays behind in {data}"),
+                None => match elsewhere {
+                    Some(new) => format!("{name} gets {data} at {}, and no longer at {target}", new.target.display()),
+                    None => format!("{name} no longer mounts {target}, and its data stays behind in {data}"),
+                },
             });
         }
         if !past.services.contains(name) {
@@ -55,6 +64,25 @@ pub(super) fn losses(stack: &Stack, past: &Past, places: &Places, facts: &Facts)
         losses.extend(of_forgotten_stack(stack, places, &written, facts));
     }
     losses.dedup();
+    losses
+}
+
+/// Names the anonymous volumes of running tasks whose targets get other data. They are deleted with their tasks.
+pub(super) fn of_anonymous_volumes(stack: &Stack, facts: &Facts) -> BTreeSet<String> {
+    let mut losses = BTreeSet::new();
+    for new in stack.services.iter().flat_map(|service| written_mounts(&service.spec)) {
+        let mut running = facts.surveys.values().flat_map(|survey| &survey.anonymous).filter(|volume| volume.is_task);
+        let is_covered = running.any(|volume| volume.service == new.service && Path::new(&volume.target) == new.target);
+        // A volume that is new takes that data over instead.
+        if is_covered && facts.claim(&new.name).is_some_and(|claim| claim.exists) {
+            let target = new.target.display();
+            losses.insert(format!(
+                "{} gets {} at {target}, and loses what its running task has written there",
+                new.service,
+                describe(&new)
+            ));
+        }
+    }
     losses
 }
 

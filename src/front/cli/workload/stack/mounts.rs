@@ -29,7 +29,13 @@ pub fn confirm(json: bool, losses: &[String], is_assumed: bool) -> Result<(), St
     for loss in losses {
         warn(json, loss);
     }
-    ask("No data is copied or deleted. Deploy all the same?", is_assumed, json, std::io::stdin().lock()).map_err(|_| {
+    ask(
+        "No data is copied, and no pinned data is deleted. Deploy all the same?",
+        is_assumed,
+        json,
+        std::io::stdin().lock(),
+    )
+    .map_err(|_| {
         Status::new(Code::FailedPrecondition, format!("this was not confirmed: {}", losses.join("; ")))
             .with_hint("if that is what you want, add --yes; to stay with the former source, write it in the file")
     })

@@ -142,6 +142,7 @@ fn each_edit_that_leaves_pinned_data_behind_is_named() {
         (FILES, app("'/srv/app/data:/d'"), "gets /srv/app/data at /d"),
         (FILES, app(""), "s_app no longer mounts /d"),
         (volume.as_str(), app("'w:/d'"), "gets volume s_w at /d, and its data stays behind in volume s_v on n2"),
+        (volume.as_str(), app("'v:/e'"), "gets volume s_v on n2 at /e, and no longer at /d"),
         (volume.as_str(), app("'w:/d', 'v:/e'"), "gets volume s_w at /d"),
         (volume.as_str(), app("{type: volume, source: v, target: /d, volume: {subpath: a}}"), "gets a of volume s_v"),
         (volume.as_str(), "renamed: {image: i, volumes: ['w:/d']}".to_owned(), "s_renamed gets volume s_w"),
@@ -152,7 +153,7 @@ fn each_edit_that_leaves_pinned_data_behind_is_named() {
         }
     }
     assert!(Deploy::after(FILES).removed(false).check(&volume)[0].contains("s:/old/data on n2 stays behind"));
-    for harmless in [app("'v:/e'"), format!("{volume}, b: {{image: i, volumes: ['w:/d']}}")] {
+    for harmless in [app("'v:/d', 'v:/e'"), format!("{volume}, b: {{image: i, volumes: ['w:/d']}}")] {
         assert_eq!(Deploy::after(&volume).check(&harmless), [""; 0], "{harmless}");
     }
 }
