@@ -107,7 +107,7 @@ x-app: &app
   stop_signal: KILL
   deploy: {update_config: {monitor: 1ms}}
 services:
-  db: {<<: *app, ports: ['5432:5432'], volumes: ['data:/data', 'media:/media', './uploads:/uploads']}
+  db: {<<: *app, ports: ['5432:5432'], volumes: ['data:/data', 'media:/media', './uploads:/uploads', /cache]}
   web: {<<: *app, depends_on: {db: {condition: service_started, required: false, restart: true}}}
   mail:
     <<: *app

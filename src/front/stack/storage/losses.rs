@@ -92,7 +92,8 @@ fn of_removed_service(spec: &ServiceSpec, past: &Past, facts: &Facts) -> Option<
     let has_data = |mount: &DataMount| facts.claim(&mount.name).is_some_and(|claim| claim.exists);
     let old = past.mounts.iter().find(|old| old.service == *name && has_data(old) && !is_code(old))?;
     let given = data_mounts(spec, |mount| has_given_name(spec, mount));
-    let new = given.iter().find(|new| facts.claim(&new.name).is_none())?;
+    // A volume that has a place was there before, and a person has deleted it.
+    let new = given.iter().find(|new| facts.claim(&new.name).or(facts.place(&new.name)).is_none())?;
     Some(format!("{name} gets an empty volume at {}, and its data is in {}", new.target.display(), describe(old)))
 }
 
