@@ -8,7 +8,7 @@ use super::images::placement;
 use super::node::Warnings;
 use super::plan::{DeployPlan, Existing, Operation, Step, StoredData};
 use super::storage::{self, Facts, ImageFindings, NewClaim, Origin, StoragePlan};
-use super::{DataSpec, NAMESPACE_LABEL, Stack, jobs, role, travel, up};
+use super::{DataSpec, NAMESPACE_LABEL, Stack, jobs, role, slips, travel, up};
 use crate::base::sys::order::Order as _;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::api::{Filter, Write};
@@ -57,6 +57,9 @@ impl Swarm<'_> {
         let [completed, failed] =
             [completed, failed].map(|all| BTreeSet::from_iter(all.iter().map(|it| it.service.id)));
         let services = Vec::from_iter(services.into_iter().map(|summary| summary.service));
+        if stack.is_up {
+            slips::check(stack, &services, warnings).map_err(ClientError::Refused)?;
+        }
         let surroundings = Surroundings::read(self.client, self.timeout)?;
         travel::pack(stack, &services, surroundings.has_older_node, warnings);
         let origin = Origin { is_deployer: user.is_some(), is_local: options.is_local };

@@ -39,6 +39,7 @@ mod project;
 mod ranges;
 mod role;
 mod rollback;
+mod slips;
 mod sources;
 mod storage;
 mod tags;

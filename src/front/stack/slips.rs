@@ -1,0 +1,65 @@
+//! Notices a slip under `labels:` that would run a scheduled job at once, or take a site away.
+//!
+//! A key under `skep.` among a container's labels usually gets only a warning. `skep up` refuses it if it is new and does such harm.
+
+use std::collections::BTreeSet;
+
+use super::Stack;
+use super::node::Warnings;
+use crate::base::types::Status;
+use crate::base::types::labels::SCHEDULE;
+use crate::base::types::object::{Service, ServiceSpec};
+use crate::base::types::workload::https::route::{self, HttpRoute};
+
+pub(super) fn check(stack: &Stack, existing: &[Service], warnings: &mut Warnings) -> Result<(), Status> {
+    let routed: BTreeSet<String> = stack.services.iter().flat_map(|service| addresses(&service.spec)).collect();
+    for service in &stack.services {
+        let spec = &service.spec;
+        let name = &spec.annotations.name;
+        let old = existing.iter().map(|it| &it.spec).find(|old| old.annotations.name == *name);
+        let new_keys = &idle_keys(spec) - &old.map(idle_keys).unwrap_or_default();
+        if new_keys.contains(SCHEDULE.key) && spec.mode.is_job() && !spec.annotations.labels.contains_key(SCHEDULE.key)
+        {
+            let why = "skep.schedule has no effect under labels, so the job would run at once";
+            return Err(service.location.error(why).with_hint("move its labels skep.schedule* under deploy.labels"));
+        }
+        for address in old.map(addresses).unwrap_or_default().difference(&routed) {
+            if let Some(key) = new_keys.first() {
+                let why = format!("the route {address} would be removed, and the new label {key:.80} has no effect");
+                return Err(service.location.error(why).with_hint("write skep.route, or remove that label"));
+            }
+            warnings.push(format!("{name} loses its route {address}"));
+        }
+    }
+    Ok(())
+}
+
+fn addresses(spec: &ServiceSpec) -> BTreeSet<String> {
+    route::of(&spec.annotations.labels).iter().map(HttpRoute::address).collect()
+}
+
+fn idle_keys(spec: &ServiceSpec) -> BTreeSet<&str> {
+    let keys = spec.task.container().into_iter().flat_map(|container| container.labels.keys());
+    keys.map(String::as_str).filter(|key| key.starts_with("skep.") && !key.starts_with("skep.stack.")).collect()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::front::stack::tests::load;
+
+    fn is_refused(before: &str, after: &str) -> bool {
+        let read = |keys: &str| load(&[&format!("services: {{a: {{image: i, {keys}}}}}")]).unwrap().0;
+        let old = Service { spec: read(before).services.remove(0).spec, ..Service::default() };
+        check(&read(after), &[old], &mut Warnings::default()).is_err()
+    }
+
+    #[test]
+    fn a_new_slip_is_refused_if_it_would_run_a_job_or_remove_a_route() {
+        let job = "deploy: {mode: replicated-job}, labels: {skep.schedule: '@monthly'}";
+        let routed = "labels: {skep.route: 'a.test:80'}";
+        assert!(is_refused("", job) && is_refused(routed, "labels: {skep.rout: 'a.test:80'}"));
+        assert!(!is_refused(job, job) && !is_refused(routed, ""));
+    }
+}
