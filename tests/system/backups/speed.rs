@@ -1,7 +1,7 @@
 //! Prints what a backup costs. Run it with `--nocapture` on an idle machine.
 
 use super::{await_rest, enable, row};
-use crate::frame::{Bucket, Containers, Host, IMAGE, Restic, Runtime, Swarm};
+use crate::frame::{Bucket, Containers, Host, IMAGE, Lan, Restic, Runtime, Swarm};
 
 /// Both sides run restic four times: a list, a live pass, a second pass, and the mark of a good copy.
 #[test]
@@ -44,6 +44,37 @@ fn of_a_backup() {
         }
         h1.skep(&format!("service rm {name}")).ok();
     }
+}
+
+/// Both sides run a list, one pass and a mark. They use one repository, because each has its own cost of opening the key.
+#[test]
+#[ignore = "a measurement"]
+fn of_unchanged_data() {
+    let Some(lan) = Lan::start() else { return };
+    let Some(bucket) = Bucket::start(&lan) else { return };
+    let m = lan.host("m");
+    m.start_node("--containers builtin");
+    m.skep(&format!("service create -q --name db -l skep.volumes=pin --mount src=db,dst=/data {IMAGE} sleep 1000"))
+        .ok();
+    m.sh("cd data/volumes/db/_data; head -c 100000K /dev/urandom | split -a 4 -b 100K").ok();
+    enable(&m, &bucket, "");
+    m.skep("backup now").ok();
+    let runs = "restic snapshots --no-lock; restic backup _data; echo | restic backup --stdin";
+    let by_hand = format!("{}; cd data/volumes/db; {runs}", bucket.opening("volume-db"));
+    let median_s = |script: &str| {
+        let mut times = Vec::new();
+        for _ in 0..5 {
+            m.until("sleep 1; ! pgrep -x restic");
+            let ended = m.sh(script);
+            times.push(ended.took);
+            ended.ok();
+        }
+        times.sort();
+        times[2].as_secs_f64()
+    };
+    let skep_s = median_s("skep backup now db");
+    let by_hand_s = median_s(&by_hand);
+    println!("\nskep {skep_s:.2} s, by hand {by_hand_s:.2} s, ratio {:.2}", skep_s / by_hand_s);
 }
 
 /// Rewrites ten files of 1 MB each second.
