@@ -43,7 +43,7 @@ impl Life<'_> {
         self.world.run(node, &format!("rm -r {path}/*")).ok();
         let failed = self.world.skep(Actor::FIRST, &format!("backup now shop:{path}"));
         judge_exit(&failed, &[4], "an emptied directory is not saved as good")?;
-        self.follow_hint(&failed.stderr)?;
+        self.follow_hint(&failed.stdout)?;
         self.visitor.keep_only("uploads", &saved);
         self.admin("stack start shop", "a stopped project starts again")?;
         self.model.scheduled_since_s = now_s();
