@@ -49,7 +49,8 @@ impl<'a> Bucket<'a> {
         outside.spawn("bucket", &format!("unshare --mount sh -ec {}", quote(&run)));
         outside.until(&format!("curl -sm 2 {OUTSIDE}:8333"));
         let first = Self::ADDRESS.replace("shop", "first");
-        outside.until(&format!(". ./s3.env; RESTIC_PASSWORD=x timeout 20 restic --no-cache -r {first} init"));
+        // An attempt that was cut short may have created its repository, so each has its own.
+        outside.until(&format!(". ./s3.env; RESTIC_PASSWORD=x timeout 20 restic --no-cache -r {first}-$$ init"));
         Some(Self { outside })
     }
 
