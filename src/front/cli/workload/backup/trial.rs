@@ -138,6 +138,17 @@ impl Trial<'_> {
                 }
             });
         }
+        // restic 0.14 keeps asking S3 for a lock that another node's probe has just removed, so a node gets a second try alone.
+        if others.len() > 1 {
+            for node in others.into_iter().filter(|node| node.fault().is_some_and(|it| it.cause == Cause::Unreachable))
+            {
+                self.say(&format!("trying the repository again from {}", node.runner.hostname));
+                node.answer = Some(self.probe(&node.runner, false));
+                if node.fault().is_some() {
+                    break;
+                }
+            }
+        }
     }
 
     fn probe(&self, runner: &Runner, creates: bool) -> Result<(String, String), Fault> {
