@@ -109,6 +109,37 @@ fn data_without_a_backup_is_named_and_one_command_restores_a_lost_node() {
     assert_eq!(m.sh("skep exec one cat /data/rows; skep exec two cat /data/rows").ok(), "one\ntwo");
 }
 
+#[test]
+#[ignore = "slow"]
+fn the_dumps_of_a_stopped_and_a_removed_stack_do_not_hold_up_a_recovery() {
+    let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
+    let m = manager(&lan, "m");
+    let labels = "{skep.backup.dump: cat /data/rows, skep.backup.load: 'cat >/data/rows'}";
+    let project = format!("volumes: ['data:/data'], deploy: {{labels: {labels}}}");
+    for stack in ["idle", "gone"] {
+        up(&m, stack, &project);
+        m.skep(&format!("exec {stack}_app sh -c 'echo {stack} >/data/rows'")).ok();
+    }
+    m.skep(&format!("backup enable --schedule @weekly {}", repository(&lan))).ok();
+    save(&m);
+    m.sh("skep stack stop idle; skep stack rm gone; skep backup now swarm").ok();
+    drop(m);
+
+    let mut new = lan.host("new");
+    new.patience = PATIENCE;
+    new.skep(&format!("backup restore --yes --from {}", repository(&lan))).ok();
+    new.start_node("--containers builtin");
+    new.until("skep backup resume --dry-run");
+    let said = new.skep("backup resume --yes 2>&1").ok();
+    for stack in ["idle", "gone"] {
+        up(&new, stack, &project);
+        let start = format!("skep volume restore {stack}_data");
+        let command = said.split('`').find(|part| part.starts_with(&start)).expect(&said);
+        new.sh(&format!("{command} --yes")).ok();
+        assert_eq!(new.skep(&format!("exec {stack}_app cat /data/rows")).ok(), stack);
+    }
+}
+
 fn manager(lan: &Lan, name: &str) -> Host {
     let mut host = lan.host(name);
     host.patience = PATIENCE;

@@ -16,6 +16,7 @@ use crate::base::types::workload::backup::coverage::{Covered, DAILY_SCHEDULE, Re
 use crate::base::types::workload::backup::repository::Part;
 use crate::base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
 use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault};
+use crate::base::types::workload::volumes::paths::quoted;
 use crate::consensus::store::State;
 use crate::manager::records::{self, Rules as _};
 use crate::manager::volumes;
@@ -85,7 +86,8 @@ impl Judge {
         let name = if part.part == Part::swarm() { "the swarm" } else { &part.name };
         if state.awaits_load_from.is_some_and(|from| generation >= from) {
             let text = format!("{name} was emptied for a dump that has not been loaded, and is not saved");
-            let hint = Some(format!("`skep volume restore {name}` restores it"));
+            let at = state.awaited_dump.as_ref().map(|copy| format!(" --at {:.8}", copy.snapshot)).unwrap_or_default();
+            let hint = Some(format!("`skep volume restore {}{at}` restores it", quoted(name)));
             part.problems.push(Problem { kind: ProblemKind::AwaitsLoad, cause: None, text, hint });
         }
         let had_copies = state.last_good.is_some() || state.former.is_some();

@@ -15,7 +15,8 @@ use crate::base::types::workload::TaskFilter;
 use crate::base::types::workload::backup::coverage::Commands;
 use crate::base::types::workload::backup::order::Job;
 use crate::base::types::workload::backup::repository::{Listed, Part};
-use crate::base::types::workload::backup::{BackupState, Cause, Fault};
+use crate::base::types::workload::backup::{BackupState, Cause, Fault, Standby};
+use crate::base::types::workload::volumes::paths::quoted;
 use crate::base::types::workload::volumes::transfer::{Intent, Plan};
 use crate::base::types::{Code, Expect};
 use crate::front::command::backup_jobs::failure_on;
@@ -34,6 +35,18 @@ pub fn load_dumps(context: &mut CommandContext) -> Result<(), Failure> {
         let claim = history(session.context, &copy.name)?.filter(|it| !it.is_place() && it.generation >= from);
         if let Some(claim) = claim {
             let peer = Peer::of_claim(session.context, &claim);
+            let intent = Intent::restore(&claim.name, peer.id, false);
+            let plan = session.context.client.plan_transfer(&intent, session.context.timeout)?;
+            if is_put_off(session.context, &plan, &claim.name)? {
+                session.warn(&format!(
+                    "{} has no running service, so its dump is not loaded yet; start or deploy that service, and then run \
+                     `skep volume restore {} --at {:.8}`",
+                    claim.name,
+                    quoted(&claim.name),
+                    copy.snapshot
+                ));
+                continue;
+            }
             match load_in_service(&mut session, &claim.name, &copy, &peer, None) {
                 Ok(service) => loaded.push(service),
                 Err(failure) => result = result.and(Err(failure)),
@@ -48,19 +61,37 @@ pub fn load_dumps(context: &mut CommandContext) -> Result<(), Failure> {
     session.await_services(&loaded.into_iter().collect())
 }
 
+/// Whether a recovery goes on without this dump, because its service is stopped or was removed.
+///
+/// The volume then awaits the dump, so it is not saved, and its next task gets no clients.
+pub(super) fn is_put_off(context: &mut CommandContext, plan: &Plan, name: &str) -> Result<bool, Failure> {
+    if context.client.record::<Standby>(Standby::KEY, false, context.timeout)?.is_none() {
+        return Ok(false);
+    }
+    match plan.loaders.get(name) {
+        Some(commands) => is_stopped(context, &commands.service),
+        None => Ok(plan.users.is_empty()),
+    }
+}
+
+fn is_stopped(context: &mut CommandContext, service: &str) -> Result<bool, Failure> {
+    let found = context.client.service(service, false, context.timeout)?.service;
+    Ok(STOPPED.of(&found.spec.annotations.labels) || slots(&found).is_empty())
+}
+
 /// Refuses a dump that no service knows how to load.
 pub(super) fn loader<'p>(plan: &'p Plan, name: &str) -> Result<&'p Commands, Failure> {
     plan.loaders.get(name).ok_or_else(|| {
         let why = format!("the copy of {name} is a dump, and no service that mounts it has the label skep.backup.load");
-        Failure::refused(Code::FailedPrecondition, why)
-            .with_hint("add skep.backup.dump and skep.backup.load to its service, or get the dump as a file with --as")
+        Failure::refused(Code::FailedPrecondition, why).with_hint(
+            "deploy its service with skep.backup.dump and skep.backup.load, or get the dump as a file with --as",
+        )
     })
 }
 
 /// Refuses a service that will have no task to load the dump in.
 pub(super) fn check_startable(context: &mut CommandContext, service: &str) -> Result<(), Failure> {
-    let found = context.client.service(service, false, context.timeout)?.service;
-    if STOPPED.of(&found.spec.annotations.labels) || slots(&found).is_empty() {
+    if is_stopped(context, service)? {
         let why = format!("a task of {service} has to load the dump, and that service is stopped");
         return Err(
             Failure::refused(Code::FailedPrecondition, why).with_hint("start it first; its clients can stay stopped")

@@ -91,7 +91,7 @@ impl Group {
     fn check_copy(&self, session: &mut Session<'_>, subject: &Subject, copy: &Listed) -> Result<bool, Failure> {
         let (found, hostname) = (self.target.inspect(subject, false)?, &self.target.hostname);
         check_writers(&self.target, &subject.name, &found)?;
-        if self.is_loaded(copy) {
+        if self.is_loaded(copy) && !dump::is_put_off(session.context, &self.plan, &subject.name)? {
             dump::check_startable(session.context, &dump::loader(&self.plan, &subject.name)?.service)?;
         } else if copy.method != Method::Dump && copy.owners != found.owners {
             let why = owners_differ((copy.owners, &copy.hostname), (found.owners, hostname));
