@@ -191,6 +191,7 @@ impl Pass<'_> {
         let Some(state) = self.states.get_mut(part) else { return };
         let is_first = state.last_good.replace(copy).is_none();
         state.former = None;
+        state.replaced_at = None;
         // An older copy may be the only sound one.
         if state.damage().is_none() {
             self.memory.to_forget.insert(part.clone(), job.node);

@@ -142,6 +142,7 @@ impl<'a> Pass<'a> {
                 begin_anew(&mut state, now);
             } else if is_replaced && generation > 0 {
                 state.former = None;
+                state.replaced_at = state.last_good.is_some().then_some(now);
             }
             state.is_left_out = is_left_out.unwrap_or(state.is_left_out);
             if let Some(plan) = plan.as_ref().ok().filter(|_| !services.is_empty()) {

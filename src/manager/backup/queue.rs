@@ -15,7 +15,7 @@ use crate::base::types::workload::backup::coverage::{Covered, Plan};
 use crate::base::types::workload::backup::loss::Continuity;
 use crate::base::types::workload::backup::order::{Dump, Job, Order, Run, Save, Volume};
 use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::{BackupSettings, Cause, Fault, LEVEL, Work};
+use crate::base::types::workload::backup::{BackupSettings, Cause, Fault, LEVEL, Method, Work};
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::Certificate;
 use crate::base::types::workload::pushed::PushedImage;
@@ -107,7 +107,14 @@ impl<'a> Pass<'a> {
             let mut due_ms = u64::MAX;
             members.retain(|(Covered { part, .. }, plan)| {
                 let state = &self.states[part];
-                let own_due_ms = calendar.save_due_ms(state, plan.schedules.iter().map(String::as_str));
+                let mut own_due_ms = calendar.save_due_ms(state, plan.schedules.iter().map(String::as_str));
+                // The newest copy may be one that a restore has rejected. Nobody expects a stop out of turn, though.
+                if let Some(replaced_at) = state.replaced_at
+                    && state.failures == 0
+                    && plan.method != Method::Stop
+                {
+                    own_due_ms = own_due_ms.min(replaced_at.0 + AFTER_REPLACEMENT_MS);
+                }
                 due_ms = due_ms.min(own_due_ms);
                 let fault = state.last_save.as_ref().and_then(|last| last.fault.as_ref());
                 // A part that has spoiled the last attempt stays out until its own next one.
@@ -315,7 +322,7 @@ impl<'a> Pass<'a> {
             may_be_empty: was_empty || self.is_forced(&covered.part),
             writers: covered.plan.as_ref().map(|plan| plan.writers.clone()).unwrap_or_default(),
             continuity: match &self.states[&covered.part] {
-                state if state.last_good.is_some() => Continuity::Continues,
+                state if state.last_good.is_some() && state.replaced_at.is_none() => Continuity::Continues,
                 state if state.former.is_some() => Continuity::BegunAnew,
                 _ => Continuity::Unknown,
             },
@@ -361,3 +368,5 @@ const LONGEST_SETTLING_MS: u64 = 10 * MINUTE_MS;
 const LONGEST_ROUND_MS: u64 = HOUR_MS;
 const DEBOUNCE_MS: u64 = 4 * MINUTE_MS;
 const CHECKED_PERCENT: u8 = 10;
+/// It leaves a person the time to try another copy.
+const AFTER_REPLACEMENT_MS: u64 = 5 * MINUTE_MS;

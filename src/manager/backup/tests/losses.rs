@@ -79,3 +79,12 @@ fn data_in_an_anonymous_volume_is_reported_unless_a_label_gives_it_up() {
     swarm.put(&state);
     assert_eq!(unsaved(swarm), ["db at /at/data/pg"]);
 }
+
+#[test]
+fn restored_data_is_saved_soon_and_the_copy_before_it_stays() {
+    let (swarm, _) = &mut saved(&[]);
+    swarm.put(&Claim { generation: 9, ..swarm.claim("data") });
+    assert_eq!(swarm.saves(4 * MINUTE), NOTHING);
+    assert_eq!(swarm.saves(HOUR), [SAVE]);
+    assert_eq!(last_save(swarm).volumes[0].continuity, Continuity::Unknown);
+}

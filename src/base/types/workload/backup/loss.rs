@@ -21,7 +21,7 @@ pub enum Continuity {
     Continues,
     /// The volume was deleted or released, or was left out of a recovery.
     BegunAnew,
-    /// The leader knows of no copy, as after `skep backup enable`.
+    /// The leader knows of no copy of this data, as after `skep backup enable` or a restore.
     #[serde(other)]
     Unknown,
 }

@@ -124,6 +124,9 @@ pub struct BackupState {
     /// It has had no data to save since then.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_absent: bool,
+    /// When a restore, an import or a move replaced the data of the last good copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaced_at: Option<Timestamp>,
     /// The last backup that has ended.
     pub last_save: Option<Attempt>,
     /// Backups that have failed since the last good one.
