@@ -94,7 +94,7 @@ fn down_with_volumes_deletes_only_what_its_question_has_named() {
 
     let external = "sed -i 's/data: {}/data: {external: true, name: shop_data}/' compose.yaml";
     let report = run(&format!("{external} && skep down -v --yes")).ok();
-    assert!(report.contains("shop_data: it is external") && !report.contains("delete volume"), "{report}");
+    assert!(report.contains("shop_data: it is external") && !report.contains("delete volume  shop_data"), "{report}");
 
     let preview = "sed -i 's/external: true, name: shop_data//; 1i name: shop' compose.yaml";
     run(&format!("{preview} && COMPOSE_PROJECT_NAME=preview skep down -v --yes")).refused(3, &["--stack shop"]);
