@@ -10,6 +10,7 @@
 //! | `opened` | a backup of the state that was read |
 //! | `repository` | `skep backup restore --from` |
 //! | `successors` | which new node takes the place of each former one |
+//! | `sources` | where each volume gets its data from |
 //! | `resume` | `skep backup resume` |
 //! | `backup` | `skep backup` |
 //! | `recover` | `skep recover` |

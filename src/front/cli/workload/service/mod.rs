@@ -21,6 +21,7 @@ pub mod rows;
 pub mod session_args;
 pub mod sites;
 pub mod spec;
+pub mod stopped;
 mod verdict;
 pub mod wait;
 mod why;

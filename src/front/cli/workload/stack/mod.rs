@@ -23,7 +23,6 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-pub use self::switch::set_stopped;
 use super::service::{CommandError, cannot, logs, read, sites};
 use crate::base::types::Code;
 use crate::base::types::api::Filter;

@@ -1,7 +1,6 @@
 //! `skep stack stop`, `start` and `restart`. They set and remove the label `skep.stopped`, in the order of `skep.depends-on`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -9,18 +8,18 @@ use super::args::SwitchArgs;
 use super::lease::Lease;
 use super::{require, tasks_of};
 use crate::base::sys::order::Order as _;
-use crate::base::types::labels::{DEPENDS_ON, SCHEDULE, STOPPED};
+use crate::base::types::Revision;
+use crate::base::types::labels::{DEPENDS_ON, SCHEDULE};
 use crate::base::types::object::{Service, UpdateState};
 use crate::base::types::workload::https::route;
 use crate::base::types::workload::revision::{DeployOutcome, Purpose};
-use crate::base::types::{Code, Revision};
+use crate::front::cli::workload::service::stopped::set_stopped;
 use crate::front::cli::workload::service::wait::{Goal, Target, Waiter};
 use crate::front::cli::workload::service::{CommandError, cannot};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
 use crate::front::command::output::warn;
-use crate::transport::client::{Client, ClientError};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Switch {
@@ -141,29 +140,6 @@ impl Run<'_> {
     }
 }
 
-/// Changes nothing else, also if somebody writes the service meanwhile.
-pub fn set_stopped(
-    client: &mut Client,
-    timeout: Duration,
-    id: &str,
-    is_stopped: bool,
-) -> Result<Option<Revision>, ClientError> {
-    let mut attempts = 1..ATTEMPTS;
-    loop {
-        let Service { mut spec, meta, .. } = client.service(id, false, timeout)?.service;
-        let labels = &mut spec.annotations.labels;
-        if STOPPED.of(labels) == is_stopped {
-            return Ok(None);
-        }
-        labels.remove(STOPPED.key);
-        labels.extend(is_stopped.then(|| (STOPPED.key.to_owned(), true.to_string())));
-        match client.update_service(id, spec, Some(meta.version), timeout) {
-            Err(error) if error.status().code == Code::Aborted && attempts.next().is_some() => {}
-            result => return result.map(|written| Some(written.revision)),
-        }
-    }
-}
-
 fn is_paused(service: &Service) -> bool {
     service
         .update_status
@@ -188,8 +164,6 @@ fn in_order(mut rest: Vec<Service>) -> Vec<Vec<Service>> {
     }
     groups
 }
-
-const ATTEMPTS: u32 = 10;
 
 #[cfg(test)]
 mod tests {
