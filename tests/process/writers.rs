@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use skep::client::{Client, ClientError, WriteId};
-use skep::types::api::Write;
+use skep::client::{Client, ClientError, Watch, WriteId};
+use skep::types::api::{WatchItem, Write};
 use skep::types::{Object, ObjectId, Revision};
 
 use super::swarm::{PATIENCE, Swarm, eventually};
@@ -100,6 +100,33 @@ impl Finished {
     /// are dense, so one more than the acknowledged writes would be a write that was carried out again.
     #[track_caller]
     pub fn check(&self, swarm: &Swarm) {
+        self.check_objects(swarm);
+        let revision = swarm.running().next().unwrap().json(&["status"])["revision"].as_u64().unwrap();
+        assert_eq!(revision, self.base + self.count + self.others, "a write was carried out twice");
+    }
+
+    /// Checks the same in a swarm whose nodes write too. It counts the changes in a watch that began before the writers.
+    #[track_caller]
+    pub fn check_by_watch(&self, swarm: &Swarm, mut watch: Watch) {
+        let last = self.check_objects(swarm);
+        let deadline = skep::sys::time::monotonic() + PATIENCE;
+        let is_own = |object: &Object| matches!(object, Object::Resource(resource) if resource.kind() == KIND);
+        let mut count = 0;
+        loop {
+            let item = watch.next_until(Some(deadline)).unwrap().expect("the watch reaches the last write");
+            if let WatchItem::Change { revision, events } = item {
+                count += events.iter().filter(|event| is_own(&event.object)).count() as u64;
+                if revision >= last {
+                    break;
+                }
+            }
+        }
+        assert_eq!(count, self.count, "a write was carried out twice");
+    }
+
+    /// Returns the revision of the last write.
+    #[track_caller]
+    fn check_objects(&self, swarm: &Swarm) -> Revision {
         let store = swarm.converge();
         let mut found = BTreeMap::new();
         for object in &store {
@@ -115,9 +142,8 @@ impl Finished {
             assert!(version >= revision, "{name}: {version} is older than {revision}");
         }
         assert_eq!(found.len(), self.acknowledged.len(), "there is something that nobody was told of");
-        let revision = swarm.running().next().unwrap().json(&["status"])["revision"].as_u64().unwrap();
-        assert_eq!(revision, self.base + self.count + self.others, "a write was carried out twice");
         eprintln!("{} writes acknowledged, {} of them creations", self.count, self.acknowledged.len());
+        found.values().map(|(_, version)| *version).max().unwrap_or_default()
     }
 }
 
