@@ -1,9 +1,9 @@
 //! Opens, rewrites and ends the records, by the verdicts of a round.
 
-use super::round::{Failure, Round, Verdict, draft, tick_ms};
 use crate::base::types::alert::{Alert, AlertKind, MAX_ENDED, MAX_OPEN, Subject};
 use crate::base::types::record::Record as _;
 use crate::base::types::{Kind, Timestamp};
+use crate::manager::control::findings::round::{Failure, Round, Verdict, draft, tick_ms};
 use crate::manager::controller::Batch;
 use crate::manager::records;
 

@@ -1,14 +1,7 @@
 //! Alerts: the leader turns failures that last into [`Alert`] records, and ends them.
 //!
 //! The controller works in rounds, which follow changes and deadlines, and are a tenth of the setting `after` apart at least.
-//! In a round each source gives a verdict on its subjects, and `ledger` writes what differs from the open alerts.
-//!
-//! | file | decides |
-//! |---|---|
-//! | `round` | the waits, and what a verdict is |
-//! | `services` | services and jobs, from the slots that have changed or were in trouble |
-//! | `sources` | nodes, disks, stacks, backups and certificates |
-//! | `ledger` | when a verdict opens, rewrites or ends an alert; the limits |
+//! In a round `control::findings` gives a verdict on each subject, and `ledger` writes what differs from the open alerts.
 //!
 //! Invariants: a subject has one open alert at most. A failure that a lost node explains opens none, and ends none. Nothing is
 //! written unless an alert opens, ends or would mislead. A new leader takes the beginning of each failure from the store.
@@ -16,20 +9,18 @@
 //! Not here: who is told, and the lost majority, during which no record can be written.
 
 mod ledger;
-mod round;
 mod rules;
-mod services;
-mod sources;
 
 use std::collections::BTreeMap;
 
-use self::round::{Round, tick_ms};
-use self::services::Services;
-#[cfg(test)]
-pub use self::services::take_reads;
 use crate::base::types::alert::{self, Alert, AlertSettings, LEVEL};
 use crate::consensus::store::State;
 use crate::manager::backup::is_on_standby;
+use crate::manager::control::findings;
+use crate::manager::control::findings::round::{Round, tick_ms};
+use crate::manager::control::findings::services::Services;
+#[cfg(test)]
+pub use crate::manager::control::findings::services::take_reads;
 use crate::manager::controller::{Batch, Changed, Clock, Controller};
 use crate::manager::records;
 
@@ -82,8 +73,7 @@ impl Controller for Alerts {
             return;
         }
         self.last_round_ms = Some(now_ms);
-        let effects = self.services.judge(&mut round);
-        sources::judge(&mut round, &effects);
+        findings::judge(&mut round, &mut self.services);
         ledger::write(&mut round, batch);
         (self.beginnings, self.wanted_ms) = (Some(round.beginnings), round.next_ms);
     }

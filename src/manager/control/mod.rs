@@ -47,6 +47,7 @@ use crate::transport::net::requests::{Pull, Step};
 
 mod backup;
 mod filter;
+pub(crate) mod findings;
 mod http;
 mod membership;
 mod nodes;

@@ -19,7 +19,7 @@ use crate::manager::orchestrator::progress;
 use crate::manager::records;
 
 #[derive(Debug, Default)]
-pub(super) struct Services {
+pub struct Services {
     /// The services that have changed, are in trouble, or have an open alert.
     tracked: BTreeMap<ObjectId, Tracked>,
     /// Where [`Self::read_slice`] goes on. A rebuild keeps it, or a leader that often misses events would never judge.
@@ -28,7 +28,7 @@ pub(super) struct Services {
 
 /// What the verdicts on other subjects must know.
 #[derive(Default)]
-pub(super) struct Effects<'a> {
+pub struct Effects<'a> {
     /// The services that each lost node holds up, each with a task that waits.
     pub held_up: BTreeMap<NodeId, BTreeMap<&'a str, ObjectId>>,
     /// The names of the services that are not well.

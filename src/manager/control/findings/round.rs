@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::types::alert::{Alert, AlertKind, Subject};
+use crate::base::types::alert::{self, Alert, AlertKind, Subject};
 use crate::consensus::store::State;
 use crate::manager::controller::Clock;
+use crate::manager::records;
 
-pub(super) struct Round<'a> {
+pub struct Round<'a> {
     pub clock: &'a Clock,
     pub state: &'a State,
     pub after_ms: u64,
@@ -22,7 +23,7 @@ pub(super) struct Round<'a> {
     former: Option<BTreeMap<String, u64>>,
 }
 
-pub(super) enum Verdict<'a> {
+pub enum Verdict<'a> {
     /// The store shows that it has worked since this time.
     Well(u64),
     /// It has not failed for long enough, something is under way, or another alert explains it. An open alert stays.
@@ -31,7 +32,7 @@ pub(super) enum Verdict<'a> {
     Failing(Box<Failure<'a>>),
 }
 
-pub(super) struct Failure<'a> {
+pub struct Failure<'a> {
     pub since_ms: u64,
     /// Its summary must not change with time, because another summary rewrites the record.
     pub draft: Alert,
@@ -43,7 +44,7 @@ type Completion<'a> = Box<dyn FnOnce(&mut Alert, bool) + 'a>;
 
 impl<'a> Round<'a> {
     pub fn new(clock: &'a Clock, state: &'a State, after_ms: u64, former: Option<BTreeMap<String, u64>>) -> Self {
-        let open = super::open(state).into_iter().map(|alert| (alert.key.clone(), alert)).collect();
+        let open = alert::open(records::list(state)).into_iter().map(|alert| (alert.key.clone(), alert)).collect();
         Self {
             clock,
             state,
@@ -74,6 +75,11 @@ impl<'a> Round<'a> {
         has_come
     }
 
+    /// Asks for a later round, because backups and certificates grow old without an event.
+    pub fn wake_for_aging(&mut self) {
+        self.has_come(self.clock.now_ms() + (AGING_FACTOR * self.after_ms).min(LONGEST_AGING_MS));
+    }
+
     pub fn has_lasted(&mut self, since_ms: u64) -> bool {
         self.has_come(since_ms.saturating_add(self.wait_ms()))
     }
@@ -93,17 +99,17 @@ impl<'a> Round<'a> {
     }
 }
 
-pub(super) fn draft(kind: AlertKind, subject: Subject, summary: String, hint: String) -> Alert {
+pub fn draft(kind: AlertKind, subject: Subject, summary: String, hint: String) -> Alert {
     Alert { kind, subject, summary, hint, ..Alert::default() }
 }
 
 /// The least time between two rounds.
-pub(super) fn tick_ms(after_ms: u64) -> u64 {
+pub fn tick_ms(after_ms: u64) -> u64 {
     (after_ms / 10).clamp(100, 30_000)
 }
 
 /// Such as `a, b and 3 more`.
-pub(super) fn list(names: &[&str]) -> String {
+pub fn list(names: &[&str]) -> String {
     match names {
         [] => String::new(),
         [only] => (*only).to_owned(),
@@ -113,3 +119,5 @@ pub(super) fn list(names: &[&str]) -> String {
 }
 
 const NAMED: usize = 8;
+const AGING_FACTOR: u64 = 12;
+const LONGEST_AGING_MS: u64 = 3_600_000;

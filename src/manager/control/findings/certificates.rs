@@ -1,0 +1,56 @@
+//! Turns what `https::judge` says of certificates into findings.
+
+use super::round::{Round, Verdict, draft};
+use super::services::stack_of;
+use crate::base::types::alert::{Alert, AlertKind, Subject};
+use crate::base::types::workload::https::status::{Cause, Severity};
+use crate::manager::https::judge::{self as https, HostCertificate};
+
+pub(super) fn judge(round: &mut Round<'_>) {
+    for host in https::certificates(round.state, round.clock.wall_ms()) {
+        round.wake_for_aging();
+        judge_certificate(round, &host);
+    }
+}
+
+fn judge_certificate(
+    round: &mut Round<'_>,
+    HostCertificate { host, service, own, not_after, problem, stored }: &HostCertificate<'_>,
+) {
+    // The hosts of one of the user's certificates share its alert.
+    let key = own.as_ref().map_or_else(|| format!("certificate/{host}"), |name| format!("own-certificate/{name}"));
+    round.verdicts.entry(format!("certificate/{host}")).or_insert(Verdict::Well(0));
+    let Some(problem) = problem else {
+        round.verdicts.entry(key).or_insert(Verdict::Well(0));
+        return;
+    };
+    if round.verdicts.get(&key).is_some_and(|it| !matches!(it, Verdict::Well(_))) {
+        return;
+    }
+    let summary = match (not_after.map(|at| format!("{:.10}", at.to_string())), problem.cause) {
+        (None, _) => format!("{host} has no certificate"),
+        (_, Cause::CertificateRefused) => format!("HAProxy refuses the certificate of {host}"),
+        _ if problem.severity == Severity::Error => {
+            format!("the certificate of {host} has expired, or is not valid yet")
+        }
+        (Some(day), Cause::ExpiresSoon) => {
+            format!("the certificate of {host} expires on {day}, and skep does not renew it")
+        }
+        (Some(day), _) => format!("the certificate of {host} expires on {day}, and its renewal fails"),
+    };
+    let is_pending = problem.severity == Severity::Pending;
+    let hint = match is_pending {
+        true => "`skep https status` shows whether the entry nodes serve".to_owned(),
+        false => format!("{}; `skep route ls` says more", problem.hint),
+    };
+    let subject =
+        Subject { host: Some(host.clone()), stack: stack_of(service).map(str::to_owned), ..Subject::default() };
+    let alert = Alert { detail: problem.text.clone(), ..draft(AlertKind::Certificate, subject, summary, hint) };
+    let verdict = round.failing(&key, stored.0, alert);
+    // An order that has not failed may wait for its turn. It also says less than the failure before it.
+    let since_ms = round.since(key.clone(), stored.0);
+    let is_early = is_pending && (round.open.contains_key(&key) || !round.has_come(since_ms + LONGEST_ORDER_MS));
+    round.verdicts.insert(key, if is_early { Verdict::Unclear } else { verdict });
+}
+
+const LONGEST_ORDER_MS: u64 = 30 * 60_000;

@@ -1,0 +1,74 @@
+//! Judges the nodes. A lost node is one finding, which names the services that wait for it.
+
+use std::collections::BTreeMap;
+
+use super::round::{Failure, Round, Verdict, draft, list};
+use super::services::Effects;
+use crate::base::types::alert::{Alert, AlertKind, Subject};
+use crate::base::types::object::{Availability, Node, NodeState};
+use crate::base::types::{ObjectId, Role};
+use crate::consensus::store::State;
+use crate::manager::control::workload::lost;
+use crate::manager::volumes;
+
+pub(super) fn judge<'a>(round: &mut Round<'a>, effects: &Effects<'a>) {
+    for node in round.state.nodes() {
+        judge_node(round, node, effects.held_up.get(&node.id));
+    }
+}
+
+fn judge_node<'a>(round: &mut Round<'a>, node: &'a Node, held_up: Option<&BTreeMap<&'a str, ObjectId>>) {
+    let (key, changed_ms) = (format!("node/{}", node.id), round.clock.node_updated_ms(node));
+    if node.takes_traffic() {
+        round.verdicts.insert(key, Verdict::Well(changed_ms));
+        return;
+    }
+    // A drained worker is out of service. A manager still counts for the majority.
+    if node.spec.availability == Availability::Drain && node.role == Role::Worker && held_up.is_none() {
+        return;
+    }
+    let since_ms = round.since(key.clone(), changed_ms);
+    let verdict = match round.has_lasted(since_ms) {
+        true => {
+            Verdict::Failing(Box::new(lost_node(round.state, node, held_up.cloned().unwrap_or_default(), since_ms)))
+        }
+        false => Verdict::Unclear,
+    };
+    round.verdicts.insert(key, verdict);
+}
+
+fn lost_node<'a>(state: &'a State, node: &Node, held_up: BTreeMap<&'a str, ObjectId>, since_ms: u64) -> Failure<'a> {
+    let (name, id, is_manager) = (&node.description.hostname, node.id, node.role == Role::Manager);
+    let what = match (node.description.is_shutting_down(), node.status.state) {
+        (true, NodeState::Down) => "was shut down, and has not come back",
+        (true, _) => "has not finished its shutdown",
+        (false, _) => "is down",
+    };
+    let mut summary = format!("{} {name} {what}", if is_manager { "manager" } else { "node" });
+    if !held_up.is_empty() {
+        summary += &format!("; it holds up {}", list(&Vec::from_iter(held_up.keys().copied())));
+    }
+    let subject = Subject { node: Some(name.clone()), ..Subject::default() };
+    let complete = move |alert: &mut Alert, _| {
+        let mut steps = vec!["start the machine, or run `skep doctor` on it".to_owned()];
+        let pinned = held_up.values().filter_map(|task| state.task(*task));
+        let pinned = pinned.filter_map(|task| Some((task, volumes::claims(state, task).into_iter().next()?)));
+        for (task, claim) in pinned.take(NAMED_VOLUMES) {
+            let no_copy = || format!("volume {} is on that node, and has no backup", claim.name);
+            let step = lost::remedy(state, task).map_or_else(no_copy, |remedy| remedy.dated());
+            if !steps.contains(&step) {
+                steps.push(step);
+            }
+        }
+        let reference = lost::reference(state, id).unwrap_or_default();
+        steps.push(match is_manager {
+            true => format!("`skep node rm --force {reference}` removes a manager that is gone for good"),
+            false => format!("`skep node rm {reference}` removes a node that is gone for good"),
+        });
+        alert.hint = steps.join("; ");
+    };
+    let draft = draft(AlertKind::NodeDown, subject, summary, String::new());
+    Failure { since_ms, draft, complete: Some(Box::new(complete)) }
+}
+
+const NAMED_VOLUMES: usize = 5;
