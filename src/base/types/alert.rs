@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::finding::{Cause, Finding, Impact};
 use super::record::Record;
 use super::{ObjectId, Timestamp};
 use crate::base::sys::order::Order as _;
@@ -33,6 +34,15 @@ pub struct Alert {
     pub ended: Option<Timestamp>,
     /// It has ended because its subject was removed or stopped, and not because that works again.
     pub is_moot: bool,
+    /// An alert that 0.4.0 has opened has [`Cause::Other`].
+    pub cause: Cause,
+    pub impact: Impact,
+    /// The addresses of the first few sites that fail because of it.
+    pub sites: Vec<String>,
+    /// Counts how often the failure has got worse. Receivers get a new message each time.
+    pub escalations: u32,
+    /// When the subject began to work again. `ended` is later by the wait.
+    pub recovered_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,6 +50,7 @@ pub struct Alert {
 pub enum AlertKind {
     /// It has no record, because nothing can be written. Each manager raises it by itself.
     MajorityLost,
+    SiteDown,
     NodeDown,
     ReplicasMissing,
     CrashLoop,
@@ -48,6 +59,9 @@ pub enum AlertKind {
     DiskFull,
     Backup,
     Certificate,
+    Network,
+    Flapping,
+    Receiver,
     TooMany,
     /// Of a later version.
     #[default]
@@ -64,8 +78,11 @@ pub struct Subject {
     pub stack: Option<String>,
     pub service: Option<String>,
     pub volume: Option<String>,
-    /// Of a certificate.
+    /// The host of a certificate or a site.
     pub host: Option<String>,
+    /// The name of a receiver of alerts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub receiver: Option<String>,
 }
 
 /// The swarm's setting. Without the record, the default applies.
@@ -80,11 +97,19 @@ impl Alert {
     pub const fn is_open(&self) -> bool {
         self.ended.is_none()
     }
+
+    /// Returns the same occurrence with the description of `finding`.
+    pub fn described_by(self, finding: Finding) -> Self {
+        let Finding { subject, cause, impact, summary, hint, detail, sites, .. } = finding;
+        let kind = if cause == Cause::Other { self.kind } else { cause.kind() };
+        Self { kind, subject, cause, impact, summary, hint, detail, sites, ..self }
+    }
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 14] = [
         Self::MajorityLost,
+        Self::SiteDown,
         Self::NodeDown,
         Self::ReplicasMissing,
         Self::CrashLoop,
@@ -93,6 +118,9 @@ impl AlertKind {
         Self::DiskFull,
         Self::Backup,
         Self::Certificate,
+        Self::Network,
+        Self::Flapping,
+        Self::Receiver,
         Self::TooMany,
     ];
 
@@ -100,6 +128,7 @@ impl AlertKind {
     pub const fn name(self) -> &'static str {
         match self {
             Self::MajorityLost => "majority-lost",
+            Self::SiteDown => "site-down",
             Self::NodeDown => "node-down",
             Self::ReplicasMissing => "replicas-missing",
             Self::CrashLoop => "crash-loop",
@@ -108,6 +137,9 @@ impl AlertKind {
             Self::DiskFull => "disk-full",
             Self::Backup => "backup",
             Self::Certificate => "certificate",
+            Self::Network => "network",
+            Self::Flapping => "flapping",
+            Self::Receiver => "receiver",
             Self::TooMany => "too-many",
             Self::Other => "other",
         }
@@ -136,10 +168,10 @@ impl Default for AlertSettings {
     }
 }
 
-/// The open ones of `alerts`, in the order in which they are shown: by kind, and then the oldest first.
+/// The open ones of `alerts`, in the order in which they are shown: by impact, by kind, and then the oldest first.
 pub fn open(alerts: impl IntoIterator<Item = Alert>) -> Vec<Alert> {
     let mut open = Vec::from_iter(alerts.into_iter().filter(Alert::is_open));
-    open.order_by_key(|alert| (alert.kind, alert.since));
+    open.order_by_key(|alert| (std::cmp::Reverse(alert.impact), alert.kind, alert.since));
     open
 }
 

@@ -15,6 +15,7 @@ pub mod change;
 pub(crate) mod duration;
 pub mod error;
 pub(crate) mod event;
+pub(crate) mod finding;
 pub mod ids;
 pub(crate) mod labels;
 pub mod limits;

@@ -1,9 +1,12 @@
 //! Opens, rewrites and ends the records, by the verdicts of a round.
 
+use std::cmp::{Ordering, Reverse};
+
+use crate::base::types::Timestamp;
 use crate::base::types::alert::{Alert, AlertKind, MAX_ENDED, MAX_OPEN, Subject};
+use crate::base::types::finding::{Cause, Finding};
 use crate::base::types::record::Record as _;
-use crate::base::types::{Kind, Timestamp};
-use crate::manager::control::findings::round::{Failure, Round, Verdict, draft, tick_ms};
+use crate::manager::control::findings::round::{Failure, Round, Timer, Verdict, tick_ms};
 use crate::manager::controller::Batch;
 use crate::manager::records;
 
@@ -21,7 +24,9 @@ pub(super) fn write(round: &mut Round<'_>, batch: &mut Batch) {
     }
     open.into_values().for_each(|alert| ledger.follow(alert, None));
     ledger.open -= ledger.ended;
-    new.sort_by_key(|(_, failure)| (is_of_service(&failure.draft), failure.draft.kind, failure.since_ms));
+    new.sort_by_key(|(_, failure)| {
+        (is_of_service(&failure.draft), Reverse(failure.draft.impact), failure.draft.cause, failure.since_ms)
+    });
     let mut left_out_since_ms = None;
     for (key, failure) in new {
         if !ledger.is_confirmed(&key) {
@@ -55,49 +60,65 @@ impl Ledger<'_, '_> {
     /// Whether two rounds in a row have seen the failure. One may fall between two steps of the swarm, or see what a new leader
     /// has yet to correct.
     fn is_confirmed(&mut self, key: &str) -> bool {
-        let seen_ms = self.round.since(format!("seen {key}"), u64::MAX);
+        let seen_ms = self.round.since_first_seen(Timer::Seen(key.to_owned()));
         self.round.has_come(seen_ms + tick_ms(self.round.after_ms))
     }
 
     fn begin(&mut self, key: String, failure: Failure<'_>) {
-        let clock = self.round.clock;
-        let since = Timestamp(clock.wall_ms().saturating_sub(clock.now_ms().saturating_sub(failure.since_ms)));
+        let alert = Alert { id: self.batch.new_id(), key, since: self.wall_time(failure.since_ms), ..Alert::default() };
         self.open += 1;
-        self.describe(Alert { id: self.batch.new_id(), key, since, ..Alert::default() }, failure);
+        self.describe(alert, failure);
     }
 
-    fn follow(&mut self, alert: Alert, verdict: Option<Verdict<'_>>) {
-        let is_moot = match verdict {
-            None => true,
+    fn follow(&mut self, mut alert: Alert, verdict: Option<Verdict<'_>>) {
+        match verdict {
+            None => alert.is_moot = true,
             Some(Verdict::Well(stored_ms)) => {
-                let since_ms = self.round.since(format!("well {}", alert.key), stored_ms);
+                let since_ms = self.round.since(Timer::Well(alert.key.clone()), stored_ms);
                 if may_flap(alert.kind) && !self.round.has_come(since_ms + self.round.after_ms) {
                     return;
                 }
-                false
+                alert.recovered_at = Some(self.wall_time(since_ms)).filter(|time| *time > alert.since);
             }
-            Some(Verdict::Failing(failure)) if is_outdated(&alert, &failure) => return self.describe(alert, *failure),
-            Some(Verdict::Failing(_) | Verdict::Unclear) => return,
+            Some(Verdict::Failing(failure)) => return self.revise(alert, *failure),
+            Some(Verdict::Unclear) => return,
+        }
+        alert.ended = Some(Timestamp(self.round.clock.wall_ms()).max(alert.since));
+        self.ended += usize::from(self.put(&alert));
+    }
+
+    /// Brings an open alert up to date. A change of its gravity must last for the wait, or each restart would send a message.
+    fn revise(&mut self, mut alert: Alert, failure: Failure<'_>) {
+        let trend = trend(&alert, &failure.draft);
+        let timer = match trend {
+            Ordering::Greater => Timer::Worse(alert.key.clone()),
+            Ordering::Less => Timer::Milder(alert.key.clone()),
+            Ordering::Equal if is_outdated(&alert, &failure) => return self.describe(alert, failure),
+            Ordering::Equal => return,
         };
-        let ended = Some(Timestamp(self.round.clock.wall_ms()).max(alert.since));
-        self.ended += usize::from(self.put(&Alert { ended, is_moot, ..alert }));
+        let since_ms = self.round.since_first_seen(timer);
+        if self.round.has_lasted(since_ms) {
+            alert.escalations += u32::from(trend == Ordering::Greater);
+            self.describe(alert, failure);
+        }
     }
 
     /// Writes the occurrence with the texts of the failure.
-    fn describe(&mut self, Alert { id, key, since, .. }: Alert, Failure { draft, complete, .. }: Failure<'_>) {
-        let mut alert = Alert { id, key, since, ..draft };
-        if let Some(complete) = complete {
-            self.tasks_read += self.round.state.count(Kind::Task);
-            complete(&mut alert, self.tasks_read <= MAX_TASKS_READ);
-        }
-        alert.detail = alert.detail.chars().map(|c| if c.is_control() { ' ' } else { c }).take(DETAIL_CHARS).collect();
-        self.put(&alert);
+    fn describe(&mut self, alert: Alert, failure: Failure<'_>) {
+        let finding = failure.finish(self.round.state, &mut self.tasks_read);
+        self.put(&alert.described_by(finding));
+    }
+
+    fn wall_time(&self, steady_ms: u64) -> Timestamp {
+        let clock = self.round.clock;
+        Timestamp(clock.wall_ms().saturating_sub(clock.now_ms().saturating_sub(steady_ms)))
     }
 
     /// False if it is left to the next round.
     fn put(&mut self, alert: &Alert) -> bool {
         if self.batch.is_full() {
-            return self.round.has_come(self.round.clock.now_ms() + 1);
+            self.round.wake_at(self.round.clock.now_ms() + 1);
+            return false;
         }
         records::put_admitted(self.round.state, alert).into_iter().for_each(|operation| self.batch.push(operation));
         true
@@ -118,35 +139,51 @@ impl Ledger<'_, '_> {
 
 /// Whether the subject must work for `after` before the alert ends. The other kinds end with an outcome.
 const fn may_flap(kind: AlertKind) -> bool {
-    use AlertKind::{CrashLoop, DiskFull, NodeDown, ReplicasMissing, TooMany};
-    matches!(kind, NodeDown | ReplicasMissing | CrashLoop | DiskFull | TooMany)
+    use AlertKind::{CrashLoop, DiskFull, Network, NodeDown, ReplicasMissing, SiteDown, TooMany};
+    matches!(kind, SiteDown | NodeDown | ReplicasMissing | CrashLoop | DiskFull | Network | TooMany)
+}
+
+/// Compares a failure with its open alert. It is greater if its impact is graver, or if it takes down another site.
+fn trend(open: &Alert, now: &Finding) -> Ordering {
+    // An alert of 0.4.0 has no impact to compare with.
+    if open.cause == Cause::Other {
+        return Ordering::Equal;
+    }
+    let has_new_site = now.sites.iter().any(|site| !open.sites.contains(site));
+    let of_sites = if has_new_site { Ordering::Greater } else { now.sites.len().cmp(&open.sites.len()) };
+    now.impact.cmp(&open.impact).then(of_sites)
 }
 
 fn is_outdated(open: &Alert, Failure { draft, complete, .. }: &Failure<'_>) -> bool {
-    use AlertKind::{CrashLoop, JobFailed, ReplicasMissing};
-    match (open.kind, draft.kind) {
+    use AlertKind::{CrashLoop, JobFailed, ReplicasMissing, SiteDown};
+    match (open.kind, draft.cause.kind()) {
+        _ if open.cause == Cause::Other => true,
         // A crash loop lacks tasks most of the time.
         (CrashLoop, ReplicasMissing) => false,
         (old, new) if old != new => true,
         // Their summaries get counts and causes, which come and go.
-        (_, ReplicasMissing | CrashLoop | JobFailed) => false,
-        _ => open.summary != draft.summary || complete.is_none() && open.hint != draft.hint,
+        (_, SiteDown | ReplicasMissing | CrashLoop | JobFailed) => false,
+        // A completion puts its steps before those of the draft.
+        _ if complete.is_some() => open.summary != draft.summary || !open.hint.ends_with(&draft.hint),
+        _ => open.summary != draft.summary || open.hint != draft.hint,
     }
 }
 
-const fn is_of_service(alert: &Alert) -> bool {
-    use AlertKind::{CrashLoop, JobFailed, ReplicasMissing, UpdateFailed};
-    matches!(alert.kind, ReplicasMissing | CrashLoop | UpdateFailed | JobFailed)
+/// Returns whether the finding is one of those that each of a thousand services may have. A site that is down goes before them.
+fn is_of_service(finding: &Finding) -> bool {
+    match finding.cause.kind() {
+        AlertKind::SiteDown => false,
+        AlertKind::UpdateFailed => true,
+        _ => finding.subject.service.is_some(),
+    }
 }
 
 fn too_many<'a>(since_ms: u64) -> Failure<'a> {
     let summary = "too many things fail for each to get an alert of its own".to_owned();
-    let hint = "`skep node ls` and `skep service ls` show them all; look for a common cause".to_owned();
-    Failure { since_ms, draft: draft(AlertKind::TooMany, Subject::default(), summary, hint), complete: None }
+    let hint = "`skep status` shows the gravest; look for a common cause".to_owned();
+    Failure { since_ms, draft: Finding::new(Cause::TooMany, Subject::default(), summary, hint), complete: None }
 }
 
 const OVERFLOW_KEY: &str = "too-many";
-/// Failing services leave room for nodes, disks, backups and certificates.
+/// Failing services leave room for sites, nodes, disks, backups and certificates.
 const MAX_OF_SERVICES: usize = MAX_OPEN - 20;
-const MAX_TASKS_READ: usize = 200_000;
-const DETAIL_CHARS: usize = 1000;

@@ -3,21 +3,19 @@
 //! The controller works in rounds, which follow changes and deadlines, and are a tenth of the setting `after` apart at least.
 //! In a round `control::findings` gives a verdict on each subject, and `ledger` writes what differs from the open alerts.
 //!
-//! Invariants: a subject has one open alert at most. A failure that a lost node explains opens none, and ends none. Nothing is
-//! written unless an alert opens, ends or would mislead. A new leader takes the beginning of each failure from the store.
+//! Invariants: a key has one open alert at most. Nothing is written unless an alert opens, ends, gets worse or would mislead.
+//! A new leader takes the beginning of each failure from the store.
 //!
 //! Not here: who is told, and the lost majority, during which no record can be written.
 
 mod ledger;
 mod rules;
 
-use std::collections::BTreeMap;
-
 use crate::base::types::alert::{self, Alert, AlertSettings, LEVEL};
 use crate::consensus::store::State;
 use crate::manager::backup::is_on_standby;
 use crate::manager::control::findings;
-use crate::manager::control::findings::round::{Round, tick_ms};
+use crate::manager::control::findings::round::{Beginnings, Round, tick_ms};
 use crate::manager::control::findings::services::Services;
 #[cfg(test)]
 pub use crate::manager::control::findings::services::take_reads;
@@ -30,7 +28,7 @@ pub struct Alerts {
     after_ms: u64,
     services: Services,
     /// See [`Round::since`]. `None` before the first round of the term.
-    beginnings: Option<BTreeMap<String, u64>>,
+    beginnings: Option<Beginnings>,
     /// `None` until the controller has seen a clock.
     last_round_ms: Option<u64>,
     /// When a round has work.
@@ -65,7 +63,7 @@ impl Controller for Alerts {
             return;
         }
         if state.feature_level() < LEVEL || is_on_standby(state) {
-            (self.last_round_ms, self.beginnings, self.wanted_ms) = (Some(now_ms), Some(BTreeMap::new()), None);
+            (self.last_round_ms, self.beginnings, self.wanted_ms) = (Some(now_ms), Some(Beginnings::new()), None);
             return self.services.rebuild(state);
         }
         let mut round = Round::new(clock, state, self.after_ms, self.beginnings.clone());

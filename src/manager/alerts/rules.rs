@@ -15,8 +15,23 @@ impl Rules for Alert {
 
     /// `control::scope` removes the detail for a viewer.
     fn redacted(self) -> Self {
-        let Self { id: _, key: _, kind: _, subject: _, summary: _, hint: _, detail: _, since: _, ended: _, is_moot: _ } =
-            &self;
+        let Self {
+            id: _,
+            key: _,
+            kind: _,
+            subject: _,
+            summary: _,
+            hint: _,
+            detail: _,
+            since: _,
+            ended: _,
+            is_moot: _,
+            cause: _,
+            impact: _,
+            sites: _,
+            escalations: _,
+            recovered_at: _,
+        } = &self;
         self
     }
 }

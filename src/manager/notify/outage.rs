@@ -11,6 +11,7 @@ use super::outbox::{Next, Outbox, Situation};
 use crate::base::history::Recorder;
 use crate::base::types::alert::{Alert, AlertKind, Subject};
 use crate::base::types::event::{Event, Kind, Level};
+use crate::base::types::finding::Cause;
 use crate::base::types::receiver::{Delivery, Format, Receiver};
 use crate::base::types::{NodeId, ObjectId, Timestamp, record};
 use crate::consensus::store::State;
@@ -54,6 +55,8 @@ pub fn alert(hostname: &str, leaderless_ms: u64, now: Timestamp) -> Alert {
         id: record::id(&key, &since.to_string()),
         key,
         kind: AlertKind::MajorityLost,
+        cause: Cause::MajorityLost,
+        impact: Cause::MajorityLost.impact(),
         subject: Subject { node: Some(hostname.to_owned()), ..Subject::default() },
         summary: format!("manager {hostname} has no leader: the swarm has lost its majority, or {hostname} is cut off"),
         hint: format!(
@@ -70,6 +73,7 @@ fn alert_of_no_room(hostname: &str, lasted_ms: u64, now: Timestamp) -> Alert {
     Alert {
         key: format!("room/{hostname}"),
         kind: AlertKind::DiskFull,
+        cause: Cause::NoRoom,
         summary: format!("leader {hostname} can store no change and no other alert, because a manager's disk is full"),
         hint: format!("`skep status` on {hostname} names the disk; free space there"),
         ..like

@@ -20,7 +20,7 @@ use crate::base::types::workload::https::{certificate, entry};
 use crate::base::types::workload::status::DetailedStatus;
 use crate::base::types::workload::wire::StatusBatch;
 use crate::base::types::workload::{backup, defaults, disk, https, pushed, revision, survey, volumes};
-use crate::base::types::{ObjectId, Timestamp, alert, event, receiver, user};
+use crate::base::types::{ObjectId, Timestamp, alert, event, finding, receiver, user};
 use crate::front::command::remote::Context;
 use crate::worker::https::protocol;
 
@@ -88,6 +88,7 @@ fn formats() -> Vec<Format> {
         body::<entry::EntryConfig>("entry-config"),
         body::<event::Reading>("events-reading"),
         body::<event::Reply>("events-reply"),
+        body::<finding::Judgement>("judgement"),
         body::<https::route::ServiceRoutes>("service-routes"),
         body::<https::status::HttpsStatus>("https-status"),
         body::<https::status::RouteStatus>("route-status"),

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::round::{Round, Verdict, draft};
+use super::round::{Round, Verdict};
 use super::services::{Effects, is_switched_off};
-use crate::base::types::Kind;
-use crate::base::types::alert::{Alert, AlertKind, Subject};
+use crate::base::types::alert::Subject;
+use crate::base::types::finding::{Cause, Finding};
 use crate::base::types::object::Node;
 use crate::base::types::workload::backup::status::{PartStatus, Problem, ProblemKind};
 use crate::base::types::workload::backup::{self as backups, repository::Part};
+use crate::base::types::{Kind, NodeId};
 use crate::consensus::store::State;
 use crate::manager::{backup, volumes};
 
@@ -17,16 +18,18 @@ pub(super) fn judge(round: &mut Round<'_>, effects: &Effects<'_>) {
         return;
     }
     round.wake_for_aging();
-    let (state, status) = (round.state, backup::judge::status(round.state, round.clock.wall_ms()));
+    let state = round.state;
+    let status = backup::judge::status(round.state, round.clock.wall_ms());
     // An overdue copy may be under way, or wait for another on its node. A job that hangs must not hide it.
     let recent_job = |part: &PartStatus| {
         let running = part.state.as_ref()?.running.as_ref()?;
         (running.began.0.abs_diff(status.now.0) < EXCUSED_JOB_MS).then_some(running.node)
     };
-    let busy_nodes = BTreeSet::from_iter(status.parts.iter().filter_map(recent_job));
+    let busy_nodes: BTreeSet<NodeId> = status.parts.iter().filter_map(recent_job).collect();
     let mut of_repository = Verdict::Well(0);
     for part in status.parts.iter().filter(|part| part.gap.is_none() || !part.problems.is_empty()) {
-        let (key, node) = (format!("backup/{}", part.part), part.node.and_then(|id| state.node(id)));
+        let key = format!("backup/{}", part.part);
+        let node = part.node.and_then(|id| state.node(id));
         let is_running = recent_job(part).is_some();
         // A dump needs a task. The service has the alert, or was meant to stop.
         let lacks_task = || {
@@ -48,8 +51,8 @@ pub(super) fn judge(round: &mut Round<'_>, effects: &Effects<'_>) {
             ProblemKind::AwaitsLoad => volumes::find(state, &part.name).is_none_or(|claim| claim.hold.is_none()),
             _ => !problem.cause.is_some_and(is_passing),
         };
-        let problem = part.problems.iter().find(is_lasting);
-        let problem = problem.filter(|_| node.is_none_or(Node::takes_traffic) && !lacks_task());
+        let is_explained = !node.is_none_or(Node::takes_traffic) || lacks_task();
+        let problem = if is_explained { None } else { part.problems.iter().find(is_lasting) };
         let stored_ms = stored_failure_ms(part).max(node.map_or(0, |node| round.clock.node_updated_ms(node)));
         let verdict = match problem {
             None if part.problems.is_empty() => Verdict::Well(0),
@@ -57,9 +60,9 @@ pub(super) fn judge(round: &mut Round<'_>, effects: &Effects<'_>) {
             Some(problem) if problem.cause.is_some_and(is_of_repository) => {
                 if matches!(of_repository, Verdict::Well(_)) {
                     let summary = "backups fail, because the repository cannot be used".to_owned();
-                    let alert = draft(AlertKind::Backup, Subject::default(), summary, backup_hint(problem, None));
+                    let finding = Finding::new(Cause::Backup, Subject::default(), summary, backup_hint(problem, None));
                     of_repository =
-                        round.failing(REPOSITORY_KEY, stored_ms, Alert { detail: problem.text.clone(), ..alert });
+                        round.failing(REPOSITORY_KEY, stored_ms, Finding { detail: problem.text.clone(), ..finding });
                 }
                 Verdict::Unclear
             }
@@ -91,8 +94,9 @@ const fn is_of_repository(cause: backups::Cause) -> bool {
     matches!(cause, backups::Cause::Unreachable | backups::Cause::WrongKey)
 }
 
-fn failed_backup(state: &State, part: &PartStatus, problem: &Problem) -> Alert {
-    let (is_swarm, name) = (part.part == Part::swarm(), part.name.as_str());
+fn failed_backup(state: &State, part: &PartStatus, problem: &Problem) -> Finding {
+    let is_swarm = part.part == Part::swarm();
+    let name = part.name.as_str();
     let what = if is_swarm { "the swarm".to_owned() } else { format!("volume {name}") };
     let summary = match problem.kind {
         ProblemKind::AwaitsLoad => format!("{what} was emptied for a dump that has not been loaded"),
@@ -109,8 +113,8 @@ fn failed_backup(state: &State, part: &PartStatus, problem: &Problem) -> Alert {
         stack: volumes::find(state, name).and_then(|claim| claim.stack).filter(|it| !is_swarm && !it.is_empty()),
         ..Subject::default()
     };
-    let alert = draft(AlertKind::Backup, subject, summary, backup_hint(problem, Some(name)));
-    Alert { detail: problem.text.clone(), ..alert }
+    let finding = Finding::new(Cause::Backup, subject, summary, backup_hint(problem, Some(name)));
+    Finding { detail: problem.text.clone(), ..finding }
 }
 
 /// Without a name, it is about all parts.

@@ -1,9 +1,10 @@
 //! Turns what `https::judge` says of certificates into findings.
 
-use super::round::{Round, Verdict, draft};
-use super::services::stack_of;
-use crate::base::types::alert::{Alert, AlertKind, Subject};
-use crate::base::types::workload::https::status::{Cause, Severity};
+use super::round::{Round, Timer, Verdict};
+use super::services::{is_switched_off, stack_of};
+use crate::base::types::alert::Subject;
+use crate::base::types::finding::{Cause, Finding, Impact};
+use crate::base::types::workload::https::status::{self, Severity};
 use crate::manager::https::judge::{self as https, HostCertificate};
 
 pub(super) fn judge(round: &mut Round<'_>) {
@@ -29,11 +30,11 @@ fn judge_certificate(
     }
     let summary = match (not_after.map(|at| format!("{:.10}", at.to_string())), problem.cause) {
         (None, _) => format!("{host} has no certificate"),
-        (_, Cause::CertificateRefused) => format!("HAProxy refuses the certificate of {host}"),
+        (_, status::Cause::CertificateRefused) => format!("HAProxy refuses the certificate of {host}"),
         _ if problem.severity == Severity::Error => {
             format!("the certificate of {host} has expired, or is not valid yet")
         }
-        (Some(day), Cause::ExpiresSoon) => {
+        (Some(day), status::Cause::ExpiresSoon) => {
             format!("the certificate of {host} expires on {day}, and skep does not renew it")
         }
         (Some(day), _) => format!("the certificate of {host} expires on {day}, and its renewal fails"),
@@ -45,10 +46,16 @@ fn judge_certificate(
     };
     let subject =
         Subject { host: Some(host.clone()), stack: stack_of(service).map(str::to_owned), ..Subject::default() };
-    let alert = Alert { detail: problem.text.clone(), ..draft(AlertKind::Certificate, subject, summary, hint) };
-    let verdict = round.failing(&key, stored.0, alert);
+    let mut finding =
+        Finding { detail: problem.text.clone(), ..Finding::new(Cause::Certificate, subject, summary, hint) };
+    if problem.severity != Severity::Warning && !is_switched_off(service) {
+        // Browsers refuse the site.
+        finding.impact = Impact::Down;
+        finding.sites.push(host.clone());
+    }
+    let verdict = round.failing(&key, stored.0, finding);
     // An order that has not failed may wait for its turn. It also says less than the failure before it.
-    let since_ms = round.since(key.clone(), stored.0);
+    let since_ms = round.since(Timer::Failing(key.clone()), stored.0);
     let is_early = is_pending && (round.open.contains_key(&key) || !round.has_come(since_ms + LONGEST_ORDER_MS));
     round.verdicts.insert(key, if is_early { Verdict::Unclear } else { verdict });
 }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::round::{Failure, Round, Verdict, draft, list};
-use super::services::Effects;
-use crate::base::types::alert::{Alert, AlertKind, Subject};
+use super::round::{Failure, Round, Timer, Verdict, list};
+use super::services::{Effects, serving_tasks};
+use crate::base::types::alert::Subject;
+use crate::base::types::finding::{Cause, Finding, Impact};
 use crate::base::types::object::{Availability, Node, NodeState};
-use crate::base::types::{ObjectId, Role};
+use crate::base::types::{NodeId, ObjectId, Role};
 use crate::consensus::store::State;
 use crate::manager::control::workload::lost;
 use crate::manager::volumes;
@@ -17,8 +18,13 @@ pub(super) fn judge<'a>(round: &mut Round<'a>, effects: &Effects<'a>) {
     }
 }
 
+pub(super) fn key(node: NodeId) -> String {
+    format!("node/{node}")
+}
+
 fn judge_node<'a>(round: &mut Round<'a>, node: &'a Node, held_up: Option<&BTreeMap<&'a str, ObjectId>>) {
-    let (key, changed_ms) = (format!("node/{}", node.id), round.clock.node_updated_ms(node));
+    let key = key(node.id);
+    let changed_ms = round.clock.node_updated_ms(node);
     if node.takes_traffic() {
         round.verdicts.insert(key, Verdict::Well(changed_ms));
         return;
@@ -27,7 +33,7 @@ fn judge_node<'a>(round: &mut Round<'a>, node: &'a Node, held_up: Option<&BTreeM
     if node.spec.availability == Availability::Drain && node.role == Role::Worker && held_up.is_none() {
         return;
     }
-    let since_ms = round.since(key.clone(), changed_ms);
+    let since_ms = round.since(Timer::Failing(key.clone()), changed_ms);
     let verdict = match round.has_lasted(since_ms) {
         true => {
             Verdict::Failing(Box::new(lost_node(round.state, node, held_up.cloned().unwrap_or_default(), since_ms)))
@@ -38,7 +44,9 @@ fn judge_node<'a>(round: &mut Round<'a>, node: &'a Node, held_up: Option<&BTreeM
 }
 
 fn lost_node<'a>(state: &'a State, node: &Node, held_up: BTreeMap<&'a str, ObjectId>, since_ms: u64) -> Failure<'a> {
-    let (name, id, is_manager) = (&node.description.hostname, node.id, node.role == Role::Manager);
+    let name = &node.description.hostname;
+    let id = node.id;
+    let is_manager = node.role == Role::Manager;
     let what = match (node.description.is_shutting_down(), node.status.state) {
         (true, NodeState::Down) => "was shut down, and has not come back",
         (true, _) => "has not finished its shutdown",
@@ -46,10 +54,22 @@ fn lost_node<'a>(state: &'a State, node: &Node, held_up: BTreeMap<&'a str, Objec
     };
     let mut summary = format!("{} {name} {what}", if is_manager { "manager" } else { "node" });
     if !held_up.is_empty() {
-        summary += &format!("; it holds up {}", list(&Vec::from_iter(held_up.keys().copied())));
+        let names: Vec<&str> = held_up.keys().copied().collect();
+        summary += &format!("; it holds up {}", list(&names));
     }
     let subject = Subject { node: Some(name.clone()), ..Subject::default() };
-    let complete = move |alert: &mut Alert, _| {
+    let reference = lost::reference(state, id).unwrap_or_default();
+    let removal = if is_manager {
+        format!("`skep node rm --force {reference}` removes a manager that is gone for good")
+    } else {
+        format!("`skep node rm {reference}` removes a node that is gone for good")
+    };
+    let mut draft = Finding::new(Cause::NodeDown, subject, summary, removal);
+    let mut services = held_up.values().filter_map(|task| state.service(state.task(*task)?.service_id?));
+    if services.any(|service| !service.spec.mode.is_job() && serving_tasks(state, service).next().is_none()) {
+        draft.impact = Impact::Down;
+    }
+    let complete = move |finding: &mut Finding, _| {
         let mut steps = vec!["start the machine, or run `skep doctor` on it".to_owned()];
         let pinned = held_up.values().filter_map(|task| state.task(*task));
         let pinned = pinned.filter_map(|task| Some((task, volumes::claims(state, task).into_iter().next()?)));
@@ -60,14 +80,8 @@ fn lost_node<'a>(state: &'a State, node: &Node, held_up: BTreeMap<&'a str, Objec
                 steps.push(step);
             }
         }
-        let reference = lost::reference(state, id).unwrap_or_default();
-        steps.push(match is_manager {
-            true => format!("`skep node rm --force {reference}` removes a manager that is gone for good"),
-            false => format!("`skep node rm {reference}` removes a node that is gone for good"),
-        });
-        alert.hint = steps.join("; ");
+        finding.hint = format!("{}; {}", steps.join("; "), finding.hint);
     };
-    let draft = draft(AlertKind::NodeDown, subject, summary, String::new());
     Failure { since_ms, draft, complete: Some(Box::new(complete)) }
 }
 

@@ -2,20 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::round::{Failure, Round, Verdict, draft};
-use crate::base::types::alert::{Alert, AlertKind, AlertSettings, Subject};
+use super::round::{Failure, Round, Timer, Verdict};
+use crate::base::types::alert::{AlertSettings, Subject};
+use crate::base::types::finding::{Cause, Finding, Impact};
 use crate::base::types::labels::STOPPED;
 use crate::base::types::object::{Node, Service, ServiceMode, Task, UpdateState};
-use crate::base::types::workload::Convergence;
 use crate::base::types::workload::revision::StackLease;
 use crate::base::types::workload::volumes::{Claim, STACK_LABEL};
 use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use crate::base::types::{NodeId, ObjectId, Selector};
+use crate::base::types::workload::{Convergence, Reason};
+use crate::base::types::{NodeId, ObjectId, Selector, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::control::workload::{self, causes, lost};
 use crate::manager::controller::{Changed, SLICE_TASKS};
 use crate::manager::orchestrator::health::{self, Lack, SlotHealth, SlotId};
 use crate::manager::orchestrator::progress;
+use crate::manager::orchestrator::record::Record;
 use crate::manager::records;
 
 #[derive(Debug, Default)]
@@ -49,7 +51,7 @@ struct Tracked {
 /// The sum of the slots. Its times are those of [`Lack`].
 #[derive(Debug, Default)]
 struct Facts {
-    /// Nothing is wrong, or under way.
+    /// No slot is in trouble, and no update is under way.
     is_well: bool,
     changed_ms: u64,
     /// With a task that waits for the node, and whether its data is there.
@@ -61,6 +63,7 @@ struct Facts {
     /// When the crash loop began, and its last crash.
     crashes: Option<(u64, u64)>,
     has_failed_update: bool,
+    is_updating: bool,
 }
 
 impl Services {
@@ -116,13 +119,19 @@ impl Services {
                 effects.held_up.entry(*node).or_default().insert(name, *task);
                 without_data.extend(stack_of(service).filter(|_| *has_its_data));
             }
-            effects.troubled.extend((!facts.is_well).then_some(name));
-            !facts.is_well || tracked.stale_ms.is_some() || round.open.contains_key(&key(*id))
+            let is_troubled = !facts.is_well || facts.has_failed_update;
+            if is_troubled {
+                effects.troubled.insert(name);
+            }
+            let has_alert = round.open.contains_key(&key(*id)) || round.open.contains_key(&update_key(*id));
+            is_troubled || has_alert || tracked.stale_ms.is_some()
         });
         for (service, tracked) in self.tracked.iter().filter_map(|(id, tracked)| Some((state.service(*id)?, tracked))) {
             let lacks_data = stack_of(service).is_some_and(|stack| without_data.contains(stack));
             let verdict = tracked.facts.verdict(round, service, lacks_data);
             round.verdicts.insert(key(service.id), verdict);
+            let verdict = tracked.facts.verdict_on_update(round, service);
+            round.verdicts.insert(update_key(service.id), verdict);
         }
         effects
     }
@@ -175,7 +184,8 @@ impl Tracked {
         });
         #[cfg(test)]
         READS.set(READS.get() + slots);
-        self.facts.is_well &= update == Convergence::Converged;
+        self.facts.is_updating = matches!(update, Convergence::Converging { .. });
+        self.facts.is_well &= !self.facts.is_updating;
         self.facts.has_failed_update = matches!(update, Convergence::Failed { .. });
         if only.is_none() {
             self.rests_until_ms = now_ms + slots / SLOTS_PER_MS;
@@ -212,103 +222,187 @@ impl Facts {
 
     /// `lacks_data`: a lost node has the data of a service in its stack. Programs fail without their database.
     fn verdict<'a>(&self, round: &mut Round<'a>, service: &'a Service, lacks_data: bool) -> Verdict<'a> {
-        use AlertKind::{CrashLoop, JobFailed, ReplicasMissing, UpdateFailed};
         if self.is_well {
             return Verdict::Well(self.changed_ms);
         }
-        let (id, is_job, mut lasting) = (service.id, service.spec.mode.is_job(), Vec::new());
-        let update_ms = self.has_failed_update.then_some(service.meta.updated_at.0);
-        let of_program = [(ReplicasMissing, self.unhealthy_ms), (JobFailed, self.failed_run_ms)];
-        for (kind, stored_ms) in of_program.into_iter().filter(|_| !lacks_data).chain([(UpdateFailed, update_ms)]) {
-            let since_ms = stored_ms.map(|stored_ms| round.since(format!("{} {id}", kind.name()), stored_ms));
-            lasting.extend(since_ms.filter(|since_ms| round.has_lasted(*since_ms)).map(|since_ms| (kind, since_ms)));
+        let lasting = self.lasting_causes(round, service, lacks_data);
+        let cause = lasting.iter().map(|(cause, _)| *cause).max();
+        let since_ms = lasting.iter().map(|(_, since_ms)| *since_ms).min();
+        let Some((cause, since_ms)) = cause.zip(since_ms) else { return Verdict::Unclear };
+        let is_down = !service.spec.mode.is_job() && !self.has_steady_task(round, service);
+        // A paused update explains the replicas that it has broken, as long as others serve.
+        let is_paused = self.has_failed_update && update_state(service) != Some(UpdateState::RollbackCompleted);
+        if is_being_deployed(round.state, service) || is_paused && !is_down {
+            return Verdict::Unclear;
         }
-        let of_crashes = if is_job { JobFailed } else { CrashLoop };
-        if let Some((began_ms, last_ms)) = self.crashes.filter(|_| !lacks_data) {
-            let since_ms = round.since(format!("crashes {id}"), began_ms);
-            lasting.extend((last_ms >= since_ms + round.wait_ms()).then_some((of_crashes, since_ms)));
-        }
+        self.failure(round, service, since_ms, outline(cause, service, is_down))
+    }
+
+    /// Returns the ways in which the tasks have failed for long enough, each with its beginning.
+    fn lasting_causes(&self, round: &mut Round<'_>, service: &Service, lacks_data: bool) -> Vec<(Cause, u64)> {
+        let of_crashes = if service.spec.mode.is_job() { Cause::JobFailed } else { Cause::CrashLoop };
+        let mut lasting = Vec::new();
         if let Some((due_ms, since_ms, _)) = self.missing
             && round.has_come(due_ms)
         {
-            lasting.push((if self.crashes.is_some() { of_crashes } else { ReplicasMissing }, since_ms));
+            lasting.push((if self.crashes.is_some() { of_crashes } else { Cause::ReplicasMissing }, since_ms));
         }
-        // The command that has changed the service may yet roll its stack back, and the stack then gets the alert.
-        let lease = stack_of(service).and_then(|stack| records::get::<StackLease>(round.state, stack));
-        if lease.is_some_and(|lease| lease.began <= service.meta.updated_at) {
+        if lacks_data {
+            return lasting;
+        }
+        for (cause, stored_ms) in [(Cause::ReplicasMissing, self.unhealthy_ms), (Cause::JobFailed, self.failed_run_ms)]
+        {
+            let Some(stored_ms) = stored_ms else { continue };
+            let since_ms = round.since(Timer::Tasks(service.id, cause), stored_ms);
+            if round.has_lasted(since_ms) {
+                lasting.push((cause, since_ms));
+            }
+        }
+        if let Some((began_ms, last_ms)) = self.crashes {
+            let since_ms = round.since(Timer::Tasks(service.id, Cause::CrashLoop), began_ms);
+            if last_ms >= since_ms + round.wait_ms() {
+                lasting.push((of_crashes, since_ms));
+            }
+        }
+        lasting
+    }
+
+    /// Returns whether a task serves. In a crash loop, one that has only just started does not count.
+    fn has_steady_task(&self, round: &Round<'_>, service: &Service) -> bool {
+        let is_steady = |task: &Task| {
+            self.crashes.is_none()
+                || Record::of(task).restarts.count == 0
+                || round.clock.entered_ms(task) + STEADY_MS <= round.clock.now_ms()
+        };
+        serving_tasks(round.state, service).any(is_steady)
+    }
+
+    /// A failed update has a key of its own. Its alert may stay open for weeks, and must not hide a later outage.
+    fn verdict_on_update<'a>(&self, round: &mut Round<'a>, service: &'a Service) -> Verdict<'a> {
+        if !self.has_failed_update {
+            return if self.is_updating { Verdict::Unclear } else { Verdict::Well(self.changed_ms) };
+        }
+        let since_ms = round.since(Timer::Failing(update_key(service.id)), service.meta.updated_at.0);
+        if !round.has_lasted(since_ms) || is_being_deployed(round.state, service) {
             return Verdict::Unclear;
         }
-        let (kinds, times) = (lasting.iter().map(|it| it.0), lasting.iter().map(|it| it.1));
-        let Some((kind, since_ms)) = kinds.max().zip(times.min()) else { return Verdict::Unclear };
-        let (state, now_ms, task) = (round.state, round.clock.wall_ms(), self.missing.map(|it| it.2));
-        let complete =
-            move |alert: &mut Alert, is_thorough| explain(alert, (state, now_ms), service, task, is_thorough);
-        Verdict::Failing(Box::new(Failure {
-            since_ms,
-            draft: outline(kind, service),
-            complete: Some(Box::new(complete)),
-        }))
+        self.failure(round, service, since_ms, failed_update(service))
+    }
+
+    fn failure<'a>(&self, round: &Round<'a>, service: &'a Service, since_ms: u64, draft: Finding) -> Verdict<'a> {
+        let state = round.state;
+        let now_ms = round.clock.wall_ms();
+        let task = self.missing.map(|(_, _, task)| task);
+        let complete = move |finding: &mut Finding, is_thorough| {
+            if let Some(remedy) = task.and_then(|id| lost::remedy(state, state.task(id)?)) {
+                finding.hint = format!("{}; {}", remedy.dated(), finding.hint);
+            }
+            if is_thorough {
+                explain(finding, state, now_ms, service);
+            }
+        };
+        Verdict::Failing(Box::new(Failure { since_ms, draft, complete: Some(Box::new(complete)) }))
     }
 }
 
-fn outline(kind: AlertKind, service: &Service) -> Alert {
-    let (name, stack) = (&service.spec.annotations.name, stack_of(service));
+/// The command that has changed the service may yet roll its stack back, and the stack then gets the finding.
+fn is_being_deployed(state: &State, service: &Service) -> bool {
+    deploy_began(state, service).is_some_and(|began| began <= service.meta.updated_at)
+}
+
+/// Returns when the command began that is changing the service's stack, if there is one.
+pub(super) fn deploy_began(state: &State, service: &Service) -> Option<Timestamp> {
+    Some(records::get::<StackLease>(state, stack_of(service)?)?.began)
+}
+
+pub(super) fn update_state(service: &Service) -> Option<UpdateState> {
+    service.update_status.as_ref().map(|status| status.state)
+}
+
+pub(super) fn serving_tasks<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Task> {
+    state.tasks(Selector::Service(service.id)).filter(move |task| {
+        let node = task.node_id.and_then(|id| state.node(id));
+        task.is_wanted() && task.is_serving() && node.is_some_and(Node::takes_traffic)
+    })
+}
+
+fn outline(cause: Cause, service: &Service, is_down: bool) -> Finding {
+    let name = &service.spec.annotations.name;
+    let mut hint = why_and_logs(name);
+    let summary = match cause {
+        Cause::JobFailed => {
+            hint += &format!("; `skep service update --force {name}` runs it again");
+            format!("job {name} has failed")
+        }
+        Cause::CrashLoop => format!("service {name} keeps crashing"),
+        _ if service.spec.mode.is_job() => format!("job {name} cannot run"),
+        _ if is_down => format!("service {name} is down"),
+        _ => format!("service {name} lacks tasks"),
+    };
+    let impact = if is_down { Impact::Down } else { cause.impact() };
+    Finding { impact, ..Finding::new(cause, subject_of(service), summary, hint) }
+}
+
+pub(super) fn why_and_logs(service: &str) -> String {
+    format!("`skep service why {service}` says why, and `skep service logs {service}` shows its output")
+}
+
+fn failed_update(service: &Service) -> Finding {
+    let name = &service.spec.annotations.name;
     let why = format!("`skep service why {name}` says why");
-    let with_logs = format!("{why}, and `skep service logs {name}` shows its output");
-    let deploy = if stack.is_some() { "`skep up`".to_owned() } else { format!("`skep service update {name}`") };
-    let (summary, hint) = match (kind, service.update_status.as_ref().map(|status| status.state)) {
-        (AlertKind::UpdateFailed, Some(UpdateState::RollbackCompleted)) => (
+    let deploy =
+        if stack_of(service).is_some() { "`skep up`".to_owned() } else { format!("`skep service update {name}`") };
+    let (cause, summary, hint) = match update_state(service) {
+        Some(UpdateState::RollbackCompleted) => (
+            Cause::RolledBack,
             format!("the update of service {name} has failed, and was rolled back"),
             format!("{why}; the next {deploy} that succeeds ends this alert, also one that changes nothing"),
         ),
-        (AlertKind::UpdateFailed, Some(UpdateState::RollbackPaused)) => (
+        Some(UpdateState::RollbackPaused) => (
+            Cause::UpdatePaused,
             format!("the rollback of service {name} has failed, and is paused"),
             format!("{why}; correct that, and run {deploy}"),
         ),
-        (AlertKind::UpdateFailed, _) => (
+        _ => (
+            Cause::UpdatePaused,
             format!("the update of service {name} has failed, and is paused"),
             format!("{why}; correct that and run {deploy}, or go back with `skep service rollback {name}`"),
         ),
-        (AlertKind::JobFailed, _) => (
-            format!("job {name} has failed"),
-            format!("{with_logs}; `skep service update --force {name}` runs it again"),
-        ),
-        (AlertKind::CrashLoop, _) => (format!("service {name} keeps crashing"), with_logs),
-        _ if service.spec.mode.is_job() => (format!("job {name} cannot run"), why),
-        _ => (format!("service {name} lacks tasks"), why),
     };
-    let subject = Subject { service: Some(name.clone()), stack: stack.map(str::to_owned), ..Subject::default() };
-    draft(kind, subject, summary, hint)
+    Finding::new(cause, subject_of(service), summary, hint)
 }
 
 /// Adds the words of `service why`: those for anybody to the summary, and the others as the detail.
-fn explain(
-    alert: &mut Alert,
-    (state, now_ms): (&State, u64),
-    service: &Service,
-    task: Option<ObjectId>,
-    is_thorough: bool,
-) {
-    if let Some(remedy) = task.and_then(|id| lost::remedy(state, state.task(id)?)) {
-        alert.hint = format!("{}; {}", remedy.dated(), alert.hint);
-    }
-    if !is_thorough {
-        return;
-    }
-    if alert.kind == AlertKind::ReplicasMissing && !service.spec.mode.is_job() {
+fn explain(finding: &mut Finding, state: &State, now_ms: u64, service: &Service) {
+    let is_of_tasks =
+        |cause| matches!(cause, Cause::ReplicasMissing | Cause::CrashLoop | Cause::JobFailed | Cause::NodeDown);
+    if finding.cause == Cause::ReplicasMissing && finding.impact != Impact::Down && !service.spec.mode.is_job() {
         let counts = progress::summary(now_ms, state, service);
-        alert.summary += &format!(" ({} of {} run)", counts.running, counts.desired);
+        finding.summary += &format!(" ({} of {} run)", counts.running, counts.desired);
     }
-    let cause = causes::reasons(state, now_ms, service).into_iter().find(|reason| reason.count > 0);
-    if let Some(cause) = cause.filter(|_| alert.kind != AlertKind::UpdateFailed) {
-        let tasks = if cause.count == 1 { "1 task".to_owned() } else { format!("each of {} tasks", cause.count) };
-        alert.summary += &format!("; {tasks}: {}", cause.text);
+    if is_of_tasks(finding.cause)
+        && let Some((count, cause)) =
+            causes::of(state, now_ms, service).into_iter().find(|(_, cause)| is_of_tasks(cause.reported_as()))
+    {
+        let tasks = if count == 1 { "1 task".to_owned() } else { format!("each of {count} tasks") };
+        finding.summary += &format!("; {tasks}: {cause}");
     }
     if let Ok(WorkloadAnswer::Reasons(all)) =
         workload::read(state, now_ms, &WorkloadRead::Reasons(service.id.to_string()))
     {
-        alert.detail = Vec::from_iter(all.into_iter().take(DETAILS).map(|(_, reason)| reason.text)).join("; ");
+        let mut reasons: Vec<Reason> = all.into_iter().map(|(_, reason)| reason).collect();
+        // Those without a count are about the whole service, such as an update that failed weeks ago.
+        if is_of_tasks(finding.cause) && reasons.iter().any(|reason| reason.count > 0) {
+            reasons.retain(|reason| reason.count > 0);
+        }
+        let texts: Vec<String> = reasons.into_iter().take(DETAILS).map(|reason| reason.text).collect();
+        finding.detail = texts.join("; ");
     }
+}
+
+pub(super) fn subject_of(service: &Service) -> Subject {
+    let stack = stack_of(service).map(str::to_owned);
+    Subject { service: Some(service.spec.annotations.name.clone()), stack, ..Subject::default() }
 }
 
 /// Whether somebody has asked for no tasks.
@@ -320,7 +414,11 @@ pub(super) fn stack_of(service: &Service) -> Option<&str> {
     service.spec.annotations.labels.get(STACK_LABEL).map(String::as_str)
 }
 
-fn key(service: ObjectId) -> String {
+fn update_key(service: ObjectId) -> String {
+    format!("update/{service}")
+}
+
+pub(super) fn key(service: ObjectId) -> String {
     format!("service/{service}")
 }
 
@@ -335,6 +433,7 @@ fn keep_least<T: Copy + Ord>(least: &mut Option<T>, value: T) {
 const MAX_SUSPECTS: usize = 256;
 /// Keeps the looks at all slots of a busy service near a hundredth of the controllers' time.
 const SLOTS_PER_MS: u64 = 5;
+const STEADY_MS: u64 = 60_000;
 const DETAILS: usize = 3;
 
 #[cfg(test)]

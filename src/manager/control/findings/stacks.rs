@@ -1,8 +1,9 @@
 //! Judges the last deploy of each stack.
 
-use super::round::{Round, Verdict, draft};
+use super::round::{Round, Verdict};
 use super::services::{Effects, is_switched_off, stack_of};
-use crate::base::types::alert::{AlertKind, Subject};
+use crate::base::types::alert::Subject;
+use crate::base::types::finding::{Cause, Finding};
 use crate::base::types::workload::revision::{DeployOutcome, StackHistory, StackLease};
 use crate::manager::records;
 
@@ -13,7 +14,9 @@ pub(super) fn judge(round: &mut Round<'_>, effects: &Effects<'_>) {
 }
 
 fn judge_stack(round: &mut Round<'_>, history: &StackHistory, effects: &Effects<'_>) {
-    let (state, stack, key) = (round.state, history.stack.as_str(), format!("stack/{}", history.stack));
+    let state = round.state;
+    let stack = history.stack.as_str();
+    let key = format!("stack/{}", history.stack);
     let Some(failed) = history.rolled_back_at else {
         round.verdicts.insert(key, Verdict::Well(0));
         return;
@@ -27,7 +30,7 @@ fn judge_stack(round: &mut Round<'_>, history: &StackHistory, effects: &Effects<
          `skep up` that succeeds ends this alert, also one that changes nothing"
     );
     let subject = Subject { stack: Some(stack.to_owned()), ..Subject::default() };
-    let verdict = round.failing(&key, failed.0, draft(AlertKind::UpdateFailed, subject, summary, hint));
+    let verdict = round.failing(&key, failed.0, Finding::new(Cause::RolledBack, subject, summary, hint));
     // A service that the rollback has not repaired gets the alert.
     let revision = history.revisions.iter().rfind(|revision| revision.outcome == DeployOutcome::Failed);
     let is_explained =

@@ -10,6 +10,7 @@ use std::fmt;
 
 use crate::base::sys::order::Order as _;
 use crate::base::types::Selector;
+use crate::base::types::finding;
 use crate::base::types::object::{NodeState, Service, Task, TaskState, UpdateState};
 use crate::base::types::workload::details::TaskCause;
 use crate::base::types::workload::{Convergence, Reason};
@@ -21,7 +22,7 @@ use crate::manager::scheduler::{Loads, Needs};
 use crate::manager::{encryption, volumes};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Cause {
+pub(crate) enum Cause {
     UpdatePaused,
     RolledBack,
     PortUnavailable,
@@ -41,7 +42,7 @@ pub(super) enum Cause {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Ending {
+pub(crate) enum Ending {
     Exited(i32),
     Unhealthy,
     OutOfMemory,
@@ -53,7 +54,7 @@ pub(super) enum Ending {
 
 /// Returns each cause with the number of tasks that it affects. Service-wide causes come first, with a count of 0. The
 /// rest are sorted by descending count.
-pub(super) fn of(state: &State, now_ms: u64, service: &Service) -> Vec<(u64, Cause)> {
+pub(crate) fn of(state: &State, now_ms: u64, service: &Service) -> Vec<(u64, Cause)> {
     let mut counts = BTreeMap::<Cause, u64>::new();
     of_tasks(state, now_ms, service).into_iter().for_each(|cause| *counts.entry(cause).or_default() += 1);
     let mut counted = Vec::from_iter(counts.into_iter().map(|(cause, count)| (count, cause)));
@@ -138,6 +139,24 @@ fn obstacles(state: &State, loads: &Loads, task: &Task) -> Vec<Cause> {
     let causes: Option<Vec<_>> =
         counts.into_iter().map(|(obstacle, nodes)| Some(Cause::NoNode { obstacle: obstacle?, nodes })).collect();
     causes.filter(|it| !it.is_empty()).unwrap_or_else(|| vec![Cause::InState(TaskState::Pending)])
+}
+
+impl Cause {
+    /// Returns the finding that covers this cause when it lasts. A new cause needs a judge in `control::findings`.
+    pub const fn reported_as(self) -> finding::Cause {
+        match self {
+            Self::UpdatePaused => finding::Cause::UpdatePaused,
+            Self::RolledBack => finding::Cause::RolledBack,
+            Self::PortUnavailable => finding::Cause::PortUnavailable,
+            Self::NoAddress => finding::Cause::NoAddress,
+            Self::TunnelFault => finding::Cause::TunnelFault,
+            Self::Restarted(_) => finding::Cause::CrashLoop,
+            Self::NodeDown => finding::Cause::NodeDown,
+            Self::GivenUp(_) | Self::NoNode { .. } | Self::Unhealthy | Self::InState(_) | Self::Leaving => {
+                finding::Cause::ReplicasMissing
+            }
+        }
+    }
 }
 
 impl Ending {

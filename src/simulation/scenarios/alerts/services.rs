@@ -57,11 +57,9 @@ fn missing_replicas_say_why_and_end_with_the_service() {
     let mut world = swarm(2, &[unplaceable("a")]);
     check(&mut world, 4 * MINUTE, &[]);
     let alert = check(&mut world, 2 * MINUTE, &[(ReplicasMissing, OPEN)]).remove(0);
-    assert_eq!(
-        alert.summary,
-        "service a lacks tasks (0 of 1 run); 1 task: scheduling constraints not satisfied on 2 nodes"
-    );
-    assert_eq!((&*alert.hint, &*alert.detail), ("`skep service why a` says why", &*world.why("a")[0]));
+    assert_eq!(alert.summary, "service a is down; 1 task: scheduling constraints not satisfied on 2 nodes");
+    assert_eq!(alert.hint, "`skep service why a` says why, and `skep service logs a` shows its output");
+    assert_eq!(alert.detail, world.why("a")[0]);
     remove_service(&mut world, "a");
     assert!(check(&mut world, MINUTE, &[(ReplicasMissing, ENDED)])[0].is_moot);
 }
