@@ -226,10 +226,20 @@ impl ServiceSummary {
 
     /// Whether this is a one-shot service that has succeeded. One with a route or a port is meant to serve, so it is down.
     pub(crate) fn is_done(&self) -> bool {
-        let spec = &self.service.spec;
-        let has_port = spec.endpoint.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty());
-        let is_server = has_port || https::route::is_routed(&spec.annotations.labels);
-        self.running == 0 && self.exited_replicas() > 0 && !is_server
+        self.running == 0 && self.exited_replicas() > 0 && !self.service.is_server()
+    }
+
+    /// Counts the replicas that have exited with 0 although they are meant to serve.
+    pub(crate) fn exited_servers(&self) -> u64 {
+        if self.service.is_server() { self.exited_replicas() } else { 0 }
+    }
+}
+
+impl Service {
+    /// Returns whether it has a route or a port, and so is no one-shot service.
+    pub(crate) fn is_server(&self) -> bool {
+        let has_port = self.spec.endpoint.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty());
+        has_port || https::route::is_routed(&self.spec.annotations.labels)
     }
 }
 

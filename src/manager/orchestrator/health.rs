@@ -89,7 +89,13 @@ pub fn survey(
         let is_over = matches!(holdup, Some((_, Holdup::Failed(_))))
             || newest.task.status.state.is_terminal() && holdup.is_none();
         let crash = if is_over { None } else { survey.crash(slot, newest) };
-        each(SlotHealth { id, task, changed_ms, lack: survey.lack(slot, holdup), crash });
+        let has_exited = is_over && holdup.is_none() && slot.running().is_none();
+        let lack = if has_exited && service.is_server() && !service.spec.mode.is_job() {
+            Some(Lack::Task { since_ms: changed_ms, patience_ms: 0 })
+        } else {
+            survey.lack(slot, holdup)
+        };
+        each(SlotHealth { id, task, changed_ms, lack, crash });
     }
     progress::update_convergence(view, std::iter::empty(), String::new())
 }
@@ -160,6 +166,10 @@ impl Survey<'_> {
             return step_ms
                 .saturating_add(grace_ms)
                 .saturating_add(DRAIN.of(&old.service_annotations.labels).unwrap_or(0));
+        }
+        // The deadline is for the first start of a version, which may migrate data. A restart has only its start period.
+        if task.status.state == TaskState::Starting && slot.newest().is_some_and(|it| it.record.restarts.count > 0) {
+            return start_period_ms(task);
         }
         let is_refused = task.status.state <= TaskState::Assigned && !task.status.error.is_empty();
         let is_starting = task.desired_state == TaskState::Running && !task.status.state.is_terminal() && !is_refused;

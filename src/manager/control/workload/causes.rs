@@ -57,6 +57,10 @@ pub(crate) enum Ending {
 pub(crate) fn of(state: &State, now_ms: u64, service: &Service) -> Vec<(u64, Cause)> {
     let mut counts = BTreeMap::<Cause, u64>::new();
     of_tasks(state, now_ms, service).into_iter().for_each(|cause| *counts.entry(cause).or_default() += 1);
+    let exited = progress::summary(now_ms, state, service).exited_servers();
+    if exited > 0 {
+        counts.insert(Cause::GivenUp(Ending::Exited(0)), exited);
+    }
     let mut counted = Vec::from_iter(counts.into_iter().map(|(cause, count)| (count, cause)));
     counted.order_by_key(|(count, _)| std::cmp::Reverse(*count));
     of_service(state, now_ms, service).into_iter().map(|cause| (0, cause)).chain(counted).collect()

@@ -66,6 +66,9 @@ pub(super) fn overview(state: &State, now_ms: u64) -> Overview {
 }
 
 pub(super) fn health(summary: &ServiceSummary) -> Health {
+    if summary.exited_servers() > 0 {
+        return Health::Failed;
+    }
     let of = |convergence: &Convergence| match convergence {
         Convergence::Converged => Health::Converged,
         Convergence::Converging { .. } => Health::Converging,
