@@ -142,6 +142,15 @@ impl<'a> Round<'a> {
         self.wait_ms
     }
 
+    /// Gives the verdict on a subject that is well unless it has a finding. The store last changed it at `stored_ms`.
+    pub fn conclude(&mut self, key: String, stored_ms: u64, finding: Option<Finding>) {
+        let verdict = match finding {
+            Some(finding) => self.failing(&key, stored_ms, finding),
+            None => Verdict::Well(stored_ms),
+        };
+        self.verdicts.insert(key, verdict);
+    }
+
     /// The verdict on a failure whose beginning only the rounds know for sure.
     pub fn failing(&mut self, key: &str, stored_ms: u64, draft: Finding) -> Verdict<'a> {
         let since_ms = self.since(Timer::Failing(key.to_owned()), stored_ms);

@@ -153,6 +153,10 @@ pub enum Cause {
     WrongPort,
     WrongScheme,
     BackendUnreachable,
+    /// The tasks accept connections, and send no answer.
+    BackendSilent,
+    /// Nearly all requests get a status of 500 or more.
+    ServerErrors,
     NobodyAdmitted,
     CostlyHash,
     Bypassed,

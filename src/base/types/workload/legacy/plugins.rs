@@ -140,6 +140,10 @@ impl NodeDescription {
         }
     }
 
+    pub(crate) fn has_port_error(&self) -> bool {
+        self.entries(PORT_UNAVAILABLE).next().is_some()
+    }
+
     pub(crate) fn port_error(&self, port: &str) -> Option<&str> {
         self.reason(PORT_UNAVAILABLE, port)
     }
