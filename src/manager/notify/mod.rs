@@ -21,7 +21,7 @@
 //! | `outbox` | what one receiver is owed, and when to try |
 //! | `machine` | the leader's controller |
 //! | `outage` | the machine of a manager without a leader, or of a leader without room |
-//! | `shown` | the open alerts for `status`, `doctor` and the page |
+//! | `shown` | the findings and open alerts for `status`, `doctor` and the page |
 //! | `send` | one HTTP request |
 //! | `run` | the threads of requests, and the file in which an outage outlasts a restart |
 
@@ -41,4 +41,4 @@ mod tests;
 
 pub use machine::Notifier;
 pub use run::{OUTAGE_FILE, OutageWatch, Peers, THREAD_NAME, Threads};
-pub use shown::open_alerts;
+pub use shown::{judgement, open_alerts};

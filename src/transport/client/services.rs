@@ -9,6 +9,7 @@ use super::{Backoff, Client, ClientError, WriteId, Written};
 use crate::base::codec::envelope;
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::{Call, Filter};
+use crate::base::types::finding::{self, Judgement};
 use crate::base::types::object::{Sensitive, ServiceSpec};
 use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::readiness::{self, Readiness};
@@ -158,6 +159,17 @@ impl Client {
         }
         match self.read_workload(WorkloadRead::Readiness(service.to_owned()), false, timeout)? {
             WorkloadAnswer::Readiness(json) => serde_json::from_str(&json).map_err(|_| self.unexpected()),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// Returns what the connected manager finds in its own copy of the store, or `None` if it is too old to say.
+    pub(crate) fn findings(&mut self, timeout: Duration) -> Result<Option<Judgement>, ClientError> {
+        if self.hello.feature_level < finding::LEVEL {
+            return Ok(None);
+        }
+        match self.read_workload(WorkloadRead::Findings, true, timeout)? {
+            WorkloadAnswer::Findings(json) => serde_json::from_str(&json).map_err(|_| self.unexpected()),
             _ => Err(self.unexpected()),
         }
     }

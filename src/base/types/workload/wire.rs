@@ -220,6 +220,8 @@ pub(crate) enum WorkloadRead {
     Readiness(String),
     /// Reads the key that opens all backups. Needs a manager of feature level 6.
     RecoveryKey,
+    /// Needs a manager of feature level 6.
+    Findings,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -249,6 +251,8 @@ pub(crate) enum WorkloadAnswer {
     /// The JSON of a [`Readiness`](super::readiness::Readiness).
     Readiness(String),
     RecoveryKey(Sensitive),
+    /// The JSON of a [`Judgement`](crate::base::types::finding::Judgement).
+    Findings(String),
 }
 
 /// What `skep top` and the metrics show of a task besides its usage.

@@ -3,6 +3,7 @@
 use super::Scope;
 use crate::base::types::alert::{Alert, AlertSettings};
 use crate::base::types::api::{Answer, QueryKind};
+use crate::base::types::finding::{Cause, Judgement};
 use crate::base::types::object::Service;
 use crate::base::types::receiver::{self, Delivery, Receiver, Silence};
 use crate::base::types::record::{Keys, Record, RecordRead};
@@ -22,7 +23,7 @@ use crate::base::types::{Kind, Object, ObjectId, Status};
 use crate::consensus::store::State;
 use crate::manager::control::redact::values;
 use crate::manager::control::workload::{self, causes};
-use crate::manager::control::{self, Context};
+use crate::manager::control::{self, Context, findings};
 use crate::manager::images::names;
 use crate::manager::records::requests::{self, RecordPage};
 use crate::manager::volumes;
@@ -86,6 +87,9 @@ impl Scope {
                 let page = first_page(after, list, |it| it.claim.name.as_str(), self.claims(state));
                 return Ok(WorkloadAnswer::Volumes(page));
             }
+            WorkloadRead::Findings => {
+                return Ok(WorkloadAnswer::Findings(findings::encode(self.judgement(state, now_ms))));
+            }
             WorkloadRead::Records(read) => return self.records(state, read).map(WorkloadAnswer::Records),
             WorkloadRead::Services { .. }
             | WorkloadRead::Networks { .. }
@@ -113,6 +117,26 @@ impl Scope {
         let is_own = |id| state.task(id).is_some_and(|task| self.owns(&task.service_annotations.labels));
         let other = tasks.iter().find(|(id, _)| !is_own(*id));
         other.map_or(Ok(()), |(id, _)| Err(self.outside(Kind::Task, &id.to_string())))
+    }
+
+    /// A viewer gets no details. A deployer gets its own stacks, and a fault of the entry nodes that takes their sites down.
+    fn judgement(&self, state: &State, now_ms: u64) -> Judgement {
+        let mut judgement = findings::read(state, now_ms);
+        let Judgement { findings, sites, .. } = &mut judgement;
+        if self.is_viewer() {
+            for finding in findings {
+                finding.detail.clear();
+            }
+            return judgement;
+        }
+        let is_own = |stack: &Option<String>| stack.as_ref().is_some_and(|stack| self.has_stack(stack));
+        sites.retain(|site| is_own(&site.stack));
+        let is_cut_off = sites.iter().any(|site| site.cause == Some(Cause::NoEntryNode));
+        findings.retain(|finding| is_own(&finding.subject.stack) || is_cut_off && finding.cause == Cause::NoEntryNode);
+        for finding in findings {
+            finding.sites.retain(|address| sites.iter().any(|site| site.address == *address));
+        }
+        judgement
     }
 
     fn check_read(&self, state: &State, kind: Kind, reference: &str) -> Result<(), Status> {
@@ -156,6 +180,7 @@ impl Scope {
             | WorkloadAnswer::Images(_)
             | WorkloadAnswer::Volumes(_)
             | WorkloadAnswer::Records(_)
+            | WorkloadAnswer::Findings(_)
             | WorkloadAnswer::Overview(_)
             | WorkloadAnswer::TransferPlan(_)
             | WorkloadAnswer::BackupStatus(_)
@@ -240,6 +265,7 @@ fn remove_values(state: &State, now_ms: u64, what: &WorkloadRead, answer: &mut W
         | WorkloadAnswer::RunningTasks(_)
         | WorkloadAnswer::Volumes(_)
         | WorkloadAnswer::Records(_)
+        | WorkloadAnswer::Findings(_)
         | WorkloadAnswer::Https(_)
         | WorkloadAnswer::Raft(_) => {}
         // `read` gives a viewer none of these.

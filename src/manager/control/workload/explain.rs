@@ -26,12 +26,12 @@ use crate::manager::settings::Settings;
 use crate::manager::{encryption, volumes};
 
 /// An [`Explanation`] whose reasons have kinds.
-pub(super) struct Findings {
+pub(super) struct Explained {
     summary: String,
     pub reasons: Vec<(ReasonKind, Reason)>,
 }
 
-impl Findings {
+impl Explained {
     /// Adds what keeps the service's routes from working. A command that waits for tasks does not ask for that.
     pub fn with_routes(self, state: &State, now_ms: u64, service: &Service) -> Explanation {
         let (mut explanation, routes) = (Explanation::from(self), judge::routes(state, now_ms)(service));
@@ -43,13 +43,13 @@ impl Findings {
     }
 }
 
-impl From<Findings> for Explanation {
-    fn from(Findings { summary, reasons }: Findings) -> Self {
+impl From<Explained> for Explanation {
+    fn from(Explained { summary, reasons }: Explained) -> Self {
         Self { summary, reasons: reasons.into_iter().map(|(_, reason)| reason).collect() }
     }
 }
 
-pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Findings {
+pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explained {
     let (counts, name) = (progress::summary(now_ms, state, service), &service.spec.annotations.name);
     if STOPPED.of(&service.spec.annotations.labels) {
         let mut explainer = Explainer::new(state, now_ms);
@@ -112,7 +112,7 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Findings
     explainer.finish(summary)
 }
 
-pub(super) fn task(state: &State, now_ms: u64, task: &Task) -> Findings {
+pub(super) fn task(state: &State, now_ms: u64, task: &Task) -> Explained {
     let (status, node) = (&task.status, node_name(state, task.node_id));
     let age = short_duration(now_ms.saturating_sub(status.applied_at.unwrap_or(status.timestamp).0));
     let place = if node.is_empty() { node } else { format!(" on {node}") };
@@ -333,11 +333,11 @@ impl<'a> Explainer<'a> {
     }
 
     /// Sorts the reasons: those about the whole service first, then those that affect the most tasks.
-    fn finish(self, summary: String) -> Findings {
+    fn finish(self, summary: String) -> Explained {
         let mut reasons = Vec::from_iter(self.reasons.into_values());
         reasons.order_by_key(|(_, reason)| (reason.count > 0, std::cmp::Reverse(reason.count)));
         reasons.truncate(REASONS);
-        Findings { summary, reasons }
+        Explained { summary, reasons }
     }
 }
 

@@ -3,7 +3,7 @@
 use ring::digest::{SHA256, digest};
 
 use super::super::redact::redact_task_spec;
-use super::super::{filter, refusal};
+use super::super::{filter, findings, refusal};
 use super::{explain, networks, transfers};
 use crate::base::types::api::{Filter, PAGE_BYTES, PAGE_OBJECTS};
 use crate::base::types::object::{NodeState, Service, ServiceMode, Task, TaskState};
@@ -75,6 +75,7 @@ pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Wo
         WorkloadRead::HttpRoutes { filter, after } => {
             WorkloadAnswer::Https(http_routes(state, now_ms, filter, *after)?)
         }
+        WorkloadRead::Findings => WorkloadAnswer::Findings(findings::encode(findings::read(state, now_ms))),
         WorkloadRead::RecoveryKey => {
             let settings = backup::settings(state).ok_or_else(backup::not_enabled)?;
             WorkloadAnswer::RecoveryKey(settings.key.0)

@@ -156,6 +156,7 @@ fn workload_query(query: &WorkloadQuery) -> Rule {
         | WorkloadRead::Readiness(_)
         | WorkloadRead::PlanRebalance(_)
         | WorkloadRead::Overview
+        | WorkloadRead::Findings
         | WorkloadRead::Images { .. }
         | WorkloadRead::FindImages(_)
         | WorkloadRead::TaskOfContainer(_)
