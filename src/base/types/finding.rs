@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::alert::{Alert, AlertKind, Subject};
+use super::duration::short_duration;
 use super::{ObjectId, Timestamp};
 
 /// The feature level from which a manager answers with findings.
@@ -162,6 +163,14 @@ impl Finding {
     /// Returns a finding with the usual impact of its cause.
     pub fn new(cause: Cause, subject: Subject, summary: String, hint: String) -> Self {
         Self { cause, impact: cause.impact(), subject, summary, hint, ..Self::default() }
+    }
+
+    /// Returns the summary, after the age of the failure if that is known.
+    pub fn headline(&self, now_ms: u64) -> String {
+        match self.since {
+            Some(since) => format!("for {}: {}", short_duration(now_ms.saturating_sub(since.0)), self.summary),
+            None => self.summary.clone(),
+        }
     }
 }
 

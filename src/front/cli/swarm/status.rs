@@ -1,31 +1,49 @@
-//! `skep status`: what a manager or a worker says of itself, and the open alerts that a manager knows.
+//! `skep status`: what a manager or a worker says of itself, and the sites and findings that a manager knows.
+
+use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
 use crate::base::sys::time::wall_ms;
-use crate::base::types::alert::Alert;
+use crate::base::types::Code;
 use crate::base::types::api::{Answer, CertificateReport, QueryKind, RaftState, StatusReport};
 use crate::base::types::duration::short_duration;
+use crate::base::types::finding::{Judgement, SiteState};
 use crate::front::command::context::{CommandContext, unexpected};
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{Ended, Exit};
-use crate::front::command::output::{micros, table, word};
-use crate::manager::notify::open_alerts;
+use crate::front::command::output::{micros, table, warn, word};
+use crate::manager::notify::{judgement, open_alerts};
+use crate::transport::client::ClientError;
 
 /// `skep status`.
 pub fn status(context: &mut CommandContext) -> Ended {
     let Answer::Status(report) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
-    // A worker has no alerts, nor has a manager that is locked, is joining or is too old.
-    let alerts = (report.voters > 0).then(|| open_alerts(&mut context.client, &report, context.timeout).ok()).flatten();
+    // A worker has no findings, nor has a manager that is locked, is joining or is too old.
+    let found = (report.voters > 0).then(|| judgement(&mut context.client, &report, context.timeout));
+    let found = match found {
+        Some(Err(ClientError::Refused(status))) if status.code == Code::Unimplemented => None,
+        Some(Err(error)) if report.state == "ready" => {
+            warn(context.out.json, &format!("cannot tell whether the sites are up: {error}"));
+            None
+        }
+        other => other.and_then(Result::ok),
+    };
     if context.out.json {
         let mut document = json!(report);
         document["tolerates_now"] = json!(tolerates_now(report.voters, report.reachable));
-        if let Some(alerts) = &alerts {
+        if report.voters > 0
+            && let Ok(alerts) = open_alerts(&mut context.client, &report, context.timeout)
+        {
             document["alerts"] = json!(alerts);
+        }
+        if let Some(found) = &found {
+            document["findings"] = json!(found.findings);
+            document["sites"] = json!(found.sites);
         }
         context.out.document(&document)?;
     } else {
-        context.out.text(&(status_text(&report) + &alerts_text(&alerts.unwrap_or_default(), wall_ms())))?;
+        context.out.text(&(status_text(&report) + &judgement_text(&found.unwrap_or_default(), wall_ms())))?;
     }
     Ok(status_exit(&report.state))
 }
@@ -104,17 +122,29 @@ fn status_text(report: &StatusReport) -> String {
     text
 }
 
-/// They come last, where a terminal still shows them.
-fn alerts_text(alerts: &[Alert], now_ms: u64) -> String {
-    let mut text = if alerts.is_empty() { String::new() } else { "\n".to_owned() };
-    for Alert { summary, hint, since, .. } in alerts.iter().take(NAMED_ALERTS) {
-        let age = short_duration(now_ms.saturating_sub(since.0));
-        text.push_str(&format!("alert     for {age}: {}\n          hint: {}\n", clean(summary), clean(hint)));
+/// The sites and the findings come last, where a terminal still shows them.
+fn judgement_text(found: &Judgement, now_ms: u64) -> String {
+    let mut text = String::new();
+    let mut counts = BTreeMap::<SiteState, usize>::new();
+    for site in &found.sites {
+        *counts.entry(site.state).or_default() += 1;
     }
-    if alerts.len() > NAMED_ALERTS {
-        text.push_str(&format!("alert     {} more are open; `skep alert ls` lists all\n", alerts.len() - NAMED_ALERTS));
+    if !counts.is_empty() {
+        let mut parts: Vec<String> = counts.iter().map(|(state, count)| format!("{count} {}", state.name())).collect();
+        if found.omitted_sites > 0 {
+            parts.push(format!("{} more", found.omitted_sites));
+        }
+        text.push_str(&format!("sites     {}\n", parts.join(", ")));
     }
-    text
+    for finding in found.findings.iter().take(NAMED_FINDINGS) {
+        text.push_str(&format!("{:<9} {}\n", finding.impact.name(), clean(&finding.headline(now_ms))));
+        text.push_str(&format!("          hint: {}\n", clean(&finding.hint)));
+    }
+    let unnamed = found.findings.len().saturating_sub(NAMED_FINDINGS) + found.omitted_findings;
+    if unnamed > 0 {
+        text.push_str(&format!("          {unnamed} more things are wrong; see `skep alert ls`\n"));
+    }
+    if text.is_empty() { text } else { format!("\n{text}") }
 }
 
 /// How many more voters may fail before the majority is lost. The report's `tolerates` assumes that all are up.
@@ -162,18 +192,22 @@ fn certificate_text(certificate: &CertificateReport) -> String {
     format!("{} certificate until {expires_at}, renewed about {renews_at}", role.name())
 }
 
-const NAMED_ALERTS: usize = 10;
+const NAMED_FINDINGS: usize = 10;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::types::finding::{Finding, Site};
 
     #[test]
-    fn many_alerts_are_cut_short_and_none_add_nothing() {
-        let alert = Alert { summary: "a\x1b[2J".to_owned(), hint: "b".to_owned(), ..Alert::default() };
-        let text = alerts_text(&vec![alert; 12], 0);
+    fn sites_are_counted_and_many_findings_are_cut_short() {
+        let finding = Finding { summary: "a\x1b[2J".to_owned(), hint: "b".to_owned(), ..Finding::default() };
+        let sites = [SiteState::Up, SiteState::Down, SiteState::Up].map(|state| Site { state, ..Site::default() });
+        let text =
+            judgement_text(&Judgement { findings: vec![finding; 12], sites: sites.into(), ..Judgement::default() }, 0);
+        assert!(text.starts_with("\nsites     1 down, 2 up\n"), "{text}");
         assert!(text.matches("hint: b").count() == 10 && text.contains("2 more") && !text.contains('\x1b'), "{text}");
-        assert_eq!(alerts_text(&[], 0), "");
+        assert_eq!(judgement_text(&Judgement::default(), 0), "");
     }
 
     #[test]

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::addresses::AddressFacts;
-use super::alerts::AlertFacts;
 use super::backups::BackupFacts;
 use super::https::HttpsFacts;
 use super::kernel::KernelFacts;
@@ -16,6 +15,7 @@ use crate::base::pki::{self, Identity};
 use crate::base::sys::files::RealDisk;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::api::{Answer, Call, Diagnosis, MemberReport, QueryKind, RaftState, StatusReport};
+use crate::base::types::finding::Judgement;
 use crate::base::types::workload::disk::{Content, Disk};
 use crate::base::types::{Code, Status};
 use crate::consensus::wal::Found;
@@ -56,7 +56,7 @@ pub struct Facts {
     pub backups: BackupFacts,
     pub kernel: KernelFacts,
     /// `None` unless a manager answers that knows alerts.
-    pub alerts: Option<AlertFacts>,
+    pub alerts: Option<Judgement>,
 }
 
 /// The answers of a running manager.
@@ -212,7 +212,7 @@ pub fn collect(common: &Common) -> Result<Facts, Failure> {
         ),
         https: HttpsFacts::collect(&dir.path, running.then_some(socket.as_path()), common.timeout),
         backups: BackupFacts::collect(&dir.path, running.then_some(socket.as_path()), common.timeout),
-        alerts: manager.as_deref().ok().and_then(|manager| AlertFacts::collect(&socket, manager, common.timeout)),
+        alerts: manager.as_deref().ok().and_then(|manager| super::alerts::collect(&socket, manager, common.timeout)),
         kernel: KernelFacts::collect(&dir.path),
         socket,
         token: token(pid),

@@ -6,20 +6,24 @@ use super::receivers::{STANDBY, is_on_standby};
 use super::{all, silence};
 use crate::base::sys::time::wall_ms;
 use crate::base::types::Timestamp;
-use crate::base::types::alert::{Alert, AlertSettings};
+use crate::base::types::alert::{Alert, AlertKind, AlertSettings};
 use crate::base::types::api::{Answer, QueryKind};
 use crate::base::types::duration::{ago, short_duration};
+use crate::base::types::finding::Finding;
 use crate::base::types::receiver::{Delivery, Format, Receiver, Silence};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{DONE, Ended, Exit, Failure};
 use crate::front::command::output::{table, warn};
-use crate::manager::notify::open_alerts;
+use crate::manager::notify::{judgement, open_alerts};
 
 struct Listing {
     now: Timestamp,
-    after_ms: u64,
+    settings: AlertSettings,
     alerts: Vec<Alert>,
+    findings: Vec<Finding>,
+    /// `findings` has everything that is wrong.
+    is_complete: bool,
     silences: Vec<Silence>,
     receivers: Vec<(Receiver, Delivery)>,
     /// Nothing pings a heartbeat.
@@ -46,12 +50,20 @@ fn read(context: &mut CommandContext) -> Result<Listing, Failure> {
     let Answer::Status(status) = context.client.query(QueryKind::Status, true, context.timeout)? else {
         return Err(Failure::internal("the node did not answer with its status"));
     };
-    let (alerts, now) = (open_alerts(&mut context.client, &status, context.timeout)?, Timestamp(wall_ms()));
+    let found = judgement(&mut context.client, &status, context.timeout)?;
+    let mut alerts = open_alerts(&mut context.client, &status, context.timeout)?;
+    for alert in &mut alerts {
+        // A record is not rewritten for each change, and not at all while the disk is full.
+        if let Some(finding) = found.findings.iter().find(|finding| finding.key == alert.key) {
+            *alert = alert.clone().described_by(finding.clone());
+        }
+    }
+    let now = Timestamp(wall_ms());
     if status.leader.is_none() {
         warn(context.out.json, "this manager has no leader, so the list may be out of date");
         context.stale = true;
     }
-    let after_ms = all::<AlertSettings>(context)?.into_iter().next().unwrap_or_default().after_ms;
+    let settings = all::<AlertSettings>(context)?.into_iter().next().unwrap_or_default();
     let is_standby = is_on_standby(context);
     if is_standby {
         warn(context.out.json, STANDBY);
@@ -63,8 +75,10 @@ fn read(context: &mut CommandContext) -> Result<Listing, Failure> {
     };
     Ok(Listing {
         now,
-        after_ms,
+        settings,
         alerts,
+        is_complete: found.omitted_findings == 0 && !is_standby,
+        findings: found.findings,
         silences: all::<Silence>(context)?.into_iter().filter(|it| now < it.until).collect(),
         receivers: all::<Receiver>(context)?.into_iter().map(with_delivery).collect(),
         is_paused: is_standby || status.leader.is_none(),
@@ -76,12 +90,14 @@ impl Listing {
         let alert = |alert: &Alert| {
             let mut row = json!(alert);
             row["silenced"] = self.is_silenced(alert).into();
+            row["is_over"] = self.is_over(alert).into();
             row
         };
         let receiver = |(receiver, delivery): &(Receiver, Delivery)| {
             json!({
                 "name": receiver.name,
                 "type": receiver.format,
+                "impact": receiver.least_impact,
                 "last_success": delivery.last_success,
                 "failure": delivery.failure,
                 "waiting": waiting(delivery),
@@ -91,14 +107,24 @@ impl Listing {
             "alerts": Value::from_iter(self.alerts.iter().map(alert)),
             "silences": Value::from_iter(self.silences.iter().map(silence::row)),
             "receivers": Value::from_iter(self.receivers.iter().map(receiver)),
-            "after_ms": self.after_ms,
+            "findings": self.findings,
+            "after_ms": self.settings.after_ms,
+            "repeat_ms": self.settings.repeat_ms,
         })
     }
 
     fn text(&self) -> String {
-        let mut parts = Vec::from_iter(self.alerts.iter().map(|alert| self.paragraph(alert)));
+        let after = short_duration(self.settings.after_ms);
+        let mut parts: Vec<String> = self.alerts.iter().map(|alert| self.paragraph(alert)).collect();
+        let is_young = |finding: &&Finding| self.alerts.iter().all(|alert| alert.key != finding.key);
+        for Finding { impact, summary, hint, .. } in self.findings.iter().filter(is_young) {
+            parts.push(format!("no alert yet ({}): {}\n  hint: {}\n", impact.name(), clean(summary), clean(hint)));
+        }
         if parts.is_empty() {
-            parts.push(format!("No alert is open. A failure is reported after {}.\n", short_duration(self.after_ms)));
+            parts.push(format!("No alert is open. A failure is reported after {after}.\n"));
+        }
+        if let Some(repeat_ms) = self.settings.repeat_ms {
+            parts.push(format!("An open alert is sent again every {}.\n", short_duration(repeat_ms)));
         }
         if !self.silences.is_empty() {
             let row = |it: &Silence| json!({ "scope": it.scope.to_string(), "left": seconds(it.until.0 - self.now.0) });
@@ -117,10 +143,13 @@ impl Listing {
     fn paragraph(&self, alert: &Alert) -> String {
         let lasted = self.age(alert.since);
         let silenced = if self.is_silenced(alert) { ", silenced" } else { "" };
-        let mut text = format!("{} for {lasted}{silenced}: {}\n", alert.kind.name(), clean(&alert.summary));
-        // The record of a failing service is not rewritten for each restart.
-        let detail = if alert.subject.service.is_some() { "when it opened" } else { "detail" };
-        for (label, line) in [(detail, &alert.detail), ("hint", &alert.hint)] {
+        let kind = alert.kind.name();
+        let summary = clean(&alert.summary);
+        if self.is_over(alert) {
+            return format!("{kind} is over, and ends unless it comes back. It was: {summary}\n");
+        }
+        let mut text = format!("{kind} for {lasted}{silenced} ({}): {summary}\n", alert.impact.name());
+        for (label, line) in [("detail", &alert.detail), ("hint", &alert.hint)] {
             text.extend((!line.is_empty()).then(|| format!("  {label}: {}\n", clean(line))));
         }
         text
@@ -136,6 +165,7 @@ impl Listing {
         json!({
             "name": receiver.name,
             "type": receiver.format,
+            "impact": receiver.least_impact.map_or("any", |impact| impact.name()),
             "success": success.unwrap_or_else(|| "never".to_owned()),
             "waiting": waiting(delivery),
             "failure": failure,
@@ -144,6 +174,15 @@ impl Listing {
 
     fn age(&self, time: Timestamp) -> String {
         seconds(self.now.0.saturating_sub(time.0))
+    }
+
+    /// Returns whether the subject works again. Its alert ends when that has lasted for the wait.
+    fn is_over(&self, alert: &Alert) -> bool {
+        let has_finding =
+            self.findings.iter().any(|finding| finding.key == alert.key || finding.alert == Some(alert.id));
+        self.is_complete
+            && !has_finding
+            && !matches!(alert.kind, AlertKind::TooMany | AlertKind::MajorityLost | AlertKind::Other)
     }
 
     fn is_silenced(&self, alert: &Alert) -> bool {
@@ -159,9 +198,10 @@ fn seconds(ms: u64) -> String {
     short_duration(ms / 1000 * 1000)
 }
 
-const COLUMNS: [(&str, &str); 5] = [
+const COLUMNS: [(&str, &str); 6] = [
     ("RECEIVER", "name"),
     ("TYPE", "type"),
+    ("IMPACT", "impact"),
     ("LAST SUCCESS", "success"),
     ("WAITING", "waiting"),
     ("FAILING", "failure"),

@@ -1,5 +1,5 @@
 //! `skep service why` and `skep task why`: the manager's explanation, the last output of the tasks that it names,
-//! and a service's last events.
+//! and a service's findings and last events.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -10,12 +10,15 @@ use serde_json::json;
 use super::{cannot, events, logs};
 use crate::base::sys::order::Order as _;
 use crate::base::types::ObjectId;
+use crate::base::types::api::{Answer, QueryKind};
 use crate::base::types::event::Event;
+use crate::base::types::finding::Finding;
 use crate::base::types::object::TaskState;
 use crate::base::types::workload::{Explanation, Reason, TaskFilter, TaskSummary};
 use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
+use crate::manager::notify::judgement;
 
 /// The end of one task's output.
 #[derive(Serialize)]
@@ -33,7 +36,17 @@ pub fn service(context: &mut CommandContext, service: &str) -> Result<(), Failur
     let outputs =
         slots.take(MAX_SLOTS).filter_map(|slot| output_of_slot(context, service, slot)).take(MAX_OUTPUTS).collect();
     let last = events::last_of(context, service);
-    show(context, &explanation, outputs, Some(&last))
+    let findings = findings_of(context, service).unwrap_or_default();
+    show(context, &explanation, &findings, outputs, Some(&last))
+}
+
+fn findings_of(context: &mut CommandContext, service: &str) -> Option<Vec<Finding>> {
+    let name = context.client.service(service, true, context.timeout).ok()?.service.spec.annotations.name;
+    let Answer::Status(status) = context.client.query(QueryKind::Status, true, context.timeout).ok()? else {
+        return None;
+    };
+    let found = judgement(&mut context.client, &status, context.timeout).ok()?;
+    Some(found.of_service(&name).into_iter().cloned().collect())
 }
 
 pub fn task(context: &mut CommandContext, task: &str) -> Result<(), Failure> {
@@ -45,7 +58,7 @@ pub fn task(context: &mut CommandContext, task: &str) -> Result<(), Failure> {
             Some(service) => output_of_slot(context, &service.to_string(), &found.name),
             None => output_of(context, found),
         });
-    show(context, &explanation, Vec::from_iter(output), None)
+    show(context, &explanation, &[], output.into_iter().collect(), None)
 }
 
 /// A reason with the tasks that it applies to.
@@ -79,6 +92,7 @@ fn output_of(context: &CommandContext, summary: TaskSummary) -> Option<LastOutpu
 fn show(
     context: &mut CommandContext,
     explanation: &Explanation,
+    findings: &[Finding],
     outputs: Vec<LastOutput>,
     last: Option<&[Event]>,
 ) -> Result<(), Failure> {
@@ -86,6 +100,7 @@ fn show(
         let mut document = json!(explanation);
         document["output"] = json!(outputs);
         if let Some(last) = last {
+            document["findings"] = json!(findings);
             document["events"] = last.iter().map(events::document).collect();
         }
         context.out.document(&document)?;
@@ -94,6 +109,13 @@ fn show(
     context.out.line(&clean(&explanation.summary))?;
     for reason in &explanation.reasons {
         context.out.line(&clean(&format!("  {}", describe(reason))))?;
+    }
+    for finding in findings {
+        context.out.line(&clean(&format!("{}: {}", finding.impact.name(), finding.summary)))?;
+        // The hint of the service's own finding leads to this command.
+        if finding.subject.service.is_none() {
+            context.out.line(&clean(&format!("  hint: {}", finding.hint)))?;
+        }
     }
     for LastOutput { task, name, log } in outputs {
         context.out.line(&clean(&format!("last output of {name} (task {task}):")))?;

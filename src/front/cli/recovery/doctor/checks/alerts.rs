@@ -1,33 +1,32 @@
-//! The checks of alerts and their receivers. They only warn, because the node itself may be well.
+//! Shows the findings of the swarm. They only warn, because the node itself may be well.
 
 use super::{Facts, Found, ok, warn};
-use crate::base::types::Timestamp;
-use crate::base::types::duration::short_duration;
+use crate::base::types::finding::{Cause, Finding};
 
 pub(super) fn open(facts: &Facts) -> Vec<Found> {
-    let Some(open) = facts.alerts.as_ref().map(|it| &it.open) else { return Vec::new() };
-    let named = open.iter().take(NAMED);
-    let mut found =
-        Vec::from_iter(named.flat_map(|it| warn(format!("for {}: {}", age(facts, it.since), it.summary), &it.hint)));
-    if open.len() > NAMED {
-        found.extend(warn(format!("{} more alerts are open", open.len() - NAMED), "`skep alert ls` lists all"));
+    let Some(judgement) = &facts.alerts else { return Vec::new() };
+    if judgement.findings.is_empty() {
+        return ok("nothing fails");
     }
-    if found.is_empty() { ok("none is open") } else { found }
+    let mut found = warnings(facts, |finding| finding.cause != Cause::ReceiverFails);
+    let unnamed = found.len().saturating_sub(NAMED) + judgement.omitted_findings;
+    if unnamed > 0 {
+        found.truncate(NAMED);
+        found.extend(warn(format!("{unnamed} more things are wrong"), "see `skep alert ls`"));
+    }
+    found
 }
 
 pub(super) fn receivers(facts: &Facts) -> Vec<Found> {
-    let failures = facts.alerts.iter().flat_map(|it| &it.failures);
-    let found = failures.flat_map(|(name, failure)| {
-        warn(
-            format!("deliveries to {name} have failed for {}: {}", age(facts, failure.since), failure.reason),
-            format!("the leader must reach its URL; `skep alert test {name}` tries now"),
-        )
-    });
-    found.collect()
+    warnings(facts, |finding| finding.cause == Cause::ReceiverFails)
 }
 
-fn age(facts: &Facts, since: Timestamp) -> String {
-    short_duration(facts.now_ms.saturating_sub(since.0))
+fn warnings(facts: &Facts, is_wanted: impl Fn(&Finding) -> bool) -> Vec<Found> {
+    let findings = facts.alerts.iter().flat_map(|judgement| &judgement.findings);
+    findings
+        .filter(|finding| is_wanted(finding))
+        .flat_map(|finding| warn(finding.headline(facts.now_ms), &finding.hint))
+        .collect()
 }
 
 const NAMED: usize = 10;

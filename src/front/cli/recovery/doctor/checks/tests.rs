@@ -4,11 +4,10 @@ use std::path::PathBuf;
 
 use super::*;
 use crate::base::pki::Identity;
-use crate::base::types::alert::Alert;
 use crate::base::types::api::{
     Diagnosis, DiskLevel, DiskSpace, LinkReport, MemberReport, QueueReport, RaftEvent, RaftReport, RaftState,
 };
-use crate::base::types::receiver::DeliveryFailure;
+use crate::base::types::finding;
 use crate::base::types::workload::disk::{Content, Disk, Space};
 use crate::base::types::{ClusterId, Index, MemberRole, NodeId, RaftId, Revision, Role, Term, Timestamp};
 use crate::front::cli::recovery::doctor::facts::{DirFacts, NoReport, ProcessFacts};
@@ -250,9 +249,14 @@ fn an_unavailable_executor_is_a_warning_with_the_reason() {
 #[test]
 fn an_open_alert_and_a_failing_receiver_are_warnings_that_survive_the_json() {
     let inject_fault = |facts: &mut Facts| {
-        let (alerts, since) = (facts.alerts.as_mut().unwrap(), Timestamp(NOW - HOUR_MS));
-        alerts.open.push(Alert { summary: "n2 is down".into(), hint: "start it".into(), since, ..Alert::default() });
-        alerts.failures.push(("ops".to_owned(), DeliveryFailure { since, reason: "status 500".to_owned() }));
+        for (cause, summary, hint) in [
+            (finding::Cause::NodeDown, "n2 is down", "start it"),
+            (finding::Cause::ReceiverFails, "status 500", "`skep alert test ops`"),
+        ] {
+            let mut finding = finding::Finding::new(cause, Default::default(), summary.into(), hint.into());
+            finding.since = Some(Timestamp(NOW - HOUR_MS));
+            facts.alerts.as_mut().unwrap().findings.push(finding);
+        }
     };
     check(inject_fault, "alerts", Severity::Warn, &["for 60m", "n2 is down — start it"]);
     let findings = check(inject_fault, "receivers", Severity::Warn, &["status 500", "`skep alert test ops`"]);
