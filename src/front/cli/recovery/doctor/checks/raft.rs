@@ -3,6 +3,7 @@
 use super::{Found, damage, fail, manager, ok, recent_events, status, warn};
 use crate::base::types::MemberRole;
 use crate::base::types::api::MemberReport;
+use crate::base::types::workload::backup::repository::Part;
 use crate::front::cli::recovery::doctor::facts::Facts;
 use crate::manager::control::OUTLIVED;
 
@@ -17,13 +18,19 @@ pub(super) fn voters(facts: &Facts) -> Vec<Found> {
     };
     match voters {
         0 => Vec::new(),
-        1 => warn("one manager: losing its disk loses the swarm", add),
+        1 if is_swarm_saved(facts) => ok("one manager; if its disk is lost, the backups bring the swarm back"),
+        1 => warn("one manager: losing its disk loses the swarm", format!("run `skep backup enable`, or {add}")),
         2 => warn("2 managers tolerate no failure: losing either stops the swarm", add),
         _ if voters.is_multiple_of(2) => {
             warn(format!("{voters} managers tolerate no more failures than {}", voters - 1), "add one or remove one")
         }
         _ => ok(format!("{voters} managers vote, and the swarm tolerates the loss of {tolerates}")),
     }
+}
+
+fn is_swarm_saved(facts: &Facts) -> bool {
+    let enabled = facts.backups.status.iter().filter(|status| status.settings.is_some());
+    enabled.flat_map(|status| &status.parts).any(|part| part.part == Part::swarm() && part.last_good().is_some())
 }
 
 fn gone(facts: &Facts) -> Vec<&MemberReport> {

@@ -264,6 +264,21 @@ fn an_open_alert_and_a_failing_receiver_are_warnings_that_survive_the_json() {
 }
 
 #[test]
+fn one_manager_is_no_warning_once_the_swarm_has_a_backup() {
+    use crate::base::types::workload::backup::BackupState;
+    use crate::base::types::workload::backup::repository::{Listed, Part};
+    use crate::base::types::workload::backup::status::{BackupStatus, PartStatus};
+    let saved = |facts: &mut Facts| {
+        status_mut(facts).voters = 1;
+        let state = Some(BackupState { last_good: Some(Listed::default()), ..BackupState::default() });
+        let parts = vec![PartStatus { part: Part::swarm(), state, ..PartStatus::default() }];
+        facts.backups.status =
+            Some(BackupStatus { settings: Some(Default::default()), parts, ..BackupStatus::default() });
+    };
+    check(saved, "voters", Severity::Ok, &["the backups bring the swarm back"]);
+}
+
+#[test]
 fn every_check_has_a_name_of_its_own_within_its_scope() {
     let mut names: Vec<_> = CHECKS.iter().map(|(name, scope, _)| (*name, *scope)).collect();
     names.sort_unstable();
