@@ -14,6 +14,13 @@ pub(crate) fn write_header(text: &mut String, family: &str, kind: &str) {
     let _ = writeln!(text, "# TYPE {family} {kind}");
 }
 
+/// Returns the labels in braces. The format escapes only backslashes, quotes and line feeds.
+pub(crate) fn label_set(labels: &[(&str, &str)]) -> String {
+    let escape = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+    let pairs: Vec<String> = labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escape(value))).collect();
+    format!("{{{}}}", pairs.join(","))
+}
+
 /// Writes a family of gauges. Each sample is a label set in braces and a value. A deprecated family is also written
 /// under its new name.
 pub(crate) fn write_gauges(text: &mut String, family: &str, samples: &[(String, i128)]) {
@@ -65,6 +72,7 @@ const RENAMED: [Renamed; 6] = [
 const HELP: &[(&str, &str)] = &[
     ("skep_alert_delivery_failures_total", "Requests of this manager to receivers of alerts that have failed."),
     ("skep_alert_receiver_failing", "1 if the leader's last request to a receiver of alerts has failed."),
+    ("skep_alerts_open", "Open alerts, by kind, impact and subject."),
     ("skep_apply_batch_seconds", "Time to apply a batch of committed entries."),
     ("skep_apply_entries_total", "Log entries applied to the store."),
     ("skep_backup_age_seconds", "The age of the last good copy, or the time since the first one was due."),
@@ -82,6 +90,7 @@ const HELP: &[(&str, &str)] = &[
     ("skep_disk_free_bytes", "Free space on the log's file system."),
     ("skep_disk_level", "0: there is room; 1: almost full; 2: full, or the log is lost."),
     ("skep_disk_reserve_bytes", "Space reserved for a segment and a snapshot."),
+    ("skep_findings", "Things that are wrong now, by impact. They need not have lasted long enough for an alert."),
     ("skep_image_blobs_missing", "Blobs of pushed images that this manager has yet to fetch."),
     ("skep_manager_streams", "Connections for exec, forwarded ports, usage and images that this manager serves."),
     ("skep_net_connections", "Open connections, by class."),
@@ -145,6 +154,7 @@ const HELP: &[(&str, &str)] = &[
     ("skep_service_restarts", "Restarts of a service's tasks since their template last changed."),
     ("skep_service_running_tasks", "Healthy running tasks of a service."),
     ("skep_service_up_to_date_tasks", "Running tasks with the service's current spec."),
+    ("skep_site_up", "1 if visitors get answers from a route, through one entry node at least."),
     ("skep_snapshot_seconds", "Time to write a snapshot."),
     ("skep_store_object_bytes", "Size of the stored objects, by kind."),
     ("skep_store_objects", "Stored objects, by kind."),

@@ -30,7 +30,9 @@ impl Monitor {
             let (mut seen, mut pause) = (None, Duration::ZERO);
             while matches!(stopped.recv_until(monotonic() + pause), Received::TimedOut) {
                 let (began, state) = (monotonic(), store.snapshot());
-                if seen.replace(state.revision()) != Some(state.revision()) {
+                // A finding can arise from time alone, as when a certificate expires.
+                let version = (state.revision(), wall_ms() / REFRESH_MS);
+                if seen.replace(version) != Some(version) {
                     let fresh = workload::gauges(&state, wall_ms());
                     *lock(&text) = fresh;
                 }
@@ -75,6 +77,7 @@ impl Controller for SchedulingObserver {
     }
 }
 
+const REFRESH_MS: u64 = 30_000;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 /// The thread rests this many times as long as it has worked, so it takes at most 5 % of a core.
 const REST_FACTOR: u32 = 20;

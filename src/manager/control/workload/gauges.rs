@@ -1,12 +1,17 @@
-//! The gauges of nodes, services, tasks and the receivers of alerts in Prometheus text format.
+//! The gauges of nodes, services, tasks, sites and alerts in Prometheus text format.
+
+use std::collections::BTreeMap;
 
 use super::census::Census;
 use super::overview::health;
-use crate::base::sys::metrics_text::write_gauges;
+use crate::base::sys::metrics_text::{label_set, write_gauges};
+use crate::base::types::alert::{Alert, Subject};
+use crate::base::types::finding::{Impact, Judgement, SiteState};
 use crate::base::types::object::{NodeState, TaskState};
 use crate::base::types::receiver::Delivery;
 use crate::base::types::workload::overview::Health;
 use crate::consensus::store::State;
+use crate::manager::control::findings;
 use crate::manager::orchestrator::progress;
 use crate::manager::records;
 
@@ -37,7 +42,37 @@ pub(crate) fn gauges(state: &State, now_ms: u64) -> String {
     }
     let is_failing = |it: Delivery| (format!("{{receiver={:?}}}", it.receiver), it.failure.is_some().into());
     write_gauges(&mut text, "skep_alert_receiver_failing", &Vec::from_iter(records::list(state).map(is_failing)));
+    write_judgement(&mut text, &findings::read(state, now_ms));
+    write_open_alerts(&mut text, state);
     text
+}
+
+fn write_judgement(text: &mut String, judgement: &Judgement) {
+    let counts = Impact::ALL.map(|impact| {
+        let count = judgement.findings.iter().filter(|finding| finding.impact == impact).count();
+        (label_set(&[("impact", impact.name())]), count as i128)
+    });
+    write_gauges(text, "skep_findings", &counts);
+    let mut sites = Vec::new();
+    for site in judgement.sites.iter().filter(|site| site.state != SiteState::Off) {
+        let is_up = matches!(site.state, SiteState::Up | SiteState::Degraded);
+        sites.push((label_set(&[("route", &site.address), ("service", &site.service)]), is_up.into()));
+    }
+    write_gauges(text, "skep_site_up", &sites);
+}
+
+/// The labels name no volume, because that may be a path. Alerts with the same labels are counted together.
+fn write_open_alerts(text: &mut String, state: &State) {
+    let mut counts = BTreeMap::<String, i128>::new();
+    for alert in records::list::<Alert>(state).filter(Alert::is_open) {
+        let Subject { node, stack, service, host, .. } = &alert.subject;
+        let mut labels = vec![("kind", alert.kind.name()), ("impact", alert.impact.name())];
+        for (name, value) in [("node", node), ("stack", stack), ("service", service), ("host", host)] {
+            labels.extend(value.as_deref().map(|value| (name, value)));
+        }
+        *counts.entry(label_set(&labels)).or_default() += 1;
+    }
+    write_gauges(text, "skep_alerts_open", &counts.into_iter().collect::<Vec<_>>());
 }
 
 const SERVICE_FAMILIES: [&str; 6] = [
