@@ -1,4 +1,4 @@
-//! Promise 22: a lasting failure is reported once, and so is its end.
+//! Promises 22 and 26: a lasting failure is reported once, and so is its end. A site that is down is always reported.
 
 use super::*;
 use crate::base::types::alert::{Alert, AlertKind, AlertSettings, MAX_ENDED, MAX_OPEN};
@@ -10,6 +10,7 @@ use AlertKind::{CrashLoop, JobFailed, NodeDown, ReplicasMissing, UpdateFailed};
 
 mod nodes;
 mod services;
+mod sites;
 mod stored;
 
 const MINUTE: u64 = 60_000;

@@ -134,3 +134,13 @@ fn a_full_disk_is_one_alert_which_the_loss_of_its_node_does_not_end() {
     remove::<DiskReport>(&mut world, &NodeId(2).to_string());
     check(&mut world, 6 * MINUTE, &[(AlertKind::DiskFull, ENDED), (NodeDown, ENDED)]);
 }
+
+#[test]
+fn the_hint_names_a_lost_node_by_its_id_once_another_has_its_name() {
+    let mut world = swarm(2, &[]);
+    world.cut(1);
+    check(&mut world, 7 * MINUTE, &[(NodeDown, OPEN)]);
+    world.change_node(2, |node| node.description.hostname = "n1".to_owned());
+    let hint = check(&mut world, MINUTE, &[(NodeDown, OPEN)]).remove(0).hint;
+    assert!(hint.contains(&format!("`skep node rm {}`", NodeId(1))), "{hint}");
+}

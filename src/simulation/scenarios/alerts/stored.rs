@@ -4,7 +4,6 @@ use super::*;
 use crate::base::types::Timestamp;
 use crate::base::types::workload::backup::repository::{Listed, Part};
 use crate::base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause, Fault, Running};
-use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{Certificate, Order, OrderCause, OrderFailure, Source};
 use AlertKind::Backup;
 
@@ -77,8 +76,7 @@ fn a_job_that_hangs_excuses_an_overdue_copy_for_an_hour() {
 
 /// Two hosts have routes.
 fn routed() -> World {
-    let mut world = swarm(1, &[]);
-    put(&mut world, &HttpsSettings { email: Some("op@example.com".to_owned()), ..HttpsSettings::default() });
+    let mut world = sites::with_entry_nodes(1);
     ["a", "b"]
         .into_iter()
         .for_each(|it| world.create(&Spec::replicated(it, 1).label("skep.route", &format!("{it}.example.com:80"))));
@@ -86,7 +84,7 @@ fn routed() -> World {
 }
 
 /// It is valid for 90 days.
-fn issue(world: &mut World, host: &str, source: Source, left_ms: u64) {
+pub(super) fn issue(world: &mut World, host: &str, source: Source, left_ms: u64) {
     let not_after = Timestamp(world.wall_ms() + left_ms);
     let (name, hosts, not_before) = (host.to_owned(), vec![host.to_owned()], Timestamp(not_after.0 - 90 * 24 * HOUR));
     put(world, &Certificate { name, hosts, source, not_before, not_after, ..Certificate::default() });
