@@ -146,7 +146,8 @@ impl Record {
         let is_new = (status.state, &status.message, &status.error) != (state, &message, &error);
         if is_new {
             (status.state, status.message, status.error) = (state, message, error);
-            status.details = Some(TaskDetails { cause, notes, ..TaskDetails::default() });
+            let memory_kills = status.memory_kills();
+            status.details = Some(TaskDetails { cause, notes, memory_kills, ..TaskDetails::default() });
             status.time_ms = next_timestamp(status.time_ms, wall_ms());
         }
         is_new

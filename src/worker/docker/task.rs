@@ -23,6 +23,7 @@ use crate::worker::executor::health::{Health, LEFT_RUNNING, WAITING_FOR_HEALTH};
 use crate::worker::executor::stop::{
     DEFAULT_DRAIN_LIMIT, DEFAULT_STOP_GRACE_MS, SHORTEST_DRAIN, drain_limit, drain_pause, quiet_at,
 };
+use crate::worker::linux::cgroup::{Cgroup, KILL_POLL};
 use crate::worker::linux::freezer::{self, Freezer};
 use crate::worker::shim::layout::Layout;
 use crate::worker::shim::{Answer, Call, ContainerProcess, Reservation};
@@ -44,6 +45,9 @@ pub struct Task {
     pub(super) reservation: Option<Reservation>,
     /// As last inspected.
     container: Container,
+    /// The memory cgroup of the container, if this process can see it.
+    cgroup: Option<Cgroup>,
+    next_kill_poll: Instant,
     health: Option<Health>,
     /// Where the running health check puts its outcome.
     probe: Option<Latest<Outcome>>,
@@ -119,6 +123,8 @@ impl Task {
             pull: None,
             reservation: None,
             container: Container::default(),
+            cgroup: None,
+            next_kill_poll: Instant::default(),
             health: None,
             probe: None,
             draining_since: is_draining.then(monotonic),
@@ -187,7 +193,14 @@ impl Task {
         }
         match self.record.stop_error {
             Some(_) => self.continue_stop(step),
-            None => self.check_health(step),
+            None => {
+                let poll_at = self.poll_memory_kills(step);
+                Ok(match (self.check_health(step)?, poll_at) {
+                    (Next::At(time), Some(poll_at)) => Next::At(time.min(poll_at)),
+                    (Next::OnChange, Some(poll_at)) => Next::At(poll_at),
+                    (next, _) => next,
+                })
+            }
         }
     }
 
@@ -347,6 +360,7 @@ impl Task {
                 None => self.report(step, TaskState::Running, STARTED, ""),
             }
         }
+        self.cgroup = Cgroup::of_engine_container(&container.id, container.pid);
         (self.container, self.was_unobserved, self.exit_report_at) = (container, false, None);
         if self.record.api_inode.is_some_and(|inode| !api_inodes(&step.shared.node).contains(&Some(inode))) {
             self.begin_stop(step, "its Docker socket was lost when the node's shim ended");
@@ -368,6 +382,21 @@ impl Task {
             (None, Some(_)) => (TaskState::Failed, format!("non-zero exit ({exit_code})").into()),
         };
         self.end(step, state, why);
+    }
+
+    /// Reports new kills for memory in a running container. Returns when to look again.
+    fn poll_memory_kills(&mut self, step: &Step<'_>) -> Option<Instant> {
+        let cgroup = self.cgroup.as_ref()?;
+        let now = monotonic();
+        if now >= self.next_kill_poll {
+            self.next_kill_poll = now + KILL_POLL;
+            let status = &mut self.record.status;
+            if status.state == TaskState::Running && status.note_memory_kills(cgroup.memory_kills()) {
+                self.save(step.shared);
+                step.shared.publish(self.id, &self.record);
+            }
+        }
+        Some(self.next_kill_poll)
     }
 
     fn check_health(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {

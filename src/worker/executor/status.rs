@@ -35,6 +35,20 @@ impl Status {
         Self::new(TaskState::Rejected, "rejected", error)
     }
 
+    pub fn memory_kills(&self) -> u64 {
+        self.details.as_ref().map_or(0, |details| details.memory_kills)
+    }
+
+    /// Takes the kernel's count of kills for memory. Returns whether it has risen, which makes this a new status.
+    pub fn note_memory_kills(&mut self, memory_kills: u64) -> bool {
+        let has_risen = memory_kills > self.memory_kills();
+        if has_risen {
+            self.details = Some(TaskDetails { memory_kills, ..DetailedStatus::from(self.clone()).details });
+            self.time_ms = next_timestamp(self.time_ms, wall_ms());
+        }
+        has_risen
+    }
+
     pub fn cause(&self) -> Option<TaskCause> {
         self.details.as_ref().map_or_else(|| DetailedStatus::from(self.clone()).details.cause, |details| details.cause)
     }

@@ -12,6 +12,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,9 @@ use crate::base::types::ObjectId;
 use crate::base::types::workload::details::Notes;
 use crate::base::types::workload::legacy::sentences;
 use crate::worker::executor::spec::Limits;
+
+/// The kills for memory in a running task are read so often. Each rise is a write to the swarm's log.
+pub const KILL_POLL: Duration = Duration::from_secs(5);
 
 /// The cgroups of one task: one in version 2, one for each controller in version 1.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -192,11 +196,29 @@ impl Cgroup {
 
     /// Whether the kernel has killed a process here for lack of memory.
     pub fn was_out_of_memory(&self) -> bool {
-        self.dirs.iter().any(|(version, dir)| {
+        self.memory_kills() > 0
+    }
+
+    /// Counts those kills. Both versions have the counter since Linux 4.13.
+    pub fn memory_kills(&self) -> u64 {
+        let read = |(version, dir): &(Version, PathBuf)| {
             let file = if *version == Version::V1 { "memory.oom_control" } else { "memory.events" };
-            let text = fs::read_to_string(dir.join(file)).unwrap_or_default();
-            text.lines().filter_map(|line| line.strip_prefix("oom_kill ")).any(|count| count != "0")
-        })
+            let text = fs::read_to_string(dir.join(file)).ok()?;
+            text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse::<u64>().ok())
+        };
+        self.dirs.iter().find_map(read).unwrap_or(0)
+    }
+
+    /// Finds the memory cgroup of an engine's container. Its path must name the container, because the pid may be one of another
+    /// namespace, and a rootless container may share the cgroup of its user.
+    pub fn of_engine_container(id: &str, pid: i32) -> Option<Self> {
+        let memberships = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+        let (version, dir) = locate("memory", &memberships, &MOUNTS)?;
+        let own =
+            dir.ancestors().find(|dir| dir.file_name().is_some_and(|name| name.to_string_lossy().contains(id)))?;
+        // Only version 2 includes the kills in the cgroups below.
+        let counting = if version == Version::V2 { own } else { dir.as_path() };
+        Some(Self { dirs: vec![(version, counting.to_owned())] })
     }
 
     pub fn remove(self) {
@@ -282,13 +304,14 @@ fn remove_dir(dir: &Path) -> io::Result<()> {
     })
 }
 
+/// This is read once, because the list of mounts grows with the containers.
+static MOUNTS: LazyLock<String> = LazyLock::new(|| {
+    let all = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    all.split_inclusive('\n').filter(|line| line.contains(" - cgroup")).collect()
+});
+
 /// The directory in which the cgroups of tasks are created for a controller.
 fn parent(controller: &str) -> Option<(Version, PathBuf)> {
-    // The list of mounts grows with the containers.
-    static MOUNTS: LazyLock<String> = LazyLock::new(|| {
-        let all = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-        all.split_inclusive('\n').filter(|line| line.contains(" - cgroup")).collect()
-    });
     let outside = is_unified().then(|| outside_unit().pop()).flatten();
     outside.or_else(|| locate(controller, &OWN_CGROUPS, &MOUNTS))
 }
@@ -398,6 +421,17 @@ const MOVE_PASSES: usize = 100;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn kills_for_memory_are_counted_in_both_versions() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("memory.oom_control"), "oom_kill_disable 0\nunder_oom 0\noom_kill 3\n").unwrap();
+        fs::write(dir.path().join("memory.events"), "max 90\noom 9\noom_kill 7\noom_group_kill 0\n").unwrap();
+        for (version, expected) in [(Version::V1, 3), (Version::V2, 7)] {
+            let cgroup = Cgroup { dirs: vec![(version, dir.path().join("pids")), (version, dir.path().to_owned())] };
+            assert_eq!(cgroup.memory_kills(), expected);
+        }
+    }
 
     #[test]
     fn tasks_get_cgroups_below_that_of_the_shim() {

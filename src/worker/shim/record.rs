@@ -208,8 +208,9 @@ impl Record {
             warning => format!("{message}; {warning}"),
         };
         let (status, Why { cause, error }) = (&mut self.status, why.into());
+        let memory_kills = status.memory_kills();
         let notes = status.details.take().map_or_else(|| sentences::read_notes(&self.limits_warning), |it| it.notes);
-        status.details = Some(TaskDetails { cause, notes, ..TaskDetails::default() });
+        status.details = Some(TaskDetails { cause, notes, memory_kills, ..TaskDetails::default() });
         (status.state, status.message, status.error) = (state, message, error);
         status.time_ms = next_timestamp(status.time_ms, wall_ms());
     }

@@ -233,7 +233,13 @@ impl Supervisor {
 
     /// To be called about once a second.
     pub fn maintain(&mut self) {
-        self.tasks.values_mut().for_each(|entry| entry.task.maintain());
+        let now = monotonic();
+        for (id, entry) in &mut self.tasks {
+            entry.task.maintain();
+            if entry.task.poll_memory_kills(now) {
+                self.changed.insert(*id);
+            }
+        }
     }
 
     pub const fn excluded(&self) -> &BTreeSet<ObjectId> {

@@ -16,6 +16,9 @@ pub struct TaskDetails {
     pub notes: Notes,
     /// How far the node is with pulling the image of the spec with this version.
     pub pull: Option<(Revision, PullState)>,
+    /// Counts the processes that the kernel has killed for memory while the task lived on.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub memory_kills: u64,
 }
 
 /// Why a task is in its state. The names of the variants are stored.
@@ -99,4 +102,8 @@ impl From<&str> for Why {
     fn from(error: &str) -> Self {
         error.to_owned().into()
     }
+}
+
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
 }

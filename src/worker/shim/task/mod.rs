@@ -25,7 +25,7 @@ use crate::worker::executor::stop::{SHORTEST_DRAIN, drain_limit, drain_pause, qu
 use crate::worker::linux::budget::{Claim, Pool};
 use crate::worker::linux::guard::Guard;
 use crate::worker::linux::pid_file::{self, Role};
-use crate::worker::linux::{directories, freezer, procfs, spawn};
+use crate::worker::linux::{cgroup, directories, freezer, procfs, spawn};
 use crate::worker::network::connections::ConnectionScanner;
 use crate::worker::network::departures::Departures;
 use crate::worker::network::ports::TaskPorts;
@@ -103,6 +103,7 @@ pub struct Task {
     /// Why it could not.
     rejection: Option<String>,
     quiet_until: Option<Instant>,
+    next_kill_poll: Instant,
     /// Removes the directories on a tmpfs, and is awaited until that time.
     removal: Option<(Thread, Instant)>,
 }
@@ -161,6 +162,7 @@ impl Task {
             spawning: None,
             rejection: None,
             quiet_until: None,
+            next_kill_poll: monotonic() + cgroup::KILL_POLL,
             removal: None,
         }
     }
@@ -304,6 +306,17 @@ impl Task {
         if self.is_unsaved {
             self.save();
         }
+    }
+
+    /// Looks for new kills for memory, if that is due. Returns whether the status has changed.
+    ///
+    /// The count is not saved, because the record has room for only a few saves.
+    pub fn poll_memory_kills(&mut self, now: Instant) -> bool {
+        if now < self.next_kill_poll || self.phase != Phase::Active || self.record.status.state != TaskState::Running {
+            return false;
+        }
+        self.next_kill_poll = now + cgroup::KILL_POLL;
+        self.record.status.note_memory_kills(self.record.cgroup.memory_kills())
     }
 
     pub fn has_ended(&self) -> bool {
@@ -517,7 +530,11 @@ impl Task {
     /// Writes what is only in memory, before the shim executes a new binary.
     pub fn checkpoint(&mut self) {
         self.output.iter_mut().for_each(Output::drain);
-        if self.has_exited() || self.is_unsaved || self.record.is_left_unhealthy() {
+        if self.has_exited()
+            || self.is_unsaved
+            || self.record.is_left_unhealthy()
+            || self.record.status.memory_kills() > 0
+        {
             self.save();
         }
     }

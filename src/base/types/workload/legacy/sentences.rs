@@ -86,7 +86,7 @@ pub fn read(status: &TaskStatus) -> TaskDetails {
     if (status.state, step) != (TaskState::Running, STARTED) {
         notes.warnings.clear();
     }
-    TaskDetails { cause, notes, pull: read_pull(pull) }
+    TaskDetails { cause, notes, pull: read_pull(pull), memory_kills: 0 }
 }
 
 /// Allocates nothing.
@@ -192,7 +192,10 @@ mod tests {
         for state in [PullState::Pulling("a: 1 MiB".to_owned()), PullState::Pulled, PullState::Failed("no".to_owned())]
         {
             let found = check(TaskState::Running, &with_pull(&message, Revision(7), &state));
-            assert_eq!(found, TaskDetails { cause: None, notes: notes.clone(), pull: Some((Revision(7), state)) });
+            assert_eq!(
+                found,
+                TaskDetails { cause: None, notes: notes.clone(), pull: Some((Revision(7), state)), memory_kills: 0 }
+            );
         }
     }
 
