@@ -8,7 +8,7 @@ use crate::base::sys::time::Instant;
 use crate::base::template::NodeFields;
 use crate::base::types::labels::KEEPS_UNHEALTHY;
 use crate::base::types::object::{ContainerStatus, PortConfig, Task, TaskState, TaskStatus};
-use crate::base::types::workload::details::{TaskCause, Why};
+use crate::base::types::workload::details::{TaskCause, TaskDetails, Why};
 use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::pull::PullState;
@@ -174,6 +174,18 @@ impl SimNode {
     pub fn run_out_of_memory(&mut self, now_ms: u64) {
         let failed = self.fail_all(now_ms, &sentences::out_of_memory(137));
         self.report(&failed, None);
+    }
+
+    /// Reports these details of each running task. A task with a cause also gets an error.
+    pub fn report_details(&mut self, now_ms: u64, details: &TaskDetails) {
+        for process in self.processes.values_mut().filter(|process| process.status.state == TaskState::Running) {
+            process.cause = details.cause;
+            process.status.timestamp = Timestamp(now_ms);
+            process.status.error = if details.cause.is_some() { "it is broken" } else { "" }.to_owned();
+            let status = DetailedStatus { status: process.status.clone(), details: details.clone() };
+            let index = EXECUTORS.into_iter().position(|name| process.task.spec.executor() == name).unwrap();
+            self.machine.reports(index, Reports { statuses: [(process.task.id, status)].into(), ..Reports::default() });
+        }
     }
 
     fn fail_all(&mut self, now_ms: u64, why: &Why) -> Vec<ObjectId> {

@@ -22,9 +22,10 @@ use crate::consensus::store::{State, Store};
 use crate::manager::alerts::Alerts;
 use crate::manager::control::workload;
 use crate::manager::controller::{Machine, Now};
+use crate::manager::dispatcher::absences::{AbsenceInbox, AbsenceWatch};
 use crate::manager::dispatcher::assignments::Assignments;
 use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
-use crate::manager::orchestrator::{EventLog, controllers, progress};
+use crate::manager::orchestrator::{EventLog, FlapCounter, controllers, progress};
 use crate::manager::revisions;
 use crate::manager::term::Ended;
 use crate::manager::volumes::Surveys;
@@ -62,6 +63,10 @@ pub struct World {
     leaderless_until_ms: u64,
     statuses: StatusInbox,
     surveys: Surveys,
+    absences: AbsenceInbox,
+    absence_watch: AbsenceWatch,
+    /// When the leader next looks which nodes are present.
+    round_ends_ms: u64,
     proposals: VecDeque<(u64, u64, Bytes)>,
     outcomes: Vec<(u64, u64, Ended)>,
     follower: Applier,
@@ -94,6 +99,9 @@ impl World {
             leaderless_until_ms: 0,
             statuses: StatusInbox::default(),
             surveys: Surveys::default(),
+            absences: AbsenceInbox::default(),
+            absence_watch: AbsenceWatch::default(),
+            round_ends_ms: 0,
             proposals: VecDeque::new(),
             outcomes: Vec::new(),
             follower: applier(),
@@ -185,6 +193,8 @@ impl World {
         let mut all = controllers(self.surveys.clone());
         all.push(Box::new(revisions::Leases::default()));
         if self.has_alerts {
+            self.absence_watch = AbsenceWatch::default();
+            all.push(Box::new(FlapCounter::new(self.absences.clone(), self.recorder.clone())));
             all.push(Box::new(Alerts::default()));
         }
         all.push(Box::new(StatusWriter::new(self.statuses.clone())));

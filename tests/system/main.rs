@@ -29,6 +29,7 @@ mod draining;
 mod engines;
 mod events;
 mod explaining;
+mod flapping;
 mod floating_ip;
 mod flushed_firewall;
 mod freezing;

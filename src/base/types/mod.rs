@@ -16,6 +16,7 @@ pub(crate) mod duration;
 pub mod error;
 pub(crate) mod event;
 pub(crate) mod finding;
+pub(crate) mod flaps;
 pub mod ids;
 pub(crate) mod labels;
 pub mod limits;

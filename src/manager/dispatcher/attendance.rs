@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use super::absences::AbsenceInbox;
 use crate::base::sys::time::Instant;
 use crate::base::types::object::{Node, NodeState};
 use crate::base::types::{Code, NodeId, Status};
@@ -38,6 +39,7 @@ pub(super) struct Lists {
     pub going_down: BTreeSet<NodeId>,
     /// Nodes of which a refused copy has spoken since the presence service last looked, each with the notice for people.
     pub copied: BTreeMap<NodeId, String>,
+    absences: AbsenceInbox,
 }
 
 /// A node's place among those that are here, until this is dropped.
@@ -50,6 +52,11 @@ pub struct Place {
 impl SessionTable {
     pub(super) fn lists(&self) -> MutexGuard<'_, Lists> {
         self.0.lock().expect("no code panics while it holds this lock")
+    }
+
+    /// Returns the inbox in which the leader finds the nodes that have been away.
+    pub(crate) fn absences(&self) -> AbsenceInbox {
+        self.lists().absences.clone()
     }
 
     /// A node begins a session.

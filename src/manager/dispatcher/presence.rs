@@ -18,6 +18,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::absences::AbsenceWatch;
 use crate::base::codec::digest128;
 use crate::base::types::object::{Node, NodeState};
 use crate::base::types::session::LEASE;
@@ -83,6 +84,7 @@ pub struct Presence {
     under_way: BTreeMap<u64, NodeId>,
     next_token: u64,
     transitions: Transitions,
+    absences: AbsenceWatch,
     /// A round or a change has ended since the transitions were logged.
     has_news: bool,
 }
@@ -111,6 +113,7 @@ impl Presence {
             under_way: BTreeMap::new(),
             next_token: 0,
             transitions: Transitions::default(),
+            absences: AbsenceWatch::default(),
             has_news: true,
         }
     }
@@ -191,6 +194,7 @@ impl Presence {
         };
         // A manager needs no session. One that has become a worker has no link any more.
         vouched.extend(words.keys().chain(reachable).filter(|node| state.member_of(**node).is_some()));
+        self.attendance.absences().add(self.absences.end_round(state, &vouched, words.clone()));
         let shared_rounds = SHARED.max((SHARED * VOUCH).div_duration_f64(heartbeat(state)) as u32);
         let mut once = BTreeSet::new();
         // Several managers vouch for the same manager.

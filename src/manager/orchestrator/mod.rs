@@ -73,7 +73,7 @@ mod unplaced;
 pub mod update;
 mod view;
 
-pub use events::EventLog;
+pub use events::{EventLog, FlapCounter};
 use index::SlotIndex;
 use plan::Plan;
 use replicated::Agenda;

@@ -4,6 +4,7 @@ use super::rules::{Entry, Limit, Rules, Series};
 use crate::base::types::Status;
 use crate::base::types::access::Permission;
 use crate::base::types::alert::{Alert, AlertSettings};
+use crate::base::types::flaps::Flaps;
 use crate::base::types::receiver::{Delivery, Receiver, Silence};
 use crate::base::types::user::{Successions, User};
 use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
@@ -38,6 +39,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<Claim>(),
     Entry::of::<DiskReport>(),
     Entry::of::<EntryReport>(),
+    Entry::of::<Flaps>(),
     Entry::of::<PushedImage>(),
     Entry::of::<RevisionSpec>(),
     Entry::of::<StackData>(),

@@ -255,6 +255,7 @@ impl<'a> Starter<'a> {
         let statuses = StatusInbox::new(self.metrics.queue("statuses"));
         let (surveys, backups, outages) = (Surveys::default(), Link::default(), Peers::default());
         let links = controllers::Links {
+            absences: attendance.absences(),
             statuses: statuses.clone(),
             surveys: surveys.clone(),
             backups: backups.clone(),

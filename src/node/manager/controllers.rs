@@ -30,11 +30,12 @@ use crate::consensus::store::Store;
 use crate::manager::alerts::Alerts;
 use crate::manager::backup::{self, Backups, Link};
 use crate::manager::controller::{Machine, Now, Proposal};
+use crate::manager::dispatcher::absences::AbsenceInbox;
 use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
 use crate::manager::https::certificates::{Issuer, Threads};
 use crate::manager::notify::outage::{Trouble, View};
 use crate::manager::notify::{self, Notifier, OutageWatch, Peers};
-use crate::manager::orchestrator::{self, EventLog};
+use crate::manager::orchestrator::{self, EventLog, FlapCounter};
 use crate::manager::term::Ended;
 use crate::manager::volumes::Surveys;
 use crate::manager::{records, revisions};
@@ -49,6 +50,7 @@ const FOR_EVER: Duration = Duration::from_secs(86_400);
 
 /// What the controllers share with other threads.
 pub struct Links {
+    pub absences: AbsenceInbox,
     pub statuses: StatusInbox,
     pub surveys: Surveys,
     pub backups: Link,
@@ -66,13 +68,15 @@ pub fn spawn(
     metrics: &Metrics,
 ) -> io::Result<(LeaderHandle, Thread)> {
     let (handle, mailbox) = leader::mailbox(CONTROLLER_TOKENS, metrics.queue("controllers"));
-    let Links { statuses, surveys, backups, outages, recorder, hostname } = links;
+    let Links { absences, statuses, surveys, backups, outages, recorder, hostname } = links;
+    absences.wake_with(mailbox.waiter.weak_notifier());
     let outage = OutageWatch::open(node_id, data_dir, alert_threads(&mailbox, outages, metrics), recorder.clone());
     let runner = Runner {
         elections: Elections::start(monotonic(), node_id, hostname, store.clone(), recorder.clone()),
         node_id,
         store,
         raft,
+        absences,
         statuses,
         surveys,
         backups,
@@ -96,6 +100,7 @@ struct Runner {
     store: Arc<Store>,
     raft: Handle,
     statuses: StatusInbox,
+    absences: AbsenceInbox,
     surveys: Surveys,
     backups: Link,
     recorder: Recorder,
@@ -182,6 +187,7 @@ impl Runner {
             let (wake, jobs) = (self.mailbox.waiter.weak_notifier(), self.metrics.gauge("skep_backup_jobs"));
             let threads = backup::Threads::new(self.backups.clone(), wake, jobs);
             controllers.push(Box::new(Backups::new(self.node_id, Box::new(threads))));
+            controllers.push(Box::new(FlapCounter::new(self.absences.clone(), self.recorder.clone())));
             controllers.push(Box::new(Alerts::default()));
             let threads = alert_threads(&self.mailbox, Peers::default(), &self.metrics);
             controllers.push(Box::new(Notifier::new(self.node_id, Box::new(threads), self.recorder.clone())));

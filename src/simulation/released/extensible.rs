@@ -20,7 +20,7 @@ use crate::base::types::workload::https::{certificate, entry};
 use crate::base::types::workload::status::DetailedStatus;
 use crate::base::types::workload::wire::StatusBatch;
 use crate::base::types::workload::{backup, defaults, disk, https, pushed, revision, survey, volumes};
-use crate::base::types::{ObjectId, Timestamp, alert, event, finding, receiver, user};
+use crate::base::types::{ObjectId, Timestamp, alert, event, finding, flaps, receiver, user};
 use crate::front::command::remote::Context;
 use crate::worker::https::protocol;
 
@@ -70,6 +70,7 @@ fn formats() -> Vec<Format> {
         record::<defaults::ServiceDefaults>(),
         record::<disk::DiskReport>(),
         record::<entry::EntryReport>(),
+        record::<flaps::Flaps>(),
         record::<https::HttpsSettings>(),
         record::<pushed::PushedImage>(),
         record::<receiver::Delivery>(),

@@ -84,6 +84,11 @@ impl World {
 
     pub(super) fn step_liveness(&mut self) {
         let state = self.state();
+        if self.has_alerts && self.round_ends_ms <= self.now_ms {
+            self.round_ends_ms = self.now_ms + DOWN_AFTER_MS / 6;
+            let present = self.nodes.iter().filter(|node| node.cut_since_ms.is_none()).map(|node| node.id).collect();
+            self.absences.add(self.absence_watch.end_round(&state, &present, Default::default()));
+        }
         for number in 1..=self.nodes.len() {
             let Some(stored) = state.node(NodeId(number as u128)) else { continue };
             let state = match self.nodes[number - 1].cut_since_ms {

@@ -13,6 +13,7 @@
 mod backups;
 mod certificates;
 mod disks;
+pub mod flapping;
 mod network;
 mod nodes;
 mod receivers;
@@ -42,6 +43,7 @@ pub fn judge(round: &mut Round<'_>, services: &mut Services) -> Vec<Site> {
     certificates::judge(round);
     network::judge(round);
     receivers::judge(round);
+    flapping::judge(round);
     sites::judge(round)
 }
 

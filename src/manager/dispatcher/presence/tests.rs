@@ -398,3 +398,15 @@ fn a_refused_copy_is_named_until_it_has_stopped_calling() {
     bench.round(&[10]);
     assert_eq!(message(&bench), "");
 }
+
+#[test]
+fn a_missed_round_is_an_absence_unless_the_worker_has_lost_its_manager() {
+    let mut bench = Bench::new(3);
+    bench.look();
+    bench.attendance.vouch(NodeId(2), vec![NodeId(11)]);
+    bench.round(&[10]);
+    bench.round(&[]);
+    bench.round(&[10, 11, 12]);
+    let absent: Vec<NodeId> = bench.attendance.absences().take().into_keys().collect();
+    assert_eq!(absent, [NodeId(10)]);
+}

@@ -12,16 +12,22 @@
 //! | `nodes` | joins, losses, roles, versions and drains |
 //! | `updates` | changes of services, and their updates and rollbacks |
 //! | `tasks` | failed tasks, folded |
+//! | `flaps` | failures that come and go, folded. It is a controller of its own, because `series` stores their counts. |
+//! | `folds` | the sums of failures that repeat |
 //! | `runs` | jobs that complete or fail |
 //! | `records` | certificates, backups, alerts, and deploys whose command has vanished |
 
+mod flaps;
+mod folds;
 mod nodes;
 mod records;
 mod report;
 mod runs;
+mod series;
 mod tasks;
 mod updates;
 
+pub use self::flaps::FlapCounter;
 use self::report::Report;
 pub use self::report::Sink;
 use crate::base::history::Recorder;

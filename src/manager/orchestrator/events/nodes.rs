@@ -118,7 +118,7 @@ fn tell(report: &mut Report, node: &Node, text: String) {
     report.record(Level::Info, event(node.id, &node.description.hostname, text));
 }
 
-fn event(id: NodeId, name: &str, text: String) -> Event {
+pub(super) fn event(id: NodeId, name: &str, text: String) -> Event {
     Event { node: name.to_owned(), node_id: Some(id), ..Event::new(Kind::Node, text) }
 }
 

@@ -9,6 +9,7 @@ use crate::base::types::ObjectId;
 use crate::base::types::alert::Alert;
 use crate::base::types::duration::short_duration;
 use crate::base::types::event::{Event, Kind, Level};
+use crate::base::types::finding::Impact;
 use crate::base::types::record::{Record, StoredRecord};
 use crate::base::types::workload::backup::BackupState;
 use crate::base::types::workload::https::certificate::{Certificate, Order, Source};
@@ -18,12 +19,18 @@ use crate::manager::{records, volumes};
 
 #[derive(Default)]
 pub(super) struct Records {
-    /// Whether each alert is open. A comparison with this also finds the changes whose events were missed.
-    alerts: BTreeMap<ObjectId, bool>,
+    /// What was told of each alert. A comparison with this also finds the changes whose events were missed.
+    alerts: BTreeMap<ObjectId, Told>,
     /// When the lease of each stack was last renewed.
     leases: BTreeMap<String, u64>,
     renewed: BTreeSet<String>,
     ended: Vec<StackLease>,
+}
+
+#[derive(Clone, Copy)]
+struct Told {
+    is_open: bool,
+    escalations: u32,
 }
 
 impl Records {
@@ -77,18 +84,28 @@ impl Records {
     }
 
     fn alert_changed(&mut self, alert: Alert, report: &mut Report) {
-        let was_open = self.alerts.insert(alert.id, alert.is_open());
+        let told = self.alerts.insert(alert.id, Told { is_open: alert.is_open(), escalations: alert.escalations });
+        let level = match alert.impact {
+            Impact::Down => Level::Error,
+            Impact::Degraded => Level::Warning,
+            Impact::Notice => Level::Info,
+        };
         let mut record = |level, outcome: &str, text| {
             let [stack, service, node] = [&alert.subject.stack, &alert.subject.service, &alert.subject.node]
                 .map(|name| name.clone().unwrap_or_default());
             let outcome = outcome.to_owned();
             report.record(level, Event { stack, service, node, outcome, ..Event::new(Kind::Alert, text) });
         };
-        if was_open.is_none() {
-            record(Level::Error, "opened", alert.summary.clone());
+        if told.is_none() {
+            record(level, "opened", alert.summary.clone());
         }
-        if let Some(ended) = alert.ended.filter(|_| was_open != Some(false)) {
-            let span = short_duration(ended.0.saturating_sub(alert.since.0));
+        if told.is_some_and(|told| told.escalations < alert.escalations) {
+            record(level, "worse", format!("worse: {}", alert.summary));
+        }
+        if let Some(ended) = alert.ended
+            && told.is_none_or(|told| told.is_open)
+        {
+            let span = short_duration(alert.recovered_at.unwrap_or(ended).0.saturating_sub(alert.since.0));
             record(Level::Info, "ended", format!("over after {span}: {}", alert.summary));
         }
     }
@@ -139,7 +156,7 @@ fn backups_changed(state: &State, old: &BackupState, new: &BackupState, report: 
     }
 }
 
-fn typed<R: Record>(record: Option<StoredRecord<'_>>) -> Option<R> {
+pub(super) fn typed<R: Record>(record: Option<StoredRecord<'_>>) -> Option<R> {
     record.filter(|record| record.is::<R>())?.decode()
 }
 

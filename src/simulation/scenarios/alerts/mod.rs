@@ -8,6 +8,7 @@ use crate::manager::controller::SLICE_TASKS;
 use crate::manager::{alerts, records};
 use AlertKind::{CrashLoop, JobFailed, NodeDown, ReplicasMissing, UpdateFailed};
 
+mod flapping;
 mod nodes;
 mod services;
 mod sites;
