@@ -11,7 +11,7 @@ use crate::base::sys::queue::{Received, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Task;
-use crate::base::types::workload::stream::{Message, Request, TaskAction, TaskUsage, VolumeAction};
+use crate::base::types::workload::stream::{MachineUsage, Message, Request, TaskAction, TaskUsage, VolumeAction};
 use crate::base::types::workload::survey::{Query, Survey};
 use crate::base::types::workload::volumes::transfer;
 use crate::base::types::{Code, NodeId, Status};
@@ -112,6 +112,18 @@ impl Dialer {
                 _ => return Err(unexpected()),
             }
         }
+    }
+
+    /// Asks nodes for their memory and disk space, and waits at most `timeout` for them all.
+    pub fn machine_usage(
+        &self,
+        nodes: Vec<NodeId>,
+        timeout: Duration,
+    ) -> BTreeMap<NodeId, Result<MachineUsage, String>> {
+        let dialer = self.clone();
+        ask_nodes("machine-usage", nodes, timeout, move |node| {
+            receive_json(&dialer.request(Request::MachineUsage { node }, timeout)?)
+        })
     }
 
     fn connect(&self, timeout: Duration) -> Result<Stream, Status> {

@@ -27,6 +27,7 @@
 //! | `survey` | answers a `Query` |
 
 mod anonymous;
+pub mod capacity;
 mod containers;
 mod copies;
 pub mod disks;

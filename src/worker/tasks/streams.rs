@@ -26,6 +26,7 @@ use crate::transport::access::audit::quoted;
 use crate::transport::client::Dialer;
 use crate::transport::stream::{Stream, join_socket, relay, unexpected};
 use crate::worker::backup;
+use crate::worker::data::capacity;
 use crate::worker::executor::NodeInfo;
 use crate::worker::executor::access::{CONNECT_TIMEOUT, Helpers, ManagerSlot};
 use crate::worker::https::client::ShimClient;
@@ -148,6 +149,9 @@ fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, da
     let refused = |why: String| Status::new(Code::FailedPrecondition, why);
     if helpers.is_none() && matches!(request, Request::Volumes { action: VolumeAction::Survey(_), .. }) {
         return stream.send(&Message::Json(serde_json::json!(Survey::default()).to_string()));
+    }
+    if let Request::MachineUsage { .. } = request {
+        return stream.send(&capacity::answer(data_dir));
     }
     if let Request::Doctor { .. } = request {
         return stream.send(&Message::Json(options.doctor.examine()?));

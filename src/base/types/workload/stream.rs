@@ -16,6 +16,7 @@ use crate::base::types::{NodeId, ObjectId, Status};
 /// The feature level from which a node knows streams and pushed images.
 pub const LEVEL: u32 = 4;
 pub const DOCTOR_LEVEL: u32 = 5;
+pub const MACHINE_LEVEL: u32 = 6;
 /// The most data in one message.
 pub const CHUNK_BYTES: usize = 128 << 10;
 pub const MAX_ACCESS_LINES: u32 = 10_000;
@@ -130,6 +131,10 @@ pub enum Request {
     Doctor {
         node: NodeId,
     },
+    /// The node answers with the `Json` of its [`MachineUsage`]. Sent only at [`MACHINE_LEVEL`].
+    MachineUsage {
+        node: NodeId,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -226,6 +231,22 @@ pub struct Usage {
     pub links: BTreeMap<String, [u64; 4]>,
     pub node_cpus: u64,
     pub node_memory_bytes: u64,
+}
+
+/// What a node's whole machine has left. The status page shows it without authentication.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MachineUsage {
+    /// The caches that the kernel can reclaim count as free.
+    pub memory: Option<Capacity>,
+    /// This is the fullest of the file systems that hold skep's directories.
+    pub disk: Option<Capacity>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Capacity {
+    pub free_bytes: u64,
+    pub total_bytes: u64,
 }
 
 /// The part of a [`Usage`] that is fetched for all tasks at once.

@@ -31,6 +31,7 @@ impl Scope {
             Request::Entry { action: EntryAction::Traffic, .. }
             | Request::Collect
             | Request::Doctor { .. }
+            | Request::MachineUsage { .. }
             | Request::CopyEvents(_)
             | Request::OutageTold { .. }
             | Request::Backup { .. }

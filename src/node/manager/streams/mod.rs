@@ -69,6 +69,7 @@ use crate::transport::client::Dialer;
 use crate::transport::net::{Credentials, Handover, NetHandle, PageRequest};
 use crate::transport::stream::Stream;
 use crate::worker::agent::SharedIdentity;
+use crate::worker::data::capacity;
 use crate::worker::linux::budget::{Claim, Pool};
 use crate::worker::tasks::Doctor;
 
@@ -274,6 +275,10 @@ impl Server {
             Request::Blob { digest, offset } => self.send_blob(stream, &digest, offset, &by),
             // Not by way of its task manager, which a manager may lack, and which has no stream without a leader.
             Request::Doctor { node } if node == self.here => stream.send(&Message::Json(self.doctor.examine()?)),
+            Request::MachineUsage { node } => match &self.own_jobs_dir {
+                Some(data_dir) if node == self.here => stream.send(&capacity::answer(data_dir)),
+                _ => self.reach_node(stream, node, &request, by),
+            },
             Request::Task { node, .. }
             | Request::Volumes { node, .. }
             | Request::Entry { node, .. }

@@ -10,7 +10,7 @@ use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::access::Principal;
 use crate::base::types::object::NodeState;
-use crate::base::types::workload::stream::{DOCTOR_LEVEL, LEVEL, Message, Request, TaskUsage};
+use crate::base::types::workload::stream::{DOCTOR_LEVEL, LEVEL, MACHINE_LEVEL, Message, Request, TaskUsage};
 use crate::base::types::workload::wire::Assignment;
 use crate::base::types::workload::{backup, https};
 use crate::base::types::{Code, NodeId, Status};
@@ -153,6 +153,7 @@ impl Server {
             Request::Entry { .. } => https::LEVEL,
             Request::Backup { .. } => backup::LEVEL,
             Request::Doctor { .. } => DOCTOR_LEVEL,
+            Request::MachineUsage { .. } => MACHINE_LEVEL,
             _ => LEVEL,
         };
         let level = self.store.view(|state| state.node(node)?.description.feature_level());
