@@ -9,7 +9,8 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::cache::{Cache, Document};
-use super::glance::{read_alerts, read_stacks};
+use super::glance::{read_alerts, read_events, read_machines, read_stacks};
+use super::judgement;
 use super::ring::Sampler;
 use super::routes::RouteSampler;
 use crate::base::http::Response;
@@ -17,7 +18,7 @@ use crate::base::sys::limits::is_kept_back;
 use crate::base::sys::metrics::Gauge;
 use crate::base::sys::queue::bounded;
 use crate::base::sys::thread;
-use crate::base::sys::time::monotonic;
+use crate::base::sys::time::{monotonic, wall_ms};
 use crate::transport::client::{Client, ClientError, UsageSampler};
 use crate::transport::net::{PageRequest, Pages};
 
@@ -37,7 +38,18 @@ pub(crate) fn start(socket: &Path) -> io::Result<Pages> {
     let routes = source(socket.to_owned(), move |client| traffic.sample(client, OVERVIEW_TIMEOUT, USAGE_LIFETIME));
     let alerts = source(socket.to_owned(), |client| read_alerts(client, OVERVIEW_TIMEOUT));
     let stacks = source(socket.to_owned(), |client| read_stacks(client, OVERVIEW_TIMEOUT));
+    let events = source(socket.to_owned(), |client| read_events(client, USAGE_LIFETIME));
+    let machines = source(socket.to_owned(), |client| read_machines(client, OVERVIEW_TIMEOUT, USAGE_LIFETIME));
+    let judged = source(socket.to_owned(), |client| {
+        let began = monotonic();
+        let current = judgement::read(client, OVERVIEW_TIMEOUT)?;
+        let lifetime = (monotonic().since(began) * REST_FACTOR).min(OVERVIEW_TIMEOUT);
+        Ok(judgement::document(&current, wall_ms(), lifetime + JUDGEMENT_GRACE))
+    });
     let site = Arc::new(Site {
+        judgement: Cache::new(|cost| (cost * REST_FACTOR).clamp(SWARM_LIFETIME, OVERVIEW_TIMEOUT), judged),
+        events: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), events),
+        machines: Cache::new(|cost| (cost * REST_FACTOR).clamp(MACHINES_LIFETIME, OVERVIEW_TIMEOUT), machines),
         alerts: Cache::new(|cost| (cost * REST_FACTOR).clamp(SWARM_LIFETIME, OVERVIEW_TIMEOUT), alerts),
         stacks: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), stacks),
         routes: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), routes),
@@ -62,6 +74,9 @@ pub(crate) fn start(socket: &Path) -> io::Result<Pages> {
 }
 
 struct Site {
+    judgement: Cache,
+    events: Cache,
+    machines: Cache,
     raft: Cache,
     swarm: Cache,
     usage: Cache,
@@ -76,6 +91,9 @@ impl Site {
         let fixed = |status, text: &'static str| Document { status, body: Bytes::from_static(text.as_bytes()) };
         let (content_type, document) = match (path.as_str(), FILES.iter().find(|(name, ..)| *name == path)) {
             (_, Some((_, content_type, text))) => (*content_type, fixed(200, text)),
+            ("/ui/judgement.json", _) => (JSON, self.judgement.get()),
+            ("/ui/events.json", _) => (JSON, self.events.get()),
+            ("/ui/machines.json", _) => (JSON, self.machines.get()),
             ("/ui/raft.json", _) => (JSON, self.raft.get()),
             ("/ui/swarm.json", _) => (JSON, self.swarm.get()),
             ("/ui/usage.json", _) => (JSON, self.usage.get()),
@@ -143,12 +161,13 @@ const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Path, content type and contents.
-pub(super) const FILES: [(&str, &str, &str); 10] = [
+pub(super) const FILES: [(&str, &str, &str); 11] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/ui/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/ui/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/ui/main.js", SCRIPT, include_str!("page/main.js")),
     ("/ui/dom.js", SCRIPT, include_str!("page/dom.js")),
+    ("/ui/judgement.js", SCRIPT, include_str!("page/judgement.js")),
     ("/ui/ring.js", SCRIPT, include_str!("page/ring.js")),
     ("/ui/timeline.js", SCRIPT, include_str!("page/timeline.js")),
     ("/ui/swarm.js", SCRIPT, include_str!("page/swarm.js")),
@@ -169,5 +188,9 @@ const RAFT_LIFETIME: Duration = Duration::from_millis(200);
 const SWARM_LIFETIME: Duration = Duration::from_millis(400);
 /// Also how long a node may take.
 const USAGE_LIFETIME: Duration = Duration::from_secs(2);
+/// Each reading costs a connection from each node.
+const MACHINES_LIFETIME: Duration = Duration::from_secs(10);
+/// The page says that it is out of date once the next judgement is this late.
+const JUDGEMENT_GRACE: Duration = Duration::from_secs(10);
 /// A summary is kept this many times as long as it took, so a large swarm spends at most a tenth of a core on it.
 const REST_FACTOR: u32 = 10;

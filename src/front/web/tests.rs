@@ -1,17 +1,22 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
+use serde_json::{Value, json};
+
 use super::cache::{Cache, Document};
-use super::glance;
 use super::ring::with_names;
 use super::routes::{Rates, rates};
 use super::server::FILES;
-use crate::base::types::alert::Alert;
+use super::{glance, judgement, public};
+use crate::base::types::alert::{Alert, Subject};
 use crate::base::types::api::MemberReport;
+use crate::base::types::event::{Event, Kind};
+use crate::base::types::finding::{Cause, Finding, Judgement, Site, SiteState};
 use crate::base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
 use crate::base::types::workload::https::entry::{RouteTraffic, Traffic};
 use crate::base::types::workload::https::status::RouteStatus;
-use crate::base::types::{MemberRole, NodeId, RaftId};
+use crate::base::types::workload::revision::{DeployOutcome, StackHistory, StackRevision};
+use crate::base::types::{MemberRole, NodeId, RaftId, Timestamp};
 
 fn document(number: u8) -> Document {
     Document { status: 200, body: vec![number].into() }
@@ -94,12 +99,108 @@ fn the_page_has_no_detail_of_an_alert_and_no_path_or_error_of_a_backup() {
     let failed = PartStatus { name, services, problems: vec![problem], ..PartStatus::default() };
     let parts = vec![PartStatus { name: "swarm".to_owned(), ..PartStatus::default() }, failed];
     let backups = glance::backups(&BackupStatus { settings: Some(Default::default()), parts, ..Default::default() });
-    assert_eq!(
-        backups["rows"][0],
-        serde_json::json!({ "name": "a directory of db", "age_ms": null, "problem": "failed" })
-    );
+    assert_eq!(backups["rows"][0], json!({ "name": "a directory of db", "age_ms": null, "problem": "failed" }));
     let shown = format!("{backups} {}", glance::alerts(&[alert], 0));
     assert!(shown.contains("web fails") && !shown.contains("hidden"), "{shown}");
+}
+
+/// Returns the document for these findings, and for sites of the service `web` in the stack `shop`.
+fn judged(states: &[SiteState], findings: Vec<Finding>) -> Value {
+    let site = Site { service: "web".to_owned(), stack: Some("shop".to_owned()), ..Site::default() };
+    let sites = states.iter().map(|state| Site { state: *state, ..site.clone() }).collect();
+    judgement::document(&Judgement { findings, sites, ..Judgement::default() }, 0, Duration::ZERO)
+}
+
+fn finding(cause: Cause, summary: &str, hint: &str) -> Finding {
+    Finding::new(cause, Subject::default(), summary.to_owned(), hint.to_owned())
+}
+
+#[test]
+fn the_headline_is_green_only_without_a_finding_and_a_site_in_doubt() {
+    use SiteState::{Degraded, Down, Off, Starting, Unknown, Up};
+    let check = |states: &[SiteState], causes: &[Cause]| {
+        let shown = judged(states, causes.iter().map(|cause| finding(*cause, "", "")).collect());
+        format!("{}: {}", shown["tone"].as_str().unwrap(), shown["headline"].as_str().unwrap())
+    };
+    assert_eq!(check(&[], &[]), "up: No findings");
+    assert_eq!(check(&[Off, Up], &[]), "up: 1 of 2 sites up");
+    assert_eq!(check(&[Down, Down, Down, Up, Up], &[Cause::RolledBack]), "down: 3 of 5 sites down");
+    assert_eq!(check(&[Down], &[]), "down: 1 of 1 site down");
+    assert_eq!(check(&[Degraded, Up], &[Cause::EntryFault]), "degraded: 1 of 2 sites degraded");
+    assert_eq!(check(&[Degraded], &[Cause::NoRoom, Cause::EntryFault]), "down: 2 findings");
+    assert_eq!(check(&[Up], &[Cause::RolledBack]), "notice: 1 finding");
+    assert_eq!(check(&[Starting, Up], &[]), "starting: 1 of 2 sites starting");
+    assert_eq!(check(&[Up, Unknown], &[]), "unknown: 1 of 2 sites unknown");
+}
+
+#[test]
+fn a_service_and_its_stack_take_the_colour_of_their_worst_site() {
+    let shown = judged(&[SiteState::Down, SiteState::Degraded, SiteState::Up], Vec::new());
+    assert_eq!(shown["impacts"], json!({ "stacks": { "shop": "down" }, "services": { "web": "down" }, "nodes": {} }));
+}
+
+#[test]
+fn no_finding_or_alert_shows_a_path_a_secret_or_a_receiver() {
+    let mut backup = finding(Cause::Backup, "the backup of volume shop:/srv/a hidden has failed", "hidden");
+    backup.key = "backup/path-shop-srv-a-hidden".to_owned();
+    backup.subject.volume = Some("shop:/srv/a hidden".to_owned());
+    backup.subject.stack = Some("shop".to_owned());
+    backup.detail = "hidden".to_owned();
+    assert_eq!(public::summary(&backup), "the backup of a directory of shop has failed");
+    for private in [
+        backup,
+        finding(Cause::NodeDown, "node w1 is down", "`skep volume restore 'shop:/srv/a hidden'`"),
+        finding(Cause::DiskFull, "the disk at /mnt/a; hidden is full", "empty ./hidden"),
+        finding(Cause::NobodyAdmitted, "a.lan is down", "`skep secret create hidden -`"),
+        finding(Cause::ReceiverFails, "receiver hidden gets no alerts", "`skep alert test hidden`"),
+    ] {
+        let alert = Alert { key: private.key.clone(), ..Alert::default() }.described_by(private.clone());
+        let shown = format!("{} {}", glance::alerts(&[alert], 0), judged(&[], vec![private]));
+        assert!(!shown.contains("hidden"), "{shown}");
+    }
+    let site = finding(Cause::NoAnswer, "a.lan/api is down", "try https://a.lan/api on 443/tcp");
+    assert_eq!(public::summary(&site), site.summary);
+    assert_eq!(public::hint(&site), site.hint);
+}
+
+#[test]
+fn the_last_events_have_no_author_access_receiver_or_path() {
+    let opened = |text: &str| Event { outcome: "opened".to_owned(), ..Event::new(Kind::Alert, text) };
+    let stored = [
+        Event::new(Kind::Node, "node w1 is down"),
+        Event { user: "ci".to_owned(), ..Event::new(Kind::Node, "drains node w1") },
+        Event::new(Kind::Stack, "the command of ci has vanished"),
+        Event::new(Kind::Access, "denied"),
+        Event::new(Kind::Secret, "creates secret key"),
+        Event::new(Kind::Backup, "the backup of path-shop-srv-data has failed"),
+        Event { node: "m1".to_owned(), ..Event::new(Kind::Alert, "cannot reach receiver ops") },
+        opened("receiver ops gets no alerts"),
+        Event { stack: "shop".to_owned(), ..opened("the backup of volume shop:/srv/data has failed") },
+    ];
+    let shown = glance::events(&stored, 0);
+    let texts: Vec<&str> = shown.as_array().unwrap().iter().map(|row| row["text"].as_str().unwrap()).collect();
+    assert_eq!(texts, ["the backup of volume shop:…", "node w1 is down"]);
+}
+
+#[test]
+fn a_stack_shows_its_last_deploy_without_the_author_and_no_backup_that_it_lacks() {
+    let revision = |number, outcome| StackRevision {
+        number,
+        began: Timestamp(10),
+        author: "ci".to_owned(),
+        outcome,
+        restores: None,
+        has_recovered: false,
+        is_still_failing: false,
+        changes: Vec::new(),
+        commit: None,
+    };
+    let revisions = vec![revision(1, DeployOutcome::Failed), revision(2, DeployOutcome::Found)];
+    let shown = glance::last_deploy(&StackHistory { revisions, ..StackHistory::default() }, 30);
+    assert_eq!(shown, Some(json!({ "revision": 1, "age_ms": 20, "outcome": "failed", "restores": null })));
+    let never_saved = PartStatus { age_ms: Some(5), ..PartStatus::default() };
+    assert_eq!(glance::last_backup(&[&never_saved]), Some(json!({ "age_ms": null })));
+    assert_eq!(glance::last_backup(&[]), None);
 }
 
 #[test]

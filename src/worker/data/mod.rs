@@ -15,6 +15,7 @@
 //! |---|---|
 //! | `paths` | follows a path without touching a network file system |
 //! | `disks` | measures the file systems that the node depends on; it also runs in the daemon |
+//! | `capacity` | the machine's free memory and disk space, for the status page; it runs in the daemon |
 //! | `containers` | an engine's containers, with their mounts |
 //! | `stores` | **locates a volume**, and knows which store the tasks use |
 //! | `anonymous` | lists volumes without a name, and gives their data to a named one |

@@ -56,9 +56,15 @@ fn a_browser_sees_tasks_an_election_and_the_end_of_the_swarm() {
     cluster.run("service scale web=7").ok();
     browser.await_count("#nodes .task.running", 7);
     browser.await_text("#services .count", "7 / 7");
+    browser.await_text("#status.up", "No findings");
+    browser.await_text("#nodes .machine", "GiB");
+    browser.await_text("#history li", " ago");
     cluster.run("service create -d --name db --replicas 2 --constraint node.labels.disk==ssd host sleep 1000").ok();
     browser.await_count("#nodes .task.pending", 2);
     browser.await_text("#services .reasons", "constraints not satisfied on 3 nodes");
+    browser.await_text("#findings .summary", "db");
+    browser.await_text("#services .service.down:first-child .name", "db");
+    browser.await_count("#status.down", 1);
 
     let watch = "window.flown = ''; new MutationObserver((changes) => changes.forEach((change) =>
         change.addedNodes.forEach((dot) => (window.flown += dot.getAttribute('class'))))
@@ -123,6 +129,10 @@ fn the_page_needs_its_flag_and_shows_nothing_private() {
         assert!(!body.contains("hunter2"), "{body}");
         (body.contains("unhealthy") && body.contains("could not start")).then_some(())
     });
+    for name in ["judgement", "alerts", "stacks", "events", "machines"] {
+        let (status, body) = get(&http, &format!("/ui/{name}.json"));
+        assert!(status == 200 && !body.contains("hunter2"), "{name}: {body}");
+    }
     assert_eq!([get(&http, "/").0, get(&http, "/ui/../node.json").0, get(&http, "/healthz").0], [200, 404, 200]);
 }
 

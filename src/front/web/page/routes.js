@@ -1,47 +1,46 @@
-// The table of routes. It is hidden while the swarm has none.
+// The table of sites, with their requests. It is hidden while the swarm has none.
 
-import { byId, element, number, setText, syncChildren } from "./dom.js";
+import { byId, element, number, setText } from "./dom.js";
+import { card, createLink, siteKey } from "./glance.js";
+import { judgement, setBadge } from "./judgement.js";
 
+const draw = card("sites", { key: siteKey, create, update });
 let latest = null;
 
-/** `table` is `null` while it is not known. */
-export function showRoutes(table) {
-  latest = table;
-  byId("sites").hidden = !table?.route_count;
-  if (!table) return;
+/** `traffic` is `null` while it is not known. */
+export function showSites(traffic) {
+  latest = traffic;
+  if (!judgement) return;
   const filter = byId("filter").value.trim().toLowerCase();
-  const routes = table.routes.filter(({ address, service }) => `${address} ${service}`.toLowerCase().includes(filter));
-  routes.sort((one, other) => one.address.localeCompare(other.address));
-  syncChildren(byId("routes"), routes, { key: ({ address, service }) => `${address} ${service}`, create, update });
+  const sites = judgement.sites.filter(({ address, service }) => `${address} ${service}`.toLowerCase().includes(filter));
+  const rates = new Map(traffic?.routes.map((route) => [route.address, route.rates]));
+  draw({ rows: sites.map((site) => ({ ...site, rates: rates.get(site.address) })), count: judgement.site_count });
   const notes = [
-    table.routes.length < table.route_count && `${number(table.routes.length)} of ${number(table.route_count)} are listed.`,
-    routes.length === 0 && "No route matches the filter.",
-    table.silent.length > 0 && `The requests of ${table.silent.join(", ")} are missing.`,
-    routes.some(({ severity }) => severity) && "“skep route ls” says what to do.",
+    sites.length < judgement.sites.length && `The filter hides ${number(judgement.sites.length - sites.length)}.`,
+    traffic?.silent.length > 0 && `The requests of ${traffic.silent.join(", ")} are missing.`,
   ];
   setText(byId("routes-note"), notes.filter(Boolean).join(" "));
 }
 
-function create() {
-  const name = element("th", "", element("span"), element("span", "facts muted"));
+function create(site) {
+  const name = element("th", "", createLink(site), element("span", "facts muted", site.service));
   name.scope = "row";
-  return element("tr", "", name, ...Array.from({ length: 5 }, () => element("td")));
+  const condition = element("td", "", element("span"), element("span", "facts muted"));
+  return element("tr", "", name, condition, ...Array.from({ length: 4 }, () => element("td")));
 }
 
 const rounded = (value) => number(value == null ? null : Number(value.toFixed(value < 10 ? 1 : 0)));
 
-function update(row, { address, service, state, severity, rates }) {
-  const [name, condition, requests, errors, mean, p95] = row.children;
-  setText(name.firstChild, address);
-  setText(name.lastChild, service);
-  condition.className = severity ?? "";
-  setText(condition, state.replaceAll("_", " "));
+function update(row, { state, cause, rates }) {
+  const [, condition, requests, errors, mean, p95] = row.children;
+  row.className = state;
+  setBadge(condition.firstChild, state);
+  setText(condition.lastChild, cause?.replaceAll("-", " ") ?? "");
   setText(requests, rounded(rates?.requests));
   setText(errors, rounded(rates?.errors));
-  errors.className = rates?.errors > 0 ? "error" : "";
   setText(mean, rounded(rates?.mean_ms));
   if (rates?.mean_ms == null) setText(p95, "–");
   else setText(p95, rates.p95_ms === null ? ">\u00a010,000" : `≤\u00a0${number(rates.p95_ms)}`);
 }
 
-byId("filter").addEventListener("input", () => showRoutes(latest));
+byId("filter").addEventListener("input", () => showSites(latest));

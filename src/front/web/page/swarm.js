@@ -1,6 +1,7 @@
-// The totals, the services, and the nodes with their tasks.
+// The services, and the nodes with their tasks.
 
 import { byId, element, number, plural, setAttributes, setText, syncChildren } from "./dom.js";
+import { byImpact, byName, impactOn, setBadge } from "./judgement.js";
 
 const PHASES = ["running", "complete", "starting", "stopping", "failing", "lost", "pending"];
 const UPDATES = {
@@ -17,10 +18,18 @@ let chosen = null;
 
 /** What the tasks of each service and node use, by name; `null` while that is not known. */
 let usage = null;
+/** The memory and the disk of each node, by id; `null` while they are not known. */
+let machines = null;
 
-export function showUsage(figures) {
-  usage = figures;
-  if (latest) showSwarm(latest);
+export function setUsage(ofTasks, ofMachines) {
+  usage = ofTasks;
+  machines = ofMachines;
+}
+
+function capacityInWords(capacity) {
+  if (!capacity) return "–";
+  const gib = (bytes) => number(Number((bytes / 2 ** 30).toFixed(bytes < 10 * 2 ** 30 ? 1 : 0)));
+  return `${gib(capacity.total_bytes - capacity.free_bytes)} of ${gib(capacity.total_bytes)}\u00a0GiB`;
 }
 
 /** `kind` is `services` or `nodes`. */
@@ -42,8 +51,8 @@ export function showSwarm(swarm) {
   const filter = byId("filter").value.trim().toLowerCase();
   const matches = ({ name }) => name.toLowerCase().includes(filter);
   if (!swarm.services.some(({ name }) => name === chosen)) chosen = null;
-  drawServices(swarm, swarm.services.filter(matches).sort(byName));
-  drawNodes(swarm, swarm.nodes.filter(matches).sort(byName));
+  drawServices(swarm, swarm.services.filter(matches).sort(byImpact("services")));
+  drawNodes(swarm, swarm.nodes.filter(matches).sort(byImpact("nodes")));
   syncChildren(byId("phases"), PHASES, {
     key: (phase) => phase,
     create: (phase) => element("li", "", element("i", `task ${phase}`), element("span")),
@@ -54,35 +63,6 @@ export function showSwarm(swarm) {
   });
 }
 
-/** `swarm` is `null` until it has been read. */
-export function showTotals(ring, swarm) {
-  const voters = ring.managers.filter((manager) => manager.votes);
-  const totals = [["Managers reachable", voters.filter((manager) => manager.connected).length, voters.length]];
-  if (swarm) {
-    const { tasks, services } = swarm;
-    const unsettled = services.filter((service) => service.health !== "converged").length;
-    // Services in trouble are listed first, so the count is exact unless they fill the list.
-    const isExact = unsettled < services.length || services.length === swarm.service_count;
-    totals.push(
-      ["Nodes ready", swarm.ready_node_count, swarm.node_count],
-      ["Services converged", isExact ? swarm.service_count - unsettled : null, swarm.service_count],
-      ["Tasks running", tasks.running, total(tasks) - tasks.complete],
-    );
-  }
-  syncChildren(byId("totals"), totals, {
-    key: ([label]) => label,
-    create: () => element("div", "card", element("dt"), element("dd", "", element("b"), element("span", "muted"))),
-    update(card, [label, good, all]) {
-      card.classList.toggle("short", good < all);
-      setText(card.firstChild, label);
-      setText(card.querySelector("b"), number(good));
-      setText(card.querySelector("span"), ` of ${number(all)}`);
-    },
-  });
-}
-
-const collator = new Intl.Collator("en", { numeric: true });
-const byName = (one, other) => collator.compare(one.name, other.name);
 const total = (counts) => PHASES.reduce((sum, phase) => sum + counts[phase], 0);
 const present = (counts) => PHASES.filter((phase) => counts[phase] > 0);
 const inWords = (counts) => present(counts).map((phase) => `${number(counts[phase])}\u00a0${phase}`).join(", ") || "no tasks";
@@ -114,16 +94,17 @@ function createService({ name }) {
     chosen = chosen === name ? null : name;
     showSwarm(latest);
   };
-  const heading = element("div", "heading", button, element("span", "facts muted"), element("span", "count"));
+  const heading = element("div", "heading", button, element("span"), element("span", "facts muted"), element("span", "count"));
   const update = element("label", "update", element("span"), element("progress"));
   return element("li", "", heading, element("div", "bar"), update, element("ul", "reasons"), element("p", "usage muted"));
 }
 
 function updateService(item, service) {
   const [heading, bar, update, reasons, figures] = item.children;
-  const [button, facts, count] = heading.children;
+  const [button, badge, facts, count] = heading.children;
   const { name, mode, image, ports, restarts, running, completed, desired, up_to_date } = service;
-  item.className = `service ${service.health}`;
+  item.className = `service ${impactOn("services", name)}`;
+  setBadge(badge, impactOn("services", name));
   setText(button, name);
   setAttributes(button, { "aria-pressed": chosen === name, title: "Highlight its tasks" });
   setText(facts, [mode, image, ...ports, ...(restarts > 0 ? [plural(restarts, "restart")] : [])].join(" · "));
@@ -147,7 +128,8 @@ function updateService(item, service) {
 function drawNodes(swarm, nodes) {
   const groups = nodes.map(({ id, name, role, state, availability, tasks }) => {
     const trouble = [state, availability].filter((word) => word !== "ready" && word !== "active");
-    return { id, name, tasks, style: trouble.join(" "), facts: [role, ...trouble].join(" · ") };
+    const style = `${availability} ${impactOn("nodes", name)}`;
+    return { id, name, tasks, style, machine: machines?.[id] ?? {}, facts: [role, ...trouble].join(" · ") };
   });
   const unlisted = swarm.node_count - swarm.nodes.length;
   if (unlisted > 0) {
@@ -164,11 +146,17 @@ function drawNodes(swarm, nodes) {
 
 function createNode() {
   const heading = element("div", "heading", element("b", "name"), element("span", "facts muted"));
-  return element("li", "", heading, element("div", "tiles"), element("div", "bar"), element("p", "muted"), element("p", "usage muted"));
+  const machine = element("dl", "machine", element("dt", "muted", "Memory"), element("dd"), element("dt", "muted", "Disk"), element("dd"));
+  const tasks = [element("div", "tiles"), element("div", "bar"), element("p", "muted"), element("p", "usage muted")];
+  return element("li", "", heading, machine, ...tasks);
 }
 
-function updateNode(item, { name, facts, style, tasks: { counts, tiles } }) {
-  const [heading, comb, bar, words, figures] = item.children;
+function updateNode(item, { name, facts, style, machine, tasks: { counts, tiles } }) {
+  const [heading, capacities, comb, bar, words, figures] = item.children;
+  const [memory, disk] = capacities.querySelectorAll("dd");
+  capacities.hidden = !machine;
+  setText(memory, capacityInWords(machine?.memory));
+  setText(disk, capacityInWords(machine?.disk));
   item.className = `node ${style}`;
   setText(heading.firstChild, name);
   setText(heading.lastChild, facts);

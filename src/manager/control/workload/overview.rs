@@ -1,11 +1,12 @@
 //! The summary that the status page shows. Its size is bounded whatever the size of the swarm.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::causes;
 use super::census::Census;
 use crate::base::sys::order::Order as _;
 use crate::base::types::NodeId;
+use crate::base::types::finding::Finding;
 use crate::base::types::object::{Availability, Node, NodeState, Service, Task};
 use crate::base::types::workload::overview::{
     Health, NodeRow, Overview, Phase, PhaseCounts, ServiceRow, TaskGroup, TaskTile,
@@ -13,6 +14,7 @@ use crate::base::types::workload::overview::{
 use crate::base::types::workload::{Convergence, ServiceSummary};
 use crate::consensus::store::State;
 use crate::manager::allocator::port_name;
+use crate::manager::control::findings;
 use crate::manager::orchestrator::progress;
 
 /// Builds the summary. Scans every task.
@@ -27,7 +29,14 @@ pub(super) fn overview(state: &State, now_ms: u64) -> Overview {
     let mut nodes: Vec<&Node> = state.nodes().collect();
     let (node_count, ready_node_count) =
         (nodes.len() as u64, nodes.iter().filter(|node| is_ready(node)).count() as u64);
-    nodes.order_by_key(|node| (is_healthy(node, &counts(Some(node.id))), &node.description.hostname));
+    // The findings only decide which rows are listed, so a swarm that fits needs none.
+    let fits = nodes.len() <= MAX_NODES && state.services().count() <= MAX_SERVICES;
+    let findings = if fits { Vec::new() } else { findings::read(state, now_ms).findings };
+    let named: BTreeSet<&String> = findings.iter().filter_map(|finding| finding.subject.node.as_ref()).collect();
+    nodes.order_by_key(|node| {
+        let name = &node.description.hostname;
+        (!named.contains(name), is_settled(node, &counts(Some(node.id))), name)
+    });
     nodes.truncate(MAX_NODES);
     nodes.order_by_key(|node| &node.description.hostname);
 
@@ -58,7 +67,7 @@ pub(super) fn overview(state: &State, now_ms: u64) -> Overview {
         service_count: state.services().count() as u64,
         node_count,
         ready_node_count,
-        services: services(state, now_ms, &census),
+        services: services(state, now_ms, &census, &findings),
         nodes: nodes.into_iter().map(node_row).collect(),
         unassigned,
         elsewhere,
@@ -81,7 +90,7 @@ fn is_ready(node: &Node) -> bool {
     node.status.state == NodeState::Ready
 }
 
-fn is_healthy(node: &Node, tasks: &PhaseCounts) -> bool {
+fn is_settled(node: &Node, tasks: &PhaseCounts) -> bool {
     is_ready(node) && node.spec.availability == Availability::Active && tasks.failing == 0
 }
 
@@ -90,12 +99,19 @@ fn tile(task: &Task, phase: Phase) -> TaskTile {
     TaskTile { id: task.id, service, slot, phase }
 }
 
-fn services(state: &State, now_ms: u64, census: &Census<'_>) -> Vec<ServiceRow> {
+fn services(state: &State, now_ms: u64, census: &Census<'_>, findings: &[Finding]) -> Vec<ServiceRow> {
+    let named: BTreeSet<&String> = findings.iter().filter_map(|finding| finding.subject.service.as_ref()).collect();
     let mut rows: Vec<_> =
         state.services().map(|service| (service_row(state, now_ms, census, service), service)).collect();
-    rows.order_by(|(left, _), (right, _)| (left.health, &left.name).cmp(&(right.health, &right.name)));
+    rows.order_by(|(left, _), (right, _)| {
+        (!named.contains(&left.name), left.health, &left.name).cmp(&(
+            !named.contains(&right.name),
+            right.health,
+            &right.name,
+        ))
+    });
     rows.truncate(MAX_SERVICES);
-    for (row, service) in rows.iter_mut().take(MAX_EXPLAINED).filter(|(row, _)| row.health != Health::Converged) {
+    for (row, service) in rows.iter_mut().filter(|(row, _)| row.health != Health::Converged).take(MAX_EXPLAINED) {
         let reasons = causes::of(state, now_ms, service).into_iter().take(MAX_REASONS);
         row.reasons = reasons.map(|(count, cause)| (count, cause.to_string())).collect();
     }
