@@ -239,10 +239,10 @@ fn remind_of_dns(context: &mut CommandContext, standby: &Standby) -> Result<(), 
     let nodes = nodes(context)?;
     let hosts = BTreeSet::from_iter(nodes.iter().filter(|node| https::is_entry(&settings, node)).map(host));
     if hosts.iter().any(|host| !standby.former_hosts.contains(*host)) {
-        let hosts = clean(&Vec::from_iter(hosts).join(", "));
+        let target = context.client.https_status(false, context.timeout)?.dns_target();
         warn(
             context.out.json,
-            &format!("the entry nodes are at {hosts} now; point the DNS records of the sites there"),
+            &format!("the entry nodes have new addresses; point the DNS records of the sites to {target}"),
         );
     }
     Ok(())

@@ -76,7 +76,8 @@ fn obstacle(judge: &Judge<'_>, host: &str) -> Option<Obstacle> {
         return Some((Cause::NoEmail, "without an email address none is ordered".to_owned(), hint.to_owned()));
     }
     let order = facts.orders.get(host)?;
-    let (failure, addresses) = (order.failure.as_ref()?, dns_addresses(judge));
+    let failure = order.failure.as_ref()?;
+    let addresses = judge.status.dns_target();
     let (cause, why, hint) = match failure.cause {
         OrderCause::NoAddress => {
             (Cause::NoAddress, "the name has no address", format!("add a DNS record that points to {addresses}"))
@@ -124,21 +125,9 @@ fn obstacle(judge: &Judge<'_>, host: &str) -> Option<Obstacle> {
     Some((cause, format!("{why} ({}); {next}", failure.detail), hint))
 }
 
-fn dns_addresses(judge: &Judge<'_>) -> String {
-    if let Some(floating_ip) = judge.facts.settings.as_ref().and_then(|it| it.floating_ip.as_ref()) {
-        return floating_ip.address.to_string();
-    }
-    let first = judge.status.entry_nodes.iter().filter_map(|node| node.addresses.first().map(String::as_str));
-    match Vec::from_iter(first.take(NAMED_ADDRESSES)).join(", ") {
-        list if list.is_empty() => "the entry nodes".to_owned(),
-        list => format!("the entry nodes ({list})"),
-    }
-}
-
 /// To the second.
 fn time(at: Timestamp) -> String {
     Timestamp(at.0 / 1000 * 1000).to_string().replace(".000Z", "Z")
 }
 
 const OWN_NOTICE_MS: u64 = 21 * 86_400_000;
-const NAMED_ADDRESSES: usize = 5;

@@ -7,7 +7,9 @@ use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Availability, Node};
 use crate::base::types::workload::addresses::is_relative;
 use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport, FloatingState};
-use crate::base::types::workload::https::status::{Cause, EntryStatus, HttpsStatus, Problem, Scope, Severity};
+use crate::base::types::workload::https::status::{
+    Cause, EntryStatus, HttpsStatus, Problem, Scope, Severity, is_public,
+};
 use crate::base::types::workload::https::{FloatingIp, LEVEL};
 use crate::manager::constraint::host;
 
@@ -169,14 +171,6 @@ fn addresses(node: &Node, floating_ip: Option<IpAddr>) -> Vec<String> {
         all.push(known);
     }
     all
-}
-
-fn is_public(ip: IpAddr) -> bool {
-    match ip {
-        _ if is_relative(ip) => false,
-        IpAddr::V4(ip) => !ip.is_private() && !matches!(ip.octets(), [100, 64..128, ..]),
-        IpAddr::V6(ip) => !ip.is_unique_local(),
-    }
 }
 
 fn error(cause: Cause, text: String, hint: &str) -> Problem {

@@ -108,7 +108,7 @@ fn check(expected: &str, words: &str, change: impl FnOnce(&mut Swarm)) {
 #[test]
 fn each_reason_for_a_missing_certificate_is_told_apart() {
     for (cause, expected, words) in [
-        (OrderCause::NoAddress, "no_address", "points to the entry nodes (10.0.0.1, 10.0.0.2)"),
+        (OrderCause::NoAddress, "no_address", "points to the public address that forwards"),
         (OrderCause::PointsElsewhere, "points_elsewhere", "another server (so it said)"),
         (OrderCause::PortClosed, "port_80_closed", "open TCP ports 80"),
         (OrderCause::RateLimited, "rate_limited", "the next attempt is at 1972-09-27T00:10:00Z, in 10m"),
@@ -234,6 +234,9 @@ fn a_node_shows_its_public_addresses_first_and_its_warnings_spare_the_routes() {
         it.nodes[1].spec.availability = Availability::Drain;
     });
     assert_eq!(status.entry_nodes[0].addresses, ["203.0.113.5", "10.0.0.1"]);
+    assert_eq!(status.entry_nodes[0].shown_addresses(), "203.0.113.5");
+    assert_eq!(status.entry_nodes[1].shown_addresses(), "10.0.0.2 (private)");
+    assert_eq!(status.dns_target(), "the entry nodes (203.0.113.5)");
     assert_eq!(
         Vec::from_iter(status.entry_nodes.iter().map(|it| state(&it.problems))),
         ["lossy_reloads", "node_leaving"]

@@ -1,10 +1,13 @@
 //! What the managers make of the entry nodes and the routes. `manager::https::judge` computes these values.
 
+use std::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 
 use super::HttpsSettings;
 use super::certificate::Source;
 use super::route::Scheme;
+use crate::base::types::workload::addresses::is_relative;
 use crate::base::types::{NodeId, ObjectId, Timestamp};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +25,30 @@ impl HttpsStatus {
     pub fn all_problems(&self) -> impl Iterator<Item = &Problem> {
         self.entry_nodes.iter().flat_map(|node| &node.problems).chain(&self.problems)
     }
+
+    /// Returns the addresses for public DNS records: the floating one, or else those of the entry nodes. None is private.
+    fn dns_addresses(&self) -> Vec<String> {
+        let mut addresses = match self.settings.as_ref().and_then(|settings| settings.floating_ip.as_ref()) {
+            Some(floating_ip) => vec![floating_ip.address.to_string()],
+            None => self.entry_nodes.iter().flat_map(|node| node.addresses.clone()).collect(),
+        };
+        addresses.retain(|address| address.parse().is_ok_and(is_public));
+        addresses
+    }
+
+    /// Says where the DNS records of a site must point, in words that follow "to".
+    pub fn dns_target(&self) -> String {
+        let mut addresses = self.dns_addresses();
+        let rest = if addresses.len() > NAMED_ADDRESSES { ", ..." } else { "" };
+        addresses.truncate(NAMED_ADDRESSES);
+        let is_floating = self.settings.as_ref().is_some_and(|settings| settings.floating_ip.is_some());
+        let entry = if is_floating { "the floating address" } else { "the entry nodes" };
+        if addresses.is_empty() {
+            format!("the public address that forwards ports 80 and 443 to {entry}")
+        } else {
+            format!("{entry} ({}{rest})", addresses.join(", "))
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +64,19 @@ pub struct EntryStatus {
     pub holds_floating_ip: bool,
     /// The gravest first.
     pub problems: Vec<Problem>,
+}
+
+impl EntryStatus {
+    /// Lists its public addresses for people. Only a node without one shows its private address, which is marked.
+    pub fn shown_addresses(&self) -> String {
+        let is_private = |address: &&str| address.parse().is_ok_and(|ip| !is_public(ip));
+        let (private, others): (Vec<_>, Vec<_>) = self.addresses.iter().map(String::as_str).partition(is_private);
+        if others.is_empty() && !private.is_empty() {
+            format!("{} (private)", private.join(", "))
+        } else {
+            others.join(", ")
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -172,3 +212,14 @@ pub fn state(problems: &[Problem]) -> String {
     let name = |problem: &Problem| Some(serde_json::json!(problem.cause).as_str()?.to_owned());
     problems.first().and_then(name).unwrap_or_else(|| "ready".to_owned())
 }
+
+/// Returns whether clients on the internet could reach the address. 100.64.0.0/10 is for the NAT of providers (RFC 6598).
+pub fn is_public(ip: IpAddr) -> bool {
+    match ip {
+        _ if is_relative(ip) => false,
+        IpAddr::V4(ip) => !ip.is_private() && !matches!(ip.octets(), [100, 64..128, ..]),
+        IpAddr::V6(ip) => !ip.is_unique_local(),
+    }
+}
+
+const NAMED_ADDRESSES: usize = 6;

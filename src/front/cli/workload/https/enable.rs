@@ -99,12 +99,8 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
         let hint = if problem.hint.is_empty() { then.to_owned() } else { format!("{}; {then}", problem.hint) };
         return Err(Failure::refused(code, &problem.text).with_hint(hint));
     }
-    match settings.floating_ip {
-        _ if is_json => {}
-        Some(FloatingIp { address, .. }) => tell(&format!("Point the DNS records of your sites to {address}.")),
-        None => tell(
-            "Point the DNS records of your sites to these addresses, or to what forwards ports 80 and 443 to them.",
-        ),
+    if !is_json {
+        tell(&format!("Point the DNS records of your sites to {}.", status.dns_target()));
     }
     DONE
 }

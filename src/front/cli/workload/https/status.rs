@@ -47,7 +47,7 @@ pub fn table(status: &HttpsStatus) -> String {
     }
     let for_people = |node: &EntryStatus| {
         let mut row = row(node);
-        row["addresses"] = node.addresses.join(", ").into();
+        row["addresses"] = node.shown_addresses().into();
         row
     };
     output::table(&columns, &Vec::from_iter(status.entry_nodes.iter().map(for_people)))
