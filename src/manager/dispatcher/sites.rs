@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::address::changes_routes;
 use crate::base::codec::digest128;
+use crate::base::types::labels::PROBE;
 use crate::base::types::object::{Availability, Node, Sensitive, Service, Task, TaskState};
 use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::https::certificate::AcmeAccount;
@@ -168,7 +169,8 @@ impl Sites {
             of_port.retain(|backend| !state.task(backend.task).is_some_and(isolation::is_isolated));
         }
         let outlook = outlook::of(state, service);
-        let now = ServiceRoutes { service: id, service_name, routes, users, outlook, backends };
+        let probe = PROBE.of(&service.spec.annotations.labels);
+        let now = ServiceRoutes { service: id, service_name, routes, users, outlook, backends, probe };
         let has_changed = before.is_none_or(|(_, before)| before != now);
         self.services.insert(id, (service.meta.version, now));
         has_changed

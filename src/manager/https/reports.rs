@@ -30,6 +30,9 @@ impl Rules for EntryReport {
             refused_certificates: _,
             floating: _,
             probes: _,
+            failing_routes: _,
+            excused_routes: _,
+            unchecked_routes: _,
         } = &self;
         self
     }

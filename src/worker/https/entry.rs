@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use crossbeam_channel::{Receiver, TryRecvError};
 use serde::{Deserialize, Serialize};
 
 use super::config::map_path;
@@ -12,15 +11,17 @@ use super::fleet::{Fleet, Namespace, Wanted};
 use super::floating::Floating;
 use super::gaps::Gaps;
 use super::generation::{Generation, Place};
-use super::health::{Health, Key};
+use super::health::{Health, Key, MAX_PROBES};
 use super::keys::Keys;
 use super::log::{Log, Reader};
-use super::probe::{self, Failure, Probe};
+use super::outages::{MAX_VISITS, Outages, VisitKey};
+use super::pool::Pool;
+use super::probe::{Failure, Probe};
 use super::program::{Program, ProgramFile};
 use super::protocol::{Plan, Request, Response, Server, Status};
 use super::sites::{self, Map, Routes};
+use super::visit::{Outcome, Visit};
 use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
 use crate::base::sys::time::wall_ms;
 use crate::base::sys::wake::Wake;
 use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
@@ -45,7 +46,8 @@ pub struct Entry {
     down: BTreeSet<Server>,
     /// A route that has one of these servers uses no others, so a new task gets no request before it has answered a probe.
     answering: BTreeSet<Server>,
-    probing: Option<Receiver<Probed>>,
+    probes: Pool<Key, (Probe, Result<(), Failure>)>,
+    visits: Pool<VisitKey, (Visit, Outcome)>,
     /// HAProxy may not follow what is given.
     is_behind: bool,
     /// When the certificates were last chosen.
@@ -53,7 +55,6 @@ pub struct Entry {
     checked_ms: u64,
     /// The shim shuts down, and closes the listeners at this time.
     close_ms: Option<u64>,
-    wake: Wake,
 }
 
 /// What the daemon has sent, and how far the proxy has followed it.
@@ -65,9 +66,8 @@ pub struct Given {
     keys: Keys,
     applied: Revision,
     gaps: Gaps,
+    outages: Outages,
 }
-
-type Probed = Vec<((Key, Probe), Result<(), Failure>)>;
 
 impl Entry {
     /// `wake` is woken when [`Self::step`] has work.
@@ -85,12 +85,12 @@ impl Entry {
             tasks: BTreeSet::new(),
             down: BTreeSet::new(),
             answering: BTreeSet::new(),
-            probing: None,
+            probes: Pool::new(MAX_PROBES, Some(wake)),
+            visits: Pool::new(MAX_VISITS, None),
             is_behind: false,
             chosen_at: Timestamp::default(),
             checked_ms: 0,
             close_ms: None,
-            wake,
         }
     }
 
@@ -123,6 +123,7 @@ impl Entry {
         self.routes = sites::routes(&plan.sites);
         self.tasks = plan.sites.iter().flat_map(|site| &site.servers).map(|server| server.task).collect();
         self.health.follow(&plan.sites, uptime_ms());
+        self.given.outages.follow(&plan.sites, &self.health.answering(), uptime_ms());
         let mut log = lock(&self.log);
         log.set_sites(&plan.sites);
         log.note_servers(plan.sites.iter().flat_map(|site| &site.servers).map(|it| (it.address, it.task)), uptime_ms());
@@ -134,7 +135,11 @@ impl Entry {
         self.floating.follow(None);
         self.fleet.stop(limit_ms);
         (self.given, self.health, self.routes, self.tasks, self.down) = Default::default();
-        (self.program, self.namespace, self.probing) = (None, None, None);
+        self.program = None;
+        self.namespace = None;
+        self.answering.clear();
+        self.probes.clear();
+        self.visits.clear();
     }
 
     /// Fails the health path, and stops after a moment in which a load balancer can notice that.
@@ -170,6 +175,7 @@ impl Entry {
                 self.check(now_ms);
             }
             self.watch(now_ms);
+            self.start_probes(now_ms);
             self.is_behind |= self.given.gaps.judge(&mut self.routes, &self.health.answering(), now_ms);
             self.follow();
         } else if self.fleet.serving.is_none() {
@@ -215,41 +221,58 @@ impl Entry {
         self.health.judge(now_ms);
     }
 
-    /// Takes in what requests and probes have shown, and starts the next probes.
+    /// Takes in what requests, visits and probes have shown.
     fn watch(&mut self, now_ms: u64) {
+        let Some((_, plan)) = &self.given.plan else { return };
         let signs = lock(&self.log).take_signs();
         self.health.on_signs(&signs, now_ms);
-        match self.probing.as_ref().map(Receiver::try_recv) {
-            Some(Err(TryRecvError::Empty)) => return,
-            Some(Ok(results)) => {
-                results
-                    .into_iter()
-                    .for_each(|((key, probe), result)| self.health.on_probed(key, &probe, result, now_ms));
-                self.health.judge(now_ms);
-            }
-            _ => {}
+        // The samples come first. A page from just before a failed visit must not excuse it.
+        for (address, samples) in &signs.samples {
+            self.given.outages.on_samples(address, samples, now_ms);
         }
-        self.probing = None;
-        let (down, due) = (self.health.down(), self.health.due(now_ms));
+        for (key, (visit, outcome)) in self.visits.take() {
+            self.given.outages.on_visited(&key, &visit, outcome, now_ms);
+            if outcome == Outcome::Closed {
+                self.health.suspect((key.0, visit.scheme), now_ms);
+            }
+        }
+        let results = self.probes.take();
+        for (key, (probe, result)) in &results {
+            self.health.on_probed(*key, probe, *result, now_ms);
+        }
+        if !results.is_empty() {
+            self.health.judge(now_ms);
+        }
+        let down = self.health.down();
         self.is_behind |= down != self.down;
         self.down = down;
         let answering = self.health.answering();
-        self.is_behind |= answering != self.answering;
-        self.answering = answering;
-        let can_dial =
-            self.fleet.serving.is_some() && self.namespace.as_ref().is_some_and(|it| it.place != Place::Nowhere);
-        if let Some((_, plan)) = self.given.plan.as_ref().filter(|_| can_dial && !due.is_empty()) {
-            let ((sender, receiver), wake, namespace) =
-                (crossbeam_channel::bounded(1), self.wake.clone(), plan.namespace.clone());
-            let run = move || {
-                let probes = Vec::from_iter(due.iter().map(|(_, probe)| probe.clone()));
-                let results: Probed = due.into_iter().zip(probe::run_all(&probes, namespace.as_deref())).collect();
-                if !results.is_empty() && sender.send(results).is_ok() {
-                    wake.wake();
-                }
-            };
-            // Without a thread the probes stay due.
-            self.probing = thread::spawn("https-probes", run).ok().map(|_| receiver);
+        if answering != self.answering {
+            self.given.outages.follow(&plan.sites, &answering, now_ms);
+            self.answering = answering;
+            self.is_behind = true;
+        }
+    }
+
+    /// Starts the probes and visits that are due.
+    fn start_probes(&mut self, now_ms: u64) {
+        let Some((_, plan)) = &self.given.plan else { return };
+        if self.fleet.serving.is_none() || self.namespace.as_ref().is_none_or(|it| it.place == Place::Nowhere) {
+            return;
+        }
+        let namespace = plan.namespace.as_deref();
+        for (key, probe) in self.health.due(now_ms) {
+            self.probes.start(key, namespace, move || {
+                let result = probe.run();
+                (probe, result)
+            });
+        }
+        for (key, visit) in self.given.outages.due(self.visits.running(), now_ms) {
+            let address = key.0.address;
+            self.visits.start(key, namespace, move || {
+                let outcome = visit.run(address);
+                (visit, outcome)
+            });
         }
     }
 
@@ -296,6 +319,7 @@ impl Entry {
         };
         let fault = program.and_then(Result::err).cloned().or_else(|| self.fleet.fault());
         let servers = self.fleet.all().flat_map(Generation::servers);
+        let now_ms = uptime_ms();
         let report = EntryReport {
             node: plan.map(|(_, plan)| plan.node).unwrap_or_default(),
             applied: self.given.applied,
@@ -308,6 +332,9 @@ impl Entry {
             refused_certificates: self.given.keys.refusals(),
             floating: self.floating.state(),
             probes: self.health.results(),
+            failing_routes: self.given.outages.failing(now_ms),
+            excused_routes: self.given.outages.excused(now_ms),
+            unchecked_routes: self.given.outages.unchecked(now_ms),
         };
         Status { plan_id: plan.map(|(id, _)| *id), certificates_id: self.given.certificates_id, report }
     }

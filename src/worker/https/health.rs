@@ -1,6 +1,6 @@
 //! Decides which servers to probe, which to leave out, and which faults to report. It reads no clock and does no I/O.
 //!
-//! A server is probed when it is new, while it fails, and when requests cast doubt on it. One that answers its requests is not.
+//! A server is probed when it is new, while it fails, and when requests or a visit cast doubt on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -34,6 +34,10 @@ struct Watch {
     is_proven: bool,
     /// It has been proven once. Unlike `is_proven`, no bad response takes that back.
     has_answered: bool,
+    /// It has answered a probe's own request. Some servers answer only the requests of their visitors.
+    answers_probes: bool,
+    /// It has closed a visit's connection. A connect proves nothing then, because a relay accepts for a task that does not.
+    is_suspected: bool,
     /// The last one, and the time of the first in a row.
     failure: Option<(Failure, u64)>,
     due_ms: Option<u64>,
@@ -65,38 +69,54 @@ impl Health {
         self.judge(now_ms);
     }
 
-    /// The probes that have waited longest.
+    /// Returns the probes that have waited longest. New servers have a share of their own, because deploys wait for them.
     pub fn due(&self, now_ms: u64) -> Vec<(Key, Probe)> {
         let mut due =
             Vec::from_iter(self.watches.iter().filter(|(_, watch)| watch.due_ms.is_some_and(|due| due <= now_ms)));
         due.sort_by_key(|(_, watch)| watch.due_ms);
         let probe = |(key, watch): (&Key, &Watch)| {
-            let host = (!watch.is_proven).then(|| watch.host.clone());
+            let host = (!watch.is_proven || watch.is_suspected).then(|| watch.host.clone());
             let is_patient = matches!(watch.failure, Some((Failure::Silent, _)));
             (*key, Probe { address: key.0.address, scheme: key.1, host, path: watch.path.clone(), is_patient })
         };
-        due.into_iter().take(MAX_PROBES).map(probe).collect()
+        let is_new = |watch: &Watch| {
+            !watch.has_answered && watch.failure.is_none_or(|(_, since_ms)| now_ms < since_ms + START_MS)
+        };
+        let (new, old): (Vec<_>, Vec<_>) = due.into_iter().partition(|(_, watch)| is_new(watch));
+        new.into_iter().take(MAX_PROBES / 2).chain(old.into_iter().take(MAX_PROBES / 2)).map(probe).collect()
     }
 
     pub fn on_probed(&mut self, key: Key, probe: &Probe, result: Result<(), Failure>, now_ms: u64) {
         let Some(watch) = self.watches.get_mut(&key) else { return };
+        watch.answers_probes |= result.is_ok() && probe.host.is_some();
         // A server that has answered before is only slow, which is no fault of the route.
         let result = if watch.has_answered && result == Err(Failure::Silent) { Ok(()) } else { result };
         let since_ms = watch.failure.map_or(now_ms, |(_, since_ms)| since_ms);
         (watch.failure, watch.probed_ms) = (result.err().map(|failure| (failure, since_ms)), now_ms);
         watch.is_proven |= result.is_ok() && probe.host.is_some();
         watch.has_answered |= watch.is_proven;
+        watch.is_suspected &= result.is_err();
         let is_starting = !watch.has_answered && matches!(result, Err(Failure::Refused | Failure::Closed));
         // A task does not notice a connect that fails, but logs what it cannot read.
         let longest_ms = if is_starting && now_ms < since_ms + START_MS {
             250
         } else if watch.is_down() {
             1000
+        } else if watch.is_suspected {
+            DOUBT_PAUSE_MS
         } else {
             10_000
         };
         watch.due_ms =
             (result.is_err() || !watch.is_proven).then(|| now_ms + (now_ms - since_ms).clamp(250, longest_ms));
+    }
+
+    /// Has a server probed that has refused or closed the connection of a visit.
+    pub fn suspect(&mut self, key: Key, now_ms: u64) {
+        if let Some(watch) = self.watches.get_mut(&key) {
+            watch.is_suspected = watch.answers_probes;
+            watch.doubt(now_ms);
+        }
     }
 
     pub fn on_signs(&mut self, signs: &Signs, now_ms: u64) {
@@ -240,7 +260,7 @@ impl Watch {
 }
 
 /// Each is a thread.
-const MAX_PROBES: usize = 32;
+pub const MAX_PROBES: usize = 64;
 /// A report has a limited size.
 const MAX_UNPROVEN: usize = 100;
 /// This is less than the backends that one service can have, so a report never lacks a task because of that limit.

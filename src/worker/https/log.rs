@@ -15,6 +15,7 @@ use std::time::Duration;
 use rustix::event::PollFlags;
 use rustix::net::{RecvFlags, sockopt};
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::protocol::Site;
 use crate::base::sys::mutex::lock;
@@ -46,6 +47,28 @@ pub struct Signs {
     pub misbehaved: BTreeSet<SocketAddr>,
     /// The routes that have had a request, each with whether a connect has failed.
     pub routes: BTreeMap<String, bool>,
+    /// The first few responses of each route.
+    pub samples: BTreeMap<String, Vec<Sample>>,
+}
+
+/// Describes the response to a request that has reached a task.
+#[derive(Clone, Copy, Debug)]
+pub struct Sample {
+    pub task: ObjectId,
+    /// A hash of the method and the path.
+    pub request: u64,
+    /// The path names a file that a web server can send without its application.
+    pub is_static: bool,
+    pub status: u16,
+}
+
+impl Sample {
+    pub fn new(task: ObjectId, method: &str, path: &str, status: u16) -> Self {
+        let request = xxh3_64_with_seed(path.as_bytes(), xxh3_64(method.as_bytes()));
+        let extension = path.rsplit_once('.').map_or("", |(_, extension)| extension);
+        let is_static = STATIC_EXTENSIONS.split(' ').any(|known| known.eq_ignore_ascii_case(extension));
+        Self { task, request, is_static, status }
+    }
 }
 
 impl Log {
@@ -104,6 +127,7 @@ impl Log {
         let (method, host, path) = (text(), text(), text());
         let (status, duration_ms) =
             (status.filter(|it| (100..600).contains(it)).unwrap_or(0), duration_ms.unwrap_or(0));
+        let task = server.and_then(|server| self.tasks.get(&server)).map(|(task, _)| *task);
         if let Some((route, traffic)) = route.and_then(|route| Some((route, self.traffic.get_mut(route)?))) {
             let latency_ms = head_ms.map_or(duration_ms, |ms| ms.saturating_add(connect_ms.unwrap_or(0)));
             if status != 0 {
@@ -114,6 +138,18 @@ impl Log {
             let has_failed = retries != "0" || matches!(end, "SC" | "sC");
             if has_failed || !self.signs.routes.contains_key(route) {
                 self.signs.routes.insert(route.to_owned(), has_failed);
+            }
+            // A stream is logged at its end, when its status says nothing about the present.
+            let is_recent = duration_ms.saturating_sub(latency_ms) < STREAM_MS;
+            let has_room = self.signs.samples.get(route).is_none_or(|samples| samples.len() < MAX_SAMPLES);
+            let is_response = head_ms.is_some() || matches!(end, "SH" | "PH" | "sH");
+            if let Some(task) = task
+                && is_response
+                && is_recent
+                && has_room
+            {
+                let sample = Sample::new(task, &method, &path, status as u16);
+                self.signs.samples.entry(route.to_owned()).or_default().push(sample);
             }
         }
         match end {
@@ -135,7 +171,7 @@ impl Log {
             bytes: bytes.unwrap_or(0),
             duration_ms,
             route: route.map(str::to_owned),
-            task: server.and_then(|server| self.tasks.get(&server)).map(|(task, _)| *task),
+            task,
             error: error(end, status, port.is_some_and(|port| port != 0)).map(str::to_owned),
         });
         self.next += 1;
@@ -228,6 +264,10 @@ impl Drop for Reader {
     }
 }
 
+const STATIC_EXTENSIONS: &str = "avif css eot gif htm html ico jpeg jpg js map mjs mp3 mp4 otf pdf png svg ttf txt webm webmanifest webp woff woff2 xml zip";
+const STREAM_MS: u64 = 5000;
+/// The signs are taken several times a second, with at most this many samples for a route.
+const MAX_SAMPLES: usize = 32;
 const MAX_LINES: usize = 2000;
 const BATCH_LINES: usize = 512;
 /// About 10,000 lines. It is used only while they wait.

@@ -29,7 +29,11 @@
 //! | `ports` | the listeners, and who else has their ports |
 //! | `log` | counts and the access log |
 //! | `probe` | tries a server |
+//! | `visit` | requests a page of a server |
+//! | `pool` | the threads of probes and visits |
 //! | `health` | which servers are probed or left out, and their faults |
+//! | `visitors` | what the requests of a route say about it |
+//! | `outages` | which routes are visited, and which hang or answer with errors |
 //! | `gaps` | which routes hold their requests |
 //! | `fleet` | when a generation starts and ends |
 //! | `entry` | the daemon's requests, and the report |
@@ -49,6 +53,8 @@ mod handover;
 mod health;
 mod keys;
 mod log;
+mod outages;
+mod pool;
 mod ports;
 mod probe;
 mod program;
@@ -59,6 +65,8 @@ mod slots;
 mod table;
 #[cfg(test)]
 mod tests;
+mod visit;
+mod visitors;
 mod waiting;
 
 pub use run::Https;

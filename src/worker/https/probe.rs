@@ -2,11 +2,9 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
 use std::time::Duration;
 
 use crate::base::types::workload::https::route::Scheme;
-use crate::worker::linux::net::in_namespace;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
@@ -29,21 +27,6 @@ pub enum Failure {
     /// It accepts and closes, as a relay does whose own connect is refused.
     Closed,
     WrongScheme,
-}
-
-/// One result for each probe, all at once. Empty if the namespace cannot be entered.
-pub fn run_all(probes: &[Probe], namespace: Option<&Path>) -> Vec<Result<(), Failure>> {
-    let all = || {
-        std::thread::scope(|scope| {
-            let builder = || std::thread::Builder::new().name("https-probe".to_owned());
-            let threads = Vec::from_iter(probes.iter().map(|probe| builder().spawn_scoped(scope, || probe.run())));
-            Vec::from_iter(threads.into_iter().map_while(|thread| thread.ok()?.join().ok()))
-        })
-    };
-    match namespace {
-        Some(path) => in_namespace(path, || Ok(all())).unwrap_or_default(),
-        None => all(),
-    }
 }
 
 impl Probe {
@@ -82,7 +65,7 @@ impl Probe {
         let greeting = match scheme {
             Scheme::Http => request("HEAD", PATH, host),
             Scheme::Https => client_hello(host).unwrap_or_default(),
-            Scheme::H2c => b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec(),
+            Scheme::H2c => H2_PREFACE.to_vec(),
         };
         self.exchange(&greeting)
     }
@@ -125,8 +108,9 @@ fn client_hello(host: &str) -> Option<Vec<u8>> {
     Some(hello)
 }
 
-const PATH: &str = "/.well-known/skep/probe";
+/// A client of HTTP/2 begins with these bytes, which end in empty settings (RFC 9113, section 3.4).
+pub const H2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+pub const PATH: &str = "/.well-known/skep/probe";
 /// Long enough for one lost packet.
-const PATIENCE: Duration = Duration::from_millis(1500);
-/// The next probes of all other servers wait for as long.
+pub const PATIENCE: Duration = Duration::from_millis(1500);
 const LONG_PATIENCE: Duration = Duration::from_secs(5);

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::types::workload::https::certificate::Certificate;
 use crate::base::types::workload::https::entry::{AccessPage, EntryConfig, EntryReport, Traffic};
-use crate::base::types::workload::https::route::{BasicUser, HttpRoute, Outlook};
+use crate::base::types::workload::https::route::{BasicUser, HttpRoute, Outlook, ProbePath};
 use crate::base::types::{NodeId, ObjectId, Revision};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -66,6 +66,7 @@ pub struct Site {
     pub users: Vec<BasicUser>,
     pub servers: Vec<Server>,
     pub outlook: Outlook,
+    pub probe: ProbePath,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -165,7 +165,7 @@ pub fn is_host(host: &str) -> bool {
     host.len() <= 255 && consists_of(name, "-._") && !name.bytes().any(|byte| byte.is_ascii_uppercase())
 }
 
-fn is_path(path: &str) -> bool {
+pub fn is_path(path: &str) -> bool {
     let is_segment = |segment: &str| consists_of(segment, "-._~@:+") && segment != "." && segment != "..";
     path.is_empty() || path.len() <= 1024 && path.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_segment))
 }

@@ -19,10 +19,11 @@ use super::program::{Program, ProgramFile};
 use super::protocol::{Server, Site};
 use super::sites::{Map, routes};
 use super::table::Table;
+use super::visit::{Outcome, Visit};
 use crate::base::types::object::Sensitive;
 use crate::base::types::workload::https::certificate::{Certificate, Source};
 use crate::base::types::workload::https::entry::{BackendFault, EntryConfig};
-use crate::base::types::workload::https::route::{BasicUser, HttpRoute, Scheme, Target};
+use crate::base::types::workload::https::route::{BasicUser, HttpRoute, ProbePath, Scheme, Target};
 use crate::base::types::{ObjectId, Timestamp};
 
 fn server(port: u16) -> Server {
@@ -256,6 +257,41 @@ fn serve(answer: fn(&[u8]) -> Vec<u8>) -> SocketAddr {
 fn echo(request: &[u8]) -> Vec<u8> {
     [format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", request.len()).as_bytes(), request]
         .concat()
+}
+
+#[test]
+fn a_visit_has_the_headers_of_the_proxy_and_takes_only_a_server_error_for_one() {
+    let address = serve(|request| {
+        let request = String::from_utf8_lossy(request);
+        let is_forwarded = request.contains("\r\nx-forwarded-proto: https\r\n");
+        let status = if is_forwarded { request.get(5..8).unwrap_or_default() } else { "301" };
+        format!("HTTP/1.1 {status} \r\n\r\n").into_bytes()
+    });
+    let check = |label: &str| {
+        let site = Site { probe: ProbePath::parse(label).unwrap(), ..site("a.test", &[]) };
+        Visit::of(&site).unwrap().run(address)
+    };
+    assert_eq!(["/200", "/401", "/404", "/501", "off"].map(check), [Outcome::Works; 5]);
+    assert_eq!(["/500", "/503"].map(check), [Outcome::ServerError; 2]);
+    assert_eq!(check("/junk"), Outcome::Closed);
+    for label in ["", "health", "/a b", "/a\r\nx:y", "/a#b"] {
+        assert!(ProbePath::parse(label).is_err(), "{label:?}");
+    }
+}
+
+#[test]
+fn a_closed_visit_changes_the_report_only_if_the_probe_fails_too() {
+    let mut health = Health::default();
+    health.follow(&[site("a.test", &[1])], 0);
+    probe(&mut health, 0..10, |_| Ok(()));
+    health.suspect((server(1), Scheme::Http), 10_000);
+    assert!(health.unproven().is_empty() && health.due(10_000)[0].1.host.is_some());
+    assert_eq!(probe(&mut health, 10..20, |_| Ok(())), 1);
+    health.suspect((server(1), Scheme::Http), 20_000);
+    probe(&mut health, 20..25, |_| Err(Failure::Closed));
+    assert_eq!(health.faults.len(), 1);
+    probe(&mut health, 25..28, |_| Ok(()));
+    assert!(health.faults.is_empty());
 }
 
 #[test]

@@ -214,7 +214,7 @@ impl Runner {
             report.applied = plan.revision;
         }
         let mut results = report.probes.iter().flatten().flat_map(|(_, ports)| ports.values());
-        let is_probing = results.any(|result| *result == ProbeResult::Pending);
+        let is_probing = results.any(|result| *result == ProbeResult::Pending) || !report.unchecked_routes.is_empty();
         let is_settled = report.fault.is_some() || !may_be_outdated && report.busy.is_empty() && !is_probing;
         self.note(Some(report), (!may_be_outdated).then_some(plan.namespace.is_some()));
         if is_settled { INTERVAL } else { BUSY_INTERVAL }
@@ -291,6 +291,7 @@ fn site(service: &ServiceRoutes, route: &HttpRoute, address: &impl Fn(&Backend) 
         route: route.clone(),
         service: service.service,
         outlook: service.outlook,
+        probe: service.probe.clone(),
         service_name: service.service_name.clone(),
         users: route.auth_secret.as_ref().and_then(|name| service.users.get(name)).cloned().unwrap_or_default(),
         servers: backends.filter_map(|it| Some(Server { task: it.task, address: address(it)? })).collect(),

@@ -39,6 +39,20 @@ table! {
         page: Some("guides/https.md#routes"),
     };
 
+    PROBE: route::ProbePath = Label {
+        key: "skep.probe",
+        reader: Reader::new(route::ProbePath::parse, route::ProbePath::default),
+        level: 6,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "PATH|off",
+        example: "/healthz",
+        default: "the path of each route",
+        help: "Entry nodes request this path regularly, to learn whether the routes work. With `off` they only connect.",
+        set_by: None,
+        page: Some("guides/https.md#how-sites-are-watched"),
+    };
+
     DISCONNECT_WAIT: u64 = Label {
         key: "skep.disconnect.wait",
         reader: Reader::new(duration::label_ms, || 0),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Converter, refused_at, undeclared};
-use crate::base::types::labels::CONCURRENT_VOLUMES;
+use crate::base::types::labels::{CONCURRENT_VOLUMES, PROBE};
 use crate::base::types::object::{Runtime, ServiceSpec};
 use crate::base::types::workload::https::route;
 use crate::base::types::{Kind, Status};
@@ -12,7 +12,7 @@ use crate::manager::https::users;
 
 impl Converter<'_> {
     /// Takes the routes among the container's labels for the service's, and gives each `auth=` the name that its secret has in
-    /// the swarm. `skep.volumes.concurrent` may stand beside the route that it spares a gap. Call it before the spec is checked.
+    /// the swarm. `skep.volumes.concurrent` and `skep.probe` may stand beside their route. Call it before the spec is checked.
     pub(super) fn routes(&mut self, service: &Node, spec: &mut ServiceSpec) -> Result<(), Status> {
         let labels = &mut spec.annotations.labels;
         let place = |key: &str| {
@@ -23,8 +23,10 @@ impl Converter<'_> {
             let (routes, others): (BTreeMap<_, _>, _) =
                 std::mem::take(&mut container.labels).into_iter().partition(|(key, _)| route::name_in(key).is_some());
             container.labels = others;
-            if !labels.contains_key(CONCURRENT_VOLUMES.key) {
-                labels.extend(container.labels.remove_entry(CONCURRENT_VOLUMES.key));
+            for key in [CONCURRENT_VOLUMES.key, PROBE.key] {
+                if !labels.contains_key(key) {
+                    labels.extend(container.labels.remove_entry(key));
+                }
             }
             for (key, text) in routes {
                 if labels.insert(key.clone(), text.clone()).is_some_and(|other| other != text) {

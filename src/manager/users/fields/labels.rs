@@ -70,6 +70,7 @@ const FREE: &[&Label] = &[
     &DRAIN,
     &KEEPS_UNHEALTHY,
     &PINNED_BY_SWARM,
+    &PROBE,
     &PROXY_PROTOCOL,
     &RUN_AT_CREATION,
     &SCHEDULE,

@@ -51,6 +51,26 @@ pub struct EntryReport {
     /// What the probe has found of each backend. `None` if the node is too old to say, or has more backends than a report holds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub probes: Option<Probes>,
+    /// The routes that fail although their tasks take connections, by service and address.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failing_routes: Vec<(ObjectId, String, RouteFault)>,
+    /// The addresses of the routes whose probed path fails, while the requests of this node's visitors have worked.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excused_routes: Vec<String>,
+    /// The addresses of the routes whose new tasks are being asked for the probed path. None stays for more than seconds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unchecked_routes: Vec<String>,
+}
+
+/// Says how a route fails whose tasks take connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RouteFault {
+    /// The tasks send no answer.
+    Silent,
+    /// Nearly all requests get a status of 500 or more.
+    #[serde(other)]
+    ServerErrors,
 }
 
 /// The results of one entry node, by task and by the port of the routes.

@@ -141,6 +141,39 @@ pub struct ServiceRoutes {
     pub backends: BTreeMap<u16, Vec<Backend>>,
     #[serde(skip_serializing_if = "Outlook::is_unchanged")]
     pub outlook: Outlook,
+    #[serde(skip_serializing_if = "ProbePath::is_default")]
+    pub probe: ProbePath,
+}
+
+/// Says what the entry nodes request regularly, to learn whether a route works. It is the value of `skep.probe`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProbePath {
+    /// They request the route's own path.
+    #[default]
+    Root,
+    /// The tasks get this path as it is, with its query.
+    Named(String),
+    /// They only connect.
+    Off,
+}
+
+impl ProbePath {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        if text == "off" {
+            Ok(Self::Off)
+        } else if !text.starts_with('/') {
+            Err(format!("{text:.60?} is neither off nor a path that begins with a slash"))
+        } else if text.len() > 256 || !text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
+            Err("the path must have at most 256 printable ASCII characters, and no space or #".to_owned())
+        } else {
+            Ok(Self::Named(text.to_owned()))
+        }
+    }
+
+    fn is_default(&self) -> bool {
+        *self == Self::Root
+    }
 }
 
 /// What is about to happen to the backends of a service. It tells an entry node whether a request should wait for one.

@@ -97,6 +97,9 @@ pub struct RouteStatus {
     /// The entry nodes that serve have seen the service and its ready tasks as they are. A change that concerns no route does
     /// not reach them, so this may stay false.
     pub is_applied: bool,
+    /// An entry node is about to learn with which status the new tasks answer.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unchecked: bool,
     /// The one that is served.
     pub certificate: Option<ServedCertificate>,
     /// The gravest first.

@@ -1,0 +1,256 @@
+//! Decides when each route is visited, and which routes hang or answer with errors. It reads no clock and does no I/O.
+//!
+//! A route's servers take turns. When the outcome of one changes, all are visited, and the route fails only if all of them do.
+//! Outcomes belong to servers, so the fault of an old version ends with the first task of a new one.
+//!
+//! Not here: servers that take no connections (`health`). No fault of this module changes where a request goes.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::log::Sample;
+use super::protocol::{Server, Site};
+use super::visit::{Outcome, SILENCE_MS, Visit, is_server_error};
+use super::visitors::{MANY_ERRORS, Visitors};
+use crate::base::types::ObjectId;
+use crate::base::types::workload::https::entry::RouteFault;
+
+/// The next shim inherits what has worked on each route, and visits the servers anew.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outages {
+    routes: BTreeMap<String, Watch>,
+}
+
+/// Names a server and the address of a route.
+pub type VisitKey = (Server, String);
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Watch {
+    service: ObjectId,
+    visit: Visit,
+    visitors: Visitors,
+    /// A visit has worked once, with any version.
+    has_worked: bool,
+    /// When a visitor last got a page although the visits fail.
+    excused_ms: Option<u64>,
+    /// When a visitor last got a page.
+    served_ms: Option<u64>,
+    /// The server errors that visitors have had since then.
+    errors: u32,
+    interval_ms: u64,
+    due_ms: u64,
+    #[serde(skip)]
+    servers: BTreeMap<Server, Seen>,
+}
+
+/// Holds what the visits have found of one server.
+#[derive(Default)]
+struct Seen {
+    outcome: Option<Outcome>,
+    /// The number of visits in a row with that outcome.
+    count: u32,
+    has_worked: bool,
+    /// When it was last visited, or else added.
+    at_ms: u64,
+    /// When it is visited out of turn.
+    due_ms: Option<u64>,
+}
+
+impl Outages {
+    /// Only the servers that are `answering` are visited.
+    pub fn follow(&mut self, sites: &[Site], answering: &BTreeSet<Server>, now_ms: u64) {
+        let mut route_counts = BTreeMap::<ObjectId, u64>::new();
+        for site in sites {
+            *route_counts.entry(site.service).or_default() += 1;
+        }
+        let shortest_ms = INTERVAL_MS.max(sites.len() as u64 * NODE_PAUSE_MS);
+        let mut before = std::mem::take(&mut self.routes);
+        for site in sites {
+            let Some(visit) = Visit::of(site) else { continue };
+            let address = site.route.address();
+            let known = before.remove(&address).filter(|watch| watch.service == site.service && watch.visit == visit);
+            let mut watch = known.unwrap_or_else(|| Watch { service: site.service, visit, ..Watch::default() });
+            watch.interval_ms = shortest_ms.max(route_counts[&site.service] * SERVICE_PAUSE_MS);
+            let servers: BTreeSet<Server> =
+                site.servers.iter().copied().filter(|server| answering.contains(server)).collect();
+            if !watch.servers.keys().eq(&servers) {
+                watch.visitors.forget_errors();
+            }
+            watch.servers.retain(|server, _| servers.contains(server));
+            for server in servers {
+                watch.servers.entry(server).or_insert_with(|| Seen {
+                    at_ms: now_ms,
+                    due_ms: Some(now_ms),
+                    ..Seen::default()
+                });
+            }
+            self.routes.insert(address, watch);
+        }
+    }
+
+    /// Returns the visits to start. Some threads are kept for new servers, because a deploy waits for their outcome.
+    pub fn due(&self, running: &BTreeSet<VisitKey>, now_ms: u64) -> Vec<(VisitKey, Visit)> {
+        let mut waiting = BTreeSet::new();
+        for (address, watch) in &self.routes {
+            let next = watch.servers.iter().min_by_key(|(_, seen)| seen.at_ms).map(|(server, _)| server);
+            for (server, seen) in &watch.servers {
+                let turn_ms = if next == Some(server) { watch.due_ms } else { u64::MAX };
+                let due_ms = seen.due_ms.unwrap_or(turn_ms);
+                if due_ms <= now_ms {
+                    waiting.insert((seen.outcome.is_some(), due_ms, *server, address));
+                }
+            }
+        }
+        let mut busy = running.clone();
+        let mut due = Vec::new();
+        for (is_known, _, server, address) in waiting {
+            let limit = if is_known { MAX_VISITS * 3 / 4 } else { MAX_VISITS };
+            if busy.len() >= limit {
+                break;
+            }
+            let key = (server, address.clone());
+            let of_server = busy.iter().filter(|(other, _)| *other == server).count();
+            if of_server < MAX_VISITS_OF_SERVER && busy.insert(key.clone()) {
+                due.push((key, self.routes[address].visit.clone()));
+            }
+        }
+        due
+    }
+
+    pub fn on_visited(&mut self, (server, address): &VisitKey, visit: &Visit, outcome: Outcome, now_ms: u64) {
+        let Some(watch) = self.routes.get_mut(address).filter(|watch| watch.visit == *visit) else { return };
+        let Some(seen) = watch.servers.get_mut(server) else { return };
+        let has_changed = seen.outcome.replace(outcome).is_some_and(|before| before != outcome);
+        seen.count = if has_changed { 1 } else { seen.count.saturating_add(1) };
+        seen.at_ms = now_ms;
+        seen.due_ms = (outcome == Outcome::ServerError && seen.count < FAILED_VISITS).then_some(now_ms + RETRY_MS);
+        watch.due_ms = now_ms + watch.interval_ms;
+        if outcome == Outcome::Works {
+            seen.has_worked = true;
+            watch.has_worked = true;
+            watch.excused_ms = None;
+        }
+        if has_changed {
+            for other in watch.servers.values_mut().filter(|other| other.outcome != Some(outcome)) {
+                other.due_ms.get_or_insert(now_ms + RETRY_MS);
+            }
+        }
+    }
+
+    pub fn on_samples(&mut self, address: &str, samples: &[Sample], now_ms: u64) {
+        let Some(watch) = self.routes.get_mut(address) else { return };
+        for sample in samples {
+            watch.on_sample(sample, now_ms);
+        }
+    }
+
+    /// Returns the routes that fail. If a report cannot hold all, the first of each service has precedence.
+    pub fn failing(&self, now_ms: u64) -> Vec<(ObjectId, String, RouteFault)> {
+        let failing = self
+            .routes
+            .iter()
+            .filter_map(|(address, watch)| Some((watch.service, address.clone(), watch.fault(now_ms)?)));
+        let mut services = BTreeSet::new();
+        let (first, further): (Vec<_>, Vec<_>) = failing.partition(|(service, ..)| services.insert(*service));
+        let mut bytes = 0;
+        let fitting = first.into_iter().chain(further).take_while(|(_, address, _)| {
+            bytes += address.len() + FAULT_BYTES;
+            bytes <= MAX_FAILING_BYTES
+        });
+        fitting.collect()
+    }
+
+    /// Returns the routes whose visits fail although their visitors get pages. Entry nodes without visitors cannot know that.
+    pub fn excused(&self, now_ms: u64) -> Vec<String> {
+        self.addresses(|watch| watch.is_excused(now_ms))
+    }
+
+    /// Returns the routes whose state depends on a first visit that has just begun.
+    pub fn unchecked(&self, now_ms: u64) -> Vec<String> {
+        self.addresses(|watch| {
+            let is_awaited = |seen: &Seen| seen.outcome.is_none() && now_ms < seen.at_ms + FIRST_VISIT_MS;
+            watch.servers.values().any(is_awaited)
+                && watch.servers.values().all(|seen| seen.outcome != Some(Outcome::Works))
+        })
+    }
+
+    fn addresses(&self, is_listed: impl Fn(&Watch) -> bool) -> Vec<String> {
+        let listed = self.routes.iter().filter(|(_, watch)| is_listed(watch)).map(|(address, _)| address.clone());
+        let mut bytes = 0;
+        let fitting = listed.take_while(|address| {
+            bytes += address.len();
+            bytes <= MAX_LIST_BYTES
+        });
+        fitting.collect()
+    }
+}
+
+impl Watch {
+    fn on_sample(&mut self, sample: &Sample, now_ms: u64) {
+        let Some((_, seen)) = self.servers.iter().find(|(server, _)| server.task == sample.task) else { return };
+        self.visitors.on_sample(sample, now_ms);
+        // A web server sends files, redirects and 404 without its application.
+        if matches!(sample.status, 100..300 | 304) && !sample.is_static {
+            self.served_ms = Some(now_ms);
+            self.errors = 0;
+            if matches!(seen.outcome, Some(Outcome::ServerError | Outcome::Stalled)) {
+                self.excused_ms = Some(now_ms);
+            }
+        } else if is_server_error(sample.status) {
+            self.errors = self.errors.saturating_add(1);
+        }
+    }
+
+    /// A path that has never worked is no page of the site, so its excuse lasts. The path that the user has named has none.
+    fn is_excused(&self, now_ms: u64) -> bool {
+        let lasts = |since_ms: u64| !self.has_worked || now_ms < since_ms + EXCUSE_MS && self.errors < MANY_ERRORS;
+        !self.visit.is_named && self.excused_ms.is_some_and(lasts)
+    }
+
+    fn fault(&self, now_ms: u64) -> Option<RouteFault> {
+        if self.visitors.are_failing(now_ms) {
+            return Some(RouteFault::ServerErrors);
+        }
+        let is_served = self.served_ms.is_some_and(|served_ms| now_ms < served_ms + SILENCE_MS);
+        let mut fault = None;
+        for seen in self.servers.values() {
+            match seen.outcome? {
+                Outcome::Closed => {}
+                Outcome::Silent if !is_served => fault = Some(RouteFault::Silent),
+                _ if self.is_excused(now_ms) => return None,
+                // A page that has never come may be a long poll.
+                Outcome::Stalled if self.has_worked || self.visit.is_named => fault = Some(RouteFault::Silent),
+                Outcome::ServerError if !seen.has_worked || seen.count >= FAILED_VISITS => {
+                    fault = Some(RouteFault::ServerErrors)
+                }
+                _ => return None,
+            }
+        }
+        fault
+    }
+}
+
+/// With the 3 s for which `health` watches a refusal, a server that stops listening is noticed within about 10 s.
+const INTERVAL_MS: u64 = 7000;
+/// On average, the regular visits of a node are at least this far apart.
+const NODE_PAUSE_MS: u64 = 50;
+/// The same holds for the visits to one service.
+const SERVICE_PAUSE_MS: u64 = 1000;
+const RETRY_MS: u64 = 1000;
+const FAILED_VISITS: u32 = 3;
+const FIRST_VISIT_MS: u64 = 3000;
+const EXCUSE_MS: u64 = 120_000;
+/// Each is a thread.
+pub const MAX_VISITS: usize = 64;
+const MAX_VISITS_OF_SERVER: usize = 4;
+/// A report has at most 256 KiB, and the results of the probes need their share.
+const MAX_FAILING_BYTES: usize = 64 << 10;
+const MAX_LIST_BYTES: usize = 8 << 10;
+/// The JSON of a failing route has at most this size, without its address.
+const FAULT_BYTES: usize = 56;

@@ -1,0 +1,135 @@
+use super::Outcome::{Closed, ServerError, Silent, Stalled, Works};
+use super::*;
+use crate::base::types::workload::https::route::ProbePath;
+
+const ERRORS: Option<RouteFault> = Some(RouteFault::ServerErrors);
+const SILENT: Option<RouteFault> = Some(RouteFault::Silent);
+
+#[derive(Default)]
+struct Node {
+    outages: Outages,
+    sites: Vec<Site>,
+    now_ms: u64,
+    visits: usize,
+}
+
+impl Node {
+    fn with(sites: Vec<Site>) -> Self {
+        let mut node = Self::default();
+        node.deploy(sites);
+        node
+    }
+
+    fn deploy(&mut self, sites: Vec<Site>) {
+        let answering: BTreeSet<Server> = sites.iter().flat_map(|site| site.servers.clone()).collect();
+        self.outages.follow(&sites, &answering, self.now_ms);
+        self.sites = sites;
+    }
+
+    /// Lets time pass, and returns the fault. In each second the first server gets all `requests`: a method, a path and a status.
+    fn run(
+        &mut self,
+        seconds: u64,
+        outcome: impl Fn(u16) -> Outcome,
+        requests: &[(&str, &str, u16)],
+    ) -> Option<RouteFault> {
+        let site = &self.sites[0];
+        for _ in 0..seconds {
+            self.now_ms += 1000;
+            for (key, visit) in self.outages.due(&BTreeSet::new(), self.now_ms) {
+                self.outages.on_visited(&key, &visit, outcome(key.0.address.port()), self.now_ms);
+                self.visits += 1;
+            }
+            for &(method, path, status) in requests {
+                let sample = Sample::new(site.servers[0].task, method, path, status);
+                self.outages.on_samples(&site.route.host, &[sample], self.now_ms);
+            }
+        }
+        self.outages.failing(self.now_ms).first().map(|(_, _, fault)| *fault)
+    }
+}
+
+fn site(number: u16, ports: &[u16]) -> Site {
+    let server = |&port: &u16| Server { task: ObjectId(port.into()), address: ([10, 0, 0, 1], port).into() };
+    let mut site =
+        Site { service: ObjectId(number.into()), servers: ports.iter().map(server).collect(), ..Site::default() };
+    site.route.host = format!("site-{number}.test");
+    site
+}
+
+#[test]
+fn an_idle_route_fails_with_its_last_server_and_recovers_without_visitors() {
+    for (outcome, fault) in [(ServerError, ERRORS), (Silent, SILENT), (Stalled, SILENT), (Closed, None)] {
+        let mut node = Node::with(vec![site(0, &[1, 2, 3])]);
+        assert_eq!(node.run(60, |_| Works, &[]), None);
+        assert_eq!(node.run(12, |_| outcome, &[]), fault);
+        assert_eq!(node.run(7, |_| Works, &[]), None);
+        assert_eq!(node.run(60, |port| if port == 2 { Works } else { outcome }, &[]), None);
+    }
+}
+
+#[test]
+fn a_crawler_and_one_broken_page_are_no_outage() {
+    let mut node = Node::with(vec![site(0, &[1])]);
+    node.run(1, |_| Works, &[("GET", "/", 200), ("GET", "/cart", 200)]);
+    assert_eq!(node.run(60, |_| Works, &[("GET", "/broken", 500), ("TRACK", "/", 500)]), None);
+    assert_eq!(node.run(60, |_| Works, &[("GET", "/", 200), ("GET", "/cart", 500)]), None);
+}
+
+#[test]
+fn files_and_unknown_paths_do_not_hide_an_application_that_fails() {
+    let mut node = Node::with(vec![site(0, &[1])]);
+    node.run(10, |_| Works, &[("GET", "/post", 200)]);
+    let requests = [("GET", "/style.css", 200), ("GET", "/nothing", 404), ("GET", "/wp-admin", 301)];
+    assert_eq!(node.run(10, |_| ServerError, &requests), ERRORS);
+}
+
+#[test]
+fn an_api_is_judged_by_the_requests_that_used_to_work_whatever_its_root_does() {
+    for root in [Works, ServerError, Closed, Stalled] {
+        let mut node = Node::with(vec![site(0, &[1])]);
+        assert_eq!(node.run(1, |_| root, &[("POST", "/orders", 201)]), None);
+        assert_eq!(node.run(3600, |_| root, &[]), None);
+        assert_eq!(node.run(10, |_| root, &[("POST", "/orders", 500)]), ERRORS);
+        assert_eq!(node.run(15, |_| root, &[]), None);
+    }
+}
+
+#[test]
+fn visitors_do_not_excuse_the_path_that_the_user_has_named() {
+    let mut node = Node::with(vec![Site { probe: ProbePath::Named("/up".to_owned()), ..site(0, &[1]) }]);
+    assert_eq!(node.run(5, |_| ServerError, &[("GET", "/", 200)]), ERRORS);
+}
+
+#[test]
+fn a_new_version_is_judged_by_its_own_first_visit() {
+    let mut node = Node::with(vec![site(0, &[1, 2])]);
+    assert_eq!(node.run(1, |port| if port == 1 { Works } else { ServerError }, &[("GET", "/", 200)]), None);
+    node.deploy(vec![site(0, &[2])]);
+    assert_eq!(node.outages.failing(node.now_ms).len(), 1);
+    node.run(20, |_| ServerError, &[("GET", "/", 500)]);
+    node.deploy(vec![site(0, &[2, 3])]);
+    assert!(node.outages.failing(node.now_ms).is_empty());
+    assert_eq!(node.outages.unchecked(node.now_ms), ["site-0.test"]);
+}
+
+#[test]
+fn a_thousand_routes_bound_the_visits_and_the_report() {
+    let mut node = Node::with((0..1000).map(|number| site(number, &[number])).collect());
+    node.run(100, |_| Works, &[]);
+    assert_eq!(node.visits, 2000);
+    assert_eq!(node.run(150, |_| ServerError, &[]), ERRORS);
+    assert!(serde_json::json!(node.outages.failing(node.now_ms)).to_string().len() <= MAX_FAILING_BYTES);
+}
+
+#[test]
+fn servers_that_hang_leave_room_for_the_visit_of_a_new_one() {
+    let sites = |count: u16| (0..count).map(|number| site(number, &[number])).collect::<Vec<_>>();
+    let mut node = Node::with(sites(100));
+    node.run(2, |_| Works, &[]);
+    let hanging: BTreeSet<VisitKey> =
+        node.outages.due(&BTreeSet::new(), 60_000).into_iter().map(|(key, _)| key).collect();
+    node.deploy(sites(101));
+    let due: Vec<String> = node.outages.due(&hanging, 60_000).into_iter().map(|(key, _)| key.1).collect();
+    assert_eq!(due, ["site-100.test"]);
+}

@@ -1,0 +1,73 @@
+//! Runs each probe or visit on a thread of its own, so that a server that hangs delays no other server's result.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use crossbeam_channel::{Receiver, Sender};
+
+use crate::base::sys::thread;
+use crate::base::sys::wake::Wake;
+use crate::worker::linux::net::in_namespace;
+
+/// Runs at most one job for each key `K`. A job yields an `R`.
+pub struct Pool<K, R> {
+    running: BTreeSet<K>,
+    limit: usize,
+    sender: Sender<(K, Option<R>)>,
+    receiver: Receiver<(K, Option<R>)>,
+    /// It is woken for each result.
+    wake: Option<Wake>,
+}
+
+impl<K: Clone + Ord + Send + 'static, R: Send + 'static> Pool<K, R> {
+    pub fn new(limit: usize, wake: Option<Wake>) -> Self {
+        let (sender, receiver) = crossbeam_channel::bounded(limit);
+        Self { running: BTreeSet::new(), limit, sender, receiver, wake }
+    }
+
+    pub const fn running(&self) -> &BTreeSet<K> {
+        &self.running
+    }
+
+    /// Starts the job if there is room. One that gets no thread or cannot enter the namespace has no result, and so stays due.
+    pub fn start(&mut self, key: K, namespace: Option<&Path>, job: impl FnOnce() -> R + Send + 'static) {
+        if self.running.len() >= self.limit || self.running.contains(&key) {
+            return;
+        }
+        let namespace = namespace.map(Path::to_path_buf);
+        let sender = self.sender.clone();
+        let wake = self.wake.clone();
+        let own_key = key.clone();
+        let run = move || {
+            let result = match namespace {
+                Some(path) => in_namespace(&path, || Ok(job())).ok(),
+                None => Some(job()),
+            };
+            let has_result = result.is_some();
+            if sender.send((own_key, result)).is_ok()
+                && has_result
+                && let Some(wake) = wake
+            {
+                wake.wake();
+            }
+        };
+        if thread::spawn("https-probe", run).is_ok() {
+            self.running.insert(key);
+        }
+    }
+
+    /// Returns the results that have arrived.
+    pub fn take(&mut self) -> Vec<(K, R)> {
+        let mut results = Vec::new();
+        for (key, result) in self.receiver.try_iter() {
+            self.running.remove(&key);
+            results.extend(result.map(|result| (key, result)));
+        }
+        results
+    }
+
+    /// Drops the results of the jobs that have been started.
+    pub fn clear(&mut self) {
+        *self = Self::new(self.limit, self.wake.take());
+    }
+}

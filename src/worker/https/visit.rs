@@ -1,0 +1,179 @@
+//! Requests a page of a server as HAProxy would for a visitor. Only the status of the answer is parsed.
+
+use std::io::{self, ErrorKind, Read, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use rustls::pki_types::ServerName;
+use rustls::{ClientConnection, StreamOwned};
+use serde::{Deserialize, Serialize};
+
+use super::probe;
+use super::protocol::Site;
+use super::sites::{is_host, is_path};
+use crate::base::outbound::tls;
+use crate::base::sys::time::monotonic;
+use crate::base::types::workload::https::route::{ProbePath, Scheme, Target};
+
+/// Describes the request with which a route is watched.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Visit {
+    pub scheme: Scheme,
+    /// The user has chosen the path.
+    pub is_named: bool,
+    host: String,
+    /// Without a path the visit only connects.
+    path: Option<String>,
+    /// The route's path if it is stripped, and else empty.
+    prefix: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The server has done all that the visit asked, with any status but a server error.
+    Works,
+    ServerError,
+    /// The page has not come, although the server answers another request.
+    Stalled,
+    /// The server accepts, and answers nothing.
+    Silent,
+    /// The connection has failed, or has ended without HTTP. A probe must tell why.
+    Closed,
+}
+
+impl Visit {
+    /// Returns `None` for a redirect, and for a value that does not belong into a request.
+    pub fn of(site: &Site) -> Option<Self> {
+        let route = &site.route;
+        let Target::Port { scheme, strips_path, .. } = route.target else { return None };
+        if !is_host(&route.host) || !is_path(&route.path) {
+            return None;
+        }
+        let path = match &site.probe {
+            ProbePath::Root if strips_path => Some("/".to_owned()),
+            ProbePath::Root => Some(format!("{}/", route.path)),
+            ProbePath::Named(path) => ProbePath::parse(path).is_ok().then(|| path.clone()),
+            ProbePath::Off => None,
+        };
+        let prefix = if strips_path { route.path.clone() } else { String::new() };
+        let is_named = matches!(site.probe, ProbePath::Named(_));
+        Some(Self { scheme, is_named, host: route.host.replace('*', "www"), path, prefix })
+    }
+
+    pub fn run(&self, address: SocketAddr) -> Outcome {
+        let Some(path) = &self.path else {
+            return TcpStream::connect_timeout(&address, probe::PATIENCE).map_or(Outcome::Closed, |_| Outcome::Works);
+        };
+        let Ok(mut page) = self.send(address, path) else { return Outcome::Closed };
+        if let Some(outcome) = page.wait(PROMPT) {
+            return outcome;
+        }
+        // A second request, which costs the server little, tells a slow page from a server that hangs.
+        let other = self.send(address, probe::PATH);
+        if let Some(outcome) = page.wait(SILENCE - PROMPT) {
+            return outcome;
+        }
+        if other.is_ok_and(|mut other| other.wait(READ_TIMEOUT).is_some()) {
+            page.wait(LONGEST_PAGE - SILENCE).unwrap_or(Outcome::Stalled)
+        } else {
+            Outcome::Silent
+        }
+    }
+
+    fn send(&self, address: SocketAddr, path: &str) -> io::Result<Response> {
+        let mut socket = TcpStream::connect_timeout(&address, probe::PATIENCE)?;
+        socket.set_read_timeout(Some(READ_TIMEOUT))?;
+        socket.set_write_timeout(Some(probe::PATIENCE))?;
+        let request = self.request(path, socket.local_addr()?);
+        let stream: Box<dyn Read> = match self.scheme {
+            Scheme::Http => {
+                socket.write_all(request.as_bytes())?;
+                Box::new(socket)
+            }
+            Scheme::H2c => {
+                socket.write_all(probe::H2_PREFACE)?;
+                Box::new(socket)
+            }
+            Scheme::Https => {
+                // HAProxy takes any certificate of a task too.
+                let config = tls::trusting(None).with_no_client_auth();
+                let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
+                let mut connection = ClientConnection::new(config.into(), name).map_err(io::Error::other)?;
+                // rustls keeps the request until the reads have completed the handshake.
+                connection.writer().write_all(request.as_bytes())?;
+                Box::new(StreamOwned::new(connection, socket))
+            }
+        };
+        Ok(Response { stream, scheme: self.scheme, start: Vec::new() })
+    }
+
+    /// Without the headers of the proxy, many applications redirect to HTTPS before they touch their database.
+    fn request(&self, path: &str, own: SocketAddr) -> String {
+        let Self { host, prefix, .. } = self;
+        let ip = own.ip();
+        let prefix = if prefix.is_empty() { String::new() } else { format!("x-forwarded-prefix: {prefix}\r\n") };
+        format!(
+            "GET {path} HTTP/1.1\r\nhost: {host}\r\nuser-agent: skep\r\naccept: */*\r\nconnection: close\r\n\
+             x-forwarded-proto: https\r\nx-forwarded-host: {host}\r\nx-forwarded-for: {ip}\r\nx-real-ip: {ip}\r\n{prefix}\r\n"
+        )
+    }
+}
+
+/// 501 and 505 refuse a method or a version (RFC 9110, section 15.6), which a working server does too.
+pub const fn is_server_error(status: u16) -> bool {
+    matches!(status, 500 | 502..=504 | 506..=599)
+}
+
+struct Response {
+    stream: Box<dyn Read>,
+    scheme: Scheme,
+    /// The bytes that have arrived.
+    start: Vec<u8>,
+}
+
+impl Response {
+    /// Returns `None` if the status has not come in time. It can then be called again.
+    fn wait(&mut self, patience: Duration) -> Option<Outcome> {
+        let began = monotonic();
+        let mut buffer = [0; 1024];
+        while self.start.len() < "HTTP/1.1 200".len() {
+            if monotonic().since(began) >= patience {
+                return None;
+            }
+            match self.stream.read(&mut buffer) {
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+                Ok(0) | Err(_) => return Some(Outcome::Closed),
+                Ok(_) if self.scheme == Scheme::H2c => return Some(Outcome::Works),
+                Ok(length) => self.start.extend_from_slice(&buffer[..length]),
+            }
+        }
+        self.drain();
+        Some(match self.status() {
+            Some(status) if is_server_error(status) => Outcome::ServerError,
+            Some(_) => Outcome::Works,
+            None => Outcome::Closed,
+        })
+    }
+
+    fn status(&self) -> Option<u16> {
+        let digits = self.start.strip_prefix(b"HTTP/1.")?.get(2..5)?;
+        str::from_utf8(digits).ok()?.parse().ok()
+    }
+
+    /// Reads an ordinary page to its end, because servers log an error for a client that leaves early.
+    fn drain(&mut self) {
+        let began = monotonic();
+        let mut buffer = [0; 16 << 10];
+        let mut body = (&mut self.stream).take(MAX_PAGE_BYTES);
+        while monotonic().since(began) < READ_TIMEOUT && body.read(&mut buffer).is_ok_and(|length| length > 0) {}
+    }
+}
+
+const READ_TIMEOUT: Duration = Duration::from_millis(500);
+const PROMPT: Duration = Duration::from_secs(5);
+pub const SILENCE_MS: u64 = 15_000;
+const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
+/// nginx answers 504 for a stuck worker after 60 s, the default of its `proxy_read_timeout`.
+const LONGEST_PAGE: Duration = Duration::from_secs(65);
+const MAX_PAGE_BYTES: u64 = 1 << 20;

@@ -1,0 +1,87 @@
+//! Decides from the responses to its visitors whether a route fails. It reads no clock and does no I/O.
+//!
+//! An error counts only if the same method and path have worked before, so a crawler's finds count for nothing. A visitor's
+//! request is never repeated, because it may have an effect. A failure therefore also ends when its errors stop coming.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use super::log::Sample;
+use super::visit::is_server_error;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Visitors {
+    /// The hashes of the requests that have worked, the latest last.
+    working: VecDeque<u64>,
+    #[serde(skip)]
+    errors: Option<Errors>,
+}
+
+/// Describes a series of errors that the successes among them have not outweighed.
+struct Errors {
+    score: u32,
+    first_ms: u64,
+    last_ms: u64,
+    longest_gap_ms: u64,
+    is_failure: bool,
+}
+
+impl Visitors {
+    pub fn on_sample(&mut self, sample: &Sample, now_ms: u64) {
+        if (100..400).contains(&sample.status) {
+            self.on_success(sample.request);
+        } else if is_server_error(sample.status) && self.working.contains(&sample.request) {
+            self.on_error(now_ms);
+        }
+    }
+
+    pub fn forget_errors(&mut self) {
+        self.errors = None;
+    }
+
+    /// The rarer the requests of a route are, the longer its failure outlasts the last error.
+    pub fn are_failing(&self, now_ms: u64) -> bool {
+        self.errors.as_ref().is_some_and(|errors| {
+            errors.is_failure
+                && now_ms < errors.last_ms + (3 * errors.longest_gap_ms).clamp(SHORTEST_LAPSE_MS, LONGEST_LAPSE_MS)
+        })
+    }
+
+    fn on_success(&mut self, request: u64) {
+        self.working.retain(|known| *known != request);
+        if self.working.len() >= MAX_WORKING {
+            self.working.pop_front();
+        }
+        self.working.push_back(request);
+        match &mut self.errors {
+            Some(errors) if errors.score > SUCCESS_WEIGHT => {
+                errors.score -= SUCCESS_WEIGHT;
+                errors.longest_gap_ms = 0;
+            }
+            _ => self.errors = None,
+        }
+    }
+
+    fn on_error(&mut self, now_ms: u64) {
+        if self.errors.as_ref().is_some_and(|errors| now_ms >= errors.last_ms + LONGEST_LAPSE_MS) {
+            self.errors = None;
+        }
+        let first = Errors { score: 0, first_ms: now_ms, last_ms: now_ms, longest_gap_ms: 0, is_failure: false };
+        let errors = self.errors.get_or_insert(first);
+        errors.score = MAX_SCORE.min(errors.score + 1);
+        errors.longest_gap_ms = errors.longest_gap_ms.max(now_ms.saturating_sub(errors.last_ms));
+        errors.last_ms = now_ms;
+        errors.is_failure |= errors.score >= MANY_ERRORS && now_ms >= errors.first_ms + SHORTEST_FAILURE_MS;
+    }
+}
+
+pub const MANY_ERRORS: u32 = 8;
+/// The score grows only while more than nine of ten requests fail.
+const SUCCESS_WEIGHT: u32 = 9;
+const MAX_SCORE: u32 = 5 * SUCCESS_WEIGHT;
+const MAX_WORKING: usize = 128;
+const SHORTEST_FAILURE_MS: u64 = 5000;
+const SHORTEST_LAPSE_MS: u64 = 15_000;
+const LONGEST_LAPSE_MS: u64 = 600_000;
