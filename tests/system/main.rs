@@ -47,6 +47,7 @@ mod networks;
 mod next_image;
 mod nodes;
 mod orchestration;
+mod outages;
 mod page;
 mod project;
 mod reach;

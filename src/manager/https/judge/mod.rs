@@ -17,9 +17,10 @@ use super::{backends, users};
 use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Node, NodeState, Service};
 use crate::base::types::record::{Record as _, StoredRecord};
+use crate::base::types::workload::Backend;
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{Certificate, Order, Source};
-use crate::base::types::workload::https::entry::{BackendFault, EntryReport};
+use crate::base::types::workload::https::entry::{BackendFault, EntryReport, ProbeResult, Probes, RouteFault};
 use crate::base::types::workload::https::route::{self, HttpRoute, Scheme, Target};
 use crate::base::types::workload::https::status::{
     Cause, HttpsStatus, Problem, RouteStatus, Scope, ServedCertificate, Severity,
@@ -46,6 +47,8 @@ pub struct Facts<'a> {
 #[derive(Clone, Copy, Default)]
 pub struct Backing {
     pub ready_tasks: u64,
+    /// None of those tasks has answered an entry node's probe. The reports may still speak of the tasks before them.
+    pub is_unanswered: bool,
     /// Of the last write of the service or of one of those tasks.
     pub revision: Revision,
     pub lacks_secret: bool,
@@ -117,6 +120,7 @@ pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteSt
             let secret = route.auth_secret.as_deref();
             Backing {
                 ready_tasks: ready.len() as u64,
+                is_unanswered: route.port().is_some_and(|port| judge.is_unanswered(ready, port)),
                 revision: versions.fold(service.meta.version, Revision::max),
                 lacks_secret: secret.is_some_and(|name| users::secret(state, name).is_none()),
                 has_costly_hash: secret.is_some_and(|name| users::has_costly_hash(state, name)),
@@ -182,7 +186,13 @@ impl<'a> Judge<'a> {
             Target::Redirect { url, .. } => status.redirect = Some(url.clone()),
             &Target::Port { port, scheme, .. } => {
                 (status.port, status.scheme, status.ready_tasks) = (Some(port), Some(scheme), Some(ready_tasks));
-                status.problems.extend(self.backend_problem(service, port, scheme, ready_tasks));
+                let problem = self.backend_problem(service, port, scheme, backing);
+                if problem.as_ref().is_none_or(|problem| problem.severity == Severity::Warning) {
+                    status.problems.extend(self.answer_problem(service, &status.address, port));
+                }
+                status.problems.extend(problem);
+                status.is_unchecked =
+                    self.serving().any(|(_, report)| report.unchecked_routes.contains(&status.address));
             }
         }
         status.problems.extend(auth_problem(route, backing));
@@ -191,10 +201,10 @@ impl<'a> Judge<'a> {
         status
     }
 
-    fn backend_problem(&self, service: &Service, port: u16, scheme: Scheme, ready_tasks: u64) -> Option<Problem> {
+    fn backend_problem(&self, service: &Service, port: u16, scheme: Scheme, backing: Backing) -> Option<Problem> {
         let name = &service.spec.annotations.name;
         let problem = |cause, severity, text, hint| Problem { cause, scope: Scope::Backend, severity, text, hint };
-        if ready_tasks == 0 {
+        if backing.ready_tasks == 0 {
             let text = format!("{name} has no ready task, so requests get 503");
             return Some(problem(Cause::NoReadyTask, Severity::Error, text, format!("see `skep service ps {name}`")));
         }
@@ -205,7 +215,8 @@ impl<'a> Judge<'a> {
         let Some(&(node, fault)) = faults.first() else {
             let is_unproven = self.serving().map(|(_, it)| it.unproven_backends.contains(&(service.id, port))).min()?;
             let text = format!("no task of {name} has answered on port {port} yet");
-            return is_unproven.then(|| problem(Cause::BackendPending, Severity::Pending, text, String::new()));
+            let is_pending = is_unproven || backing.is_unanswered;
+            return is_pending.then(|| problem(Cause::BackendPending, Severity::Pending, text, String::new()));
         };
         // Only the path to the tasks differs between entry nodes.
         let is_partial = fault == BackendFault::Unreachable && faults.len() < self.serving().count();
@@ -227,6 +238,63 @@ impl<'a> Judge<'a> {
             ),
         };
         Some(problem(cause, if is_partial { Severity::Warning } else { Severity::Error }, text, hint))
+    }
+
+    /// Judges a route whose tasks take connections. The text is public, so it names no probed path.
+    fn answer_problem(&self, service: &Service, address: &str, port: u16) -> Option<Problem> {
+        let name = &service.spec.annotations.name;
+        let fault_of = |report: &EntryReport| {
+            let found = report.failing_routes.iter().find(|(id, route, _)| *id == service.id && route == address);
+            found.map(|(_, _, fault)| *fault)
+        };
+        // A node without visitors sees only the probed path fail. A node with visitors may know that the site works.
+        let excuses = |report: &EntryReport| report.excused_routes.iter().any(|route| route == address);
+        let is_excused = self.serving().any(|(_, report)| excuses(report));
+        let (node, fault) = self.serving().find_map(|(node, report)| {
+            let fault = fault_of(report)?;
+            (fault == RouteFault::Silent || !is_excused || excuses(report)).then_some((node, fault))
+        })?;
+        // An older node has no probes in its report, and would not notice silence.
+        let gets_answers = |report: &EntryReport| {
+            report.probes.is_some()
+                && !report.failing_routes.iter().any(|(id, ..)| *id == service.id)
+                && !report.backend_faults.iter().any(|(id, ..)| *id == service.id)
+                && !report.unproven_backends.contains(&(service.id, port))
+                && !report.unchecked_routes.iter().any(|route| route == address)
+        };
+        let (cause, severity, text, hint) = match fault {
+            // All entry nodes share the tasks, so one that sees no errors only lacks the visitors who get them.
+            RouteFault::ServerErrors => (
+                Cause::ServerErrors,
+                Severity::Error,
+                format!("the tasks of {name} answer with server errors (5xx)"),
+                format!(
+                    "see `skep service logs {name}`; if the site works, name a path to probe in the label skep.probe"
+                ),
+            ),
+            RouteFault::Silent if self.serving().any(|(_, report)| gets_answers(report)) => (
+                Cause::BackendSilent,
+                Severity::Warning,
+                format!("the tasks of {name} accept connections from entry node {node}, but do not answer it"),
+                format!("see `skep service logs {name}`, and `skep doctor` on {node}"),
+            ),
+            RouteFault::Silent => (
+                Cause::BackendSilent,
+                Severity::Error,
+                format!("the tasks of {name} accept connections, but do not answer"),
+                format!("see `skep service logs {name}`; `skep service update --force {name}` replaces them"),
+            ),
+        };
+        Some(Problem { cause, scope: Scope::Backend, severity, text, hint })
+    }
+
+    /// Returns whether each serving entry node reports its probes, and none has an answer from one of these tasks.
+    fn is_unanswered(&self, ready: &[Backend], port: u16) -> bool {
+        let lacks_answer = |probes: &Probes| {
+            let mut results = ready.iter().filter_map(|backend| probes.get(&backend.task)?.get(&port));
+            results.all(|result| *result != ProbeResult::Answered)
+        };
+        self.serving().all(|(_, report)| report.probes.as_ref().is_some_and(lacks_answer))
     }
 
     /// The names and reports of the entry nodes that serve.

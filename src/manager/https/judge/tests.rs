@@ -172,6 +172,27 @@ fn each_fault_of_a_backend_is_told_apart() {
 }
 
 #[test]
+fn a_route_that_hangs_or_gives_errors_is_down_unless_another_node_knows_better() {
+    let fail = |swarm: &mut Swarm, fault: RouteFault, probes: Option<Probes>| {
+        swarm.reports[0].failing_routes = vec![(Service::default().id, HOST.to_owned(), fault)];
+        swarm.reports[1].probes = probes;
+    };
+    check("Error backend_silent", "do not answer", |it| fail(it, RouteFault::Silent, None));
+    check("Warning backend_silent", "node n1", |it| fail(it, RouteFault::Silent, Some(Probes::new())));
+    check("Error server_errors", "5xx", |it| fail(it, RouteFault::ServerErrors, Some(Probes::new())));
+    for (excusing, expected) in [(1, "ready"), (0, "Error server_errors")] {
+        check(expected, "", |it| {
+            fail(it, RouteFault::ServerErrors, None);
+            it.reports[excusing].excused_routes = vec![HOST.to_owned()];
+        });
+    }
+    check("Pending backend_pending", "yet", |it| {
+        fail(it, RouteFault::ServerErrors, None);
+        it.backing.is_unanswered = true;
+    });
+}
+
+#[test]
 fn a_route_fails_only_with_its_last_entry_node() {
     check("Error https_off", "skep https enable", |it| (it.settings, it.certificate) = (None, None));
     check("Error no_entry_node", "no node matches", |it| it.nodes.clear());

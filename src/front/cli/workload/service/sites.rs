@@ -22,16 +22,18 @@ pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool,
         let Ok(routes) = context.client.http_routes(filter, false, READ_TIMEOUT) else { return Vec::new() };
         let is_pending =
             |route: &RouteStatus| route.problems.first().is_some_and(|it| it.severity == Severity::Pending);
+        let may_pass = |problem: &Problem| matches!(problem.cause, Cause::WrongPort | Cause::ServerErrors);
         let patience = match routes.iter().any(is_pending) {
             true => PATIENCE.min(context.timeout),
-            // One entry node may see a moment later than another that a new task answers.
-            false if routes.iter().flat_map(|route| &route.problems).any(|it| it.cause == Cause::WrongPort) => {
-                PROBE_PATIENCE
-            }
+            // One entry node may see a moment later than another that a new task answers, and a task may begin with 503.
+            false if routes.iter().flat_map(|route| &route.problems).any(may_pass) => PROBE_PATIENCE,
             false if routes.iter().all(|route| route.is_applied) => Duration::ZERO,
             false => APPLY_PATIENCE,
         };
-        if !has_waited || monotonic().since(began) >= patience {
+        let waited = monotonic().since(began);
+        // A site is not called served before the entry nodes have seen the status of its new tasks.
+        let awaits_status = waited < PROBE_PATIENCE && routes.iter().any(|route| route.is_unchecked);
+        if !awaits_status && (!has_waited || waited >= patience) {
             break routes;
         }
         std::thread::sleep(POLL);
