@@ -65,7 +65,14 @@ pub fn is_cut(error: &Error) -> bool {
 
 /// Text from a registry or an image, made fit for a task's status and a terminal.
 pub fn printable(text: &str) -> String {
-    text.trim().chars().map(|it| if it.is_control() { ' ' } else { it }).take(MAX_QUOTED_CHARS).collect()
+    text.trim().chars().map(|it| if is_unsafe(it) { ' ' } else { it }).take(MAX_QUOTED_CHARS).collect()
+}
+
+/// Whether a character could move the cursor, recolour a terminal, or reorder the text around it: a control character, one of
+/// Unicode's line separators, or a control of bidirectional text.
+pub fn is_unsafe(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{206f}')
 }
 
 const MAX_QUOTED_CHARS: usize = 300;

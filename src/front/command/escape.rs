@@ -2,12 +2,7 @@
 
 use std::borrow::Cow;
 
-/// Whether a character could move the cursor, recolour a terminal, or reorder the text around it: a control character, one of
-/// Unicode's line separators, or a control of bidirectional text.
-pub fn is_unsafe(character: char) -> bool {
-    character.is_control()
-        || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{206f}')
-}
+pub use crate::base::outbound::is_unsafe;
 
 /// One line of what others have stored, without unsafe characters.
 pub fn clean(text: &str) -> String {
