@@ -91,6 +91,9 @@ pub struct Subject {
 pub struct AlertSettings {
     /// How long a failure lasts before its alert opens. All other waits derive from it.
     pub after_ms: u64,
+    /// An alert that is still open is sent again after this time. `None` sends it once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repeat_ms: Option<u64>,
 }
 
 impl Alert {
@@ -159,12 +162,14 @@ impl AlertSettings {
     pub const KEY: &'static str = "settings";
     pub const LEAST_AFTER_MS: u64 = 1000;
     pub const MOST_AFTER_MS: u64 = 24 * 3_600_000;
+    pub const LEAST_REPEAT_MS: u64 = 60_000;
+    pub const MOST_REPEAT_MS: u64 = 30 * 86_400_000;
 }
 
 impl Default for AlertSettings {
     /// Longer than a reboot.
     fn default() -> Self {
-        Self { after_ms: 5 * 60_000 }
+        Self { after_ms: 5 * 60_000, repeat_ms: None }
     }
 }
 

@@ -5,12 +5,13 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::alert::{Alert, AlertKind};
+use super::finding::{self, Impact};
 use super::object::Sensitive;
-use super::record::Record;
-use super::{ObjectId, Timestamp};
+use super::record::{Record, UPGRADE_HINT};
+use super::{Code, ObjectId, Status, Timestamp};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(from = "StoredReceiver", into = "StoredReceiver")]
 pub struct Receiver {
     pub name: String,
     /// New with each `alert add`, so that a name that is used again starts afresh.
@@ -24,6 +25,8 @@ pub struct Receiver {
     pub swarm_name: Option<String>,
     /// A client raises this to ask for a test message.
     pub tests: u64,
+    /// It gets no alert of a lesser impact, except that of another receiver that fails.
+    pub least_impact: Option<Impact>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +39,10 @@ pub enum Format {
     Json,
     /// Gets a request each minute, and no alerts.
     Heartbeat,
+    Email,
+    Gotify,
+    Telegram,
+    Teams,
 }
 
 /// What a receiver has been told, and what it is still owed. Only the leader writes it.
@@ -64,6 +71,20 @@ pub struct Entry {
     pub alert: Alert,
     /// The receiver has heard of its beginning.
     pub is_announced: bool,
+    /// Why the open alert is to be sent again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub again: Option<Again>,
+    /// When the receiver last heard of it. Version 0.4.0 does not record that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub told_at: Option<Timestamp>,
+}
+
+/// Why a receiver gets an open alert that it knows. Scripts read the names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Again {
+    Worse,
+    Reminder,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,8 +113,84 @@ pub enum Scope {
     Kind(AlertKind),
 }
 
+/// The JSON of a receiver. A command line of 0.4.0 can read no receiver if one has a `format` that it does not know.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct StoredReceiver {
+    name: String,
+    id: ObjectId,
+    format: Format,
+    url: Sensitive,
+    roots: Option<String>,
+    swarm_name: Option<String>,
+    tests: u64,
+    /// The name of a format that 0.4.0 lacks. `format` is then `json`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    newer_format: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    least_impact: Option<Impact>,
+}
+
+impl From<StoredReceiver> for Receiver {
+    fn from(stored: StoredReceiver) -> Self {
+        let StoredReceiver { name, id, format, url, roots, swarm_name, tests, newer_format, least_impact } = stored;
+        let format = newer_format.as_deref().and_then(Format::named).unwrap_or(format);
+        Self { name, id, format, url, roots, swarm_name, tests, least_impact }
+    }
+}
+
+impl From<Receiver> for StoredReceiver {
+    fn from(receiver: Receiver) -> Self {
+        let Receiver { name, id, format, url, roots, swarm_name, tests, least_impact } = receiver;
+        let newer_format = format.is_newer().then(|| format.name().to_owned());
+        let format = if format.is_newer() { Format::Json } else { format };
+        Self { name, id, format, url, roots, swarm_name, tests, newer_format, least_impact }
+    }
+}
+
+impl Receiver {
+    /// Refuses a receiver that a manager of `feature_level` would serve wrongly.
+    pub fn check_level(&self, feature_level: u32) -> Result<(), Status> {
+        if self.format.is_newer() {
+            check_level(feature_level, &format!("the type {}", self.format.name()))?;
+        }
+        if self.least_impact.is_some() {
+            check_level(feature_level, "--impact")?;
+        }
+        Ok(())
+    }
+}
+
+/// Refuses an `option` that 0.4.0 lacks, unless `feature_level` has it.
+pub fn check_level(feature_level: u32, option: &str) -> Result<(), Status> {
+    if feature_level >= finding::LEVEL {
+        return Ok(());
+    }
+    let message = format!("{option} needs this version of skep on every manager");
+    Err(Status::new(Code::FailedPrecondition, message).with_hint(UPGRADE_HINT))
+}
+
 impl Format {
-    pub const ALL: [Self; 5] = [Self::Slack, Self::Discord, Self::Ntfy, Self::Json, Self::Heartbeat];
+    pub const ALL: [Self; 9] = [
+        Self::Slack,
+        Self::Discord,
+        Self::Ntfy,
+        Self::Json,
+        Self::Heartbeat,
+        Self::Email,
+        Self::Gotify,
+        Self::Telegram,
+        Self::Teams,
+    ];
+
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|format| format.name() == name)
+    }
+
+    /// Returns whether 0.4.0 lacks it.
+    const fn is_newer(self) -> bool {
+        !matches!(self, Self::Slack | Self::Discord | Self::Ntfy | Self::Json | Self::Heartbeat)
+    }
 
     pub const fn name(self) -> &'static str {
         match self {
@@ -102,6 +199,10 @@ impl Format {
             Self::Ntfy => "ntfy",
             Self::Json => "json",
             Self::Heartbeat => "heartbeat",
+            Self::Email => "email",
+            Self::Gotify => "gotify",
+            Self::Telegram => "telegram",
+            Self::Teams => "teams",
         }
     }
 }
@@ -113,9 +214,9 @@ impl Delivery {
 }
 
 impl Entry {
-    /// Whether the receiver lacks its beginning or its end.
+    /// Returns whether the receiver lacks its beginning, its end, or the news that it got worse.
     pub const fn is_owed(&self) -> bool {
-        !self.is_announced || !self.alert.is_open()
+        !self.is_announced || !self.alert.is_open() || matches!(self.again, Some(Again::Worse))
     }
 }
 

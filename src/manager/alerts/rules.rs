@@ -2,7 +2,7 @@
 
 use crate::base::types::access::Permission;
 use crate::base::types::alert::{Alert, AlertSettings, LEVEL, MAX_ENDED, MAX_OPEN};
-use crate::base::types::{Code, Status};
+use crate::base::types::{Code, Status, receiver};
 use crate::consensus::store::State;
 use crate::manager::records::{Limit, Rules};
 
@@ -44,11 +44,18 @@ impl Rules for AlertSettings {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { after_ms: _ } = &self;
+        let Self { after_ms: _, repeat_ms: _ } = &self;
         self
     }
 
-    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+    fn check_write(state: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        if let Some(repeat_ms) = new.and_then(|settings| settings.repeat_ms) {
+            receiver::check_level(state.feature_level(), "--repeat")?;
+            if !(Self::LEAST_REPEAT_MS..=Self::MOST_REPEAT_MS).contains(&repeat_ms) {
+                return Err(Status::new(Code::InvalidArgument, "--repeat must be from 1m to 30d")
+                    .with_hint("`skep alert update --repeat off` sends each alert once"));
+            }
+        }
         if new.is_none_or(|it| (Self::LEAST_AFTER_MS..=Self::MOST_AFTER_MS).contains(&it.after_ms)) {
             return Ok(());
         }

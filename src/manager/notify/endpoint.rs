@@ -8,13 +8,15 @@ use crate::base::types::receiver::Format;
 use crate::base::types::{Code, Status, base64};
 
 pub const MAX_URL_BYTES: usize = 2048;
+pub(super) const MAIL_HINT: &str =
+    "write it in quotes, like 'smtp://USER:PASSWORD@HOST?from=skep@example.com&to=ops@example.com'";
 
 /// It has no `Debug`, which would show the secret.
 pub struct Endpoint {
     /// Without the login.
     pub(super) uri: Uri,
-    /// The header for the login.
-    pub(super) authorization: Option<String>,
+    /// The user and the password, decoded.
+    pub(super) login: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Endpoint {
@@ -22,10 +24,15 @@ impl Endpoint {
         if url.0.len() > MAX_URL_BYTES {
             return Err(Status::new(Code::InvalidArgument, format!("the URL has more than {MAX_URL_BYTES} bytes")));
         }
+        if url.0.get(..7).is_some_and(|start| start.eq_ignore_ascii_case(b"mailto:")) {
+            return Err(
+                Status::new(Code::InvalidArgument, "e-mail needs the URL of a mail server").with_hint(MAIL_HINT)
+            );
+        }
         str::from_utf8(&url.0).ok().and_then(Self::split).ok_or_else(|| {
             Status::new(
                 Code::InvalidArgument,
-                "the URL is not http:// or https:// and [USER:PASSWORD@]HOST[:PORT]/PATH",
+                "the URL is not http://, https://, smtp:// or smtps:// and [USER:PASSWORD@]HOST[:PORT]/PATH",
             )
             .with_hint("put it in quotes, and percent-encode spaces, and any of / ? # in a password")
         })
@@ -35,14 +42,22 @@ impl Endpoint {
         let (host, path) = (self.uri.host().unwrap_or_default().to_ascii_lowercase(), self.uri.path());
         let is_under = |domain: &str| host.strip_suffix(domain).is_some_and(|it| it.is_empty() || it.ends_with('.'));
         let is_discord = is_under("discord.com") || is_under("discordapp.com");
-        if is_under("slack.com") || is_under("slack-gov.com") || is_discord && path.ends_with("/slack") {
+        if self.is_mail() {
+            Format::Email
+        } else if is_under("slack.com") || is_under("slack-gov.com") || is_discord && path.ends_with("/slack") {
             Format::Slack
         } else if is_discord {
             Format::Discord
         } else if host.starts_with("ntfy.") {
             Format::Ntfy
-        } else if is_under("hc-ping.com") || path.starts_with(UPTIME_KUMA_PATH) {
+        } else if is_under("hc-ping.com") || path.starts_with(UPTIME_KUMA_PATH) || is_healthchecks(path) {
             Format::Heartbeat
+        } else if host == "api.telegram.org" {
+            Format::Telegram
+        } else if TEAMS_DOMAINS.into_iter().any(is_under) {
+            Format::Teams
+        } else if host.starts_with("gotify.") || path.ends_with("/message") && self.has_parameter("token") {
+            Format::Gotify
         } else {
             Format::Json
         }
@@ -52,20 +67,51 @@ impl Endpoint {
         self.uri.scheme_str() == Some("http")
     }
 
+    pub(super) fn is_mail(&self) -> bool {
+        matches!(self.uri.scheme_str(), Some("smtp" | "smtps"))
+    }
+
+    /// Returns the HTTP header for the login.
+    pub(super) fn authorization(&self) -> Option<String> {
+        let (user, password) = self.login.as_ref()?;
+        Some(format!("Basic {}", base64::encode(&[user.as_slice(), password.as_slice()].join(&b':'))))
+    }
+
+    /// Returns the pairs of the query. A `+` stays, because e-mail addresses have it.
+    pub(super) fn parameters(&self) -> impl Iterator<Item = (&str, String)> {
+        self.uri.query().unwrap_or_default().split_terminator('&').map(|pair| {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            (name, percent_decode_str(value).decode_utf8_lossy().into_owned())
+        })
+    }
+
+    pub(super) fn has_parameter(&self, wanted: &str) -> bool {
+        self.parameters().any(|(name, value)| name == wanted && !value.is_empty())
+    }
+
     fn split(url: &str) -> Option<Self> {
         let (scheme, rest) = url.split('#').next()?.split_once("://")?;
-        let scheme = ["http", "https"].into_iter().find(|it| it.eq_ignore_ascii_case(scheme))?;
+        let scheme = ["http", "https", "smtp", "smtps"].into_iter().find(|it| it.eq_ignore_ascii_case(scheme))?;
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         let (login, address) = authority.rsplit_once('@').map_or((None, authority), |(login, it)| (Some(login), it));
         let uri: Uri = format!("{scheme}://{address}/{}", path.strip_prefix('/').unwrap_or(path)).parse().ok()?;
         let is_address = uri.host().is_some_and(|host| !host.is_empty() && (host == address || uri.port().is_some()));
-        let authorization = login.map(|login| {
+        let login = login.map(|login| {
             let (user, password) = login.split_once(':').unwrap_or((login, ""));
-            let pair = Vec::from_iter(percent_decode_str(user).chain([b':']).chain(percent_decode_str(password)));
-            format!("Basic {}", base64::encode(&pair))
+            (percent_decode_str(user).collect(), percent_decode_str(password).collect())
         });
-        is_address.then_some(Self { uri, authorization })
+        is_address.then_some(Self { uri, login })
     }
 }
 
+/// Recognises the pings of a self-hosted Healthchecks: `/ping/UUID`, and `/ping/KEY/SLUG` with a key of 22 characters.
+fn is_healthchecks(path: &str) -> bool {
+    let Some((_, check)) = path.trim_end_matches('/').split_once("/ping/") else { return false };
+    match check.split_once('/') {
+        Some((key, slug)) => key.len() == 22 && !slug.contains('/'),
+        None => check.split('-').map(str::len).eq([8_usize, 4, 4, 4, 12]),
+    }
+}
+
+const TEAMS_DOMAINS: [&str; 3] = ["api.powerplatform.com", "logic.azure.com", "webhook.office.com"];
 const UPTIME_KUMA_PATH: &str = "/api/push/";

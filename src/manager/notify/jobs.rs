@@ -29,6 +29,13 @@ pub enum Outcome {
     Failed { reason: String, retry_after_ms: Option<u64> },
 }
 
+impl Job {
+    /// Returns whether to ask the other managers first. They would answer a reminder with this manager's own first message.
+    pub fn must_ask_peers(&self) -> bool {
+        self.asks_peers && self.message.entries.iter().all(|entry| entry.again.is_none())
+    }
+}
+
 impl Outcome {
     pub fn failed(reason: impl Into<String>) -> Self {
         Self::Failed { reason: reason.into(), retry_after_ms: None }

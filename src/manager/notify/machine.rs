@@ -39,7 +39,7 @@ impl Notifier {
         for receiver in receivers {
             let outbox = self.outboxes.entry(receiver.id).or_insert_with(|| {
                 let stored = records::get::<Delivery>(state, &receiver.name).filter(|it| it.receiver_id == receiver.id);
-                Outbox::new(stored.unwrap_or_else(|| Delivery::new(receiver)))
+                Outbox::of_leader(stored.unwrap_or_else(|| Delivery::new(receiver)), receiver)
             });
             if receiver.format != Format::Heartbeat {
                 outbox.follow(at, &open, |id| records::get(state, &id.to_string()));
@@ -57,9 +57,10 @@ impl Notifier {
     fn store(&self, state: &State, receivers: &[Receiver], batch: &mut Batch) {
         let mut stored = BTreeMap::from_iter(records::list::<Delivery>(state).map(|it| (it.key(), it)));
         for receiver in receivers {
-            let (old, new) = (stored.remove(&receiver.name), self.outboxes.get(&receiver.id).map(|it| &it.delivery));
-            if let Some(new) = new.filter(|new| old.as_ref() != Some(*new) && !batch.is_full()) {
-                push(batch, records::put_admitted(state, new));
+            let old = stored.remove(&receiver.name);
+            let new = self.outboxes.get(&receiver.id).map(Outbox::to_store);
+            if let Some(new) = new.filter(|new| old.as_ref() != Some(new) && !batch.is_full()) {
+                push(batch, records::put_admitted(state, &new));
             }
         }
         push(batch, stored.keys().filter_map(|name| records::remove::<Delivery>(state, name)));

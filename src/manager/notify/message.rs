@@ -1,12 +1,14 @@
-//! The words of a message, and its body in each format.
+//! The words of a message. A phone shows little more than the title, so that names the gravest failure.
 
-use serde_json::{Value, json};
+use std::cmp::Reverse;
 
+use super::text::{inert, shortened, unmentioned};
 use crate::base::sys::order::Order as _;
 use crate::base::types::Timestamp;
-use crate::base::types::alert::Alert;
+use crate::base::types::alert::{Alert, AlertKind};
 use crate::base::types::duration::short_duration;
-use crate::base::types::receiver::{Entry, Format};
+use crate::base::types::finding::{Cause, Impact};
+use crate::base::types::receiver::{Again, Entry};
 
 #[derive(Clone, Debug, Default)]
 pub struct Message {
@@ -17,98 +19,71 @@ pub struct Message {
     pub manager: String,
     pub now: Timestamp,
     pub is_test: bool,
-    /// Each is owed.
+    /// Nobody has asked for this test. It follows an attempt that has failed.
+    pub is_probe: bool,
+    /// Each is owed, or is a reminder.
     pub entries: Vec<Entry>,
     pub dropped: u64,
 }
 
-/// What a POST carries.
-pub struct Body {
-    pub headers: Vec<(&'static str, String)>,
-    pub text: String,
+/// One paragraph of a message.
+struct Topic<'a> {
+    entry: &'a Entry,
+    /// If `entry` is about a site, this is the alert of its service, which has the cause.
+    service: Option<&'a Alert>,
 }
 
 impl Message {
-    /// `None` for a heartbeat.
-    pub fn body(&self, format: Format) -> Option<Body> {
-        let value = match format {
-            Format::Heartbeat => return None,
-            Format::Ntfy => return Some(self.for_ntfy()),
-            Format::Slack => json!({
-                "text": self.text(CHAT_BYTES, for_slack),
-                "mrkdwn": false,
-                "unfurl_links": false,
-                "unfurl_media": false,
-            }),
-            Format::Discord => json!({
-                "content": self.text(CHAT_BYTES, for_discord),
-                "allowed_mentions": { "parse": [] },
-                "flags": DISCORD_SUPPRESS_EMBEDS,
-            }),
-            Format::Json => json!({
-                "swarm": self.swarm,
-                "swarm_id": self.swarm_id,
-                "manager": self.manager,
-                "test": self.is_test,
-                "title": self.title(),
-                "text": self.text(TEXT_BYTES, str::to_owned),
-                "dropped": self.dropped,
-                "alerts": Value::from_iter(self.entries.iter().flat_map(items)),
-            }),
+    /// Returns the gravest impact among the open alerts.
+    pub fn open_impact(&self) -> Option<Impact> {
+        self.entries.iter().filter(|entry| entry.alert.is_open()).map(|entry| entry.alert.impact).max()
+    }
+
+    /// Returns the impact that sets the priority. An end or a test is never urgent.
+    pub fn urgency(&self) -> Impact {
+        let of_alert = |alert: &Alert| if alert.is_open() { alert.impact } else { alert.impact.min(Impact::Degraded) };
+        self.entries.iter().map(|entry| of_alert(&entry.alert)).max().unwrap_or(Impact::Degraded)
+    }
+
+    /// Returns one line. It tells of ends only if the message has no open alert.
+    pub fn title(&self) -> String {
+        let mut topics = self.topics();
+        if self.open_impact().is_some() {
+            topics.retain(|topic| topic.entry.alert.is_open());
+        }
+        let Some(first) = topics.first() else { return format!("Test of the alerts [{}]", self.swarm) };
+        let alert = &first.entry.alert;
+        let news = match first.entry.again {
+            _ if !alert.is_open() => ending(alert),
+            Some(Again::Reminder) => format!("Reminder: {}", what_fails(alert)),
+            _ => what_fails(alert).to_owned(),
         };
-        Some(Body { headers: vec![("Content-Type", "application/json".to_owned())], text: value.to_string() })
+        let more = if topics.len() > 1 { format!(" (+{} more)", topics.len() - 1) } else { String::new() };
+        format!("{}{more} [{}]", shortened(&unmentioned(&news), TITLE_BYTES), self.swarm)
     }
 
-    fn for_ntfy(&self) -> Body {
-        let (priority, tag) = if self.open_count() > 0 { ("high", "warning") } else { ("default", "white_check_mark") };
-        let headers = vec![
-            ("Content-Type", "text/plain; charset=utf-8".to_owned()),
-            ("X-Title", self.title()),
-            ("X-Priority", priority.to_owned()),
-            ("X-Tags", tag.to_owned()),
-        ];
-        Body { headers, text: self.paragraphs(TEXT_BYTES, str::to_owned) }
-    }
-
-    fn open_count(&self) -> usize {
-        self.entries.iter().filter(|entry| entry.alert.is_open()).count()
-    }
-
-    fn title(&self) -> String {
-        let alerts = |count: usize| format!("{count} alert{}", if count == 1 { "" } else { "s" });
-        let news = match (self.open_count(), self.entries.len() - self.open_count()) {
-            _ if self.is_test => "test".to_owned(),
-            (open, 0) => alerts(open),
-            (0, ended) => format!("{} ended", alerts(ended)),
-            (open, ended) => format!("{}, {ended} ended", alerts(open)),
-        };
-        format!("Swarm {}: {news}", self.swarm)
-    }
-
-    fn text(&self, limit_bytes: usize, escape: fn(&str) -> String) -> String {
+    pub fn text(&self, limit_bytes: usize, escape: fn(&str) -> String) -> String {
         let title = escape(&self.title());
         format!("{title}\n{}", self.paragraphs(limit_bytes - title.len() - 1, escape))
     }
 
     /// With too little room, alerts get one line each, and then the last ones are only counted.
-    fn paragraphs(&self, limit_bytes: usize, escape: fn(&str) -> String) -> String {
+    pub fn paragraphs(&self, limit_bytes: usize, escape: fn(&str) -> String) -> String {
         let mut footer = format!("Sent by manager {:.64}.", unmentioned(&self.manager));
-        if self.is_test {
+        if self.is_probe {
+            footer = format!("An earlier message did not reach this receiver, which works again. {footer}");
+        } else if self.is_test {
             footer = format!("This is a test, and nothing is wrong. {footer}");
         }
         if self.dropped > 0 {
             footer += &format!(" {} earlier alerts were not delivered: `skep events --kind alert`.", self.dropped);
         }
         let footer = escape(&footer);
-        let forms = |entry: &Entry| {
-            let lines = Vec::from_iter(self.lines(entry).iter().map(|line| escape(line) + "\n"));
-            (entry.alert.is_open(), lines[0].clone(), lines.concat() + "\n")
-        };
-        // A preview shows the first line, which must be no all-clear. An end stays before the return of the same failure.
-        let is_failing = |key: &str| self.entries.iter().any(|it| it.alert.is_open() && it.alert.key == key);
-        let mut entries = Vec::from_iter(&self.entries);
-        entries.order_by_key(|entry| !is_failing(&entry.alert.key));
-        let mut forms = Vec::from_iter(entries.into_iter().map(forms));
+        let mut forms = Vec::new();
+        for topic in self.topics() {
+            let lines: Vec<String> = topic.lines(self.now).iter().map(|line| escape(line) + "\n").collect();
+            forms.push((topic.entry.alert.is_open(), lines[0].clone(), lines.concat() + "\n"));
+        }
         let room_bytes = limit_bytes.saturating_sub(footer.len() + REST_BYTES);
         let mut later_bytes: usize = forms.iter().map(|(_, short, _)| short.len()).sum();
         if later_bytes > room_bytes {
@@ -130,92 +105,180 @@ impl Message {
         text + &footer
     }
 
+    /// Returns the open alerts before the ends, the gravest first, and sites before other subjects.
+    fn topics(&self) -> Vec<Topic<'_>> {
+        let mut topics: Vec<Topic<'_>> = self.entries.iter().map(|entry| Topic { entry, service: None }).collect();
+        for entry in &self.entries {
+            if let Some(site) = topics.iter_mut().find(|topic| topic.is_explained_by(&entry.alert)) {
+                site.service = Some(&entry.alert);
+                topics.retain(|topic| !std::ptr::eq(topic.entry, entry));
+            }
+        }
+        topics.order_by_key(|topic| {
+            let own = topic.entry;
+            // An end stays before the return of the same failure.
+            let is_return =
+                |other: &&Entry| !own.alert.is_open() && other.alert.is_open() && other.alert.key == own.alert.key;
+            let Entry { alert, again, .. } = self.entries.iter().find(is_return).unwrap_or(own);
+            let is_reminder = *again == Some(Again::Reminder);
+            (!alert.is_open(), Reverse(alert.impact), alert.sites.is_empty(), is_reminder, alert.cause)
+        });
+        topics
+    }
+}
+
+impl Topic<'_> {
+    fn is_explained_by(&self, other: &Alert) -> bool {
+        let site = &self.entry.alert;
+        self.service.is_none()
+            && site.kind == AlertKind::SiteDown
+            && matches!(other.kind, AlertKind::ReplicasMissing | AlertKind::CrashLoop)
+            && site.subject.service == other.subject.service
+            && site.is_open() == other.is_open()
+    }
+
     /// The first line can stand alone.
-    fn lines(&self, Entry { alert, is_announced }: &Entry) -> Vec<String> {
-        let (summary, since) = (unmentioned(&alert.summary), minute(alert.since));
-        let lasted = duration(alert.ended.unwrap_or(self.now).0.saturating_sub(alert.since.0));
-        let mut lines = match alert.ended {
-            None => vec![format!("ALERT: {summary}"), format!("Since {since}, for {lasted}.")],
-            Some(_) => vec![format!("ENDED after {lasted}: {summary}")],
+    fn lines(&self, now: Timestamp) -> Vec<String> {
+        let Entry { alert, is_announced, again, .. } = self.entry;
+        let summary = match self.service {
+            Some(service) if alert.cause == Cause::NoTask => format!("{}; {}", what_fails(alert), service.summary),
+            Some(service) => format!("{}; {}", alert.summary, service.summary),
+            None => alert.summary.clone(),
         };
-        if alert.is_moot {
-            lines.push("It was removed or stopped, and not repaired.".to_owned());
+        let since = minute(alert.since);
+        let lasted = duration(recovery_time(alert).or(alert.ended).unwrap_or(now).0.saturating_sub(alert.since.0));
+        let alerts: Vec<&Alert> = [alert].into_iter().chain(self.service).collect();
+        let mut lines = Vec::new();
+        if alert.is_open() {
+            let label = match again {
+                None => "ALERT",
+                Some(Again::Worse) => "WORSE",
+                Some(Again::Reminder) => "REMINDER",
+            };
+            lines.push(format!("{label}: {}", unmentioned(&summary)));
+            lines.push(format!("Since {since}, for {lasted}."));
+        } else {
+            let endings: Vec<String> = alerts.iter().copied().map(ending).collect();
+            lines.push(format!("ENDED after {lasted}: {}", unmentioned(&endings.join("; "))));
+            if *is_announced {
+                return lines;
+            }
+            lines.push(format!(
+                "It began at {since}, and ended before a message was delivered: {}",
+                unmentioned(&summary)
+            ));
         }
-        if !is_announced && !alert.is_open() {
-            lines.push(format!("It began at {since}, and ended before a message was delivered."));
+        let detail = new_details(&alerts, &summary);
+        if !detail.is_empty() {
+            lines.push(format!("Detail: `{}`", inert(&detail)));
         }
-        if !is_announced && !alert.detail.is_empty() {
-            lines.push(format!("Detail: `{}`", inert(&alert.detail)));
-        }
-        if alert.is_open() && !alert.hint.is_empty() {
-            lines.push(format!("Hint: {}", alert.hint));
+        for alert in alerts {
+            if alert.is_open() && !lines.iter().any(|line| line.contains(&alert.hint)) {
+                lines.push(format!("Hint: {}", alert.hint));
+            }
         }
         lines
     }
 }
 
-/// An alert that was missed gives two: a program never sees an end without its beginning.
-fn items(Entry { alert, is_announced }: &Entry) -> impl Iterator<Item = Value> {
-    let Alert { id, kind, subject, summary, hint, detail, since, .. } = alert;
-    let item = |ended: Option<Timestamp>| {
-        json!({
-            "status": if ended.is_some() { "ended" } else { "open" },
-            "id": id,
-            "kind": kind,
-            "node": subject.node,
-            "stack": subject.stack,
-            "service": subject.service,
-            "volume": subject.volume,
-            "host": subject.host,
-            "summary": summary,
-            "hint": hint,
-            "detail": detail,
-            "since": since,
-            "ended": ended,
-            "duration_seconds": ended.map(|ended| ended.0.saturating_sub(since.0) / 1000),
-        })
-    };
-    [(!is_announced).then(|| item(None)), alert.ended.map(|ended| item(Some(ended)))].into_iter().flatten()
+/// Returns when the subject began to work again. An open or moot alert has no such time.
+pub fn recovery_time(alert: &Alert) -> Option<Timestamp> {
+    if alert.is_moot { None } else { alert.recovered_at.or(alert.ended) }
 }
 
-/// Mattermost and Rocket.Chat take Slack's body, and find mentions in plain text.
-fn unmentioned(text: &str) -> String {
-    text.replace('@', "@\u{200b}")
+/// Returns the first part of a summary, which has the form "what; why".
+fn what_fails(alert: &Alert) -> &str {
+    alert.summary.split("; ").next().unwrap_or_default()
 }
 
-/// A task's text, for use between backticks. Chat clients make a link of anything that looks like an address, and
-/// spaces without width prevent that.
-fn inert(text: &str) -> String {
-    let mut inert = String::new();
-    let mut characters = text.chars().peekable();
-    while let Some(character) = characters.next() {
-        inert.push(if character == '`' { '\'' } else { character });
-        // No top-level domain begins with a digit, so numbers stay whole.
-        let may_link = |next: &char| *next != ' ' && !(character == '.' && next.is_ascii_digit());
-        if matches!(character, '@' | '.' | ':') && characters.peek().is_some_and(may_link) {
-            inert.push('\u{200b}');
+/// Returns the parts of the details that say more than the summary.
+fn new_details(alerts: &[&Alert], summary: &str) -> String {
+    let said: Vec<&str> = words(summary).collect();
+    let is_news = |text: &str| words(text).any(|word| !said.contains(&word));
+    let mut parts = Vec::new();
+    for part in alerts.iter().flat_map(|alert| alert.detail.split("; ")) {
+        let part = match part.split_once(": ") {
+            Some((cause, output)) if !is_news(cause) => output,
+            _ => part,
+        };
+        if !parts.contains(&part) && is_news(part) {
+            parts.push(part);
         }
     }
-    inert
+    parts.join("; ")
 }
 
-/// Slack reads `<…>` as a mention or a link even where `mrkdwn` is off.
-fn for_slack(line: &str) -> String {
-    line.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split([' ', ',', ';', ':']).filter(|word| !word.is_empty())
 }
 
-/// Escapes Markdown, except for pairs of backticks and what they enclose.
-fn for_discord(line: &str) -> String {
-    let (is_paired, mut is_code, mut escaped) = (line.matches('`').count().is_multiple_of(2), false, String::new());
-    for character in line.chars() {
-        if character == '`' && is_paired {
-            is_code = !is_code;
-        } else if !is_code && "\\`*_~|[]<>".contains(character) {
-            escaped.push('\\');
-        }
-        escaped.push(character);
+/// Says what works again, or that the subject is gone.
+fn ending(alert: &Alert) -> String {
+    let name = subject_name(alert);
+    let is_plural = is_of_sites(alert) && alert.sites.len() > 1;
+    if alert.is_moot {
+        return match alert.cause {
+            Cause::Backup => format!("the backup of {name} was removed or stopped"),
+            Cause::Certificate => format!("the certificate of {name} was removed, or its site stopped"),
+            Cause::EntryFault => format!("HTTPS on {name} was removed or stopped"),
+            Cause::TunnelFault | Cause::DiskFull | Cause::DiskNearlyFull | Cause::Other => {
+                format!("removed or stopped, and not repaired: {}", what_fails(alert))
+            }
+            _ => format!("{name} {} removed or stopped", if is_plural { "were" } else { "was" }),
+        };
     }
-    escaped
+    let is = if is_plural { "are" } else { "is" };
+    match alert.cause {
+        // A site may still be down for a cause of its own.
+        Cause::NoEntryNode => format!("an entry node serves {name} again"),
+        Cause::NoTask | Cause::NoAnswer | Cause::ServerErrors | Cause::NobodyAdmitted | Cause::NodeDown => {
+            format!("{name} {is} up again")
+        }
+        Cause::MajorityLost => format!("{name} has a leader again"),
+        Cause::NoRoom => "the swarm can store changes again".to_owned(),
+        Cause::EntryFault => format!("{name} serves its sites again"),
+        Cause::ReplicasMissing => format!("{name} has all its tasks again"),
+        Cause::CrashLoop => format!("{name} no longer crashes"),
+        Cause::PortUnavailable => format!("the ports of {name} are open again"),
+        Cause::NoAddress => format!("{name} has got its addresses"),
+        Cause::TunnelFault => "encrypted traffic passes between the nodes again".to_owned(),
+        Cause::SiteFlaps | Cause::LinkFlaps | Cause::HealthFlaps => format!("{name} {is} stable again"),
+        Cause::MemoryKills => format!("{name} no longer runs out of memory"),
+        Cause::UpdatePaused | Cause::RolledBack => format!("{name} no longer has a failed update"),
+        Cause::JobFailed => format!("a run of {name} has succeeded"),
+        Cause::DiskFull | Cause::DiskNearlyFull => format!("{name} has disk space again"),
+        Cause::Backup => format!("the backups of {name} work again"),
+        Cause::Certificate => format!("{name} has a good certificate"),
+        Cause::ReceiverFails => format!("{name} works again"),
+        Cause::TooMany => "each failure has an alert of its own again".to_owned(),
+        Cause::Other => format!("no longer true: {}", what_fails(alert)),
+    }
+}
+
+fn is_of_sites(alert: &Alert) -> bool {
+    alert.kind == AlertKind::SiteDown || alert.cause == Cause::SiteFlaps
+}
+
+fn subject_name(alert: &Alert) -> String {
+    let subject = &alert.subject;
+    if is_of_sites(alert) {
+        return match alert.sites.as_slice() {
+            [] => subject.host.clone().unwrap_or_else(|| "each site".to_owned()),
+            [only] => only.clone(),
+            [first, second] => format!("{first} and {second}"),
+            [first, second, ..] => format!("{first}, {second} and more"),
+        };
+    }
+    let names = [
+        ("receiver ", &subject.receiver),
+        ("", &subject.host),
+        ("volume ", &subject.volume),
+        ("service ", &subject.service),
+        ("stack ", &subject.stack),
+        ("node ", &subject.node),
+    ];
+    let name = names.into_iter().find_map(|(noun, name)| name.as_ref().map(|name| format!("{noun}{name}")));
+    name.unwrap_or_else(|| "the swarm".to_owned())
 }
 
 fn minute(time: Timestamp) -> String {
@@ -229,10 +292,6 @@ fn duration(ms: u64) -> String {
     }
 }
 
-/// Discord refuses more than 2,000 characters, also in Slack's body. No character is shorter than a byte.
-const CHAT_BYTES: usize = 2000;
-/// From 4,096 bytes ntfy makes an attachment of a message.
-const TEXT_BYTES: usize = 4000;
+const TITLE_BYTES: usize = 120;
 /// For the line that counts the alerts without room.
 const REST_BYTES: usize = 60;
-const DISCORD_SUPPRESS_EMBEDS: u32 = 1 << 2;

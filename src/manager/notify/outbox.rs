@@ -2,12 +2,16 @@
 
 use super::jobs::Outcome;
 use super::message::Message;
+use super::text::{shortened, shortened_hint};
 use crate::base::history::Recorder;
-use crate::base::types::alert::Alert;
+use crate::base::types::alert::{Alert, AlertKind};
 use crate::base::types::event::{Event, Kind, Level};
-use crate::base::types::receiver::{Delivery, DeliveryFailure, Entry, Format, Receiver, Silence};
+use crate::base::types::finding::Impact;
+use crate::base::types::receiver::{Again, Delivery, DeliveryFailure, Entry, Format, Receiver, Silence};
+use crate::base::types::record::Record as _;
 use crate::base::types::{NodeId, ObjectId, Timestamp};
 use crate::consensus::store::State;
+use crate::manager::records::Rules as _;
 use crate::manager::{alerts, records};
 
 pub struct Outbox {
@@ -19,6 +23,12 @@ pub struct Outbox {
     not_before_ms: u64,
     /// Attempts in a row that have failed.
     failures: u32,
+    least_impact: Impact,
+    /// Whether it probes a failed receiver that is owed nothing. Otherwise the failure would stay until the next alert.
+    probes: bool,
+    /// When the next probe is due. This and the next are in steady time.
+    probe_at_ms: Option<u64>,
+    remind_at_ms: Option<u64>,
 }
 
 /// What all outboxes decide by, at one moment.
@@ -32,6 +42,7 @@ pub struct Situation {
     pub silences: Vec<Silence>,
     pub manager: String,
     swarm_id: String,
+    repeat_ms: Option<u64>,
 }
 
 pub enum Next {
@@ -51,10 +62,12 @@ struct Sending {
 
 impl Situation {
     pub fn new(state: &State, here: NodeId, now_ms: u64, now: Timestamp) -> Self {
+        let settings = alerts::settings(state);
         Self {
             now_ms,
             now,
-            after_ms: alerts::settings(state).after_ms,
+            after_ms: settings.after_ms,
+            repeat_ms: settings.repeat_ms,
             turn_ms: 0,
             silences: records::list(state).collect(),
             manager: state.node(here).map_or_else(|| here.to_string(), |node| node.description.hostname.clone()),
@@ -69,7 +82,44 @@ impl Situation {
 
 impl Outbox {
     pub const fn new(delivery: Delivery) -> Self {
-        Self { delivery, sending: None, owed_since_ms: None, not_before_ms: 0, failures: 0 }
+        Self {
+            delivery,
+            sending: None,
+            owed_since_ms: None,
+            not_before_ms: 0,
+            failures: 0,
+            least_impact: Impact::Notice,
+            probes: false,
+            probe_at_ms: None,
+            remind_at_ms: None,
+        }
+    }
+
+    /// Returns an outbox that also filters by impact and probes.
+    pub fn of_leader(delivery: Delivery, receiver: &Receiver) -> Self {
+        Self { least_impact: receiver.least_impact.unwrap_or(Impact::Notice), probes: true, ..Self::new(delivery) }
+    }
+
+    /// Returns the record, within its limit. The next leader takes the texts of open alerts from the alerts themselves.
+    pub fn to_store(&self) -> Delivery {
+        let fits = |delivery: &Delivery| delivery.to_json().0.len() <= Delivery::LIMIT.bytes;
+        let mut delivery = self.delivery.clone();
+        if fits(&delivery) {
+            return delivery;
+        }
+        for Entry { alert, .. } in &mut delivery.entries {
+            alert.summary = shortened(&alert.summary, 150);
+            alert.hint.clear();
+            alert.detail.clear();
+            alert.sites.clear();
+        }
+        while !fits(&delivery) {
+            let ended = delivery.entries.iter().enumerate().filter(|(_, entry)| !entry.alert.is_open());
+            let Some((index, _)) = ended.min_by_key(|(_, entry)| entry.is_announced) else { break };
+            delivery.entries.remove(index);
+            delivery.dropped += 1;
+        }
+        delivery
     }
 
     pub const fn is_sending(&self) -> bool {
@@ -78,26 +128,36 @@ impl Outbox {
 
     /// Brings the entries up to date with the `open` alerts. `ended` finds an alert that is no longer open, if it is kept.
     pub fn follow(&mut self, at: &Situation, open: &[Alert], ended: impl Fn(ObjectId) -> Option<Alert>) {
+        let wanted: Vec<&Alert> = open.iter().filter(|alert| self.wants(alert) && !at.holds(alert)).collect();
         let Self { delivery: Delivery { entries, dropped, .. }, sending, .. } = self;
         let is_under_way = |id| sending.iter().flat_map(|it| &it.alerts).any(|(other, _)| *other == id);
-        entries.retain_mut(|Entry { alert, is_announced }| {
-            let may_be_known = *is_announced || is_under_way(alert.id);
+        entries.retain_mut(|Entry { alert, is_announced, again, .. }| {
+            let is_wanted = wanted.iter().any(|it| it.id == alert.id);
             match open.iter().find(|it| it.id == alert.id) {
-                Some(_) if may_be_known => {}
-                // It comes back if it outlasts the silence.
-                Some(present) if at.holds(present) => return false,
+                Some(_) if is_under_way(alert.id) => {}
+                Some(present) if *is_announced => {
+                    if is_wanted && (present.escalations > alert.escalations || *again == Some(Again::Worse)) {
+                        *alert = bounded(present);
+                        *again = Some(Again::Worse);
+                    }
+                }
+                // It comes back if it outlasts the silence, or gets worse.
+                Some(_) if !is_wanted => return false,
                 Some(present) => *alert = bounded(present),
                 None if alert.is_open() => {
                     let last = ended(alert.id).unwrap_or_default();
-                    (alert.ended, alert.is_moot) = (last.ended.or(Some(at.now)), last.is_moot);
+                    alert.ended = last.ended.or(Some(at.now));
+                    alert.recovered_at = last.recovered_at;
+                    alert.is_moot = last.is_moot;
+                    *again = None;
                 }
                 None => {}
             }
             true
         });
-        for alert in open.iter().filter(|alert| !at.holds(alert)) {
+        for alert in &wanted {
             if entries.iter().all(|entry| entry.alert.id != alert.id) {
-                entries.push(Entry { alert: bounded(alert), is_announced: false });
+                entries.push(Entry { alert: bounded(alert), ..Entry::default() });
             }
         }
         let missed_at = |it: &Entry| it.alert.ended.filter(|_| !it.is_announced && !is_under_way(it.alert.id));
@@ -108,6 +168,41 @@ impl Outbox {
             *dropped += u64::from(is_dropped);
             !is_dropped
         });
+        if !self.is_sending() {
+            self.plan_reminders(at, &wanted);
+        }
+    }
+
+    fn wants(&self, alert: &Alert) -> bool {
+        match &alert.subject.receiver {
+            Some(failing) => *failing != self.delivery.receiver,
+            None => alert.impact >= self.least_impact,
+        }
+    }
+
+    /// Marks the reminders that are due. They take along those that are half due, or each alert would keep its own rhythm.
+    fn plan_reminders(&mut self, at: &Situation, wanted: &[&Alert]) {
+        let mut known = Vec::new();
+        for entry in self.delivery.entries.iter_mut().filter(|entry| !entry.is_owed()) {
+            entry.again = None;
+            if let Some(present) = wanted.iter().find(|alert| alert.id == entry.alert.id) {
+                let age_ms = at.now.0.saturating_sub(entry.told_at.unwrap_or(present.since).0);
+                known.push((age_ms, entry, *present));
+            }
+        }
+        self.remind_at_ms = None;
+        let Some(repeat_ms) = at.repeat_ms else { return };
+        let Some(oldest_ms) = known.iter().map(|(age_ms, ..)| *age_ms).max() else { return };
+        if oldest_ms < repeat_ms {
+            self.remind_at_ms = Some(at.now_ms + repeat_ms - oldest_ms);
+            return;
+        }
+        for (age_ms, entry, present) in known {
+            if age_ms >= repeat_ms / 2 {
+                entry.alert = bounded(present);
+                entry.again = Some(Again::Reminder);
+            }
+        }
     }
 
     /// The caller starts a job for the message, and passes its outcome to [`Self::ended`].
@@ -131,10 +226,11 @@ impl Outbox {
             }
             self.not_before_ms = at.now_ms + HEARTBEAT_MS;
         } else {
-            let owed = Vec::from_iter(self.delivery.entries.iter().filter(|it| it.is_owed() && !at.holds(&it.alert)));
+            let is_due = |entry: &&Entry| (entry.is_owed() || entry.again.is_some()) && !at.holds(&entry.alert);
+            let owed: Vec<Entry> = self.delivery.entries.iter().filter(is_due).cloned().collect();
             if owed.is_empty() {
                 self.owed_since_ms = None;
-                return Next::Wait(None);
+                return self.probe(at, message);
             }
             // The wait gathers alerts that open together, and keeps within Slack's limit of a message a second.
             let gathered_ms = *self.owed_since_ms.get_or_insert(at.now_ms) + (at.after_ms / 10).clamp(1000, 10_000);
@@ -143,15 +239,31 @@ impl Outbox {
                 return Next::Wait(Some(due_ms));
             }
             sending.alerts = owed.iter().map(|it| (it.alert.id, !it.alert.is_open())).collect();
-            message.entries = owed.into_iter().cloned().collect();
+            message.entries = owed;
             (message.dropped, sending.dropped) = (self.delivery.dropped, self.delivery.dropped);
         }
         self.sending = Some(sending);
         Next::Send(message)
     }
 
+    /// Decides for a receiver that is owed nothing. If its last attempt has failed, it gets a test message.
+    fn probe(&mut self, at: &Situation, message: Message) -> Next {
+        let is_silenced = at.holds(&Alert { kind: AlertKind::Receiver, ..Alert::default() });
+        if !self.probes || self.delivery.failure.is_none() || is_silenced {
+            return Next::Wait(self.remind_at_ms);
+        }
+        let due_ms = self.not_before_ms.max(*self.probe_at_ms.get_or_insert(at.now_ms + PROBE_PAUSE_MS));
+        if at.now_ms < due_ms {
+            return Next::Wait(Some(due_ms));
+        }
+        let dropped = self.delivery.dropped;
+        self.sending = Some(Sending { dropped, ..Sending::default() });
+        Next::Send(Message { is_test: true, is_probe: true, dropped, ..message })
+    }
+
     pub fn ended(&mut self, at: &Situation, outcome: Outcome, history: &Recorder) {
         let Some(sending) = self.sending.take() else { return };
+        self.probe_at_ms = None;
         if let Some(test) = sending.test {
             let failure = if let Outcome::Failed { reason, .. } = &outcome { Some(reason.clone()) } else { None };
             (self.delivery.tested, self.delivery.test_failure) = (test, failure);
@@ -188,6 +300,8 @@ impl Outbox {
         delivery.entries.retain(|entry| !sending.alerts.contains(&(entry.alert.id, true)));
         for entry in delivery.entries.iter_mut().filter(|entry| sending.alerts.contains(&(entry.alert.id, false))) {
             entry.is_announced = true;
+            entry.again = None;
+            entry.told_at = Some(at.now);
             entry.alert.detail.clear();
         }
         if !sending.is_heartbeat {
@@ -208,15 +322,15 @@ impl Outbox {
 
 /// A copy whose texts are short, and have one line each.
 fn bounded(alert: &Alert) -> Alert {
-    let line = |text: &str, limit_bytes: usize| {
-        let end = (0..=limit_bytes.min(text.len())).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
-        text[..end].replace(char::is_control, " ") + if end < text.len() { "…" } else { "" }
-    };
-    let (summary, hint, detail) = (line(&alert.summary, 500), line(&alert.hint, 600), line(&alert.detail, 300));
+    let summary = shortened(&alert.summary, 500);
+    let hint = shortened_hint(&alert.hint, 600);
+    let detail = shortened(&alert.detail, 600);
     Alert { summary, hint, detail, ..alert.clone() }
 }
 
 const HEARTBEAT_MS: u64 = 60_000;
+/// A mail server may ban a client whose login fails several times in a few seconds.
+const PROBE_PAUSE_MS: u64 = 60_000;
 const FIRST_PAUSE_MS: u64 = 2000;
 const LONGEST_PAUSE_MS: u64 = 5 * 60_000;
 const LONGEST_RETRY_AFTER_MS: u64 = 3_600_000;

@@ -4,12 +4,13 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
-use super::endpoint::Endpoint;
+use super::endpoint::{Endpoint, MAIL_HINT};
+use super::mail::{Account, Security};
 use crate::base::sys::time::wall_ms;
 use crate::base::types::access::Permission;
-use crate::base::types::alert::LEVEL;
+use crate::base::types::alert::{AlertKind, LEVEL};
 use crate::base::types::object::Sensitive;
-use crate::base::types::receiver::{Delivery, Format, Receiver, Silence};
+use crate::base::types::receiver::{Delivery, Format, Receiver, Scope, Silence, check_level};
 use crate::base::types::{Code, Status};
 use crate::consensus::store::State;
 use crate::manager::records::{Limit, Rules};
@@ -24,13 +25,15 @@ impl Rules for Receiver {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { name, id, format, url: _, roots: _, swarm_name, tests } = self;
+        let Self { name, id, format, url: _, roots: _, swarm_name, tests, least_impact } = self;
         // A server's own certificate would name the host.
-        Self { name, id, format, url: Sensitive::default(), roots: None, swarm_name, tests }
+        Self { name, id, format, url: Sensitive::default(), roots: None, swarm_name, tests, least_impact }
     }
 
-    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
-        new.map_or(Ok(()), check_receiver)
+    fn check_write(state: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        let Some(receiver) = new else { return Ok(()) };
+        receiver.check_level(state.feature_level())?;
+        check_receiver(receiver)
     }
 }
 
@@ -69,7 +72,12 @@ impl Rules for Silence {
         self
     }
 
-    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+    fn check_write(state: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        if let Some(Scope::Kind(kind)) = new.map(|silence| &silence.scope)
+            && matches!(kind, AlertKind::SiteDown | AlertKind::Network | AlertKind::Flapping | AlertKind::Receiver)
+        {
+            check_level(state.feature_level(), &format!("--kind {}", kind.name()))?;
+        }
         let hint = "compare the clocks of this machine and the leader";
         match new.map(|silence| silence.until.0.saturating_sub(wall_ms())) {
             Some(0) => Err(invalid("it would be over already", hint)),
@@ -92,9 +100,7 @@ pub fn check_name(name: &str) -> Result<(), Status> {
 pub fn check_receiver(receiver: &Receiver) -> Result<(), Status> {
     check_name(&receiver.name)?;
     let endpoint = Endpoint::parse(&receiver.url)?;
-    if receiver.format == Format::Ntfy && endpoint.uri.path() == "/" {
-        return Err(invalid("the URL names no topic", "write it like https://ntfy.sh/TOPIC"));
-    }
+    check_format(receiver, &endpoint)?;
     if receiver.swarm_name.as_ref().is_some_and(|name| !is_name(name, "._- ")) {
         return Err(invalid("--swarm-name has up to 63 ASCII letters, digits, spaces, `.`, `_` and `-`", ""));
     }
@@ -106,6 +112,34 @@ pub fn check_receiver(receiver: &Receiver) -> Result<(), Status> {
         _ if pem.contains("PRIVATE KEY") => Err(invalid("--ca: the file holds a private key", hint)),
         (1.., 0) => Ok(()),
         _ => Err(invalid("--ca: the file holds no certificate, or a damaged one", hint)),
+    }
+}
+
+/// Checks that the URL and the options suit the type.
+fn check_format(receiver: &Receiver, endpoint: &Endpoint) -> Result<(), Status> {
+    let path = endpoint.uri.path().to_ascii_lowercase();
+    match receiver.format {
+        Format::Email if !endpoint.is_mail() => Err(invalid("e-mail needs an smtp:// or smtps:// URL", MAIL_HINT)),
+        Format::Email => match Account::of(endpoint)?.security {
+            Security::Off if receiver.roots.is_some() => {
+                Err(invalid("--ca has no effect with tls=off", "leave one out"))
+            }
+            _ => Ok(()),
+        },
+        _ if endpoint.is_mail() => Err(invalid("a mail server takes only the type email", "leave out --type")),
+        Format::Ntfy if path == "/" => Err(invalid("the URL names no topic", "write it like https://ntfy.sh/TOPIC")),
+        Format::Gotify if !path.ends_with("/message") || !endpoint.has_parameter("token") => Err(invalid(
+            "Gotify needs /message and a token in the URL",
+            "write it like 'https://HOST/message?token=TOKEN'",
+        )),
+        Format::Telegram if !path.ends_with("/sendmessage") || !endpoint.has_parameter("chat_id") => Err(invalid(
+            "Telegram needs /sendMessage and a chat in the URL",
+            "write it like 'https://api.telegram.org/botTOKEN/sendMessage?chat_id=ID'",
+        )),
+        Format::Heartbeat if receiver.least_impact.is_some() => {
+            Err(invalid("a heartbeat gets no alerts, so --impact has no effect", "leave it out"))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -71,7 +71,7 @@ impl Runner for Threads {
     fn start(&mut self, job: Job) {
         let (shared, id) = (self.0.clone(), job.receiver.id);
         let run = move || {
-            let is_told = job.asks_peers && shared.peers.0.ask.get().is_some_and(|ask| ask(id));
+            let is_told = job.must_ask_peers() && shared.peers.0.ask.get().is_some_and(|ask| ask(id));
             shared.end(id, if is_told { Outcome::SentByPeer } else { send(&job, &(shared.proxies)(), TIMEOUT) });
         };
         if let Err(error) = thread::spawn(THREAD_NAME, run) {

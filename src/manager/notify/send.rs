@@ -1,9 +1,10 @@
 //! One request to a receiver. Its outcome quotes neither the URL nor the answer.
 
-use std::io::Read as _;
+use std::io::{ErrorKind, Read as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use ureq::http::{Request, Response};
@@ -11,13 +12,38 @@ use ureq::{Agent, AsSendBody, Body, Error, Proxy};
 
 use super::endpoint::Endpoint;
 use super::jobs::{Job, Outcome};
+use super::mail::Account;
+use super::smtp::{self, SmtpError};
 use crate::base::outbound::proxy::Proxies;
 use crate::base::outbound::{self, tls};
-use crate::base::types::receiver::Format;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::types::receiver::{Format, Receiver};
 
 /// Returns within `timeout`, however slowly or endlessly the receiver answers.
 pub fn send(job: &Job, proxies: &Proxies, timeout: Duration) -> Outcome {
+    if job.receiver.format == Format::Email {
+        return send_mail(job, timeout).map_or_else(Outcome::failed, |()| Outcome::Sent);
+    }
     request(job, proxies, timeout).map_or_else(Outcome::failed, |response| judge(job.receiver.format, response))
+}
+
+fn send_mail(Job { receiver, message, .. }: &Job, timeout: Duration) -> Result<(), String> {
+    let endpoint = Endpoint::parse(&receiver.url).map_err(|status| status.message)?;
+    let account = Account::of(&endpoint).map_err(|status| status.message)?;
+    let body = message.body(Format::Email).expect("only a heartbeat has no body");
+    let mail = account.compose(&body.headers, &body.text, message.now, OsEntropy.next_u128());
+    smtp::submit(&account, &mail, trust(receiver), timeout).map_err(|error| match error {
+        SmtpError::Io(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock) => {
+            "the mail server did not answer in time; its port may be blocked, or need smtps://".to_owned()
+        }
+        SmtpError::Io(error) => outbound::cannot_reach("the mail server", None, &Error::Io(error), of_tls),
+        error => error.to_string(),
+    })
+}
+
+fn trust(receiver: &Receiver) -> Arc<ClientConfig> {
+    let roots = CertificateDer::pem_slice_iter(receiver.roots.as_deref().unwrap_or_default().as_bytes());
+    Arc::new(tls::trusting(Some(roots.flatten().collect())).with_no_client_auth())
 }
 
 fn request(
@@ -27,9 +53,7 @@ fn request(
 ) -> Result<Response<Body>, String> {
     let endpoint = Endpoint::parse(&receiver.url).map_err(|status| status.message)?;
     let proxy = proxies.choose(endpoint.uri.authority().map_or("", |it| it.as_str()), endpoint.is_plain())?;
-    let roots = CertificateDer::pem_slice_iter(receiver.roots.as_deref().unwrap_or_default().as_bytes());
-    let trust = Arc::new(tls::trusting(Some(roots.flatten().collect())).with_no_client_auth());
-    let agent = outbound::agent(trust, timeout);
+    let agent = outbound::agent(trust(receiver), timeout);
     let mut url = endpoint.uri.to_string();
     if receiver.format == Format::Discord && !endpoint.uri.query().is_some_and(|it| it.contains("wait=")) {
         // Otherwise Discord confirms a message that it then fails to save.
@@ -37,7 +61,7 @@ fn request(
     }
     let body = message.body(receiver.format);
     let mut request = if body.is_some() { Request::post(url) } else { Request::get(url) };
-    let login = endpoint.authorization.map(|value| ("Authorization", value));
+    let login = endpoint.authorization().map(|value| ("Authorization", value));
     for (name, value) in body.iter().flat_map(|body| &body.headers).chain(&login) {
         request = request.header(*name, value);
     }
@@ -96,6 +120,7 @@ fn judge(format: Format, mut response: Response<Body>) -> Outcome {
     }
     let meaning = match status.as_u16() {
         300..400 => "; skep follows no redirect",
+        400 | 403 if format == Format::Telegram => "; check chat_id, and that the bot may write to that chat",
         400 | 405 | 415 | 422 => "; it may need another --type",
         401 | 403 => "; check the login or token in the URL",
         404 | 410 => "; the URL is wrong or was revoked",

@@ -19,19 +19,19 @@ use crate::base::types::receiver::{Entry, Format, Receiver};
 use crate::base::types::record::Record as _;
 use crate::manager::records::Rules as _;
 
-fn receiver(format: Format, url: &str) -> Receiver {
+pub fn receiver(format: Format, url: &str) -> Receiver {
     Receiver { name: "ops".to_owned(), format, url: Sensitive(url.into()), ..Receiver::default() }
 }
 
-fn entry(summary: &str, detail: &str, ended_ms: Option<u64>) -> Entry {
+pub fn entry(summary: &str, detail: &str, ended_ms: Option<u64>) -> Entry {
     let (summary, detail, hint) = (summary.to_owned(), detail.to_owned(), "`skep service why a_b`".to_owned());
     Entry {
         alert: Alert { summary, detail, hint, ended: ended_ms.map(Timestamp), ..Alert::default() },
-        is_announced: false,
+        ..Entry::default()
     }
 }
 
-fn message(entries: Vec<Entry>) -> Message {
+pub fn message(entries: Vec<Entry>) -> Message {
     Message {
         swarm: "prod".to_owned(),
         manager: "m1".to_owned(),
@@ -41,7 +41,7 @@ fn message(entries: Vec<Entry>) -> Message {
     }
 }
 
-fn body(format: Format, entries: Vec<Entry>) -> Value {
+pub fn body(format: Format, entries: Vec<Entry>) -> Value {
     let text = message(entries).body(format).unwrap().text;
     serde_json::from_str(&text).unwrap_or(Value::String(text))
 }
@@ -79,6 +79,13 @@ fn the_format_is_guessed_from_the_url() {
         ("https://:tk_x@ntfy.example.com/ops", Format::Ntfy),
         ("https://hc-ping.com/x", Format::Heartbeat),
         ("http://[::1]:3001/api/push/x?status=up&msg=OK&ping=", Format::Heartbeat),
+        ("https://hc.test/ping/5bf66975-d4c7-4bf5-bcc8-b8d8a82ea278", Format::Heartbeat),
+        ("https://hc.test/ping/0123456789abcdefghijkl/swarm", Format::Heartbeat),
+        ("https://hooks.test/ping/ops", Format::Json),
+        ("https://push.test/message?token=x", Format::Gotify),
+        ("https://api.telegram.org/bot1:x/sendMessage?chat_id=-1", Format::Telegram),
+        ("https://a.environment.api.powerplatform.com:443/x", Format::Teams),
+        ("smtps://mail.test?to=a@b.test", Format::Email),
         ("https://notdiscord.com?a#b", Format::Json),
     ] {
         assert_eq!(Endpoint::parse(&Sensitive(url.into())).unwrap().guess_format(), format, "{url}");
@@ -98,6 +105,15 @@ fn neither_a_refusal_nor_a_read_shows_the_url() {
         (json("https://a.test/HIDE-ME now"), "is not http"),
         (json("https://me:HIDE-ME/x@a.test/"), "is not http"),
         (receiver(Format::Ntfy, "https://HIDE-ME.test"), "no topic"),
+        (json("mailto:HIDE-ME@a.test"), "smtp://USER"),
+        (json("smtp://HIDE-ME.test"), "only the type email"),
+        (receiver(Format::Gotify, "https://HIDE-ME.test/message"), "a token"),
+        (receiver(Format::Telegram, "https://a.test/botHIDE-ME/sendMessage"), "a chat"),
+        (receiver(Format::Email, "smtp://me:HIDE-ME@a.test?tls=off"), "no password without TLS"),
+        (receiver(Format::Email, "smtps://HIDE-ME.test?tls=off"), "takes only"),
+        (receiver(Format::Email, "smtp://HIDE-ME.test?from=a@a.test"), "no recipient"),
+        (receiver(Format::Email, "smtp://HIDE-ME.test?to=a@a.test"), "no sender"),
+        (receiver(Format::Email, "smtp://a.test?to=HIDE-ME%0D%0A@a.test"), "NAME@DOMAIN"),
         (Receiver { name: "https://HIDE-ME.test".to_owned(), ..good.clone() }, "name has"),
         (Receiver { swarm_name: Some("a\r\nb".to_owned()), ..good.clone() }, "--swarm-name"),
         (Receiver { roots: Some("hello".to_owned()), ..good.clone() }, "no certificate"),
@@ -111,10 +127,11 @@ fn neither_a_refusal_nor_a_read_shows_the_url() {
 fn a_message_says_what_is_wrong_since_when_and_what_to_type() {
     let over = Entry { is_announced: true, ..entry("node n3 is down", "", Some(9_000_000)) };
     let body = body(Format::Json, vec![entry("a_b fails", "exit code 1", None), over, entry("gone", "", Some(61_000))]);
-    let expected = "Swarm prod: 1 alert, 2 ended\n\
+    let expected = "a_b fails [prod]\n\
         ALERT: a_b fails\nSince 1970-01-01 00:00 UTC, for 5m.\nDetail: `exit code 1`\nHint: `skep service why a_b`\n\n\
-        ENDED after 2h30m: node n3 is down\n\n\
-        ENDED after 61s: gone\nIt began at 1970-01-01 00:00 UTC, and ended before a message was delivered.\n\n\
+        ENDED after 2h30m: no longer true: node n3 is down\n\n\
+        ENDED after 61s: no longer true: gone\n\
+        It began at 1970-01-01 00:00 UTC, and ended before a message was delivered: gone\n\n\
         Sent by manager m1.";
     assert_eq!(body["text"], expected);
     let items = body["alerts"].as_array().unwrap().iter().map(|it| json!([it["status"], it["duration_seconds"]]));
@@ -154,7 +171,14 @@ fn each_format_makes_its_request() {
         (Format::Json, "", &["post /hide-me?a=b ", "content-type: application/json", "\"status\":\"open\""][..]),
         (Format::Discord, "", &["post /hide-me?a=b&wait=true "][..]),
         // `:tk/1` in Base64.
-        (Format::Ntfy, ":tk%2F1@", &["authorization: basic onrrlze=", "x-title: swarm prod: 1 alert", "\nALERT: "][..]),
+        (
+            Format::Ntfy,
+            ":tk%2F1@",
+            &["authorization: basic onrrlze=", "x-title: node n2 is down [prod]", "\nALERT: "][..],
+        ),
+        (Format::Gotify, "", &["\"message\":\"ALERT: node n2", "\"title\":\"node n2"][..]),
+        (Format::Telegram, "", &["post /hide-me?a=b ", "\"text\":\"node n2"][..]),
+        (Format::Teams, "", &["\"attachments\":[", "\"AdaptiveCard\"", "\"text\":\"ALERT: node n2"][..]),
         (Format::Heartbeat, "", &["get /hide-me?a=b "][..]),
     ] {
         let (outcome, request) = exchange(format, login, says("HTTP/1.1 204 No Content\r\n\r\n"));

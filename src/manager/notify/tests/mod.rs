@@ -1,18 +1,21 @@
 //! The leader's controller on a virtual clock.
 
 mod http;
+mod mail;
 mod outages;
 mod swarm;
+mod words;
 
 use self::swarm::*;
 use super::jobs::Outcome;
 use crate::base::history::Recorder;
 use crate::base::types::Timestamp;
-use crate::base::types::alert::Alert;
-use crate::base::types::receiver::{Format, Receiver, Scope, Silence};
+use crate::base::types::alert::{Alert, AlertSettings, MAX_OPEN};
+use crate::base::types::finding::Impact;
+use crate::base::types::receiver::{Delivery, Format, Receiver, Scope, Silence};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::backup::Standby;
-use crate::manager::records;
+use crate::manager::records::{self, Rules as _};
 
 #[test]
 fn alerts_that_open_together_are_one_message_and_each_end_follows_once() {
@@ -179,4 +182,98 @@ fn a_swarm_on_standby_sends_nothing() {
     swarm.remove::<Standby>(Standby::KEY);
     swarm.check(30 * SECOND, &["+n1"]);
     assert_eq!(swarm.network.heard("pulse").len(), 1);
+}
+
+#[test]
+fn an_alert_that_gets_worse_is_sent_again_also_while_its_message_is_under_way() {
+    let swarm = &mut Swarm::new();
+    swarm.network.get().answers.insert("chat", (19 * SECOND, Outcome::Sent));
+    let alert = swarm.open("n1");
+    swarm.check(11 * SECOND, &["+n1"]);
+    swarm.put(&Alert { escalations: 1, ..alert.clone() });
+    swarm.check(HOUR, &["!n1"]);
+    swarm.put(&Alert { escalations: 2, ..alert });
+    swarm.check(SECOND, &[]);
+    swarm.change_leader();
+    swarm.check(HOUR, &["!n1"]);
+    swarm.change_leader();
+    swarm.check(HOUR, &[]);
+}
+
+#[test]
+fn a_receiver_of_outages_gets_an_alert_once_it_is_one_and_then_its_end() {
+    let swarm = &mut Swarm::new();
+    swarm.put(&Receiver { least_impact: Some(Impact::Down), ..records::get(&swarm.state(), "chat").unwrap() });
+    let mild = swarm.open("n1");
+    let mut alert = swarm.open("n2");
+    swarm.check(MINUTE, &[]);
+    swarm.end(mild);
+    alert.escalations = 1;
+    swarm.put(&Alert { impact: Impact::Down, ..alert.clone() });
+    swarm.check(MINUTE, &["+n2"]);
+    swarm.put(&alert);
+    swarm.check(MINUTE, &[]);
+    swarm.end(alert);
+    swarm.check(MINUTE, &["-n2"]);
+}
+
+#[test]
+fn reminders_come_together_keep_their_time_across_an_election_and_can_be_stopped() {
+    let swarm = &mut Swarm::new();
+    swarm.put(&AlertSettings { repeat_ms: Some(HOUR), ..AlertSettings::default() });
+    swarm.open("n1");
+    swarm.check(10 * MINUTE, &["+n1"]);
+    swarm.open("n2");
+    swarm.check(30 * MINUTE, &["+n2"]);
+    swarm.change_leader();
+    swarm.check(19 * MINUTE, &[]);
+    swarm.check(2 * MINUTE, &["*n1 *n2"]);
+    swarm.put(&Silence { scope: Scope::Node("n1".to_owned()), until: Timestamp(swarm.wall().0 + 2 * HOUR) });
+    swarm.check(HOUR, &["*n2"]);
+    swarm.put(&AlertSettings::default());
+    swarm.check(5 * HOUR, &[]);
+}
+
+#[test]
+fn a_dead_receiver_is_reported_to_the_others_and_its_failure_clears_by_itself() {
+    let swarm = &mut Swarm::new();
+    swarm.put(&Receiver { least_impact: Some(Impact::Down), ..records::get(&swarm.state(), "chat").unwrap() });
+    swarm.add("dead", Format::Json);
+    swarm.network.set_down("dead");
+    swarm.put(&Receiver { tests: 1, ..records::get(&swarm.state(), "dead").unwrap() });
+    let mut alert = swarm.open("dead");
+    alert.subject.receiver = Some("dead".to_owned());
+    swarm.put(&alert);
+    swarm.check(HOUR, &["+dead"]);
+    assert!(swarm.delivery("dead").unwrap().failure.is_some());
+    swarm.network.get().answers.clear();
+    swarm.run(HOUR);
+    assert_eq!(swarm.network.heard("dead"), ["test"]);
+    assert_eq!(swarm.delivery("dead").unwrap().failure, None);
+}
+
+#[test]
+fn the_record_of_a_receiver_stays_within_its_limit_and_keeps_all_open_alerts() {
+    let swarm = &mut Swarm::new();
+    swarm.network.set_down("chat");
+    for _ in 0..MAX_OPEN {
+        let alert = swarm.open("n1");
+        swarm.put(&Alert { sites: vec!["a".repeat(400); 16], summary: "\"".repeat(600), ..alert });
+    }
+    swarm.run(MINUTE);
+    let delivery = swarm.delivery("chat").unwrap();
+    assert!(delivery.to_json().0.len() <= Delivery::LIMIT.bytes);
+    assert_eq!(delivery.entries.len(), MAX_OPEN);
+}
+
+#[test]
+fn newer_types_and_options_need_level_6_and_stay_readable_for_an_older_command_line() {
+    for format in [Format::Email, Format::Gotify, Format::Telegram, Format::Teams] {
+        let receiver = Receiver { format, ..Receiver::default() };
+        assert!(receiver.check_level(5).is_err() && receiver.check_level(6).is_ok());
+        assert_eq!(serde_json::json!(receiver)["format"], "json");
+        assert_eq!(Receiver::from_json(&receiver.to_json().0), Some(receiver));
+    }
+    assert!(Receiver::default().check_level(5).is_ok());
+    assert!(Receiver { least_impact: Some(Impact::Down), ..Receiver::default() }.check_level(5).is_err());
 }

@@ -3,6 +3,7 @@
 use super::super::outage::{Outage, Trouble, View};
 use super::swarm::*;
 use crate::base::history::Recorder;
+use crate::base::types::alert::AlertSettings;
 use crate::base::types::receiver::{Format, Scope, Silence};
 use crate::base::types::workload::backup::Standby;
 use crate::base::types::{NodeId, Timestamp};
@@ -96,6 +97,15 @@ fn a_manager_that_returns_or_is_left_behind_repeats_nothing() {
     it.check(10 * MINUTE, ["", ""]);
     (it.running, it.has_leader) = (vec![NodeId(0), NodeId(1)], true);
     it.check(MINUTE, ["", "-"]);
+}
+
+#[test]
+fn the_manager_that_has_reported_the_outage_sends_its_reminders() {
+    let it = &mut Minority::new();
+    it.swarm.put(&AlertSettings { repeat_ms: Some(10 * MINUTE), ..AlertSettings::default() });
+    it.check(28 * MINUTE, ["+**", ""]);
+    it.has_leader = true;
+    it.check(MINUTE, ["-", ""]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::base::history::Recorder;
 use crate::base::types::alert::{Alert, AlertKind, Subject};
 use crate::base::types::log::Command;
 use crate::base::types::object::{Cluster, Profile, RootCa, Sensitive};
-use crate::base::types::receiver::{Delivery, Format, Receiver};
+use crate::base::types::receiver::{Again, Delivery, Format, Receiver};
 use crate::base::types::{self, *};
 use crate::consensus::apply::{self, Applier};
 use crate::consensus::store::{State, Store};
@@ -61,11 +61,17 @@ impl Network {
     }
 
     /// The messages that a receiver has taken since the last call, each like `+n1 -n2` for a beginning and an end.
+    /// An alert that got worse has a `!`, and a reminder a `*`.
     pub fn heard(&self, receiver: &str) -> Vec<String> {
         let words = |job: Job| {
             let word = |it: &types::receiver::Entry| {
-                let (begins, ends) =
-                    (if it.is_announced { "" } else { "+" }, if it.alert.is_open() { "" } else { "-" });
+                let begins = match it.again {
+                    Some(Again::Worse) => "!",
+                    Some(Again::Reminder) => "*",
+                    None if it.is_announced => "",
+                    None => "+",
+                };
+                let ends = if it.alert.is_open() { "" } else { "-" };
                 format!("{begins}{ends}{}", it.alert.subject.name())
             };
             let mut words = Vec::from_iter(job.message.entries.iter().map(word));
@@ -85,7 +91,7 @@ impl Network {
 impl Runner for Network {
     fn start(&mut self, job: Job) {
         let outside = &mut *self.get();
-        let (delay_ms, outcome) = match job.asks_peers && outside.told_by_peers.contains(&job.receiver.id) {
+        let (delay_ms, outcome) = match job.must_ask_peers() && outside.told_by_peers.contains(&job.receiver.id) {
             true => (0, Outcome::SentByPeer),
             false => outside.answers.get(job.receiver.name.as_str()).cloned().unwrap_or((0, Outcome::Sent)),
         };

@@ -79,7 +79,7 @@ fn crashing(after_ms: u64) -> Program {
 #[test]
 fn the_setting_shortens_every_wait_and_a_swarm_at_rest_writes_nothing() {
     let mut world = swarm(1, &[unplaceable("a")]);
-    put(&mut world, &AlertSettings { after_ms: 2000 });
+    put(&mut world, &AlertSettings { after_ms: 2000, repeat_ms: None });
     check(&mut world, 3000, &[(ReplicasMissing, OPEN)]);
     let writes = world.writes;
     world.run(HOUR);
@@ -143,7 +143,7 @@ fn a_step_of_the_clock_neither_hastens_nor_delays_an_alert() {
 #[test]
 fn a_thousand_failing_services_stay_within_the_limit_and_leave_room_for_a_node() {
     let mut world = swarm(2, &[]);
-    put(&mut world, &AlertSettings { after_ms: 2000 });
+    put(&mut world, &AlertSettings { after_ms: 2000, repeat_ms: None });
     (0..1000).for_each(|number| world.create(&unplaceable(&format!("s{number}"))));
     world.run(4000);
     world.cut(2);

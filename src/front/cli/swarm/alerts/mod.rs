@@ -6,13 +6,14 @@ mod silence;
 
 use std::time::Duration;
 
-use clap::Subcommand;
+use clap::{ArgGroup, Subcommand};
 use serde_json::{Value, json};
 
 use self::receivers::AddArgs;
 use self::silence::ScopeArgs;
 use crate::base::types::alert::AlertSettings;
 use crate::base::types::record::Record;
+use crate::base::types::{Expect, receiver};
 use crate::front::command::args::Common;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::{DONE, Ended, Failure};
@@ -21,7 +22,7 @@ use crate::front::command::parse;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum AlertCommand {
-    /// Send alerts to a webhook, or a heartbeat to a monitor
+    /// Send alerts to a webhook or by e-mail, or a heartbeat to a monitor
     Add(AddArgs),
     /// List the open alerts, the silences and the receivers; works without a leader
     #[command(visible_alias = "list")]
@@ -54,11 +55,15 @@ pub enum AlertCommand {
         #[arg(long, conflicts_with_all = ["node", "stack", "service", "kind"])]
         all: bool,
     },
-    /// Change when alerts open
+    /// Change when alerts open, and whether they repeat
+    #[command(group(ArgGroup::new("settings").args(["after", "repeat"]).required(true).multiple(true)))]
     Update {
         /// How long a failure must last, from 1s to 24h; a new swarm has 5m
         #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
-        after: Duration,
+        after: Option<Duration>,
+        /// Send an open alert again after this time, from 1m to 30d, or off; a new swarm has off
+        #[arg(long, value_name = "DURATION", value_parser = duration_or_off)]
+        repeat: Option<Duration>,
     },
 }
 
@@ -66,7 +71,7 @@ pub fn alert(common: &Common, command: &AlertCommand, out: Output) -> Ended {
     let open = || CommandContext::open(common, out);
     match command {
         AlertCommand::Add(args) => {
-            let added = args.read().and_then(|receiver| receivers::add(&mut open()?, &receiver));
+            let added = args.read().and_then(|receiver| receivers::add(&mut open()?, args, &receiver));
             added.map_err(cannot("add the receiver"))
         }
         AlertCommand::Ls => list::run(&mut open()?),
@@ -78,15 +83,38 @@ pub fn alert(common: &Common, command: &AlertCommand, out: Output) -> Ended {
         AlertCommand::Unsilence { scope, all } => {
             silence::end(&mut open()?, scope, *all).map_err(cannot("end the silence"))
         }
-        AlertCommand::Update { after } => update(&mut open()?, *after).map_err(cannot("update the alerts")),
+        AlertCommand::Update { after, repeat } => {
+            update(&mut open()?, *after, *repeat).map_err(cannot("update the alerts"))
+        }
     }
 }
 
-fn update(context: &mut CommandContext, after: Duration) -> Ended {
-    let after_ms = after.as_millis() as u64;
-    context.client.put_record(&AlertSettings { after_ms }, None, context.timeout)?;
-    let line = format!("a failure is reported after {}", humantime::format_duration(after));
-    answer(context, &json!({ "after_ms": after_ms }), &[line])
+/// Reads `off` as zero.
+fn duration_or_off(text: &str) -> Result<Duration, String> {
+    if text == "off" { Ok(Duration::ZERO) } else { parse::duration(text) }
+}
+
+fn update(context: &mut CommandContext, after: Option<Duration>, repeat: Option<Duration>) -> Ended {
+    let stored = context.client.record::<AlertSettings>(AlertSettings::KEY, false, context.timeout)?;
+    let mut settings = stored.as_ref().map(|stored| stored.value).unwrap_or_default();
+    let mut lines = Vec::new();
+    if let Some(after) = after {
+        settings.after_ms = after.as_millis() as u64;
+        lines.push(format!("a failure is reported after {}", humantime::format_duration(after)));
+    }
+    if repeat == Some(Duration::ZERO) {
+        settings.repeat_ms = None;
+        lines.push("an open alert is not repeated".to_owned());
+    } else if let Some(repeat) = repeat {
+        receiver::check_level(context.client.hello().feature_level, "--repeat")?;
+        settings.repeat_ms = Some(repeat.as_millis() as u64);
+        lines.push(format!("an open alert is repeated every {}", humantime::format_duration(repeat)));
+    }
+    match stored {
+        Some(stored) => context.client.update_record(stored, |old| *old = settings, context.timeout)?,
+        None => context.client.put_record(&settings, Some(Expect::Absent), context.timeout)?,
+    };
+    answer(context, &json!({ "after_ms": settings.after_ms, "repeat_ms": settings.repeat_ms }), &lines)
 }
 
 fn answer(context: &mut CommandContext, document: &Value, lines: &[String]) -> Ended {

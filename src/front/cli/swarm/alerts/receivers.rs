@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::answer;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::time::monotonic;
+use crate::base::types::finding::Impact;
 use crate::base::types::object::Sensitive;
 use crate::base::types::receiver::{Delivery, Format, Receiver};
 use crate::base::types::workload::backup::Standby;
@@ -34,6 +35,9 @@ pub struct AddArgs {
     /// What the receiver expects [default: guessed from the URL, or else json]
     #[arg(long = "type", value_name = "TYPE", value_parser = formats())]
     format: Option<Format>,
+    /// Send only alerts of this impact or a graver one [default: notice, which is all]
+    #[arg(long, value_parser = impacts())]
+    impact: Option<Impact>,
     /// A PEM file with a private root to trust for this receiver
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
@@ -43,8 +47,12 @@ pub struct AddArgs {
 }
 
 fn formats() -> impl clap::builder::TypedValueParser<Value = Format> {
-    PossibleValuesParser::new(Format::ALL.map(Format::name))
-        .map(|name| Format::ALL.into_iter().find(|format| format.name() == name).unwrap_or_default())
+    PossibleValuesParser::new(Format::ALL.map(Format::name)).map(|name| Format::named(&name).unwrap_or_default())
+}
+
+fn impacts() -> impl clap::builder::TypedValueParser<Value = Impact> {
+    PossibleValuesParser::new(Impact::ALL.map(Impact::name))
+        .map(|name| Impact::ALL.into_iter().find(|impact| impact.name() == name).unwrap_or_default())
 }
 
 impl AddArgs {
@@ -61,6 +69,7 @@ impl AddArgs {
             roots: roots.map(|file| file.pem()),
             swarm_name: self.swarm_name.clone(),
             tests: 0,
+            least_impact: self.impact,
         };
         check_receiver(&receiver).map_err(usage)?;
         Ok(receiver)
@@ -80,7 +89,8 @@ fn read_url() -> Result<Sensitive, Failure> {
     }
 }
 
-pub fn add(context: &mut CommandContext, receiver: &Receiver) -> Ended {
+pub fn add(context: &mut CommandContext, args: &AddArgs, receiver: &Receiver) -> Ended {
+    receiver.check_level(context.client.hello().feature_level)?;
     let (name, format) = (&receiver.name, receiver.format.name());
     context.client.put_record(receiver, Some(Expect::Absent), context.timeout).map_err(|error| {
         match error.status().code {
@@ -91,8 +101,15 @@ pub fn add(context: &mut CommandContext, receiver: &Receiver) -> Ended {
     if is_on_standby(context) {
         warn(context.out.json, STANDBY);
     }
-    let line = format!("added {name}, of type {format}; `skep alert test {name}` tries it");
-    answer(context, &json!({ "name": name, "type": format }), &[line])
+    let origin = match (args.format, receiver.format) {
+        (Some(_), _) => "",
+        (None, Format::Json) => " (assumed, because the URL is of no known service; --type sets another)",
+        (None, _) => " (assumed from the URL)",
+    };
+    let line = format!("added {name}, of type {format}{origin}; `skep alert test {name}` tries it");
+    let document =
+        json!({ "name": name, "type": format, "type_assumed": args.format.is_none(), "impact": args.impact });
+    answer(context, &document, &[line])
 }
 
 pub fn remove(context: &mut CommandContext, names: &[String]) -> Ended {
@@ -136,12 +153,14 @@ pub fn test(context: &mut CommandContext, name: Option<&str>) -> Ended {
                 None => std::thread::sleep(POLL),
             }
         };
+        let format = receiver.format.name();
         if !context.out.json {
-            context.out.line(&format!("{}: {}", receiver.name, error.as_deref().unwrap_or("delivered")))?;
+            let outcome = error.as_deref().unwrap_or("delivered");
+            context.out.line(&format!("{}: {outcome} (as type {format})", receiver.name))?;
             context.out.flush()?;
         }
         failed.extend(error.as_ref().map(|_| receiver.name.as_str()));
-        rows.push(json!({ "name": receiver.name, "delivered": error.is_none(), "error": error }));
+        rows.push(json!({ "name": receiver.name, "type": format, "delivered": error.is_none(), "error": error }));
     }
     answer(context, &Value::Array(rows), &[])?;
     if failed.is_empty() {

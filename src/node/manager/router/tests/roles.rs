@@ -546,7 +546,7 @@ fn a_viewer_gets_alerts_without_details_and_a_deployer_those_of_its_stacks() {
         world.apply(records::put(&world.state(), &alert).unwrap());
         let silence = Silence { scope: receiver::Scope::Stack(stack.to_owned()), until: Default::default() };
         world.apply(records::put(&world.state(), &silence).unwrap());
-        let entries = vec![receiver::Entry { alert, is_announced: false }];
+        let entries = vec![receiver::Entry { alert, ..Default::default() }];
         let delivery = Delivery { receiver: format!("r{id}"), entries, ..Delivery::default() };
         world.apply(records::put(&world.state(), &delivery).unwrap());
     }

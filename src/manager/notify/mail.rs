@@ -1,0 +1,132 @@
+//! Reads the settings in an SMTP URL, and composes an e-mail. No error quotes the URL.
+
+use std::time::Duration;
+
+use lettre::Address;
+use lettre::transport::smtp::authentication::Credentials;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc2822;
+
+use super::endpoint::{Endpoint, MAIL_HINT};
+use crate::base::types::{Code, Status, Timestamp, base64};
+
+/// Says how to reach a mail server, and whom to write to. It has no `Debug`, which would show parts of the URL.
+pub struct Account {
+    /// An IPv6 address has its brackets.
+    pub host: String,
+    pub port: u16,
+    pub security: Security,
+    /// It is `None` with [`Security::Off`].
+    pub credentials: Option<Credentials>,
+    pub from: Address,
+    pub to: Vec<Address>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Security {
+    /// The connection begins with TLS (RFC 8314).
+    Tls,
+    /// The server must offer STARTTLS (RFC 3207).
+    StartTls,
+    Off,
+}
+
+impl Account {
+    pub fn of(endpoint: &Endpoint) -> Result<Self, Status> {
+        let uri = &endpoint.uri;
+        if uri.path() != "/" {
+            return Err(invalid("the URL of a mail server has no path"));
+        }
+        let mut security = if uri.scheme_str() == Some("smtps") { Security::Tls } else { Security::StartTls };
+        let mut from = None;
+        let mut to = Vec::new();
+        for (name, value) in endpoint.parameters() {
+            match name {
+                "from" => from = Some(address(&value)?),
+                "to" => {
+                    for recipient in value.split(',') {
+                        to.push(address(recipient)?);
+                    }
+                }
+                "tls" if value == "off" && security != Security::Tls => security = Security::Off,
+                _ => return Err(invalid("the URL takes only from=, to=, and with smtp:// tls=off")),
+            }
+        }
+        let mut credentials = None;
+        if let Some((user, password)) = &endpoint.login {
+            if security == Security::Off {
+                return Err(invalid("skep sends no password without TLS").with_hint("leave out tls=off or the login"));
+            }
+            let user = login_text(user)?;
+            from = from.or_else(|| address(&user).ok());
+            credentials = Some(Credentials::new(user, login_text(password)?));
+        }
+        if to.is_empty() {
+            return Err(invalid("the URL names no recipient with to="));
+        }
+        let from = from.ok_or_else(|| invalid("the URL names no sender with from="))?;
+        let port = uri.port_u16().unwrap_or(match security {
+            Security::Tls => 465,
+            Security::StartTls => 587,
+            Security::Off => 25,
+        });
+        Ok(Self { host: uri.host().unwrap_or_default().to_owned(), port, security, credentials, from, to })
+    }
+
+    /// Returns an e-mail (RFC 5322) in ASCII. Its text is in Base64, so no line is too long or begins with a dot.
+    pub fn compose(&self, headers: &[(&str, String)], text: &str, now: Timestamp, id: u128) -> String {
+        let recipients: Vec<String> = self.to.iter().map(Address::to_string).collect();
+        let date = OffsetDateTime::UNIX_EPOCH + Duration::from_millis(now.0);
+        let mut lines = vec![
+            format!("From: skep <{}>", self.from),
+            format!("To: {}", recipients.join(",\r\n ")),
+            format!("Date: {}", date.format(&Rfc2822).unwrap_or_default()),
+            format!("Message-ID: <{id:032x}@{}>", self.from.domain()),
+            // This keeps out-of-office replies away (RFC 3834).
+            "Auto-Submitted: auto-generated".to_owned(),
+            "MIME-Version: 1.0".to_owned(),
+            "Content-Transfer-Encoding: base64".to_owned(),
+        ];
+        lines.extend(headers.iter().map(|(name, value)| format!("{name}: {value}")));
+        lines.push(String::new());
+        lines.extend(text.replace('\n', "\r\n").as_bytes().chunks(LINE_BYTES).map(base64::encode));
+        lines.join("\r\n") + "\r\n"
+    }
+}
+
+/// Returns the value of a header: the line itself if it is plain, or else the encoded words of RFC 2047. ntfy reads these too.
+pub fn header_words(line: &str) -> Vec<String> {
+    if line.is_ascii() && !line.contains("=?") {
+        return vec![line.to_owned()];
+    }
+    let characters: Vec<char> = line.chars().collect();
+    let mut words = Vec::new();
+    for chunk in characters.chunks(WORD_CHARS) {
+        let word: String = chunk.iter().collect();
+        words.push(format!("=?UTF-8?B?{}?=", base64::encode(word.as_bytes())));
+    }
+    words
+}
+
+fn address(text: &str) -> Result<Address, Status> {
+    match text.parse() {
+        Ok(address) if text.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(address),
+        _ => Err(invalid("an e-mail address in the URL is not NAME@DOMAIN in ASCII")),
+    }
+}
+
+fn login_text(bytes: &[u8]) -> Result<String, Status> {
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.is_empty() && !text.contains('\0') => Ok(text.to_owned()),
+        _ => Err(invalid("the login needs a user and a password, in UTF-8")),
+    }
+}
+
+fn invalid(message: &str) -> Status {
+    Status::new(Code::InvalidArgument, message).with_hint(MAIL_HINT)
+}
+
+/// So many bytes make the 76 characters that RFC 2045 allows in a line.
+const LINE_BYTES: usize = 57;
+/// So many characters of four bytes keep the line of a subject within the 76 of RFC 2047.
+const WORD_CHARS: usize = 9;

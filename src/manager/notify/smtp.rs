@@ -1,0 +1,190 @@
+//! Hands one e-mail to a server (RFC 5321).
+//!
+//! lettre writes the commands, parses the replies and computes the login. The connection is skep's own: lettre's limits
+//! only each read, so a server that drips would hold it for days, and it cannot take skep's rules for certificates.
+
+use std::fmt::Display;
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, TcpStream};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use lettre::transport::smtp::authentication::{Credentials, Mechanism};
+use lettre::transport::smtp::commands::{Auth, Data, Ehlo, Mail, Quit, Rcpt, Starttls};
+use lettre::transport::smtp::extension::{ClientId, Extension, ServerInfo};
+use lettre::transport::smtp::response::Response;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
+
+use super::mail::{Account, Security};
+use crate::base::outbound::dial::alternate;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::sys::{lookup, thread};
+
+/// Says why a server did not take an e-mail, without quoting the server.
+#[derive(Debug, thiserror::Error)]
+pub enum SmtpError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("cannot reach the mail server: its name has no address, or no name server answers")]
+    NoAddress,
+    #[error("the mail server's answer is not valid SMTP")]
+    Malformed,
+    #[error("the mail server offers no STARTTLS; use smtps://, or tls=off for a local relay without a login")]
+    NoStartTls,
+    #[error("the mail server offers no login by PLAIN or LOGIN")]
+    NoLogin,
+    #[error("the mail server answered {code} to {step}")]
+    Refused { step: &'static str, code: u16 },
+}
+
+/// Sends the result of [`Account::compose`], and returns within `timeout`.
+pub fn submit(account: &Account, mail: &str, trust: Arc<ClientConfig>, timeout: Duration) -> Result<(), SmtpError> {
+    let socket = connect(account, monotonic() + timeout)?;
+    let client = match socket.stream.local_addr()?.ip() {
+        IpAddr::V4(address) => ClientId::Ipv4(address),
+        IpAddr::V6(address) => ClientId::Ipv6(address),
+    };
+    let mut session = Session(Box::new(socket));
+    if account.security == Security::Tls {
+        session = session.encrypt(&account.host, trust.clone())?;
+    }
+    session.reply("the connection", &[220])?;
+    let mut server = session.greet(&client)?;
+    if account.security == Security::StartTls {
+        if !server.supports_feature(Extension::StartTls) {
+            return Err(SmtpError::NoStartTls);
+        }
+        session.ask(Starttls, "STARTTLS", &[220])?;
+        session = session.encrypt(&account.host, trust)?;
+        server = session.greet(&client)?;
+    }
+    if let Some(credentials) = &account.credentials {
+        session.log_in(&server, credentials)?;
+    }
+    session.ask(Mail::new(Some(account.from.clone()), Vec::new()), "the sender", &[250])?;
+    for recipient in &account.to {
+        session.ask(Rcpt::new(recipient.clone(), Vec::new()), "a recipient", &[250, 251])?;
+    }
+    session.ask(Data, "the message", &[354])?;
+    session.ask(format!("{mail}.\r\n"), "the message", &[250])?;
+    // The server has taken the message, whatever it answers now.
+    let _ = session.ask(Quit, "QUIT", &[221]);
+    Ok(())
+}
+
+/// It has no buffer, so nothing that arrived before STARTTLS can pass for an encrypted reply.
+struct Session(Box<dyn Stream>);
+
+trait Stream: Read + Write {}
+
+impl<T: Read + Write> Stream for T {}
+
+impl Session {
+    fn encrypt(self, host: &str, trust: Arc<ClientConfig>) -> Result<Self, SmtpError> {
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(|_| SmtpError::NoAddress)?;
+        let mut connection = ClientConnection::new(trust, name).map_err(io::Error::other)?;
+        let mut plain = self.0;
+        connection.complete_io(&mut plain)?;
+        Ok(Self(Box::new(StreamOwned::new(connection, plain))))
+    }
+
+    fn greet(&mut self, client: &ClientId) -> Result<ServerInfo, SmtpError> {
+        let reply = self.ask(Ehlo::new(client.clone()), "EHLO", &[250])?;
+        ServerInfo::from_response(&reply).map_err(|_| SmtpError::Malformed)
+    }
+
+    fn log_in(&mut self, server: &ServerInfo, credentials: &Credentials) -> Result<(), SmtpError> {
+        let mechanism = server.get_auth_mechanism(&[Mechanism::Plain, Mechanism::Login]).ok_or(SmtpError::NoLogin)?;
+        let mut command = Auth::new(mechanism, credentials.clone(), None);
+        for _ in 0..MAX_LOGIN_STEPS {
+            let reply = self.ask(command.map_err(|_| SmtpError::Malformed)?, "the login", &[235, 334])?;
+            if reply.has_code(235) {
+                return Ok(());
+            }
+            command = Auth::new_from_response(mechanism, credentials.clone(), &reply);
+        }
+        Err(SmtpError::Malformed)
+    }
+
+    fn ask(&mut self, command: impl Display, step: &'static str, good_codes: &[u16]) -> Result<Response, SmtpError> {
+        self.0.write_all(command.to_string().as_bytes())?;
+        self.0.flush()?;
+        self.reply(step, good_codes)
+    }
+
+    fn reply(&mut self, step: &'static str, good_codes: &[u16]) -> Result<Response, SmtpError> {
+        let mut bytes = Vec::new();
+        let mut line_start = 0;
+        loop {
+            if bytes.len() == MAX_REPLY_BYTES {
+                return Err(SmtpError::Malformed);
+            }
+            let mut byte = [0_u8];
+            self.0.read_exact(&mut byte)?;
+            bytes.push(byte[0]);
+            if byte[0] == b'\n' {
+                // A hyphen after the code announces another line.
+                if bytes.get(line_start + 3) != Some(&b'-') {
+                    break;
+                }
+                line_start = bytes.len();
+            }
+        }
+        let reply: Response = String::from_utf8_lossy(&bytes).parse().map_err(|_| SmtpError::Malformed)?;
+        let code = u16::from(reply.code());
+        if good_codes.contains(&code) { Ok(reply) } else { Err(SmtpError::Refused { step, code }) }
+    }
+}
+
+/// A connection whose reads and writes share one deadline.
+struct Socket {
+    stream: TcpStream,
+    deadline: Instant,
+}
+
+impl Read for Socket {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.stream.set_read_timeout(Some(time_left(self.deadline)?))?;
+        self.stream.read(buffer)
+    }
+}
+
+impl Write for Socket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.stream.set_write_timeout(Some(time_left(self.deadline)?))?;
+        self.stream.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.stream.flush()
+    }
+}
+
+fn connect(account: &Account, deadline: Instant) -> Result<Socket, SmtpError> {
+    let name = format!("{}:{}", account.host, account.port);
+    let (sender, answer) = mpsc::sync_channel(1);
+    thread::spawn("resolve", move || drop(sender.send(lookup::socket_addresses(&name))))?;
+    let Ok(Ok(addresses)) = answer.recv_timeout(time_left(deadline)?) else { return Err(SmtpError::NoAddress) };
+    let mut failure = None;
+    for address in alternate(addresses) {
+        match TcpStream::connect_timeout(&address, time_left(deadline)?.min(CONNECT_TIMEOUT)) {
+            Ok(stream) => return Ok(Socket { stream, deadline }),
+            // That the machine lacks one family of addresses says least about the server.
+            Err(error) if failure.is_some() && error.kind() == io::ErrorKind::NetworkUnreachable => {}
+            Err(error) => failure = Some(error),
+        }
+    }
+    Err(failure.map_or(SmtpError::NoAddress, SmtpError::Io))
+}
+
+fn time_left(deadline: Instant) -> io::Result<Duration> {
+    let left = deadline.since(monotonic());
+    if left.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(left) }
+}
+
+/// It applies to each address, so that a dead one leaves time for the next.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_REPLY_BYTES: usize = 16 << 10;
+/// LOGIN takes the most: the mechanism, the user and the password.
+const MAX_LOGIN_STEPS: usize = 3;
