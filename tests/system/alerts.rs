@@ -1,11 +1,12 @@
 //! Guarantee 22: a lasting failure is reported once, and so is its end.
 
 use std::cell::RefCell;
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::frame::{Bucket, Containers, Host, IMAGE, Image, Pebble, Receiver, Runtime, Swarm, WebApp};
+use crate::frame::{Bucket, Containers, Host, IMAGE, Image, Lan, Pebble, Receiver, Runtime, Swarm, WebApp, quote};
 use crate::needs;
 
 #[test]
@@ -15,6 +16,8 @@ fn failing_services_are_reported_once_and_good_deploys_never_beside_a_receiver_t
     let h2 = &swarm.hosts[1];
     h2.skep(&format!("alert add hang {}", Receiver::url("hang"))).ok();
     let Some(pager) = Pager::add(&swarm) else { return };
+    assert_eq!(h2.skep("alert test hang").code, Some(1));
+    pager.expect(&["open receiver hang"]);
 
     for version in 0..=10 {
         h2.write("shop/compose.yaml", shop(version));
@@ -131,6 +134,86 @@ fn a_full_disk_a_failing_backup_and_a_certificate_that_does_not_renew_are_report
     pager.expect(&["ended certificate shop.test"]);
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_real_ntfy_server_and_a_real_mail_server_each_get_an_alert_and_its_end() {
+    let Some(lan) = Lan::start() else { return };
+    let m = lan.host("m");
+    if !start_ntfy(&m) || !start_mail_server(&m) {
+        return;
+    }
+    m.start_node("--containers builtin");
+
+    let server = "skep@shop.test:pass%2Fword@127.0.0.1";
+    m.skep(&format!("alert add untrusted 'smtp://{server}?to=a@shop.test'")).ok();
+    m.skep("alert add wrong 'smtp://skep@shop.test:wrong@127.0.0.1?to=a@shop.test' --ca mail.pem").ok();
+    let refusals = m.sh("! skep alert test").ok();
+    assert!(refusals.contains("is not trusted") && refusals.contains("535 to the login"), "{refusals}");
+    m.skep("alert rm untrusted wrong").ok();
+
+    m.skep(&format!("alert add phone http://{NTFY}/ops --type ntfy --impact down --swarm-name prod")).ok();
+    for scheme in ["smtp", "smtps"] {
+        let url = format!("{scheme}://{server}?to={scheme}@shop.test");
+        let added = m.skep(&format!("alert add {scheme} '{url}' --ca mail.pem --swarm-name prod")).ok();
+        assert!(added.contains("of type email (assumed from the URL)"), "{added}");
+    }
+    assert!(m.skep("alert test").ok().contains("smtps: delivered (as type email)"));
+    m.skep("alert update --repeat 1h").ok();
+    let settings: Value = m.skep("--json alert update --after 2s").ok().parse().unwrap();
+    assert_eq!(settings["repeat_ms"], 3_600_000);
+
+    let pushes = || json_lines(&m.sh(&format!("curl -fsS 'http://{NTFY}/ops/json?poll=1'")).ok());
+    let mails = || json_lines(&m.log("mail"));
+    m.skep(&format!("service create -qd --name picky --constraint node.labels.gpu==yes {SLEEPS}")).ok();
+    m.until_eq((2, 4), || (pushes().len(), mails().len()));
+    m.skep("node update --label-add gpu=yes m").ok();
+    m.until_eq((3, 6), || (pushes().len(), mails().len()));
+
+    let titles =
+        ["Test of the alerts [prod]", "service picky is down [prod]", "service picky has all its tasks again [prod]"];
+    for ((push, title), priority) in pushes().iter().zip(titles).zip([3, 5, 3]) {
+        assert_eq!(push["title"], title);
+        assert_eq!(push["priority"], priority);
+    }
+    for recipient in ["smtp@shop.test", "smtps@shop.test"] {
+        let inbox: Vec<Value> = mails().into_iter().filter(|mail| mail["To"] == recipient).collect();
+        let subjects: Vec<&str> = inbox.iter().map(|mail| mail["Subject"].as_str().unwrap()).collect();
+        assert_eq!(subjects, titles);
+        assert!(inbox[1]["text"].as_str().unwrap().contains("`skep service why picky`"), "{inbox:?}");
+        assert!(inbox[1]["Date"].is_string() && inbox[1]["Message-ID"] != inbox[2]["Message-ID"], "{inbox:?}");
+    }
+}
+
+/// Returns false if the machine lacks ntfy.
+fn start_ntfy(host: &Host) -> bool {
+    if !needs::unpackaged(needs::is_in_path("ntfy"), "`ntfy` in PATH") {
+        return false;
+    }
+    let path = quote(&std::env::var("PATH").unwrap());
+    host.write("ntfy.yml", format!("listen-http: {NTFY}\nvisitor-request-limit-exempt-hosts: 127.0.0.1\n"));
+    host.spawn("ntfy", &format!("env PATH={path} ntfy serve --config ntfy.yml"));
+    host.until(&format!("curl -fsS http://{NTFY}/v1/health"));
+    true
+}
+
+/// Returns false if the machine lacks aiosmtpd. The server's certificate is in `mail.pem`.
+fn start_mail_server(host: &Host) -> bool {
+    let is_installed = Path::new("/usr/lib/python3/dist-packages/aiosmtpd").exists();
+    if !needs::tool("openssl") || !needs::condition(is_installed, "python3-aiosmtpd") {
+        return false;
+    }
+    let names = "-subj /CN=mail.test -addext subjectAltName=IP:127.0.0.1";
+    host.sh(&format!("openssl req -x509 -newkey rsa:2048 -nodes -keyout mail.key -out mail.pem {names}")).ok();
+    host.write("mail_server.py", include_str!("mail_server.py"));
+    host.spawn("mail", "/usr/bin/python3 mail_server.py 587 465");
+    host.until("grep -qx ready mail.log");
+    true
+}
+
+fn json_lines(text: &str) -> Vec<Value> {
+    text.lines().filter_map(|line| line.parse().ok()).collect()
+}
+
 fn three_managers() -> Option<Swarm> {
     let swarm = Swarm::prepare([CRUN; 3])?;
     swarm.form("manager");
@@ -187,16 +270,19 @@ impl<'a> Pager<'a> {
 
     fn alerts(&self) -> Vec<Value> {
         let bodies = self.receiver.bodies("pager").into_iter().map(|body| body.parse::<Value>().unwrap());
-        bodies.flat_map(|body| body["alerts"].as_array().unwrap().clone()).collect()
+        let alerts = bodies.flat_map(|body| body["alerts"].as_array().unwrap().clone());
+        // Whether a failure gets worse before the test mends it depends on the machine's speed.
+        alerts.filter(|alert| alert["again"] != "worse").collect()
     }
 }
 
 fn line(alert: &Value) -> String {
-    let subject = ["host", "volume", "service", "node"].into_iter().find_map(|field| alert[field].as_str());
+    let subject = ["receiver", "host", "volume", "service", "node"].into_iter().find_map(|field| alert[field].as_str());
     let subject = subject.filter(|_| alert["kind"] != "majority-lost");
     Vec::from_iter([alert["status"].as_str(), alert["kind"].as_str(), subject].into_iter().flatten()).join(" ")
 }
 
+const NTFY: &str = "127.0.0.1:2586";
 const AFTER_S: u64 = 5;
 const CRUN: Containers = Containers::Builtin(Runtime::Crun);
 const QUICK: &str = "--stop-signal KILL";

@@ -80,7 +80,10 @@ fn start_lan() -> Option<Lan> {
 fn alerts_of_nodes(receiver: &Receiver<'_>) -> Vec<Value> {
     let messages = receiver.bodies("phone").into_iter().map(|body| serde_json::from_str::<Value>(&body).unwrap());
     let alerts = messages.flat_map(|message| message["alerts"].as_array().unwrap().clone());
-    alerts.filter(|alert| alert["kind"] == "node-down").map(|alert| alert["status"].clone()).collect()
+    alerts
+        .filter(|alert| alert["kind"] == "node-down" && alert["again"].is_null())
+        .map(|alert| alert["status"].clone())
+        .collect()
 }
 
 /// What the page's first step asks for.
