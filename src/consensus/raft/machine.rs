@@ -234,6 +234,8 @@ pub struct Machine {
     /// When a stalled disk last made this leader try to hand over.
     handed_over_at: Option<Instant>,
     stopping: bool,
+    /// The bytes that controllers may still write on a low disk, to carry out a command that makes room.
+    low_disk_allowance: usize,
     /// A peer's disk is full.
     some_disk_full: bool,
 
@@ -379,6 +381,7 @@ impl Machine {
             retiring: None,
             low_disk_floor: None,
             low_disk_tail: None,
+            low_disk_allowance: 0,
             effects: Effects::default(),
         };
         machine.effects.peers = Some(machine.replicated.members.clone());

@@ -3,9 +3,15 @@
 //! space is free again.
 
 use super::*;
-use crate::base::types::Operation;
+use crate::base::types::labels::STOPPED;
 use crate::base::types::log::Command;
+use crate::base::types::object::{Object, Service, ServiceMode};
+use crate::base::types::record::StoredRecord;
 use crate::base::types::workload::change::TaskChange;
+use crate::base::types::workload::https::entry::EntryReport;
+use crate::base::types::workload::pushed::PushedImage;
+use crate::base::types::workload::volumes::Claim;
+use crate::base::types::{Kind, Operation};
 
 impl Machine {
     pub(super) fn on_disk_space(&mut self, space: DiskSpace) {
@@ -14,6 +20,9 @@ impl Machine {
             _ => None,
         };
         self.low_disk_tail = self.low_disk_tail.filter(|_| space.level != DiskLevel::Ok);
+        if space.level == DiskLevel::Ok {
+            self.low_disk_allowance = 0;
+        }
         self.disk = space;
         let position = self.node.store().snapshot_mark().position;
         // Drop the entries kept for lagging followers now; `check_snapshot_due` decides on a new snapshot. Do not
@@ -23,24 +32,44 @@ impl Machine {
         }
     }
 
-    /// The error for a command that is refused for lack of disk space; `None` if there is room. Pure removals are
-    /// accepted until the disk is full, because they are how operators free space.
-    pub(super) fn no_room(&self, command: &[u8]) -> Option<Status> {
-        let DiskSpace { level, free_bytes, needed_bytes, dir, .. } = &self.disk;
-        if *level == DiskLevel::Ok {
+    /// The error for a command that is refused for lack of disk space; `None` if there is room. The commands
+    /// with which operators free space are accepted until the disk is full.
+    pub(super) fn no_room(&mut self, command: &[u8]) -> Option<Status> {
+        if self.disk.level == DiskLevel::Ok || self.disk.level == DiskLevel::Low && self.admit_on_low_disk(command) {
             return self.others_without_room();
         }
+        let DiskSpace { level, free_bytes, needed_bytes, dir, .. } = &self.disk;
         if let Some((message, hint)) = self.disk.log_loss() {
             return Some(Status::new(Code::ResourceExhausted, message).with_hint(hint));
         }
-        if *level == DiskLevel::Low && only_removes(command) {
-            return self.others_without_room();
-        }
         let message = format!("the leader's disk is almost full: {free_bytes} bytes are free at {dir}");
-        let hint = format!(
-            "free {needed_bytes} more bytes there, or move leadership to a manager with room: `skep raft transfer`"
-        );
+        let mut hint =
+            format!("free {needed_bytes} more bytes there (`skep doctor` on the leader shows what fills it)");
+        if self.voters().count() > 1 {
+            hint.push_str(", or move leadership to a manager with room: `skep raft transfer`");
+        }
+        if *level == DiskLevel::Low {
+            hint.push_str(
+                "; these still work: `skep service scale SERVICE=0`, `skep service update --force SERVICE`, \
+                 `skep stack stop STACK`, and the removal of services, volumes and images",
+            );
+        }
         Some(Status::new(Code::ResourceExhausted, message).with_hint(hint))
+    }
+
+    /// Returns whether a low disk takes the command. A controller writes its steps for all services in one change, so
+    /// those that carry out a stop cannot be told from the rest. They get an allowance after each stop. Without that
+    /// limit a crash loop would use up the reserve.
+    fn admit_on_low_disk(&mut self, command: &[u8]) -> bool {
+        match purpose(command) {
+            Purpose::Removes => {}
+            Purpose::StopsTasks => self.low_disk_allowance = ALLOWANCE_BYTES,
+            Purpose::FollowsUp if self.low_disk_allowance > 0 => {
+                self.low_disk_allowance = self.low_disk_allowance.saturating_sub(command.len());
+            }
+            Purpose::FollowsUp | Purpose::Other => return false,
+        }
+        true
     }
 
     /// Whether a member is reachable and accepts entries. A member that is low on disk space still accepts them, and
@@ -125,19 +154,64 @@ pub(super) fn is_healthy(peer: &Peer, lag: u64) -> bool {
     peer.sync_us <= HEALTHY_SYNC_US && peer.disk == DiskLevel::Ok && lag <= MAX_LAG_ENTRIES
 }
 
-/// Whether a command is a change that removes objects and does nothing else.
-fn only_removes(command: &[u8]) -> bool {
-    if let Ok(change) = envelope::decode_v2::<TaskChange>(command) {
-        return change.only_winds_down();
-    }
-    let Ok(Command::Change(change)) = crate::consensus::apply::decode(command) else { return false };
-    let removes = |operation: &Operation| matches!(operation, Operation::Remove { .. });
-    // A node that is removed has its certificate revoked.
-    let goes_along = |operation: &Operation| {
-        matches!(operation, Operation::Require { .. } | Operation::RequireNone { .. } | Operation::Revoke { .. })
-    };
-    change.operations.iter().any(removes) && change.operations.iter().all(|it| removes(it) || goes_along(it))
+/// What a command means for a disk that is low on space.
+enum Purpose {
+    /// It only removes objects, or says how tasks are.
+    Removes,
+    /// It removes, stops or restarts a service.
+    StopsTasks,
+    /// The stop of a task may need it: it is a controller's step, or the report of an entry node.
+    FollowsUp,
+    Other,
 }
+
+fn purpose(command: &[u8]) -> Purpose {
+    if let Ok(change) = envelope::decode_v2::<TaskChange>(command) {
+        return if change.only_winds_down() { Purpose::Removes } else { Purpose::FollowsUp };
+    }
+    let Ok(Command::Change(change)) = crate::consensus::apply::decode(command) else { return Purpose::Other };
+    for operation in &change.operations {
+        match operation {
+            Operation::Remove { kind: Kind::Service, .. } => return Purpose::StopsTasks,
+            Operation::Update(Object::Service(service)) if stops_tasks(service) => return Purpose::StopsTasks,
+            Operation::Update(object) if StoredRecord::of(object).is_some_and(StoredRecord::is::<EntryReport>) => {
+                return Purpose::FollowsUp;
+            }
+            _ => {}
+        }
+    }
+    if only_removes(&change.operations) { Purpose::Removes } else { Purpose::Other }
+}
+
+fn stops_tasks(service: &Service) -> bool {
+    let spec = &service.spec;
+    let previous = service.previous_spec.as_ref();
+    let is_forced = previous.is_some_and(|old| old.task.force_update < spec.task.force_update && old.mode == spec.mode);
+    is_forced || spec.mode == ServiceMode::Replicated { replicas: 0 } || STOPPED.of(&spec.annotations.labels)
+}
+
+/// Whether a change removes objects and does nothing else.
+fn only_removes(operations: &[Operation]) -> bool {
+    let removes = |operation: &Operation| match operation {
+        Operation::Remove { .. } => true,
+        // The removal of one version rewrites the record of its image.
+        Operation::Update(object) => StoredRecord::of(object).is_some_and(StoredRecord::is::<PushedImage>),
+        _ => false,
+    };
+    let goes_along = |operation: &Operation| match operation {
+        // A node that is removed has its certificate revoked.
+        Operation::Require { .. } | Operation::RequireNone { .. } | Operation::Revoke { .. } => true,
+        // A volume that is released leaves a note of its last place.
+        Operation::Create(object) | Operation::Update(object) => {
+            StoredRecord::of(object).is_some_and(StoredRecord::is::<Claim>)
+        }
+        _ => false,
+    };
+    operations.iter().any(removes) && operations.iter().all(|it| removes(it) || goes_along(it))
+}
+
+/// It is enough to replace some hundred tasks, and a small part of a log segment.
+const ALLOWANCE_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -210,7 +284,8 @@ mod tests {
             let [Reply::Refused(2, status)] = replies.as_slice() else { panic!("{replies:?}") };
             assert_eq!(status.code, Code::ResourceExhausted);
             assert!(status.message.contains("77 bytes are free at /d/raft"), "{status}");
-            assert!(status.hint.contains("free 99 more bytes"), "{status}");
+            assert!(status.hint.contains("free 99 more bytes") && !status.hint.contains("raft transfer"), "{status}");
+            assert_eq!(status.hint.contains("service scale"), level == DiskLevel::Low, "{status}");
         }
         alone.disk(DiskLevel::Ok);
         let before = alone.machine.report(alone.now).last;
@@ -244,6 +319,35 @@ mod tests {
         check(DiskLevel::Low, &[], false);
         check(DiskLevel::Full, &[&REMOVE], false);
         check(DiskLevel::Ok, &[&create], true);
+    }
+
+    #[test]
+    fn a_low_disk_takes_a_stop_or_a_restart_and_then_a_limited_number_of_steps() {
+        let update = |edit: fn(&mut Service)| {
+            let mut service = Service::default();
+            service.spec.mode = ServiceMode::Replicated { replicas: 1 };
+            service.previous_spec = Some(Box::new(service.spec.clone()));
+            edit(&mut service);
+            command(&[&Operation::Update(service.into())])
+        };
+        let operations = vec![Operation::Create(Config::default().into()); 100];
+        let change = Change { id: ChangeId(1), after: Revision(0), time: Timestamp(1), term: None, operations };
+        let step = envelope::encode_v2(&TaskChange { change, tasks: Vec::new() });
+        let growth = update(|service| service.spec.mode = ServiceMode::Replicated { replicas: 2 });
+        let mut alone = SoleVoter::new();
+        alone.disk(DiskLevel::Low);
+        for stop in [
+            update(|service| service.spec.mode = ServiceMode::Replicated { replicas: 0 }),
+            update(|service| service.spec.task.force_update = 1),
+            update(|service| service.spec.annotations.labels = [(STOPPED.key.to_owned(), "true".to_owned())].into()),
+        ] {
+            assert!(alone.machine.no_room(&step).is_some());
+            assert!(alone.machine.no_room(&stop).is_none());
+            assert!(alone.machine.no_room(&growth).is_some());
+            for _ in 0..ALLOWANCE_BYTES.div_ceil(step.len()) {
+                assert!(alone.machine.no_room(&step).is_none());
+            }
+        }
     }
 
     #[test]
