@@ -24,6 +24,7 @@
 //! | `outbox` | what one receiver is owed, and when to try |
 //! | `machine` | the leader's controller |
 //! | `outage` | the machine of a manager without a leader, or of a leader without room |
+//! | `own` | applies what a node sees of itself to a stale copy of the store |
 //! | `shown` | the findings and open alerts for `status`, `doctor` and the page |
 //! | `smtp` | one session with a mail server |
 //! | `send` | one attempt to deliver, by HTTP or SMTP |
@@ -37,6 +38,7 @@ mod mail;
 mod message;
 pub mod outage;
 mod outbox;
+pub mod own;
 pub mod rules;
 mod run;
 mod send;

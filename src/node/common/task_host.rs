@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use super::address_watch::AddressWatch;
 use super::description::{describe_machine, non_member_hello};
+use super::disks::{self, DiskWatch};
 use super::exposure::Addresses;
-use super::{Config, Options, disks};
+use super::{Config, Options};
 use crate::base::codec::digest128;
 use crate::base::sys::metrics::Metrics;
 use crate::base::sys::mutex::lock;
-use crate::base::sys::queue::Sender;
 use crate::base::sys::time::wall_ms;
 use crate::base::template::NodeFields;
 use crate::base::types::api::Hello;
@@ -23,6 +23,7 @@ use crate::base::types::workload::facts::NodeFacts;
 use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::ShutdownState;
 use crate::base::types::{Code, NodeId, Status};
+use crate::manager::notify::own::OwnFacts;
 use crate::transport::client::{Client, ClientError};
 use crate::worker::agent::{Link, SharedIdentity};
 use crate::worker::executor::{Detach, NodeInfo};
@@ -41,7 +42,7 @@ pub struct TaskHost {
     /// It only reads its executors, and `Node` is released as `UnwindSafe`.
     doctor: Arc<AssertUnwindSafe<Doctor>>,
     /// Keeps the thread `disks` running.
-    disks: Arc<Mutex<Option<Sender<()>>>>,
+    disks: Arc<Mutex<Option<DiskWatch>>>,
 }
 
 /// The agent asks for the description twice a second, so it is encoded only when a fact has changed.
@@ -127,7 +128,13 @@ impl TaskHost {
             || TaskManager::start(&node, fields, executors, connector, options.streams, options.tunnel_port, metrics);
         let manager = (!options.executors.is_empty()).then(start).transpose()?.map(Arc::new);
         let reporter = uplink.clone();
-        let disks = disks::spawn(id, config.data_dir.clone(), move || reporter.connect())?;
+        let disks = DiskWatch::start(disks::Parts {
+            node: id,
+            data_dir: config.data_dir.clone(),
+            tasks: manager.as_ref().map(Arc::downgrade).unwrap_or_default(),
+            executors: doctor.executors.clone(),
+            connect: Box::new(move || reporter.connect()),
+        })?;
         let (doctor, disks) = (Arc::new(AssertUnwindSafe(doctor)), Arc::new(Mutex::new(Some(disks))));
         let fixed = (description.clone(), description.facts());
         let description = Description { latest: fixed.clone(), fixed, addresses: AddressWatch::start() };
@@ -136,6 +143,16 @@ impl TaskHost {
 
     pub fn doctor(&self) -> Doctor {
         self.doctor.0.clone()
+    }
+
+    /// Returns what the node sees of itself, whether or not a leader has stored it.
+    pub fn own_facts(&self) -> OwnFacts {
+        OwnFacts {
+            node: self.uplink.own.identity().node_id,
+            statuses: self.manager.as_ref().map(|manager| manager.statuses()).unwrap_or_default(),
+            entry: self.manager.as_ref().and_then(|manager| manager.entry_report()),
+            disks: lock(&self.disks).as_ref().and_then(DiskWatch::latest),
+        }
     }
 
     /// The node's description as it is now.

@@ -48,7 +48,8 @@ pub fn measure(directories: &[(Content, PathBuf)]) -> Vec<Disk> {
                 total_inodes: stat.f_files,
                 is_pooled: rustix::fs::statfs(path).is_ok_and(|it| it.f_type as u32 == ZFS_MAGIC),
             };
-            disks.push((device, Disk { holds: [*content].into(), path: path.display().to_string(), space }));
+            let path = path.display().to_string();
+            disks.push((device, Disk { holds: [*content].into(), path, space, consumers: Vec::new() }));
         }
     }
     disks.into_iter().map(|(_, disk)| disk).collect()

@@ -18,6 +18,7 @@
 //! | `capacity` | the machine's free memory and disk space, for the status page; it runs in the daemon |
 //! | `containers` | an engine's containers, with their mounts |
 //! | `stores` | **locates a volume**, and knows which store the tasks use |
+//! | `usage` | finds the disks of the tasks' data, and what fills a disk |
 //! | `anonymous` | lists volumes without a name, and gives their data to a named one |
 //! | `unlisted` | the writers that no engine of the node lists |
 //! | `mount_point` | replaces the contents of a mount point |
@@ -43,6 +44,7 @@ mod survey;
 mod tests;
 mod transfer;
 mod unlisted;
+pub mod usage;
 
 pub use anonymous::{adopt, anonymous_data};
 pub use copies::{Copies, Staged};

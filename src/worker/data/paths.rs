@@ -77,6 +77,10 @@ impl MountTable {
         has_parent_step(path)
     }
 
+    pub fn points(&self) -> impl Iterator<Item = &Path> {
+        self.0.iter().map(|(point, _)| point.as_path())
+    }
+
     /// A mount point strictly below `path`, which has no symbolic link.
     pub fn point_below(&self, path: &Path) -> Option<&Path> {
         self.0.iter().map(|(point, _)| point.as_path()).find(|point| point.starts_with(path) && *point != path)

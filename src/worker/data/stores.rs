@@ -279,7 +279,7 @@ impl Store {
 
 impl Contents {
     /// From the options of the `local` driver.
-    fn of(dir: PathBuf, options: &BTreeMap<String, String>) -> Self {
+    pub(super) fn of(dir: PathBuf, options: &BTreeMap<String, String>) -> Self {
         let [kind, device] = ["type", "device"].map(|key| options.get(key).map_or("", String::as_str));
         match device {
             "" if kind.is_empty() => Self::Directory(dir),

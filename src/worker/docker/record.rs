@@ -187,6 +187,15 @@ impl Records {
         Some(saved.record)
     }
 
+    /// Returns all records as they are on disk, for another process.
+    pub fn peek_all(&self) -> Vec<Record> {
+        let mut records = Vec::new();
+        for id in self.ids() {
+            records.extend(self.peek(id));
+        }
+        records
+    }
+
     pub fn save(&self, id: ObjectId, record: &Record) -> io::Result<()> {
         self.write(
             &id.to_string(),

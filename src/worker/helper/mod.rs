@@ -112,6 +112,10 @@ fn answer() -> io::Result<()> {
             let bytes = dir.exists().then(|| oci::volumes::disk_usage(&dir)).transpose();
             send(&connection, &bytes.map_err(cannot(&format!("measure {}", dir.display()))))
         }
+        Job::Disks { counts } => {
+            let data_dir = Path::new("..");
+            send(&connection, &data::usage::examine(data_dir, data::disks::directories(data_dir, drop), counts))
+        }
         Job::Survey(setup, query) => send(&connection, &data::survey(Path::new(".."), setup, query)),
         Job::Adopt(setup, adoption) => {
             let stores = data::Stores::open(Path::new(".."), &setup);

@@ -44,6 +44,10 @@ pub enum Job {
     Devices(BTreeSet<String>),
     /// Answered with the bytes that a directory takes on its file system.
     DiskUsage(PathBuf),
+    /// Answered with each `Disk` of the node. If it `counts`, those with little room have their consumers.
+    Disks {
+        counts: bool,
+    },
     /// Answered with a `Survey` without images.
     Survey(StoreSetup, Query),
     Adopt(StoreSetup, Adoption),

@@ -86,6 +86,11 @@ impl Layout {
         self.root.join("announced")
     }
 
+    /// Lists the paths that are pinned to the node, so that their disks can be measured without a manager.
+    pub fn claimed_paths(&self) -> PathBuf {
+        self.root.join("claimed-paths")
+    }
+
     pub fn unreachable(&self) -> PathBuf {
         self.root.join("unreachable")
     }

@@ -15,6 +15,7 @@ use serde_json::Value;
 use crate::base::sys::error::describe;
 use crate::base::types::ObjectId;
 use crate::base::types::workload::backup::order::Order;
+use crate::base::types::workload::disk::Disk;
 use crate::base::types::workload::stream::{ExecSpec, Usage, WindowSize};
 use crate::base::types::workload::survey::{Adoption, Query, Survey};
 use crate::base::types::workload::volumes::transfer::Action;
@@ -49,6 +50,10 @@ pub fn devices(helpers: &Helpers, paths: BTreeSet<String>) -> Result<BTreeMap<St
 
 pub fn disk_usage(helpers: &Helpers, dir: PathBuf) -> Result<Option<u64>, String> {
     answer(open(helpers, &Job::DiskUsage(dir), Some(6 * TIMEOUT))?)
+}
+
+pub fn disks(helpers: &Helpers, counts: bool) -> Result<Vec<Disk>, String> {
+    answer(open(helpers, &Job::Disks { counts }, Some(TIMEOUT))?)
 }
 
 pub fn delete_discarded_volumes(helpers: &Helpers) -> Result<(), String> {

@@ -25,11 +25,12 @@ use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::sys::wake::Wake;
 use crate::base::template::NodeFields;
-use crate::base::types::object::NodeDescription;
+use crate::base::types::object::{NodeDescription, TaskState};
 use crate::base::types::workload::details::TaskCause;
 use crate::base::types::workload::facts::NodeFacts;
 use crate::base::types::workload::https::entry::EntryReport;
 use crate::base::types::workload::instance::Instance;
+use crate::base::types::workload::status::DetailedStatus;
 use crate::base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
 use crate::base::types::workload::{LogPage, LogPosition, log_details};
 use crate::base::types::{Code, ObjectId, Status};
@@ -78,6 +79,8 @@ struct SharedState {
     /// Where it was last found.
     init_program: Option<PathBuf>,
     devices: Devices,
+    /// What the executors have last said of the tasks that they hold.
+    statuses: BTreeMap<ObjectId, DetailedStatus>,
     stop: Option<Detach>,
     shutdown: ShutdownState,
     /// The leader has stored a description that says so.
@@ -152,6 +155,23 @@ impl TaskManager {
         facts.tunnel.follows.take_if(|(encryption, _)| !lock(&self.shared.entry).follows(*encryption));
         facts.port_errors.clone_from(&state.port_errors);
         state.engine_labels.clone()
+    }
+
+    /// Returns what the executors have last said of their tasks, whether or not a leader has stored it.
+    pub fn statuses(&self) -> BTreeMap<ObjectId, DetailedStatus> {
+        self.shared.lock().statuses.clone()
+    }
+
+    /// Returns the tasks that have started and not ended, each with its state.
+    pub fn live_tasks(&self) -> Vec<(ObjectId, TaskState)> {
+        let shared = self.shared.lock();
+        let states = shared.statuses.iter().map(|(id, reported)| (*id, reported.status.state));
+        states.filter(|(_, state)| matches!(state, TaskState::Starting | TaskState::Running)).collect()
+    }
+
+    /// Returns `None` unless the node is an entry node.
+    pub fn entry_report(&self) -> Option<EntryReport> {
+        lock(&self.shared.entry).report()
     }
 
     /// The leader has stored this description of the node.
@@ -320,6 +340,7 @@ impl Runner {
             if let Some(errors) = reports.port_errors.take() {
                 state.port_errors = errors;
             }
+            state.statuses.extend(reports.statuses.clone());
             drop(state);
             // After a restart the period is unknown. Long pauses could outlast a short one, and cost the node its tasks.
             if self.links == 0 && !reports.statuses.is_empty() {
@@ -333,7 +354,11 @@ impl Runner {
                 }
             }
             reports.proxy.take().into_iter().for_each(|counts| self.meters.set_proxy(counts));
+            let names_all = reports.readiness == Some(Ok(()));
             self.machine.reports(index, reports);
+            if names_all {
+                self.shared.lock().statuses.retain(|id, _| self.machine.holder(*id).is_some());
+            }
         }
     }
 
@@ -345,7 +370,10 @@ impl Runner {
             }
             Effect::Permit(executor, task, until) => self.executors[executor].1.permit(task, until),
             Effect::Stop(executor, task) => self.executors[executor].0.stop(task),
-            Effect::Remove(executor, task) => self.executors[executor].0.remove(task),
+            Effect::Remove(executor, task) => {
+                self.shared.lock().statuses.remove(&task);
+                self.executors[executor].0.remove(task);
+            }
             Effect::Publish(routes) => {
                 let published = Vec::from_iter(routes.iter().filter(|route| route.published_port != 0).cloned());
                 for (executor, _) in &self.executors {

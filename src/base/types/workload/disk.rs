@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::volumes::is_name;
 use crate::base::types::NodeId;
 use crate::base::types::record::Record;
 use crate::base::types::size::binary_size;
@@ -26,6 +27,44 @@ pub struct Disk {
     /// The first of skep's directories on it.
     pub path: String,
     pub space: Space,
+    /// What takes the most room, the largest first. Only a disk with little room is searched.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub consumers: Vec<Consumer>,
+}
+
+/// Something that takes room on a disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Consumer {
+    pub kind: ConsumerKind,
+    /// The volume, the path or the service. It is empty for the other kinds.
+    pub name: String,
+    pub bytes: u64,
+    pub files: u64,
+    /// The count has left files out, so the numbers are lower bounds.
+    pub is_partial: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ConsumerKind {
+    Volume,
+    /// The source of a bind mount.
+    Path,
+    /// What the containers of a service have written outside their mounts.
+    ContainerFiles,
+    AnonymousVolumes,
+    Logs,
+    Images,
+    PushedImages,
+    Engine,
+    /// The rest of the data directory.
+    State,
+    Outside,
+    /// What a partial count has left over, or a kind of a later version.
+    #[default]
+    #[serde(other)]
+    Uncounted,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,6 +76,8 @@ pub enum Content {
     Volumes,
     Images,
     Engine,
+    /// A bind mount, or a volume with a device.
+    Mounts,
     /// Of a later version.
     #[serde(other)]
     Other,
@@ -55,27 +96,113 @@ pub struct Space {
 }
 
 impl DiskReport {
-    /// Has neither paths nor numbers, so anybody may see it, and it stays the same while the disk fills.
+    pub fn has_full_disk(&self) -> bool {
+        self.full.iter().any(|disk| disk.space.is_full())
+    }
+
+    /// Describes the fullest disks. The text has neither paths nor numbers, so anybody may see it.
     pub fn summary(&self, node_name: &str) -> String {
-        let names = Vec::from_iter(self.full.iter().map(Disk::contents)).join(" and ");
-        let subject = if self.full.len() > 1 { format!("disks of {names} are") } else { format!("disk of {names} is") };
-        let only_inodes = self.full.iter().all(|it| it.space.lacks_inodes() && !it.space.lacks_bytes());
-        format!(
-            "on node {node_name} the {subject} {}",
-            if only_inodes { "nearly out of inodes" } else { "nearly full" }
-        )
+        let mut names: Vec<&str> = self.fullest().map(Disk::contents).collect();
+        let are_several = names.len() > 1;
+        names.dedup();
+        let names = names.join(" and ");
+        let subject = if are_several { format!("disks of {names} are") } else { format!("disk of {names} is") };
+        let degree = if self.has_full_disk() { "" } else { "nearly " };
+        let lack = if self.fullest().all(|disk| disk.space.lacks_only_inodes()) { "out of inodes" } else { "full" };
+        let cause = self.largest().map(|largest| format!("; the largest part is {}", largest.public_name()));
+        format!("on node {node_name} the {subject} {degree}{lack}{}", cause.unwrap_or_default())
     }
 
     pub fn hint(&self) -> String {
-        "free space on that node, or enlarge the disk; `skep doctor --all` shows its path and what is left".to_owned()
+        let remedy = self.fullest().find_map(Disk::remedy);
+        let remedy = remedy.as_deref().unwrap_or("free space on that node, or enlarge the disk");
+        format!("{remedy}; `skep doctor --all` shows the disk's path and what is left")
     }
 
     pub fn detail(&self) -> String {
-        Vec::from_iter(self.full.iter().map(|it| format!("{} at {}", it.space.describe(), it.path))).join("; ")
+        let describe = |disk: &Disk| format!("{} at {}{}", disk.space.describe(), disk.path, disk.usage());
+        self.full.iter().map(describe).collect::<Vec<_>>().join("; ")
+    }
+
+    /// Returns what takes the most room on the first of the fullest disks.
+    pub fn largest(&self) -> Option<&Consumer> {
+        self.fullest().next()?.largest()
+    }
+
+    fn fullest(&self) -> impl Iterator<Item = &Disk> {
+        let has_full_disk = self.has_full_disk();
+        self.full.iter().filter(move |disk| disk.space.is_full() == has_full_disk)
+    }
+}
+
+impl Consumer {
+    /// Names it without a path.
+    pub fn public_name(&self) -> String {
+        let name = &self.name;
+        match self.kind {
+            ConsumerKind::Volume => format!("the volume {name}"),
+            ConsumerKind::Path => "a bind mount".to_owned(),
+            ConsumerKind::ContainerFiles => format!("the files inside the containers of {name}"),
+            ConsumerKind::AnonymousVolumes => format!("the anonymous volumes of {name}"),
+            ConsumerKind::Logs if name.is_empty() => "the logs of tasks".to_owned(),
+            ConsumerKind::Logs => format!("the logs of {name}"),
+            ConsumerKind::Images => "the pulled images".to_owned(),
+            ConsumerKind::PushedImages => "the pushed images".to_owned(),
+            ConsumerKind::Engine => "the engine's images and other files".to_owned(),
+            ConsumerKind::State => "skep's own state".to_owned(),
+            ConsumerKind::Outside => "files outside skep".to_owned(),
+            ConsumerKind::Uncounted => "files that were not counted".to_owned(),
+        }
+    }
+
+    fn describe(&self, counts_files: bool) -> String {
+        let name = if self.kind == ConsumerKind::Path { self.name.clone() } else { self.public_name() };
+        let bound = if self.is_partial { "at least " } else { "" };
+        let amount = if counts_files { format!("{} files", self.files) } else { binary_size(self.bytes) };
+        format!("{name}: {bound}{amount}")
     }
 }
 
 impl Disk {
+    /// Returns what takes the most room, if that is known.
+    pub fn largest(&self) -> Option<&Consumer> {
+        self.consumers.first().filter(|largest| largest.kind != ConsumerKind::Uncounted)
+    }
+
+    /// Lists the consumers in parentheses, for the end of a sentence. The text may have paths.
+    pub fn usage(&self) -> String {
+        let counts_files = self.space.lacks_only_inodes();
+        let parts: Vec<String> = self.consumers.iter().map(|consumer| consumer.describe(counts_files)).collect();
+        if parts.is_empty() { String::new() } else { format!(" ({})", parts.join(", ")) }
+    }
+
+    /// Says how to shrink the largest consumer. No command in it deletes a volume.
+    pub fn remedy(&self) -> Option<String> {
+        let Consumer { kind, name, .. } = self.largest()?;
+        Some(match kind {
+            ConsumerKind::Volume | ConsumerKind::Path => {
+                "delete data there, or enlarge the disk; `skep volume ls` lists the pinned data with its services"
+                    .to_owned()
+            }
+            ConsumerKind::PushedImages => "`skep image prune` deletes the versions that nothing uses".to_owned(),
+            ConsumerKind::Engine => "`docker system df` on that node shows what the engine can free".to_owned(),
+            // The name comes from a node, and goes into a command.
+            _ if !is_name(name) => return None,
+            // An update that starts the new task first needs room for it.
+            ConsumerKind::ContainerFiles if self.space.is_full() => format!(
+                "`skep service scale {name}=0` stops the service and deletes those files; if it is global or stops its \
+                 old task first, use `skep service update --force {name}`"
+            ),
+            ConsumerKind::ContainerFiles => {
+                format!("`skep service update --force {name}` replaces the containers, which lose those files")
+            }
+            ConsumerKind::Logs => {
+                format!("`skep service logs --tail 20 {name}` shows what it writes; lower its log option max-size")
+            }
+            _ => return None,
+        })
+    }
+
     /// The most general thing that it holds, such as `the volumes`.
     pub fn contents(&self) -> &'static str {
         match self.holds.first() {
@@ -85,12 +212,23 @@ impl Disk {
             Some(Content::Volumes) => "the volumes",
             Some(Content::Images) => "the images",
             Some(Content::Engine) => "the container engine",
+            Some(Content::Mounts) => "a service's data",
             Some(Content::Other) | None => "skep's files",
         }
     }
 }
 
 impl Space {
+    /// Whether writes fail, or are about to. A file system refuses a large write before its last block is used.
+    pub fn is_full(&self) -> bool {
+        self.free_bytes < FULL_BYTES.min(self.total_bytes / 50)
+            || self.free_inodes < FULL_INODES.min(self.total_inodes / 50)
+    }
+
+    pub fn lacks_only_inodes(&self) -> bool {
+        self.lacks_inodes() && !self.lacks_bytes()
+    }
+
     pub fn is_nearly_full(&self) -> bool {
         self.lacks_bytes() || self.lacks_inodes()
     }
@@ -133,6 +271,8 @@ const LEAST_BYTES: u64 = 512 << 20;
 /// A twentieth of 4 TB would be 200 GB.
 const MOST_BYTES: u64 = 50 << 30;
 const MOST_INODES: u64 = 500_000;
+const FULL_BYTES: u64 = 16 << 20;
+const FULL_INODES: u64 = 16;
 
 #[cfg(test)]
 mod tests {
@@ -157,11 +297,32 @@ mod tests {
     #[test]
     fn a_summary_tells_inodes_from_bytes_and_has_no_path() {
         let check = |space| {
-            let disk = Disk { holds: [Content::Images, Content::Volumes].into(), path: "/srv/x".to_owned(), space };
+            let disk = Disk {
+                holds: [Content::Images, Content::Volumes].into(),
+                path: "/srv/x".to_owned(),
+                space,
+                consumers: Vec::new(),
+            };
             DiskReport { node: NodeId(1), full: vec![disk] }.summary("n1")
         };
-        assert_eq!(check(space(1, 9000)), "on node n1 the disk of the volumes is nearly full");
+        assert_eq!(check(space(1, 9000)), "on node n1 the disk of the volumes is full");
+        assert_eq!(check(space(100, 9000)), "on node n1 the disk of the volumes is nearly full");
         let few = Space { free_inodes: 49, total_inodes: 1000, ..space(8000, 9000) };
         assert_eq!(check(few), "on node n1 the disk of the volumes is nearly out of inodes");
+    }
+
+    #[test]
+    fn a_report_names_the_largest_consumer_and_only_its_detail_has_a_path() {
+        let check = |kind, name: &str, free_mib| {
+            let consumers = vec![Consumer { kind, name: name.to_owned(), bytes: 8 << 30, ..Consumer::default() }];
+            let disk = Disk { space: space(free_mib, 9000), consumers, ..Disk::default() };
+            DiskReport { node: NodeId(1), full: vec![disk] }
+        };
+        let path = check(ConsumerKind::Path, "/srv/db", 0);
+        assert!(path.summary("n1").ends_with("is full; the largest part is a bind mount"));
+        assert!(!path.hint().contains('/') && path.detail().contains("(/srv/db: 8"));
+        assert!(check(ConsumerKind::ContainerFiles, "web", 0).hint().starts_with("`skep service scale web=0`"));
+        assert!(check(ConsumerKind::ContainerFiles, "web", 99).hint().starts_with("`skep service update --force web`"));
+        assert!(check(ConsumerKind::ContainerFiles, "a; b", 0).hint().starts_with("free space"));
     }
 }

@@ -27,7 +27,8 @@ fn judge_disk(round: &mut Round<'_>, node: &Node, report: Option<&DiskReport>) {
         None => Verdict::Well(changed_ms),
         Some(report) => {
             let subject = Subject { node: Some(name.clone()), ..Subject::default() };
-            let finding = Finding::new(Cause::DiskNearlyFull, subject, report.summary(name), report.hint());
+            let cause = if report.has_full_disk() { Cause::DiskFull } else { Cause::DiskNearlyFull };
+            let finding = Finding::new(cause, subject, report.summary(name), report.hint());
             let stored_ms = records::meta(round.state, report).map_or(u64::MAX, |meta| meta.created_at.0);
             round.failing(&key, stored_ms.max(changed_ms), Finding { detail: report.detail(), ..finding })
         }

@@ -27,7 +27,7 @@ use crate::front::daemon::run::STOPPED_FILE;
 use crate::front::install::OPTIONS_FILE;
 use crate::node::{repair, retired_logs};
 use crate::transport::client::Client;
-use crate::worker::data::disks;
+use crate::worker::data::{disks, usage};
 use crate::worker::docker::Discovery;
 use crate::worker::network::sandbox::filters;
 use crate::worker::oci::{apparmor, runtime};
@@ -331,7 +331,8 @@ fn inspect_dir(path: &Path, running: bool) -> DirFacts {
     let own = [(Content::Data, path.to_owned()), (Content::Log, raft)];
     let mut stats = own.iter().filter_map(|(_, dir)| rustix::fs::statvfs(dir).ok());
     facts.read_only = stats.any(|stat| stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY));
-    facts.disks = disks::measure(&[own.to_vec(), disks::directories(path, drop)].concat());
+    let directories = [own.to_vec(), disks::directories(path, drop)].concat();
+    facts.disks = usage::examine(path, directories.clone(), true).unwrap_or_else(|_| disks::measure(&directories));
     facts
 }
 

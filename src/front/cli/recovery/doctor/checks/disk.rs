@@ -12,30 +12,43 @@ pub(super) fn disk_space(facts: &Facts) -> Vec<Found> {
              copy the directory to another disk and start from the copy";
         return fail("the disk is mounted read-only", hint);
     }
-    let hint = "free space there, or move the directory to a larger disk while skep is stopped";
     let low = manager(facts)
         .map(|manager| &manager.diagnosis.raft.disk)
         .filter(|disk| disk.level != DiskLevel::Ok && !disk.is_log_lost());
-    if let Some(DiskSpace { free_bytes, needed_bytes, dir, .. }) = low {
-        let (free, needed) = (size(*free_bytes), size(*needed_bytes));
-        return fail(format!("{free} are free at {dir}: writes are refused until {needed} more are free"), hint);
-    }
     // A running manager reports its own shortage (above), and has already reserved most of the space that it needs.
     let least = if manager(facts).is_some() { SPACE_FAILURE / 32 } else { SPACE_FAILURE };
     let judge = |disk: &Disk| {
-        let Disk { holds, path, space } = disk;
+        let Disk { holds, path, space, .. } = disk;
         let Space { free_bytes, total_bytes, free_inodes, total_inodes, .. } = *space;
         let inodes =
             if space.lacks_inodes() { format!(" and {free_inodes} of {total_inodes} inodes") } else { String::new() };
         let (free, total) = (size(free_bytes), size(total_bytes));
-        let said = format!("{free} of {total}{inodes} are free for {} at {path}", disk.contents());
+        let said = format!("{free} of {total}{inodes} are free for {} at {path}{}", disk.contents(), disk.usage());
+        let hint = remedy(disk);
         let is_vital = holds.contains(&Content::Data) || holds.contains(&Content::Log);
         if is_vital && (free_bytes < least || free_inodes == 0 && total_inodes > 0) {
             return fail(said, hint);
         }
         if space.is_nearly_full() { warn(said, hint) } else { ok(said) }
     };
-    facts.dir.disks.iter().flat_map(judge).collect()
+    let disks = &facts.dir.disks;
+    let Some(DiskSpace { free_bytes, needed_bytes, dir, .. }) = low else {
+        return disks.iter().flat_map(judge).collect();
+    };
+    let of_log = disks.iter().find(|disk| disk.holds.contains(&Content::Log)).or(disks.first());
+    let usage = of_log.map(Disk::usage).unwrap_or_default();
+    let free = size(*free_bytes);
+    let needed = size(*needed_bytes);
+    let said = format!("{free} are free at {dir}: writes are refused until {needed} more are free{usage}");
+    let mut found = fail(said, of_log.map_or_else(|| MOVE_HINT.to_owned(), remedy));
+    found.extend(disks.iter().filter(|disk| Some(*disk) != of_log).flat_map(judge));
+    found
+}
+
+fn remedy(disk: &Disk) -> String {
+    let is_of_service = disk.holds.first() == Some(&Content::Mounts);
+    let general = if is_of_service { "free space there, or enlarge the disk" } else { MOVE_HINT };
+    disk.remedy().unwrap_or_else(|| general.to_owned())
 }
 
 pub(super) fn disk_sync(facts: &Facts) -> Vec<Found> {
@@ -201,3 +214,4 @@ const SYNC_WARNING_US: u64 = 100_000;
 const STALL_MS: u64 = 2000;
 /// Warn above this log size, which is several times the default snapshot threshold.
 const LOG_WARNING: u64 = 512 * MIB;
+const MOVE_HINT: &str = "free space there, or move the directory to a larger disk while skep is stopped";

@@ -20,7 +20,7 @@ const NOW: u64 = 1_800_000_000_000;
 
 fn disk(content: Content, free_bytes: u64, free_inodes: u64) -> Disk {
     let space = Space { free_bytes, total_bytes: 20 << 30, free_inodes, total_inodes: 2_000_000, is_pooled: false };
-    Disk { holds: [content].into(), path: "/d".to_owned(), space }
+    Disk { holds: [content].into(), path: "/d".to_owned(), space, consumers: Vec::new() }
 }
 
 fn member(id: u64) -> MemberReport {

@@ -1,0 +1,340 @@
+//! Finds the disks that hold the tasks' data, and counts what fills a disk with little room.
+//!
+//! The daemon's sandbox hides `/home` and the files of other users, so a helper of the shim or `skep doctor` runs this.
+//! It touches no network file system, and its work is bounded in files and in time.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use serde_json::Value;
+
+use super::containers::text;
+use super::disks::{Directories, measure};
+use super::paths::{MountTable, Place};
+use super::stores::Contents;
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::order::Order as _;
+use crate::base::sys::queue::{Received, bounded};
+use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::object::MountKind;
+use crate::base::types::workload::disk::{Consumer, ConsumerKind, Content, Disk};
+use crate::worker::docker::{Engine, Records};
+use crate::worker::oci::bundle::{ANONYMOUS_VOLUMES, Bundle, WRITABLE};
+use crate::worker::oci::volumes::{DATA, Volumes};
+use crate::worker::shim::Record;
+use crate::worker::shim::layout::Layout;
+
+/// Measures the disks of `own`, and those of the tasks' data. If it `counts`, each disk with little room gets its consumers.
+///
+/// An engine or an unknown kind of file system may hang. The thread that waits for it is then left behind.
+pub fn examine(data_dir: &Path, own: Directories, counts: bool) -> Result<Vec<Disk>, String> {
+    let data_dir = data_dir.to_owned();
+    let (sender, result) = bounded(1, Gauge::default());
+    let run = move || {
+        let disks = Inventory::take(&data_dir, &own).disks(own, counts);
+        // The caller may have given up.
+        let _ = sender.try_send(disks);
+    };
+    let _thread = thread::spawn("disk-usage", run).map_err(|error| error.to_string())?;
+    match result.recv_until(monotonic() + PATIENCE) {
+        Received::Item(disks) => Ok(disks),
+        Received::TimedOut | Received::Closed => Err("a file system or the engine does not answer".to_owned()),
+    }
+}
+
+/// Returns the paths that were pinned to the node when it last asked a manager.
+pub fn claimed_paths(data_dir: &Path) -> BTreeSet<String> {
+    let json = fs::read(Layout::of(data_dir).claimed_paths()).unwrap_or_default();
+    serde_json::from_slice(&json).unwrap_or_default()
+}
+
+/// Writes nothing if the paths are unchanged. On a full disk the former list stays.
+pub fn save_claimed_paths(data_dir: &Path, paths: &BTreeSet<String>) -> io::Result<()> {
+    if claimed_paths(data_dir) == *paths {
+        return Ok(());
+    }
+    let layout = Layout::of(data_dir);
+    let staged = layout.claimed_paths().with_extension("new");
+    layout.create()?;
+    fs::write(&staged, serde_json::to_vec(paths)?)?;
+    fs::rename(staged, layout.claimed_paths())
+}
+
+/// The places to which skep and its tasks write.
+struct Inventory {
+    mounts: MountTable,
+    trees: Vec<Tree>,
+}
+
+/// A file or a directory. Another tree inside it counts for itself.
+struct Tree {
+    kind: ConsumerKind,
+    name: String,
+    path: PathBuf,
+    device: u64,
+    /// The device's name, if `path` leads through a container's mounts and so means nothing to a person.
+    device_name: Option<String>,
+}
+
+impl Inventory {
+    fn take(data_dir: &Path, own: &[(Content, PathBuf)]) -> Self {
+        let mut inventory = Self { mounts: MountTable::load(), trees: Vec::new() };
+        for (content, path) in own {
+            let kind = match content {
+                Content::Images => ConsumerKind::Images,
+                Content::Engine => ConsumerKind::Engine,
+                _ => ConsumerKind::State,
+            };
+            inventory.add(kind, "", path);
+        }
+        inventory.add(ConsumerKind::PushedImages, "", &data_dir.join("blobs"));
+        for path in claimed_paths(data_dir) {
+            inventory.add(ConsumerKind::Path, &path, Path::new(&path));
+        }
+        let volumes = Volumes::of(data_dir);
+        for name in volumes.names() {
+            let Ok(dir) = volumes.dir(&name) else { continue };
+            let options = volumes.find(&name).ok().flatten().map(|volume| volume.options).unwrap_or_default();
+            if let Contents::Directory(path) | Contents::Bound(path) = Contents::of(dir.join(DATA), &options) {
+                inventory.add(ConsumerKind::Volume, &name, &path);
+            }
+        }
+        let layout = Layout::of(data_dir);
+        inventory.add(ConsumerKind::Logs, "", &layout.tasks());
+        for task in layout.task_ids().unwrap_or_default() {
+            inventory.add_builtin(&layout.task(task), &volumes);
+        }
+        for record in Records::of(data_dir).peek_all() {
+            let target = format!("/containers/{}/json", record.container);
+            if !record.container.is_empty()
+                && let Ok(container) = Engine::unversioned(&record.engine).call("GET", &target, None)
+            {
+                inventory.add_of_engine(&container);
+            }
+        }
+        inventory
+    }
+
+    fn add_builtin(&mut self, dir: &Path, volumes: &Volumes) {
+        let Ok(plan) = Bundle(dir).plan() else { return };
+        let service = plan.description.labels.get(SERVICE_LABEL).map_or("", String::as_str);
+        self.add(ConsumerKind::Logs, service, dir);
+        self.add(ConsumerKind::ContainerFiles, service, &dir.join(WRITABLE));
+        self.add(ConsumerKind::AnonymousVolumes, service, &dir.join(ANONYMOUS_VOLUMES));
+        for mount in plan.description.mounts.iter().filter(|mount| !mount.read_only) {
+            if matches!(mount.kind, MountKind::Bind(_)) {
+                self.add(ConsumerKind::Path, &mount.source, Path::new(&mount.source));
+            } else if let Ok(Some(volume)) = volumes.find(&mount.source)
+                && Contents::of(PathBuf::new(), &volume.options) == Contents::Mounted
+                && let Some(process) = Record::load(dir).and_then(|record| record.process)
+                && process.is_alive()
+            {
+                // Only the container's mount namespace has this file system.
+                let path = PathBuf::from(format!("/proc/{}/root{}", process.pid, mount.target));
+                let Ok(device) = fs::symlink_metadata(&path).map(|top| top.dev()) else { continue };
+                if !path.is_symlink() && self.trees.iter().all(|tree| tree.device != device) {
+                    let name = mount.source.clone();
+                    let device_name = volume.options.get("device").map(|device| format!("{device} (volume {name})"));
+                    self.trees.push(Tree { kind: ConsumerKind::Volume, name, path, device, device_name });
+                }
+            }
+        }
+    }
+
+    /// Takes what `docker inspect` prints. An engine mounts the device of a volume at its `Source`.
+    fn add_of_engine(&mut self, container: &Value) {
+        let service = text(&container["Config"]["Labels"][SERVICE_LABEL]);
+        if let Some(dir) = container["GraphDriver"]["Data"]["UpperDir"].as_str() {
+            self.add(ConsumerKind::ContainerFiles, &service, Path::new(dir));
+        }
+        if let Some(dir) = container["LogPath"].as_str().and_then(|log| Path::new(log).parent()) {
+            self.add(ConsumerKind::Logs, &service, dir);
+        }
+        for mount in container["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["RW"] != false) {
+            let source = text(&mount["Source"]);
+            match mount["Type"].as_str() {
+                Some("volume") => self.add(ConsumerKind::Volume, &text(&mount["Name"]), Path::new(&source)),
+                Some("bind") => self.add(ConsumerKind::Path, &source, Path::new(&source)),
+                _ => {}
+            }
+        }
+    }
+
+    fn add(&mut self, kind: ConsumerKind, name: &str, path: &Path) {
+        let Ok(Place::Local(path, file)) = self.mounts.follow(path) else { return };
+        if (file.is_dir() || file.is_file()) && self.trees.iter().all(|tree| tree.path != path) {
+            let name = name.chars().take(MAX_NAME_CHARS).collect();
+            self.trees.push(Tree { kind, name, path, device: file.dev(), device_name: None });
+        }
+    }
+
+    fn disks(&self, mut directories: Directories, counts: bool) -> Vec<Disk> {
+        for tree in &self.trees {
+            if matches!(tree.kind, ConsumerKind::Volume | ConsumerKind::Path) && can_fill(&tree.path) {
+                directories.push((Content::Mounts, tree.path.clone()));
+            }
+        }
+        let mut disks = measure(&directories);
+        let crowded = disks.iter().filter(|disk| !disk.space.has_recovered()).count() as u32;
+        for disk in &mut disks {
+            if counts && !disk.space.has_recovered() {
+                disk.consumers = self.consumers(disk, MAX_FILES, COUNTING_TIME / crowded).unwrap_or_default();
+            }
+            let tree = self.trees.iter().find(|tree| tree.path == Path::new(&disk.path));
+            if let Some(name) = tree.and_then(|tree| tree.device_name.as_ref()) {
+                disk.path.clone_from(name);
+            }
+        }
+        disks
+    }
+
+    /// Returns the largest consumers of a disk.
+    fn consumers(&self, disk: &Disk, max_files: u64, time: Duration) -> io::Result<Vec<Consumer>> {
+        let mut consumers = self.count(fs::metadata(&disk.path)?.dev(), max_files, time);
+        let stat = rustix::fs::statvfs(disk.path.as_str())?;
+        let mut rest = Consumer {
+            kind: ConsumerKind::Outside,
+            bytes: stat.f_blocks.saturating_sub(stat.f_bfree).saturating_mul(stat.f_frsize),
+            files: stat.f_files.saturating_sub(stat.f_ffree),
+            ..Consumer::default()
+        };
+        for consumer in &consumers {
+            rest.bytes = rest.bytes.saturating_sub(consumer.bytes);
+            rest.files = rest.files.saturating_sub(consumer.files);
+            if consumer.is_partial {
+                rest.kind = ConsumerKind::Uncounted;
+            }
+        }
+        consumers.push(rest);
+        let amount = |consumer: &Consumer| if disk.space.lacks_only_inodes() { consumer.files } else { consumer.bytes };
+        consumers.retain(|consumer| amount(consumer) > 0);
+        consumers.order_by_key(|consumer| Reverse(amount(consumer)));
+        consumers.truncate(NAMED_CONSUMERS);
+        Ok(consumers)
+    }
+
+    /// Counts the trees of a device. The small ones go first, and the large ones share the rest of the work equally.
+    fn count(&self, device: u64, max_files: u64, time: Duration) -> Vec<Consumer> {
+        let deadline = monotonic() + time;
+        let borders: BTreeSet<&Path> =
+            self.trees.iter().map(|tree| tree.path.as_path()).chain(self.mounts.points()).collect();
+        let trees = self.trees.iter().filter(|tree| tree.device == device);
+        let glances: Vec<(&Tree, Consumer)> =
+            trees.map(|tree| (tree, tree.count(&borders, SMALL_FILES.min(max_files), deadline))).collect();
+        let large = glances.iter().filter(|(_, found)| found.is_partial).count() as u32;
+        let time_left = deadline.since(monotonic());
+        let mut consumers: Vec<Consumer> = Vec::new();
+        for (tree, mut found) in glances {
+            if found.is_partial {
+                let again = tree.count(&borders, max_files / u64::from(large), monotonic() + time_left / large);
+                found = std::cmp::max_by_key(found, again, |count| count.files);
+            }
+            match consumers.iter_mut().find(|known| known.kind == found.kind && known.name == found.name) {
+                Some(known) => {
+                    known.bytes += found.bytes;
+                    known.files += found.files;
+                    known.is_partial |= found.is_partial;
+                }
+                None => consumers.push(found),
+            }
+        }
+        consumers
+    }
+}
+
+impl Tree {
+    /// Follows no link, and does not touch the `borders`: even the `stat` of a mount point can hang.
+    fn count(&self, borders: &BTreeSet<&Path>, max_files: u64, deadline: Instant) -> Consumer {
+        let mut found = Consumer { kind: self.kind, name: self.name.clone(), ..Consumer::default() };
+        if let Ok(file) = fs::symlink_metadata(&self.path)
+            && file.is_file()
+        {
+            return Consumer { bytes: file.blocks() * BLOCK_BYTES, files: 1, ..found };
+        }
+        let mut dirs = vec![self.path.clone()];
+        while let Some(dir) = dirs.pop() {
+            let entries = fs::read_dir(dir);
+            found.is_partial |= entries.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
+            for entry in entries.into_iter().flatten().flatten() {
+                if found.files >= max_files || monotonic() >= deadline {
+                    return Consumer { is_partial: true, ..found };
+                }
+                let path = entry.path();
+                if borders.contains(path.as_path()) {
+                    continue;
+                }
+                let Ok(file) = entry.metadata() else { continue };
+                let links = if file.is_dir() { 1 } else { file.nlink().max(1) };
+                found.files += 1;
+                found.bytes += file.blocks() * BLOCK_BYTES / links;
+                if file.is_dir() && file.dev() == self.device {
+                    dirs.push(path);
+                }
+            }
+        }
+        found
+    }
+}
+
+/// Returns false for a file system such as `/proc`, which has no size, and for a read-only one, which may always be full.
+fn can_fill(path: &Path) -> bool {
+    rustix::fs::statvfs(path)
+        .is_ok_and(|stat| stat.f_blocks > 0 && !stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY))
+}
+
+const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
+const PATIENCE: Duration = Duration::from_secs(5);
+const COUNTING_TIME: Duration = Duration::from_secs(2);
+const MAX_FILES: u64 = 500_000;
+const SMALL_FILES: u64 = 200;
+const NAMED_CONSUMERS: usize = 3;
+const MAX_NAME_CHARS: usize = 200;
+/// The unit of `st_blocks`, according to stat(2).
+const BLOCK_BYTES: u64 = 512;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    /// Counts a claimed path with five files, which has a volume with two files and a network mount inside it.
+    fn check(max_files: u64) -> Vec<(ConsumerKind, u64, bool)> {
+        let dir = tempfile::tempdir().unwrap();
+        let top = dir.path().canonicalize().unwrap();
+        for (name, files) in [("app", 5), ("app/db", 2), ("app/nfs", 9)] {
+            fs::create_dir(top.join(name)).unwrap();
+            for number in 0..files {
+                fs::write(top.join(format!("{name}/{number}")), "data").unwrap();
+            }
+        }
+        save_claimed_paths(&top, &[format!("{}/app", top.display())].into()).unwrap();
+        let mut inventory = Inventory::take(&top, &[]);
+        inventory.mounts = MountTable::parse(&format!("server:/ {}/app/nfs nfs4 rw", top.display()));
+        inventory.add_of_engine(&serde_json::json!({"Mounts": [
+            {"Type": "volume", "Name": "db", "Source": top.join("app/db"), "RW": true},
+            {"Type": "bind", "Source": top.join("app/nfs"), "RW": true},
+            {"Type": "bind", "Source": top, "RW": false},
+        ]}));
+        let consumers = inventory.count(fs::metadata(&top).unwrap().dev(), max_files, Duration::from_secs(3600));
+        consumers
+            .iter()
+            .filter(|found| found.files > 0)
+            .map(|found| (found.kind, found.files, found.is_partial))
+            .collect()
+    }
+
+    #[test]
+    fn each_file_counts_once_and_a_network_mount_is_left_alone() {
+        assert_eq!(check(100), [(ConsumerKind::Path, 5, false), (ConsumerKind::Volume, 2, false)]);
+    }
+
+    #[test]
+    fn a_large_tree_is_counted_in_part_and_hides_no_other() {
+        assert_eq!(check(3), [(ConsumerKind::Path, 3, true), (ConsumerKind::Volume, 2, false)]);
+    }
+}
