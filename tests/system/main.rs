@@ -24,6 +24,7 @@ mod databases;
 mod departures;
 mod deploys;
 mod disclosure;
+mod disks;
 mod doctor;
 mod draining;
 mod engines;

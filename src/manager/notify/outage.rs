@@ -13,6 +13,7 @@ use crate::base::types::alert::{Alert, AlertKind, Subject};
 use crate::base::types::event::{Event, Kind, Level};
 use crate::base::types::finding::Cause;
 use crate::base::types::receiver::{Delivery, Format, Receiver};
+use crate::base::types::workload::disk::{Content, DiskReport};
 use crate::base::types::{NodeId, ObjectId, Timestamp, record};
 use crate::consensus::store::State;
 use crate::manager::backup::standby;
@@ -68,15 +69,32 @@ pub fn alert(hostname: &str, leaderless_ms: u64, now: Timestamp) -> Alert {
     }
 }
 
-fn alert_of_no_room(hostname: &str, lasted_ms: u64, now: Timestamp) -> Alert {
-    let like = alert(hostname, lasted_ms, now);
+/// Returns the alert of the leader `here`. It names what fills the disk of the log, if `state` has a report of that.
+pub fn alert_of_no_room(state: &State, here: NodeId, hostname: &str, since: Timestamp) -> Alert {
+    let key = format!("room/{hostname}");
+    let mut report: DiskReport = records::get(state, &here.to_string()).unwrap_or_default();
+    report.full.retain(|disk| disk.holds.contains(&Content::Log));
+    let cause = report.largest().map(|largest| format!("; the largest part is {}", largest.public_name()));
+    let hint = if report.full.is_empty() {
+        format!("`skep status` on {hostname} names the disk; free space there")
+    } else {
+        report.hint()
+    };
     Alert {
-        key: format!("room/{hostname}"),
+        id: record::id(&key, &since.to_string()),
+        key,
         kind: AlertKind::DiskFull,
         cause: Cause::NoRoom,
-        summary: format!("leader {hostname} can store no change and no other alert, because a manager's disk is full"),
-        hint: format!("`skep status` on {hostname} names the disk; free space there"),
-        ..like
+        impact: Cause::NoRoom.impact(),
+        subject: Subject { node: Some(hostname.to_owned()), ..Subject::default() },
+        summary: format!(
+            "leader {hostname} can store no change and no other alert, because a manager's disk is full{}",
+            cause.unwrap_or_default()
+        ),
+        hint,
+        detail: report.detail(),
+        since,
+        ..Alert::default()
     }
 }
 
@@ -108,7 +126,7 @@ impl Outage {
         let since_ms = self.trouble_since_ms.filter(|it| Some(it.0) == view.trouble).map_or(at.now_ms, |it| it.1);
         self.trouble_since_ms = view.trouble.map(|trouble| (trouble, since_ms));
         let (lasted_ms, has_leader) = (at.now_ms - since_ms, view.trouble != Some(Trouble::NoLeader));
-        self.judge(&at, view.trouble, lasted_ms, rank);
+        self.judge(&at, state, view.trouble, lasted_ms, rank);
         for (id, outcome) in self.runner.take_ended() {
             self.told_by_peers.extend((outcome == Outcome::SentByPeer && self.open.is_some()).then_some(id));
             if let Some(outbox) = self.outboxes.get_mut(&id) {
@@ -142,7 +160,7 @@ impl Outage {
     }
 
     /// `lasted_ms` is how long there has been this trouble.
-    fn judge(&mut self, at: &Situation, trouble: Option<Trouble>, lasted_ms: u64, rank: u64) {
+    fn judge(&mut self, at: &Situation, state: &State, trouble: Option<Trouble>, lasted_ms: u64, rank: u64) {
         let event = |text: String| Event { node: at.manager.clone(), ..Event::new(Kind::Alert, text) };
         let due = trouble.filter(|_| lasted_ms >= at.after_ms);
         let is_over = |open: &mut Alert| match open.kind {
@@ -157,7 +175,9 @@ impl Outage {
         if let (Some(trouble), None) = (due, &self.open) {
             let opened = match trouble {
                 Trouble::NoLeader => alert(&at.manager, lasted_ms, at.now),
-                Trouble::NoRoom => alert_of_no_room(&at.manager, lasted_ms, at.now),
+                Trouble::NoRoom => {
+                    alert_of_no_room(state, self.here, &at.manager, Timestamp(at.now.0.saturating_sub(lasted_ms)))
+                }
             };
             self.history.record(Event { level: Level::Error, ..event(opened.summary.clone()) });
             (self.open, self.is_substitute) = (Some(opened), trouble == Trouble::NoLeader && rank > 0);
@@ -195,3 +215,5 @@ fn is_reported_as_down(state: &State, outage: &Alert) -> bool {
 
 /// Longer than a request can take.
 const TURN_MS: u64 = 30_000;
+/// An ordinary election is shorter.
+pub const ELECTION_MS: u64 = 3000;

@@ -12,6 +12,7 @@ use super::handler::{Active, Identity, NodeHandler, Parts};
 use super::local_swarm::{LocalSwarm, newest_ms};
 use super::monitor::Monitor;
 use super::observer::ManagerObserver;
+use super::own_view::OwnView;
 use super::pace::{Pace, WritePacer};
 use super::workloads::Workloads;
 use super::{Manager, Running};
@@ -254,8 +255,10 @@ impl<'a> Starter<'a> {
         let leader_notices = leader.notices();
         let statuses = StatusInbox::new(self.metrics.queue("statuses"));
         let (surveys, backups, outages) = (Surveys::default(), Link::default(), Peers::default());
+        let own_view = OwnView::new(self.identity.hostname.clone(), self.raft.clone(), self.context.tasks.clone());
         let links = controllers::Links {
             absences: attendance.absences(),
+            own_view: own_view.clone(),
             statuses: statuses.clone(),
             surveys: surveys.clone(),
             backups: backups.clone(),
@@ -267,7 +270,7 @@ impl<'a> Starter<'a> {
             controllers::spawn(here, store.clone(), self.raft.clone(), links, dir.path(), &self.metrics)
                 .map_err(internal)?;
         let (queries, queries_thread) =
-            queries::spawn(store.clone(), self.net.clone(), &self.metrics).map_err(internal)?;
+            queries::spawn(store.clone(), own_view, self.net.clone(), &self.metrics).map_err(internal)?;
         let mut workloads = Workloads::new(levels, statuses, controllers.clone(), self.context.tasks.clone());
         if self.context.sockets.http.is_some() {
             workloads.monitor = Monitor::start(store.clone()).map_err(internal)?;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use super::elections::Elections;
 use super::leader::{self, CONTROLLER_TOKENS, LeaderHandle, Mailbox};
 use super::monitor::SchedulingObserver;
+use super::own_view::OwnView;
 use crate::base::history::Recorder;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::metrics::{Gauge, Histogram, Metrics};
@@ -51,6 +52,7 @@ const FOR_EVER: Duration = Duration::from_secs(86_400);
 /// What the controllers share with other threads.
 pub struct Links {
     pub absences: AbsenceInbox,
+    pub own_view: OwnView,
     pub statuses: StatusInbox,
     pub surveys: Surveys,
     pub backups: Link,
@@ -68,7 +70,7 @@ pub fn spawn(
     metrics: &Metrics,
 ) -> io::Result<(LeaderHandle, Thread)> {
     let (handle, mailbox) = leader::mailbox(CONTROLLER_TOKENS, metrics.queue("controllers"));
-    let Links { absences, statuses, surveys, backups, outages, recorder, hostname } = links;
+    let Links { absences, own_view, statuses, surveys, backups, outages, recorder, hostname } = links;
     absences.wake_with(mailbox.waiter.weak_notifier());
     let outage = OutageWatch::open(node_id, data_dir, alert_threads(&mailbox, outages, metrics), recorder.clone());
     let runner = Runner {
@@ -82,6 +84,7 @@ pub fn spawn(
         backups,
         recorder,
         outage,
+        own_view,
         leader: None,
         refused_at: None,
         outage_step_at: Instant::default(),
@@ -105,6 +108,7 @@ struct Runner {
     backups: Link,
     recorder: Recorder,
     outage: OutageWatch,
+    own_view: OwnView,
     leader: Option<NodeId>,
     /// When a change was last declined for lack of room, unless one was committed since.
     refused_at: Option<Instant>,
@@ -155,12 +159,17 @@ impl Runner {
             }
             Some(_) => None,
         };
+        self.own_view.set_lacks_room(leads && (is_refused || report.disk.level != DiskLevel::Ok));
         if trouble.is_none() && self.outage.is_idle() {
             // Nothing wakes this thread when the disk fills.
             let watches = leads && self.store.view(|state| records::of_kind(state, Receiver::KIND).next().is_some());
             return now + if watches { LONGEST_WAIT } else { FOR_EVER };
         }
-        self.outage.step(clocks(), &self.store.snapshot(), View { trouble, reachable: &report.reachable });
+        let mut state = self.store.snapshot();
+        if report.disk.level != DiskLevel::Ok {
+            state = self.own_view.corrected(state);
+        }
+        self.outage.step(clocks(), &state, View { trouble, reachable: &report.reachable });
         self.outage_step_at
     }
 

@@ -7,6 +7,7 @@
 //! | `greeting` | checks a peer's hello |
 //! | `router`, `workloads` | route requests to `control`, `ca` and `dispatcher` |
 //! | `users` | says whether a user's key works here |
+//! | `own_view` | judges the swarm, by the node's own tasks while nothing can be stored |
 //! | `queries` | answers reads of services and tasks, off the `net` thread |
 //! | `monitor` | computes the metrics of services and tasks, off the `net` thread |
 //! | `streams` | exec, forwarded ports, usage and blobs, on threads of their own |
@@ -32,6 +33,7 @@ mod leader;
 mod local_swarm;
 mod monitor;
 mod observer;
+mod own_view;
 mod pace;
 mod queries;
 mod router;

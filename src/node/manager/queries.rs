@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::event_sink::Completion;
+use super::own_view::OwnView;
 use crate::base::codec::envelope;
 use crate::base::sys::metrics::Metrics;
 use crate::base::sys::queue::{Sender, bounded};
@@ -14,7 +15,7 @@ use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
 use crate::base::types::{Code, Status};
 use crate::consensus::store::{State, Store};
 use crate::manager::control::scope::Scope;
-use crate::manager::control::workload;
+use crate::manager::control::{findings, workload};
 use crate::transport::net::NetHandle;
 use crate::transport::net::handler::StreamId;
 
@@ -32,12 +33,17 @@ pub struct Query {
 }
 
 /// The thread ends when the sender is dropped.
-pub fn spawn(store: Arc<Store>, net: NetHandle<Completion>, metrics: &Metrics) -> io::Result<(Sender<Query>, Thread)> {
+pub fn spawn(
+    store: Arc<Store>,
+    own_view: OwnView,
+    net: NetHandle<Completion>,
+    metrics: &Metrics,
+) -> io::Result<(Sender<Query>, Thread)> {
     let (queries, inbox) = bounded::<Query>(QUEUE, metrics.queue("queries"));
     let thread = thread::spawn("queries", move || {
         while let Some(Query { stream, by, what, deadline }) = inbox.recv() {
             let result = match monotonic() < deadline {
-                true => read(&store.snapshot(), by, &what).map(|it| envelope::encode_v2(&it).into()),
+                true => answer(&store.snapshot(), &own_view, by, &what).map(|it| envelope::encode_v2(&it).into()),
                 false => Err(Status::new(Code::DeadlineExceeded, "other reads were answered until its time was over")
                     .with_hint("give it more time: `--timeout 30s`")),
             };
@@ -46,6 +52,17 @@ pub fn spawn(store: Arc<Store>, net: NetHandle<Completion>, metrics: &Metrics) -
         }
     })?;
     Ok((queries, thread))
+}
+
+fn answer(state: &State, own_view: &OwnView, by: Principal, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
+    if !matches!(what, WorkloadRead::Findings) {
+        return read(state, by, what);
+    }
+    let judgement = match Scope::of(state, by)? {
+        Some(scope) => scope.judgement(own_view.judgement(state)),
+        None => own_view.judgement(state),
+    };
+    Ok(WorkloadAnswer::Findings(findings::encode(judgement)))
 }
 
 pub(super) fn read(state: &State, by: Principal, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {

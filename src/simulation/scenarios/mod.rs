@@ -27,6 +27,7 @@ mod networks;
 mod nodes;
 mod one_off;
 mod overview;
+mod own_facts;
 mod placement;
 mod port_labels;
 mod pulls;

@@ -88,7 +88,7 @@ impl Scope {
                 return Ok(WorkloadAnswer::Volumes(page));
             }
             WorkloadRead::Findings => {
-                return Ok(WorkloadAnswer::Findings(findings::encode(self.judgement(state, now_ms))));
+                return Ok(WorkloadAnswer::Findings(findings::encode(self.judgement(findings::read(state, now_ms)))));
             }
             WorkloadRead::Records(read) => return self.records(state, read).map(WorkloadAnswer::Records),
             WorkloadRead::Services { .. }
@@ -120,8 +120,7 @@ impl Scope {
     }
 
     /// A viewer gets no details. A deployer gets its own stacks, and a fault of the entry nodes that takes their sites down.
-    fn judgement(&self, state: &State, now_ms: u64) -> Judgement {
-        let mut judgement = findings::read(state, now_ms);
+    pub fn judgement(&self, mut judgement: Judgement) -> Judgement {
         let Judgement { findings, sites, .. } = &mut judgement;
         if self.is_viewer() {
             for finding in findings {
