@@ -270,10 +270,10 @@ impl<'a> Starter<'a> {
             controllers::spawn(here, store.clone(), self.raft.clone(), links, dir.path(), &self.metrics)
                 .map_err(internal)?;
         let (queries, queries_thread) =
-            queries::spawn(store.clone(), own_view, self.net.clone(), &self.metrics).map_err(internal)?;
+            queries::spawn(store.clone(), own_view.clone(), self.net.clone(), &self.metrics).map_err(internal)?;
         let mut workloads = Workloads::new(levels, statuses, controllers.clone(), self.context.tasks.clone());
         if self.context.sockets.http.is_some() {
-            workloads.monitor = Monitor::start(store.clone()).map_err(internal)?;
+            workloads.monitor = Monitor::start(store.clone(), own_view).map_err(internal)?;
         }
         let owner =
             history::Owner { swarm: self.identity.cluster_id, node: here, name: self.identity.hostname.clone() };

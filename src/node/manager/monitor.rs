@@ -4,6 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use super::own_view::OwnView;
 use crate::base::sys::metrics::{Gauge, Histogram, Metrics};
 use crate::base::sys::mutex::lock;
 use crate::base::sys::queue::{Received, Sender, bounded};
@@ -22,7 +23,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    pub fn start(store: Arc<Store>) -> io::Result<Self> {
+    pub fn start(store: Arc<Store>, own_view: OwnView) -> io::Result<Self> {
         let (running, stopped) = bounded::<()>(1, Gauge::default());
         let monitor = Self { text: Arc::default(), _running: Some(running) };
         let text = monitor.text.clone();
@@ -30,10 +31,11 @@ impl Monitor {
             let (mut seen, mut pause) = (None, Duration::ZERO);
             while matches!(stopped.recv_until(monotonic() + pause), Received::TimedOut) {
                 let (began, state) = (monotonic(), store.snapshot());
-                // A finding can arise from time alone, as when a certificate expires.
+                // A finding can arise without a write: a certificate expires, or the disk is full.
                 let version = (state.revision(), wall_ms() / REFRESH_MS);
                 if seen.replace(version) != Some(version) {
-                    let fresh = workload::gauges(&state, wall_ms());
+                    let fresh =
+                        workload::gauges(&state, wall_ms()) + &workload::judgement_gauges(&own_view.judgement(&state));
                     *lock(&text) = fresh;
                 }
                 pause = (monotonic().since(began) * REST_FACTOR).max(SHORTEST_PAUSE);
@@ -77,7 +79,7 @@ impl Controller for SchedulingObserver {
     }
 }
 
-const REFRESH_MS: u64 = 30_000;
+const REFRESH_MS: u64 = 10_000;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 /// The thread rests this many times as long as it has worked, so it takes at most 5 % of a core.
 const REST_FACTOR: u32 = 20;

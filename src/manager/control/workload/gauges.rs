@@ -11,7 +11,6 @@ use crate::base::types::object::{NodeState, TaskState};
 use crate::base::types::receiver::Delivery;
 use crate::base::types::workload::overview::Health;
 use crate::consensus::store::State;
-use crate::manager::control::findings;
 use crate::manager::orchestrator::progress;
 use crate::manager::records;
 
@@ -42,23 +41,25 @@ pub(crate) fn gauges(state: &State, now_ms: u64) -> String {
     }
     let is_failing = |it: Delivery| (format!("{{receiver={:?}}}", it.receiver), it.failure.is_some().into());
     write_gauges(&mut text, "skep_alert_receiver_failing", &Vec::from_iter(records::list(state).map(is_failing)));
-    write_judgement(&mut text, &findings::read(state, now_ms));
     write_open_alerts(&mut text, state);
     text
 }
 
-fn write_judgement(text: &mut String, judgement: &Judgement) {
+/// Renders the gauges of the findings and the sites.
+pub(crate) fn judgement_gauges(judgement: &Judgement) -> String {
+    let mut text = String::new();
     let counts = Impact::ALL.map(|impact| {
         let count = judgement.findings.iter().filter(|finding| finding.impact == impact).count();
         (label_set(&[("impact", impact.name())]), count as i128)
     });
-    write_gauges(text, "skep_findings", &counts);
+    write_gauges(&mut text, "skep_findings", &counts);
     let mut sites = Vec::new();
     for site in judgement.sites.iter().filter(|site| site.state != SiteState::Off) {
         let is_up = matches!(site.state, SiteState::Up | SiteState::Degraded);
         sites.push((label_set(&[("route", &site.address), ("service", &site.service)]), is_up.into()));
     }
-    write_gauges(text, "skep_site_up", &sites);
+    write_gauges(&mut text, "skep_site_up", &sites);
+    text
 }
 
 /// The labels name no volume, because that may be a path. Alerts with the same labels are counted together.

@@ -22,7 +22,7 @@ mod transfers;
 mod validate;
 mod write;
 
-pub(crate) use gauges::gauges;
+pub(crate) use gauges::{gauges, judgement_gauges};
 pub(crate) use networks::{check_spec as check_network, find as find_network};
 pub(crate) use read::{find_service, find_task, read, running};
 pub(crate) use validate::service as check_service;

@@ -8,7 +8,7 @@ use crate::base::types::workload::https::certificate::Source;
 use crate::base::types::workload::https::entry::{BackendFault, EntryCause, EntryFault, EntryReport, RouteFault};
 use crate::base::types::{NodeId, ObjectId, Revision, Role};
 use crate::manager::control::findings;
-use crate::manager::control::workload::gauges;
+use crate::manager::control::workload::{gauges, judgement_gauges};
 use AlertKind::{Network, SiteDown};
 
 /// Returns a swarm whose nodes are all entry nodes that serve.
@@ -84,7 +84,7 @@ fn one_failing_entry_node_degrades_the_sites_and_the_last_one_takes_them_down() 
     let alert = check_open(&mut world, 6 * MINUTE, &[(SiteDown, Impact::Down), (Network, Impact::Degraded)]).remove(0);
     assert_eq!(alert.summary, "all sites are down; entry node n1 fails: another program has port 80 or 443");
     assert!(alert.sites.len() == 2 && alert.detail.contains("QUOTE"), "{alert:?}");
-    let metrics = gauges(&world.state(), world.wall_ms());
+    let metrics = gauges(&world.state(), world.wall_ms()) + &judgement_gauges(&judgement(&world));
     for line in [
         r#"skep_site_up{route="a.example.com",service="a"} 0"#,
         r#"skep_findings{impact="down"} 1"#,
