@@ -23,7 +23,7 @@ pub struct Judgement {
     pub omitted_sites: usize,
 }
 
-/// One thing that is wrong. Anybody may see all its fields except `detail`.
+/// One thing that is wrong. A viewer may see all its fields except `detail`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Finding {
@@ -40,6 +40,8 @@ pub struct Finding {
     pub detail: String,
     /// The addresses of the first few sites that fail because of it.
     pub sites: Vec<String>,
+    /// The services that wait for the node, if the subject is a lost node.
+    pub held_up: Vec<Subject>,
     /// The id of its open alert. A finding has none until it has lasted for the wait.
     pub alert: Option<ObjectId>,
     /// When the failure began. Only an alert records that.
@@ -153,7 +155,9 @@ impl Judgement {
             Cause::Certificate => {
                 sites.iter().any(|site| site.address.split('/').next() == finding.subject.host.as_deref())
             }
-            _ => finding.subject.service.as_deref() == Some(name),
+            _ => {
+                finding.held_up.iter().chain([&finding.subject]).any(|subject| subject.service.as_deref() == Some(name))
+            }
         };
         self.findings.iter().filter(concerns_it).collect()
     }
@@ -177,7 +181,19 @@ impl Finding {
 impl From<Alert> for Finding {
     fn from(alert: Alert) -> Self {
         let Alert { id, key, subject, cause, impact, summary, hint, detail, sites, since, .. } = alert;
-        Self { key, subject, cause, impact, summary, hint, detail, sites, alert: Some(id), since: Some(since) }
+        Self {
+            key,
+            subject,
+            cause,
+            impact,
+            summary,
+            hint,
+            detail,
+            sites,
+            held_up: Vec::new(),
+            alert: Some(id),
+            since: Some(since),
+        }
     }
 }
 

@@ -24,9 +24,11 @@ pub(super) struct Impacts<'a> {
 impl<'a> Impacts<'a> {
     pub fn of(judgement: &'a Judgement) -> Self {
         let mut impacts = Self::default();
-        for Finding { subject, impact, cause, .. } in &judgement.findings {
-            raise(&mut impacts.stacks, subject.stack.as_deref(), *impact);
-            raise(&mut impacts.services, subject.service.as_deref(), *impact);
+        for Finding { subject, impact, cause, held_up, .. } in &judgement.findings {
+            for affected in held_up.iter().chain([subject]) {
+                raise(&mut impacts.stacks, affected.stack.as_deref(), *impact);
+                raise(&mut impacts.services, affected.service.as_deref(), *impact);
+            }
             // A backup names its node only as the place of the data.
             if *cause != Cause::Backup {
                 raise(&mut impacts.nodes, subject.node.as_deref(), *impact);

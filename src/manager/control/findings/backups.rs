@@ -9,6 +9,7 @@ use crate::base::types::finding::{Cause, Finding};
 use crate::base::types::object::Node;
 use crate::base::types::workload::backup::status::{PartStatus, Problem, ProblemKind};
 use crate::base::types::workload::backup::{self as backups, repository::Part};
+use crate::base::types::workload::volumes::paths::quoted;
 use crate::base::types::{Kind, NodeId};
 use crate::consensus::store::State;
 use crate::manager::{backup, volumes};
@@ -119,7 +120,7 @@ fn failed_backup(state: &State, part: &PartStatus, problem: &Problem) -> Finding
 
 /// Without a name, it is about all parts.
 fn backup_hint(problem: &Problem, name: Option<&str>) -> String {
-    let again = match (problem.kind, name) {
+    let again = match (problem.kind, name.map(quoted)) {
         (ProblemKind::AwaitsLoad | ProblemKind::Unsaved, _) => return problem.hint.clone().unwrap_or_default(),
         (ProblemKind::CheckFailed, Some(name)) => format!("`skep backup check {name}`"),
         (ProblemKind::CheckFailed, None) => "`skep backup check`".to_owned(),

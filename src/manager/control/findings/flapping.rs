@@ -2,9 +2,9 @@
 //!
 //! A series is a finding from its third failure until its record is removed. It gets an alert once it spans the wait.
 
-use super::nodes;
 use super::round::{Failure, Round, Timer, Verdict};
 use super::services::{self, is_switched_off, subject_of, why_and_logs};
+use super::{nodes, sites};
 use crate::base::types::alert::{AlertKind, Subject};
 use crate::base::types::finding::{Cause, Finding};
 use crate::base::types::flaps::{Flaps, REPEATS};
@@ -34,7 +34,7 @@ pub(super) fn judge(round: &mut Round<'_>) {
 pub fn lasting_key(flaps: &Flaps) -> String {
     match flaps.cause {
         Cause::LinkFlaps => nodes::key(NodeId(flaps.subject.0)),
-        Cause::SiteFlaps => format!("site/{}", flaps.subject),
+        Cause::SiteFlaps => sites::key(flaps.subject),
         _ => services::key(flaps.subject),
     }
 }

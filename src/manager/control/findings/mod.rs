@@ -27,7 +27,7 @@ use std::cmp::Reverse;
 use self::round::{Failure, Round, Verdict};
 use self::services::Services;
 use crate::base::sys::order::Order as _;
-use crate::base::types::alert::{AlertKind, AlertSettings};
+use crate::base::types::alert::AlertSettings;
 use crate::base::types::finding::{Finding, Judgement, Site};
 use crate::consensus::store::State;
 use crate::manager::controller::Clock;
@@ -75,7 +75,7 @@ pub fn read(state: &State, now_ms: u64) -> Judgement {
     }
     if backup::is_on_standby(state) {
         // A restored swarm has lost all its nodes, and the hints for a lost node would get in the way of `backup resume`.
-        failures.retain(|failure| failure.draft.cause.kind() == AlertKind::SiteDown);
+        failures.retain(|failure| !failure.draft.sites.is_empty());
     }
     failures.order_by_key(|failure| (Reverse(failure.draft.impact), failure.draft.cause));
     let mut tasks_read = 0;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::round::{Failure, Round, Timer, Verdict, list};
-use super::services::{Effects, serving_tasks};
+use super::services::{Effects, serving_tasks, subject_of};
 use crate::base::types::alert::Subject;
 use crate::base::types::finding::{Cause, Finding, Impact};
 use crate::base::types::object::{Availability, Node, NodeState};
@@ -65,10 +65,13 @@ fn lost_node<'a>(state: &'a State, node: &Node, held_up: BTreeMap<&'a str, Objec
         format!("`skep node rm {reference}` removes a node that is gone for good")
     };
     let mut draft = Finding::new(Cause::NodeDown, subject, summary, removal);
-    let mut services = held_up.values().filter_map(|task| state.service(state.task(*task)?.service_id?));
-    if services.any(|service| !service.spec.mode.is_job() && serving_tasks(state, service).next().is_none()) {
-        draft.impact = Impact::Down;
+    for service in held_up.values().filter_map(|task| state.service(state.task(*task)?.service_id?)) {
+        if !service.spec.mode.is_job() && serving_tasks(state, service).next().is_none() {
+            draft.impact = Impact::Down;
+        }
+        draft.held_up.push(subject_of(service));
     }
+    draft.held_up.truncate(MAX_HELD_UP);
     let complete = move |finding: &mut Finding, _| {
         let mut steps = vec!["start the machine, or run `skep doctor` on it".to_owned()];
         let pinned = held_up.values().filter_map(|task| state.task(*task));
@@ -86,3 +89,4 @@ fn lost_node<'a>(state: &'a State, node: &Node, held_up: BTreeMap<&'a str, Objec
 }
 
 const NAMED_VOLUMES: usize = 5;
+const MAX_HELD_UP: usize = 50;

@@ -10,7 +10,7 @@ pub(super) fn judge(round: &mut Round<'_>) {
     for Delivery { receiver, receiver_id, failure, .. } in records::list(round.state) {
         let stored_ms = failure.as_ref().map_or(0, |failure| failure.since.0);
         let finding = failure.map(|failure| {
-            let summary = format!("receiver {receiver} gets no alerts; {}", failure.reason);
+            let summary = format!("receiver {receiver} gets no messages; {}", failure.reason);
             let hint = format!("the leader must reach its URL; `skep alert test {receiver}` tries now");
             Finding::new(
                 Cause::ReceiverFails,

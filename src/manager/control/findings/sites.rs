@@ -6,13 +6,13 @@
 use super::nodes;
 use super::round::{Round, Timer, Verdict, list, tick_ms};
 use super::services::{self, deploy_began, is_switched_off, stack_of, subject_of, update_state, why_and_logs};
-use crate::base::types::Selector;
 use crate::base::types::alert::Subject;
 use crate::base::types::finding::{Cause, Finding, Impact, Site, SiteState};
 use crate::base::types::object::{Service, TaskState, UpdateState};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::https::entry::EntryReport;
 use crate::base::types::workload::https::status::{self, HttpsStatus, Problem, RouteStatus, Severity};
+use crate::base::types::{ObjectId, Selector};
 use crate::manager::https::judge as https;
 use crate::manager::records;
 
@@ -47,6 +47,10 @@ pub(super) fn judge(round: &mut Round<'_>) -> Vec<Site> {
         }
     }
     sites
+}
+
+pub(super) fn key(service: ObjectId) -> String {
+    format!("site/{service}")
 }
 
 /// Says which finding reports a problem of `https::judge`.
@@ -174,7 +178,7 @@ fn entry_fault(problem: &Problem, node: Option<&str>) -> Finding {
 
 /// Gives the verdict on the sites of a service. Returns whether a first start or a planned gap excuses their failure.
 fn judge_service(round: &mut Round<'_>, service: &Service, routes: &[RouteStatus], has_outage: bool) -> bool {
-    let key = format!("site/{}", service.id);
+    let key = key(service.id);
     let timer = Timer::Failing(key.clone());
     let tasks = round.state.tasks(Selector::Service(service.id));
     let changed_ms = tasks.map(|task| round.clock.updated_ms(task)).fold(service.meta.updated_at.0, u64::max);

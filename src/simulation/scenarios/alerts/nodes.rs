@@ -34,6 +34,8 @@ fn a_lost_node_is_one_alert_that_names_what_it_holds_up_also_while_it_comes_back
     check(&mut world, 5 * MINUTE, &[]);
     let alert = check(&mut world, 30 * MINUTE, &[(NodeDown, OPEN)]).remove(0);
     assert_eq!(alert.summary, "node n1 is down; it holds up bound, db, large and patient");
+    let found = crate::manager::control::findings::read(&world.state(), world.wall_ms());
+    assert_eq!(found.of_service("db")[0].alert, Some(alert.id));
     assert!(alert.hint.contains("`skep volume restore data --node n2` brings back its copy of 2027-"), "{alert:?}");
 
     // The engine is late.

@@ -501,6 +501,7 @@ fn a_list_has_no_other_stack_for_a_deployer_and_no_value_for_a_viewer() {
         (WorkloadRead::Tasks { filter: TaskFilter::default(), after }, "shop_web", "shop_x"),
         (WorkloadRead::Networks { filter: filter(), after }, "shop_net", "shop_x"),
         (WorkloadRead::HttpRoutes { filter: filter(), after }, "shop_web", "shop_x"),
+        (WorkloadRead::Findings, "shop_web", "shop_x"),
         (WorkloadRead::Images { after: String::new() }, "shop/web", "shop_x"),
         (
             WorkloadRead::FindImages(vec!["skep.alt/shop/web".into(), "skep.alt/shop_x/web".into()]),
