@@ -93,6 +93,9 @@ impl Ledger<'_, '_> {
         let timer = match trend {
             Ordering::Greater => Timer::Worse(alert.key.clone()),
             Ordering::Less => Timer::Milder(alert.key.clone()),
+            Ordering::Equal if alert.kind == AlertKind::SiteDown && alert.cause != failure.draft.cause => {
+                Timer::Milder(alert.key.clone())
+            }
             Ordering::Equal if is_outdated(&alert, &failure) => return self.describe(alert, failure),
             Ordering::Equal => return,
         };
@@ -163,6 +166,7 @@ fn is_outdated(open: &Alert, Failure { draft, complete, .. }: &Failure<'_>) -> b
         (old, new) if old != new => true,
         // Their summaries get counts and causes, which come and go.
         (_, SiteDown | ReplicasMissing | CrashLoop | JobFailed) => false,
+        (_, AlertKind::DiskFull) if open.detail != draft.detail => true,
         // A completion puts its steps before those of the draft.
         _ if complete.is_some() => open.summary != draft.summary || !open.hint.ends_with(&draft.hint),
         _ => open.summary != draft.summary || open.hint != draft.hint,

@@ -41,7 +41,7 @@ pub enum Timer {
     Seen(String),
     /// The failure is graver than its alert says.
     Worse(String),
-    /// The failure is milder than its alert says.
+    /// The failure is milder than its alert says, or as grave for another cause.
     Milder(String),
     /// The subject of an open alert works.
     Well(String),
