@@ -1,5 +1,5 @@
 # Prints each request as a line of JSON. The path /hang is never answered, and /NAME gets 503 while the file NAME.down exists.
-import http.server, json, os, sys, threading
+import http.server, json, os, sys, threading, time
 lock = threading.Lock()
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
@@ -8,7 +8,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         is_down = os.path.exists(name + ".down")
         if not is_down:
             with lock:
-                print(json.dumps({"name": name, "body": body}), flush=True)
+                print(json.dumps({"name": name, "body": body, "time_s": int(time.time())}), flush=True)
         if name == "hang":
             threading.Event().wait()
         self.send_response(503 if is_down else 204)

@@ -28,6 +28,11 @@ impl<'a> Receiver<'a> {
         Some(Self { outside })
     }
 
+    /// Returns the receiver that was started on this network.
+    pub fn of(lan: &'a Lan) -> Self {
+        Self { outside: &lan.outside }
+    }
+
     /// Any name is a webhook. The one named `hang` reads requests, and never answers.
     pub fn url(name: &str) -> String {
         format!("http://{OUTSIDE}:{PORT}/{name}")
@@ -35,9 +40,17 @@ impl<'a> Receiver<'a> {
 
     /// What a webhook has taken, oldest first.
     pub fn bodies(&self, name: &str) -> Vec<String> {
+        self.arrivals(name).into_iter().map(|(_, body)| body).collect()
+    }
+
+    /// Returns each body after the time of its arrival, in seconds since 1970.
+    pub fn arrivals(&self, name: &str) -> Vec<(u64, String)> {
         let log = self.outside.log("receiver");
         let requests = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        requests.filter(|it| it["name"] == name).map(|it| it["body"].as_str().unwrap().to_owned()).collect()
+        requests
+            .filter(|it| it["name"] == name)
+            .map(|it| (it["time_s"].as_u64().unwrap(), it["body"].as_str().unwrap().to_owned()))
+            .collect()
     }
 
     /// A webhook that is down answers 503.

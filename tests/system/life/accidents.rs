@@ -2,7 +2,7 @@
 
 use super::judges::{Finding, RECOVERY, Verdict, require, within};
 use super::play::Life;
-use crate::frame::Host;
+use crate::frame::{Container, Host};
 
 impl Life<'_> {
     pub fn kill_container(&self, service: &str) -> Verdict {
@@ -40,9 +40,13 @@ impl Life<'_> {
         found.ok_or_else(|| Finding { rule: "the uploads have a claim", evidence: format!("{claims:?}") })
     }
 
-    fn kill(&self, service: &str) -> Verdict {
+    pub fn containers(&self, service: &str) -> Vec<Container<'_>> {
         let filter = format!("--filter label=com.docker.swarm.service.name=shop_{service}");
-        let containers: Vec<_> = self.world.nodes.iter().flat_map(|node| node.containers(&filter)).collect();
+        self.world.nodes.iter().flat_map(|node| node.containers(&filter)).collect()
+    }
+
+    fn kill(&self, service: &str) -> Verdict {
+        let containers = self.containers(service);
         let evidence = format!("{service} has {}", containers.len());
         require(containers.len() == 1, "a service with data has one container", evidence)?;
         let node = containers[0].host;

@@ -25,9 +25,11 @@ impl Life<'_> {
     /// The fresh database is saved twice before anybody notices.
     pub fn delete_database(&mut self) -> Verdict {
         let saved = self.back_up("shop_db")?;
+        let began_s = now_s();
         self.admin("stack rm --detach=false shop", "an admin can remove a stack")?;
         self.admin("volume rm --yes shop_db", "an admin can delete a volume")?;
         self.create(Actor::FIRST)?;
+        self.model.diary.off.push(began_s..now_s());
         for _ in 0..2 {
             self.back_up("shop_db")?;
         }
@@ -39,12 +41,14 @@ impl Life<'_> {
     pub fn empty_uploads(&mut self) -> Verdict {
         let (node, path) = self.uploads()?;
         let saved = self.back_up(&format!("shop:{path}"))?;
+        let began_s = now_s();
         self.admin("down", "a project can be stopped")?;
         self.world.run(node, &format!("rm -r {path}/*")).ok();
         let failed = self.world.skep(Actor::FIRST, &format!("backup now shop:{path}"));
         judge_exit(&failed, &[4], "an emptied directory is not saved as good")?;
         self.follow_hint(&failed.stdout)?;
         self.visitor.keep_only("uploads", &saved);
+        self.model.diary.off.push(began_s..now_s());
         self.admin("stack start shop", "a stopped project starts again")?;
         self.model.scheduled_since_s = now_s();
         self.judge_site("a service returns with its restored data", GRACE)
@@ -86,7 +90,7 @@ impl Life<'_> {
         Ok(())
     }
 
-    fn admin(&self, line: &str, rule: &'static str) -> Verdict<Ended> {
+    pub fn admin(&self, line: &str, rule: &'static str) -> Verdict<Ended> {
         let ended = self.world.skep(Actor::FIRST, line);
         judge_exit(&ended, &[0], rule).map(|()| ended)
     }

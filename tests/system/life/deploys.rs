@@ -62,8 +62,11 @@ impl Life<'_> {
     }
 
     pub fn remove_and_deploy(&mut self, actor: Actor) -> Verdict {
+        let began_s = now_s();
         judge_exit(&self.world.skep(actor.as_admin(), "stack rm shop"), &[0], "an admin can remove a stack")?;
-        self.create(actor)
+        self.create(actor)?;
+        self.model.diary.off.push(began_s..now_s());
+        Ok(())
     }
 
     pub fn restart(&mut self, actor: Actor) -> Verdict {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use super::model::now_s;
 use super::play::Life;
 use super::project::{self, REPORT_INTERVAL_S};
+use super::timeline::HELD_S;
 use crate::command::Ended;
 
 /// A broken rule. Two findings with the same rule count as the same fault.
@@ -70,7 +71,7 @@ impl Life<'_> {
         for service in services {
             // The visitor waits for each answer, so the first request that fails has waited through the whole gap.
             let Some(failure) = failures.iter().find(|failure| failure.service == *service) else { continue };
-            if failure.took < HOLD {
+            if failure.took.as_secs() < HELD_S {
                 let sent = humantime::format_rfc3339_millis(SystemTime::now() - failure.began.elapsed());
                 let evidence = format!("{} at {sent}, after {:.1?}: {}", failure.service, failure.took, failure.error);
                 return Err(Finding { rule: "an update fails no request", evidence });
@@ -139,7 +140,7 @@ fn follows_schedule(began_s: u64, runs_s: &[u64]) -> bool {
     true
 }
 
-fn time(since_1970_s: u64) -> String {
+pub fn time(since_1970_s: u64) -> String {
     humantime::format_rfc3339(SystemTime::UNIX_EPOCH + Duration::from_secs(since_1970_s)).to_string()
 }
 
@@ -147,8 +148,6 @@ fn time(since_1970_s: u64) -> String {
 pub const GRACE: Duration = Duration::from_secs(10);
 /// How long the swarm may take to repair something by itself.
 pub const RECOVERY: Duration = Duration::from_secs(90);
-/// The entry nodes hold requests for 30 s, and the visitor may arrive a little after the gap has begun.
-const HOLD: Duration = Duration::from_secs(25);
 /// How long a job may take from its start to its report.
 const START_S: u64 = 30;
 

@@ -9,24 +9,28 @@
 //! | `project` | the application and its versions |
 //! | `steps` | what can happen, and the generator |
 //! | `play` | plays a list of steps |
-//! | `deploys`, `accidents`, `data` | carry out the steps |
+//! | `deploys`, `accidents`, `data`, `outages` | carry out the steps |
 //! | `model` | what must be true by now |
 //! | `visitor` | writes rows all the while |
 //! | `judges` | compare the site with the model |
+//! | `alerts`, `timeline` | compare the outages with the messages |
 //! | `shrinking` | chooses the shorter lives |
 //!
 //! To add a step, give it a variant of `Action` and a weight in `steps`, and a method of `Life` that updates the model and
-//! leaves a site that works. A new weight changes the life of every seed.
+//! leaves a site that works. `alerts` lists the alerts that it may cause. A new weight changes the life of every seed.
 
 mod accidents;
+mod alerts;
 mod data;
 mod deploys;
 mod judges;
 mod model;
+mod outages;
 mod play;
 mod project;
 mod shrinking;
 mod steps;
+mod timeline;
 mod visitor;
 mod world;
 
@@ -36,6 +40,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::sync::Mutex;
 
+use self::alerts::Tally;
 use self::play::play;
 
 #[test]
@@ -45,9 +50,10 @@ fn a_site_keeps_its_versions_data_and_schedules_through_seeded_lives() {
     let seeds = Mutex::new(options.seeds.clone());
     let next_seed = || seeds.lock().unwrap().pop_first();
     let reports = Mutex::new(Vec::new());
+    let tally = Mutex::new(Tally::default());
     let work = || {
         while let Some(seed) = next_seed() {
-            let report = catch_unwind(|| check(&options, seed))
+            let report = catch_unwind(|| check(&options, seed, &tally))
                 .unwrap_or_else(|_| Some(format!("seed {seed} could not be played: see its panic above")));
             reports.lock().unwrap().extend(report);
         }
@@ -57,6 +63,10 @@ fn a_site_keeps_its_versions_data_and_schedules_through_seeded_lives() {
             std::thread::Builder::new().name("life".to_owned()).spawn_scoped(scope, work).unwrap();
         }
     });
+    if options.has_judge("alerts") {
+        let Tally { outages, long_outages, messages } = *tally.lock().unwrap();
+        println!("judged {outages} outages ({long_outages} longer than the wait) and {messages} messages");
+    }
     let reports = reports.into_inner().unwrap();
     assert!(
         reports.is_empty(),
@@ -68,11 +78,11 @@ fn a_site_keeps_its_versions_data_and_schedules_through_seeded_lives() {
 }
 
 /// Plays the life of a seed. Returns a report if it fails.
-fn check(options: &Options, seed: u64) -> Option<String> {
+fn check(options: &Options, seed: u64, tally: &Mutex<Tally>) -> Option<String> {
     let mut steps = steps::generate(seed, options.only.iter().copied().max().unwrap_or(options.steps));
     steps.retain(|step| options.only.is_empty() || options.only.contains(&step.number));
     let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("life/{seed}"));
-    let mut failure = play(options, seed, &format!("seed {seed}"), &steps, &logs)?;
+    let mut failure = play(options, seed, &format!("seed {seed}"), &steps, &logs, tally)?;
     let rule = failure.finding.rule;
     println!("seed {seed} breaks the rule: {rule}");
 
@@ -83,7 +93,7 @@ fn check(options: &Options, seed: u64) -> Option<String> {
         let name = format!("seed {seed}, try {tries}");
         let logs = logs.join(format!("try-{tries}"));
         // A try that cannot be played must not lose the finding.
-        let shorter = catch_unwind(|| play(options, seed, &name, steps, &logs)).ok()?;
+        let shorter = catch_unwind(|| play(options, seed, &name, steps, &logs, &Mutex::default())).ok()?;
         failure = shorter.filter(|shorter| shorter.finding.rule == rule)?;
         Some(failure.begun)
     });

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use serde_json::Value;
 
 use super::project::Version;
+use super::timeline::Diary;
 
 pub struct Model {
     /// The version that must answer.
@@ -20,6 +21,7 @@ pub struct Model {
     pub began_s: u64,
     /// Since when the stack has been neither stopped nor removed.
     pub scheduled_since_s: u64,
+    pub diary: Diary,
 }
 
 impl Model {
@@ -32,6 +34,7 @@ impl Model {
             invoices: 0,
             began_s: now_s(),
             scheduled_since_s: now_s(),
+            diary: Diary::default(),
         }
     }
 

@@ -1,11 +1,13 @@
 //! Plays steps on new machines, until one breaks a rule.
 
 use std::path::Path;
+use std::sync::Mutex;
 use std::time::Instant;
 
 use super::Options;
+use super::alerts::Tally;
 use super::judges::{Finding, Verdict};
-use super::model::Model;
+use super::model::{Model, now_s};
 use super::steps::{Action, Actor, Change, Step};
 use super::visitor::Visitor;
 use super::world::World;
@@ -28,22 +30,20 @@ pub struct Failure {
 }
 
 /// Returns `None` if the life has passed or was skipped. `name` begins each line of progress.
-pub fn play(options: &Options, seed: u64, name: &str, steps: &[Step], logs: &Path) -> Option<Failure> {
+pub fn play(
+    options: &Options,
+    seed: u64,
+    name: &str,
+    steps: &[Step],
+    logs: &Path,
+    tally: &Mutex<Tally>,
+) -> Option<Failure> {
     let world = World::start(logs, seed.is_multiple_of(SEEDS_PER_BUCKET))?;
     let mut life = Life { options, model: Model::begin(), visitor: Visitor::default(), entries: Vec::new(), world };
-    if let Err(finding) = life.begin() {
-        return Some(life.fail(finding, 0));
-    }
-    for (index, step) in steps.iter().enumerate() {
-        let Step { number, action, actor } = step;
-        let title = format!("step {number}: {action:?}, {:?} in {}", actor.role, actor.checkout);
-        life.world.note(&title);
-        let began = Instant::now();
-        let verdict = life.take(*step);
-        println!("{name}, {title} ({} s)", began.elapsed().as_secs());
-        if let Err(finding) = verdict {
-            return Some(life.fail(finding, index + 1));
-        }
+    let played = life.take_all(name, steps);
+    life.record_alerts(&mut tally.lock().unwrap());
+    if let Err((finding, begun)) = played {
+        return Some(life.fail(finding, begun));
     }
     if options.has_judge("recovery") {
         life.world.note("all machines are lost");
@@ -56,6 +56,21 @@ pub fn play(options: &Options, seed: u64, name: &str, steps: &[Step], logs: &Pat
 }
 
 impl Life<'_> {
+    /// A finding comes with the number of steps that had begun.
+    fn take_all(&mut self, name: &str, steps: &[Step]) -> Result<(), (Finding, usize)> {
+        self.begin().map_err(|finding| (finding, 0))?;
+        for (index, step) in steps.iter().enumerate() {
+            let Step { number, action, actor } = step;
+            let title = format!("step {number}: {action:?}, {:?} in {}", actor.role, actor.checkout);
+            self.world.note(&title);
+            let began = Instant::now();
+            let verdict = self.take(*step);
+            println!("{name}, {title} ({} s)", began.elapsed().as_secs());
+            verdict.map_err(|finding| (finding, index + 1))?;
+        }
+        self.await_ends().and_then(|()| self.judge_alerts()).map_err(|finding| (finding, steps.len()))
+    }
+
     fn begin(&mut self) -> Verdict {
         self.create(Actor::FIRST)?;
         self.visitor.start(&self.entries);
@@ -65,6 +80,7 @@ impl Life<'_> {
 
     fn take(&mut self, Step { number, action, actor }: Step) -> Verdict {
         let live = self.model.live;
+        let began_s = now_s();
         match action {
             Action::Deploy(change) => self.deploy(actor, change.apply(live, number), "up"),
             Action::DeployWithoutRollback(change) => self.deploy(actor, change.apply(live, number), "up --no-rollback"),
@@ -80,7 +96,13 @@ impl Life<'_> {
             Action::MoveQueue => self.move_queue(),
             Action::DeleteDatabase => self.delete_database(),
             Action::EmptyUploads => self.empty_uploads(),
+            Action::Break(service, fault) => self.break_server(service, fault),
+            Action::BreakAfterRollback => self.break_after_rollback(actor, number),
+            Action::TakePort => self.take_port(),
+            Action::Crawl => self.crawl(),
         }?;
+        self.explain(action, began_s..now_s());
+        self.judge_alerts()?;
         self.judge_data()?;
         self.judge_jobs()
     }

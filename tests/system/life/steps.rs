@@ -48,6 +48,24 @@ pub enum Action {
     DeleteDatabase,
     /// Deletes the files of the uploads, and restores them.
     EmptyUploads,
+    /// Breaks the server of a service until its site is reported, and then mends it.
+    Break(&'static str, Fault),
+    /// Takes `api` down while the alert about its rollback is open.
+    BreakAfterRollback,
+    /// Gives port 443 of every entry node to another program for a while.
+    TakePort,
+    /// Asks for many paths that give 500.
+    Crawl,
+}
+
+/// What goes wrong with a server. No health check or restart policy mends it within a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    StopsListening,
+    AnswersErrors,
+    Hangs,
+    /// The container exits with 0.
+    Exits,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,6 +173,13 @@ const ACTIONS: &[(u64, Action)] = &[
     (1, Action::MoveQueue),
     (1, Action::DeleteDatabase),
     (1, Action::EmptyUploads),
+    (1, Action::Break("api", Fault::StopsListening)),
+    (1, Action::Break("web", Fault::AnswersErrors)),
+    (1, Action::Break("web", Fault::Hangs)),
+    (1, Action::Break("api", Fault::Exits)),
+    (1, Action::BreakAfterRollback),
+    (1, Action::TakePort),
+    (1, Action::Crawl),
 ];
 
 #[test]

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use super::model::now_s;
+use super::timeline::Request;
 use crate::frame::Https;
 
 /// It ends when it is dropped.
@@ -24,7 +26,7 @@ pub struct FailedRequest {
 impl Visitor {
     /// Returns a visitor who expects these rows, and writes no more.
     pub fn with_rows(rows: Rows) -> Self {
-        Self(Arc::new(Mutex::new(Seen { rows, failures: Vec::new() })))
+        Self(Arc::new(Mutex::new(Seen { rows, ..Seen::default() })))
     }
 
     pub fn rows(&self) -> Rows {
@@ -50,13 +52,25 @@ impl Visitor {
         self.0.lock().unwrap().failures.iter().filter(|failure| failure.began >= time).cloned().collect()
     }
 
+    /// Returns the requests to each site, with those that still wait for their answer.
+    pub fn requests(&self) -> BTreeMap<String, Vec<Request>> {
+        self.0.lock().unwrap().requests.clone()
+    }
+
     fn visit(&self, entries: Vec<Https>, service: &'static str, program: &'static str) {
         let seen = Arc::downgrade(&self.0);
+        let site = format!("{service}.internal");
         std::thread::spawn(move || {
             for (row, entry) in entries.iter().cycle().enumerate() {
                 let began = Instant::now();
-                let answer = entry.post(&format!("{service}.internal/cgi-bin/{program}?{row}"));
+                let request = Request { began_s: now_s(), ended_s: None, has_failed: false };
+                if let Some(seen) = seen.upgrade() {
+                    seen.lock().unwrap().requests.entry(site.clone()).or_default().push(request.clone());
+                }
+                let answer = entry.post(&format!("{site}/cgi-bin/{program}?{row}"));
                 let Some(seen) = seen.upgrade() else { return };
+                seen.lock().unwrap().requests.get_mut(&site).unwrap()[row] =
+                    Request { ended_s: Some(now_s()), has_failed: answer.is_err(), ..request };
                 match answer {
                     Ok(places) if program == "write" => {
                         for place in places.split_whitespace() {
@@ -80,6 +94,7 @@ impl Visitor {
 #[derive(Default)]
 struct Seen {
     rows: Rows,
+    requests: BTreeMap<String, Vec<Request>>,
     failures: Vec<FailedRequest>,
 }
 

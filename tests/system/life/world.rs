@@ -8,8 +8,9 @@ use std::time::{Duration, SystemTime};
 
 use super::project;
 use super::steps::{Actor, Role};
+use super::timeline::WAIT_S;
 use crate::command::Ended;
-use crate::frame::{Bucket, Host, Https, Lan, Runtime};
+use crate::frame::{Bucket, Host, Https, Lan, Receiver, Runtime};
 use crate::needs;
 
 /// Three managers with ufw and a laptop with Docker, each in its own subnet.
@@ -30,6 +31,7 @@ impl World {
         let mut lan =
             ["docker", "dockerd", "haproxy", "restic", "ufw"].into_iter().all(needs::tool).then(Lan::start)??;
         lan.outside.patience = PATIENCE;
+        Receiver::start(&lan)?;
         let host = |name, runtime| {
             let mut host = lan.routed_host(name, runtime);
             host.patience = PATIENCE;
@@ -54,6 +56,8 @@ impl World {
         };
         // With the least retention, only the rule for losses keeps a copy.
         first.skep(&format!("backup enable {repository} --keep last=1")).ok();
+        first.skep(&format!("alert add {WEBHOOK} {}", Receiver::url(WEBHOOK))).ok();
+        first.skep(&format!("alert update --after {WAIT_S}s")).ok();
         laptop.write("admin", first.skep("user add op --role admin").ok());
         laptop.write("deployer", first.skep("user add ci --role deployer --stack shop").ok());
         laptop.start_engine_with("--bridge none --iptables=false");
@@ -124,15 +128,24 @@ impl World {
             fs::write(self.logs.join(format!("{}.log", node.name)), node.log("node")).unwrap();
         }
         let mut state = String::new();
-        for line in
-            ["stack ps shop", "stack history shop", "volume ls", "backup ls", "route ls", "stack logs -t -n 5 shop"]
-        {
+        for line in [
+            "stack ps shop",
+            "stack history shop",
+            "volume ls",
+            "backup ls",
+            "route ls",
+            "status",
+            "alert ls",
+            "stack logs -t -n 5 shop",
+        ] {
             state += &format!("$ skep {line}\n{}\n", self.nodes[0].skep(&format!("{line} 2>&1")).stdout);
         }
         fs::write(self.logs.join("state.log"), state).unwrap();
     }
 }
 
+/// The name of the receiver of alerts.
+pub const WEBHOOK: &str = "pager";
 /// Many lives share the processors.
 const PATIENCE: Duration = Duration::from_secs(400);
 /// These are the ports that the manual says to open. The nodes lie in 10.90.0.0/22, and the laptop does not.

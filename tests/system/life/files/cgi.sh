@@ -10,3 +10,9 @@ fail() { printf 'Status: 500 Error\r\nContent-Length: %d\r\n\r\n%s' "${#1}" "$1"
 
 # ask SERVICE REQUEST
 ask() { timeout 3 wget -qO- "http://$1:8000/cgi-bin/$2" 2>&1; }
+
+# A step creates this file to make every request fail.
+if [ -e /broken ]; then
+    fail "the server is broken"
+    exit
+fi

@@ -40,9 +40,12 @@ services:
     volumes: ["./uploads:/uploads"]
     healthcheck: {test: [CMD, pidof, httpd], interval: 3s, retries: 2}
     depends_on: {migrate: {condition: service_completed_successfully}}
-  # It has no data, and starts first.
+  # It has no data, and starts first. It stays down after an exit with 0.
   api:
-    <<: [*server, *app]
+    <<: *app
+    deploy:
+      labels: {skep.update.deadline: 50s}
+      restart_policy: {condition: on-failure, delay: 1s}
     command: /app/start api
     labels: {skep.route: "api.internal:8000"}
     healthcheck: *check

@@ -1,0 +1,152 @@
+//! The judge of alerts. It gathers the timeline, waits for messages, and knows which alerts each step explains.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::judges::{RECOVERY, Verdict, require, time, within};
+use super::model::now_s;
+use super::play::Life;
+use super::project::Quirk;
+use super::steps::{Action, Change, Fault};
+use super::timeline::{DUE_S, Explanation, MISSED, Message, NO_END, Span, Timeline, WAIT_S};
+use super::world::WEBHOOK;
+use crate::frame::Receiver;
+
+/// Counts what the judge has seen, to show that lives which pass have tested something.
+#[derive(Default)]
+pub struct Tally {
+    pub outages: usize,
+    /// The number of outages that lasted for longer than the wait.
+    pub long_outages: usize,
+    pub messages: usize,
+}
+
+impl Life<'_> {
+    pub fn judge_alerts(&self) -> Verdict {
+        if self.options.has_judge("alerts") { self.timeline().judge() } else { Ok(()) }
+    }
+
+    /// Waits until a site that was just broken is down for the visitor, the receiver and `status`.
+    pub fn await_outage(&self, site: &str) -> Verdict {
+        let broken_s = now_s();
+        within(RECOVERY, "the fault takes the site down", || match self.timeline().outages(site).pop() {
+            Some(last) if last.end >= broken_s && last.end - last.start > WAIT_S => Ok(()),
+            last => Err(format!("the last outage of {site} is {last:?}")),
+        })?;
+        if !self.options.has_judge("alerts") {
+            return Ok(());
+        }
+        self.await_messages(MISSED, |timeline| timeline.is_reported(site, timeline.now_s))?;
+        for node in &self.world.nodes {
+            let ended = node.skep("--json status --timeout 1m");
+            let status: Value = serde_json::from_str(&ended.stdout).unwrap_or_default();
+            let row = status["sites"].as_array().into_iter().flatten().find(|row| row["address"] == site);
+            let state = row.and_then(|row| row["state"].as_str());
+            let evidence = format!("{site} is down, and {} has {}\n{}", node.name, status["sites"], ended.stderr);
+            require(state.is_some_and(|state| state != "up"), "status shows a site that is down", evidence)?;
+        }
+        Ok(())
+    }
+
+    /// Waits until no site is reported as down.
+    pub fn await_ends(&self) -> Verdict {
+        self.await_messages(NO_END, |timeline| {
+            timeline.requests.keys().all(|site| !timeline.is_reported(site, timeline.now_s))
+        })
+    }
+
+    pub fn await_messages(&self, rule: &'static str, have_come: impl Fn(&Timeline) -> bool) -> Verdict {
+        if !self.options.has_judge("alerts") {
+            return Ok(());
+        }
+        within(Duration::from_secs(DUE_S), rule, || {
+            let timeline = self.timeline();
+            let open: Vec<String> = timeline.open_at(timeline.now_s).map(Message::describe).collect();
+            if have_come(&timeline) { Ok(()) } else { Err(format!("after {DUE_S} s the open alerts are {open:#?}")) }
+        })
+    }
+
+    /// Notes what a step that ran in `span` may have caused.
+    pub fn explain(&mut self, action: Action, span: Span) {
+        let explanations = explanations(action);
+        let is_update =
+            matches!(action, Action::Deploy(_) | Action::DeployWithoutBuild | Action::RollBack | Action::Restart);
+        if is_update && explanations.is_empty() {
+            self.model.diary.updates.push(span.clone());
+        }
+        for explanation in explanations {
+            self.model.diary.explanations.push((span.clone(), explanation));
+        }
+    }
+
+    /// Adds the outages and messages to the transcript and the tally.
+    pub fn record_alerts(&self, tally: &mut Tally) {
+        let timeline = self.timeline();
+        for site in timeline.requests.keys() {
+            for outage in timeline.outages(site) {
+                let length_s = outage.end - outage.start;
+                self.world.note(&format!("{site} was down for {length_s} s from {}", time(outage.start)));
+                tally.outages += 1;
+                tally.long_outages += usize::from(length_s > WAIT_S);
+            }
+        }
+        for message in &timeline.messages {
+            self.world.note(&message.describe());
+        }
+        tally.messages += timeline.messages.len();
+    }
+
+    fn timeline(&self) -> Timeline {
+        let now_s = now_s();
+        let mut messages = Vec::new();
+        for (arrived_s, body) in Receiver::of(&self.world.lan).arrivals(WEBHOOK) {
+            let body: Body = serde_json::from_str(&body).unwrap();
+            messages.extend(body.alerts.into_iter().map(|message| Message { arrived_s, ..message }));
+        }
+        Timeline { now_s, requests: self.visitor.requests(), messages, diary: self.model.diary.clone() }
+    }
+}
+
+#[derive(Deserialize)]
+struct Body {
+    alerts: Vec<Message>,
+}
+
+fn explanations(action: Action) -> Vec<Explanation> {
+    let any = |kinds| Explanation { kinds, service: "" };
+    let tasks_of = |service| Explanation { kinds: &["replicas-missing", "crash-loop"], service };
+    match action {
+        Action::Deploy(change) | Action::DeployWithoutRollback(change) => {
+            let (Change::Code(quirk) | Change::DatabaseImageAndCode(quirk)) = change else { return Vec::new() };
+            let broken = match quirk {
+                Quirk::None | Quirk::MigratesSlowly => return Vec::new(),
+                Quirk::MigrationFails => Explanation { kinds: &["job-failed"], service: "migrate" },
+                Quirk::Crashes(service) | Quirk::ListensElsewhere(service) => tasks_of(service),
+            };
+            vec![any(&["update-failed"]), broken]
+        }
+        Action::BreakAfterRollback => vec![any(&["update-failed"]), tasks_of("api")],
+        Action::Break(service, Fault::Exits) => vec![tasks_of(service)],
+        // The entry nodes do not all get the port back at the same moment.
+        Action::TakePort => vec![any(&["network"])],
+        Action::HideUploads => vec![any(&["backup"]), tasks_of("shop_web")],
+        // The restore stops the second stack too, whose site the visitor does not watch.
+        Action::EmptyUploads => {
+            vec![any(&["backup"]), Explanation { kinds: &["site-down", "replicas-missing"], service: "gallery_web" }]
+        }
+        Action::DeleteDatabase => vec![any(&["backup"]), tasks_of("db")],
+        Action::RestoreDatabase => vec![tasks_of("db")],
+        Action::MoveQueue => vec![tasks_of("queue")],
+        Action::Break(..)
+        | Action::Crawl
+        | Action::DeployWithoutBuild
+        | Action::KillContainer(_)
+        | Action::RemoveAndDeploy
+        | Action::Restart
+        | Action::RollBack
+        | Action::SendInvoices
+        | Action::ToggleGallery => Vec::new(),
+    }
+}
