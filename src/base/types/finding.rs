@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::alert::{Alert, AlertKind, Subject};
 use super::duration::short_duration;
-use super::{ObjectId, Timestamp};
+use super::{NodeId, ObjectId, Timestamp};
 
 /// The feature level from which a manager answers with findings.
 pub const LEVEL: u32 = 6;
@@ -268,4 +268,19 @@ impl SiteState {
             Self::Unknown => "unknown",
         }
     }
+}
+
+/// Returns the key of the finding about a lost node.
+pub fn node_key(node: NodeId) -> String {
+    format!("node/{node}")
+}
+
+/// Returns the key of the finding about the tasks of a service.
+pub fn service_key(service: ObjectId) -> String {
+    format!("service/{service}")
+}
+
+/// Returns the key of the finding about the sites of a service that are down.
+pub fn site_key(service: ObjectId) -> String {
+    format!("site/{service}")
 }

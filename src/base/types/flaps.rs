@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::finding::Cause;
+use super::finding::{Cause, node_key, service_key, site_key};
 use super::record::Record;
-use super::{ObjectId, Timestamp};
+use super::{NodeId, ObjectId, Timestamp};
 
 /// A series with so many failures is a finding.
 pub const REPEATS: u32 = 3;
@@ -22,6 +22,17 @@ pub struct Flaps {
     pub last: Timestamp,
     /// The time from the first failure to `last`.
     pub span_ms: u64,
+}
+
+impl Flaps {
+    /// Returns the key of the alert that the subject gets when its failure lasts.
+    pub fn lasting_key(&self) -> String {
+        match self.cause {
+            Cause::LinkFlaps => node_key(NodeId(self.subject.0)),
+            Cause::SiteFlaps => site_key(self.subject),
+            _ => service_key(self.subject),
+        }
+    }
 }
 
 impl Record for Flaps {

@@ -24,6 +24,7 @@ use crate::base::types::workload::change::{TaskEdit, TaskOperation};
 use crate::base::types::{Object, ObjectId, Operation};
 use crate::consensus::store::{Event, State};
 
+pub mod absences;
 mod clock;
 mod machine;
 

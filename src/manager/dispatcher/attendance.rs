@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::absences::AbsenceInbox;
 use crate::base::sys::time::Instant;
 use crate::base::types::object::{Node, NodeState};
 use crate::base::types::{Code, NodeId, Status};
 use crate::consensus::store::Store;
+use crate::manager::controller::absences::AbsenceInbox;
 
 /// After so long without a leader a manager keeps no sessions.
 const CUT_OFF: Duration = Duration::from_secs(5);

@@ -40,7 +40,6 @@ use crate::manager::control::nodes_attempt_id;
 use crate::transport::net::handler::Incoming;
 use crate::transport::net::requests::{Pull, Step};
 
-pub(crate) mod absences;
 mod address;
 pub(crate) mod assignments;
 pub(crate) mod attendance;

@@ -18,13 +18,13 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::absences::AbsenceWatch;
 use crate::base::codec::digest128;
 use crate::base::types::object::{Node, NodeState};
 use crate::base::types::session::LEASE;
 pub use crate::base::types::session::{MISSED, VOUCH};
 use crate::base::types::{Change, ChangeId, Kind, NodeId, Object, Operation, Timestamp};
 use crate::consensus::store::State;
+use crate::manager::controller::absences::AbsenceWatch;
 use crate::manager::term::{Effect, Event, LeaderLoop, MAX_UNDER_WAY};
 
 pub use super::attendance::{Place, SessionTable};

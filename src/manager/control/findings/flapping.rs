@@ -3,8 +3,7 @@
 //! A series is a finding from its third failure until its record is removed. It gets an alert once it spans the wait.
 
 use super::round::{Failure, Round, Timer, Verdict};
-use super::services::{self, is_switched_off, subject_of, why_and_logs};
-use super::{nodes, sites};
+use super::services::{is_switched_off, subject_of, why_and_logs};
 use crate::base::types::alert::{AlertKind, Subject};
 use crate::base::types::finding::{Cause, Finding};
 use crate::base::types::flaps::{Flaps, REPEATS};
@@ -30,15 +29,6 @@ pub(super) fn judge(round: &mut Round<'_>) {
     }
 }
 
-/// Returns the key of the alert that the subject gets when its failure lasts.
-pub fn lasting_key(flaps: &Flaps) -> String {
-    match flaps.cause {
-        Cause::LinkFlaps => nodes::key(NodeId(flaps.subject.0)),
-        Cause::SiteFlaps => sites::key(flaps.subject),
-        _ => services::key(flaps.subject),
-    }
-}
-
 /// Returns the series of the open alerts, and then the others. An alert whose record is gone gets an empty series.
 fn all_series(round: &Round<'_>) -> Vec<Flaps> {
     let mut all = Vec::new();
@@ -53,7 +43,7 @@ fn all_series(round: &Round<'_>) -> Vec<Flaps> {
 
 fn verdict<'a>(round: &mut Round<'a>, flaps: &Flaps, draft: Finding) -> Verdict<'a> {
     let now_ms = round.clock.now_ms();
-    if round.open.contains_key(&lasting_key(flaps)) {
+    if round.open.contains_key(&flaps.lasting_key()) {
         // The end of that alert causes no round.
         round.wake_at(now_ms + round.after_ms);
         return Verdict::Unclear;

@@ -13,7 +13,7 @@
 mod backups;
 mod certificates;
 mod disks;
-pub mod flapping;
+mod flapping;
 mod network;
 mod nodes;
 mod receivers;

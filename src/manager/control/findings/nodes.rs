@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use super::round::{Failure, Round, Timer, Verdict, list};
 use super::services::{Effects, serving_tasks, subject_of};
 use crate::base::types::alert::Subject;
-use crate::base::types::finding::{Cause, Finding, Impact};
+use crate::base::types::finding::{Cause, Finding, Impact, node_key};
 use crate::base::types::object::{Availability, Node, NodeState};
-use crate::base::types::{NodeId, ObjectId, Role};
+use crate::base::types::{ObjectId, Role};
 use crate::consensus::store::State;
 use crate::manager::control::workload::lost;
 use crate::manager::volumes;
@@ -18,12 +18,8 @@ pub(super) fn judge<'a>(round: &mut Round<'a>, effects: &Effects<'a>) {
     }
 }
 
-pub(super) fn key(node: NodeId) -> String {
-    format!("node/{node}")
-}
-
 fn judge_node<'a>(round: &mut Round<'a>, node: &'a Node, held_up: Option<&BTreeMap<&'a str, ObjectId>>) {
-    let key = key(node.id);
+    let key = node_key(node.id);
     let changed_ms = round.clock.node_updated_ms(node);
     if node.takes_traffic() {
         round.verdicts.insert(key, Verdict::Well(changed_ms));

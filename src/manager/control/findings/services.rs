@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::round::{Failure, Round, Timer, Verdict};
 use crate::base::types::alert::{AlertSettings, Subject};
-use crate::base::types::finding::{Cause, Finding, Impact};
+use crate::base::types::finding::{Cause, Finding, Impact, service_key};
 use crate::base::types::labels::STOPPED;
 use crate::base::types::object::{Node, Service, ServiceMode, Task, UpdateState};
 use crate::base::types::workload::revision::StackLease;
@@ -123,13 +123,13 @@ impl Services {
             if is_troubled {
                 effects.troubled.insert(name);
             }
-            let has_alert = round.open.contains_key(&key(*id)) || round.open.contains_key(&update_key(*id));
+            let has_alert = round.open.contains_key(&service_key(*id)) || round.open.contains_key(&update_key(*id));
             is_troubled || has_alert || tracked.stale_ms.is_some()
         });
         for (service, tracked) in self.tracked.iter().filter_map(|(id, tracked)| Some((state.service(*id)?, tracked))) {
             let lacks_data = stack_of(service).is_some_and(|stack| without_data.contains(stack));
             let verdict = tracked.facts.verdict(round, service, lacks_data);
-            round.verdicts.insert(key(service.id), verdict);
+            round.verdicts.insert(service_key(service.id), verdict);
             let verdict = tracked.facts.verdict_on_update(round, service);
             round.verdicts.insert(update_key(service.id), verdict);
         }
@@ -416,10 +416,6 @@ pub(super) fn stack_of(service: &Service) -> Option<&str> {
 
 fn update_key(service: ObjectId) -> String {
     format!("update/{service}")
-}
-
-pub(super) fn key(service: ObjectId) -> String {
-    format!("service/{service}")
 }
 
 fn suspect(suspects: &mut Option<BTreeSet<SlotId>>, slot: SlotId) {

@@ -3,16 +3,15 @@
 //! The sites of one service share a finding. No finding of the service or its node stands in for it, so a site that is down is
 //! reported whatever else is wrong. A fault of the entry nodes that takes down all sites is one finding.
 
-use super::nodes;
 use super::round::{Round, Timer, Verdict, list, tick_ms};
-use super::services::{self, deploy_began, is_switched_off, stack_of, subject_of, update_state, why_and_logs};
+use super::services::{deploy_began, is_switched_off, stack_of, subject_of, update_state, why_and_logs};
+use crate::base::types::Selector;
 use crate::base::types::alert::Subject;
-use crate::base::types::finding::{Cause, Finding, Impact, Site, SiteState};
+use crate::base::types::finding::{Cause, Finding, Impact, Site, SiteState, node_key, service_key, site_key};
 use crate::base::types::object::{Service, TaskState, UpdateState};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::https::entry::EntryReport;
 use crate::base::types::workload::https::status::{self, HttpsStatus, Problem, RouteStatus, Severity};
-use crate::base::types::{ObjectId, Selector};
 use crate::manager::https::judge as https;
 use crate::manager::records;
 
@@ -47,10 +46,6 @@ pub(super) fn judge(round: &mut Round<'_>) -> Vec<Site> {
         }
     }
     sites
-}
-
-pub(super) fn key(service: ObjectId) -> String {
-    format!("site/{service}")
 }
 
 /// Says which finding reports a problem of `https::judge`.
@@ -154,7 +149,7 @@ fn judge_entry_nodes(round: &mut Round<'_>, status: &HttpsStatus, has_outage: bo
     for node in status.entry_nodes.iter().map(Some).chain([None]) {
         let key = node.map_or_else(|| "entry-nodes".to_owned(), |node| format!("entry-node/{}", node.id));
         let problems = node.map_or(&status.problems, |node| &node.problems);
-        let of_node = node.and_then(|node| round.verdicts.get(&nodes::key(node.id)));
+        let of_node = node.and_then(|node| round.verdicts.get(&node_key(node.id)));
         let is_lost = matches!(of_node, Some(Verdict::Failing(_) | Verdict::Unclear));
         let verdict = match problems.iter().find(|problem| is_entry_error(problem)) {
             None => Verdict::Well(changed_ms),
@@ -178,7 +173,7 @@ fn entry_fault(problem: &Problem, node: Option<&str>) -> Finding {
 
 /// Gives the verdict on the sites of a service. Returns whether a first start or a planned gap excuses their failure.
 fn judge_service(round: &mut Round<'_>, service: &Service, routes: &[RouteStatus], has_outage: bool) -> bool {
-    let key = key(service.id);
+    let key = site_key(service.id);
     let timer = Timer::Failing(key.clone());
     let tasks = round.state.tasks(Selector::Service(service.id));
     let changed_ms = tasks.map(|task| round.clock.updated_ms(task)).fold(service.meta.updated_at.0, u64::max);
@@ -212,7 +207,7 @@ fn is_first_start(round: &mut Round<'_>, service: &Service) -> bool {
     let created_at = service.meta.created_at;
     let is_awaited = deploy_began(round.state, service).is_some_and(|began| began <= created_at);
     let has_run = round.state.tasks(Selector::Service(service.id)).any(|task| task.status.state >= TaskState::Running);
-    let has_failed = matches!(round.verdicts.get(&services::key(service.id)), Some(Verdict::Failing(_)));
+    let has_failed = matches!(round.verdicts.get(&service_key(service.id)), Some(Verdict::Failing(_)));
     let left_ms = (created_at.0 + LONGEST_START_MS).saturating_sub(round.clock.wall_ms());
     (is_awaited || !has_run && !has_failed) && !round.has_come(round.clock.now_ms() + left_ms)
 }

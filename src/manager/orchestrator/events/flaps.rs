@@ -14,8 +14,8 @@ use crate::base::types::record::StoredRecord;
 use crate::base::types::workload::https::entry::EntryReport;
 use crate::base::types::{ObjectId, Timestamp};
 use crate::consensus::store::State;
+use crate::manager::controller::absences::AbsenceInbox;
 use crate::manager::controller::{Batch, Changed, Clock, Controller};
-use crate::manager::dispatcher::absences::AbsenceInbox;
 
 /// The controller that writes the `Flaps` records.
 pub struct FlapCounter {

@@ -18,7 +18,6 @@ use crate::base::types::workload::revision::StackLease;
 use crate::base::types::workload::volumes::{Claim, STACK_LABEL};
 use crate::base::types::{ObjectId, Selector, Timestamp};
 use crate::consensus::store::State;
-use crate::manager::control::findings::flapping::lasting_key;
 use crate::manager::controller::{Batch, Changed, Clock, Dirty};
 use crate::manager::records::{self, Limit, Rules};
 use crate::manager::{backup, volumes};
@@ -140,7 +139,7 @@ impl Tally {
             let empty = Flaps { cause, subject, ..Flaps::default() };
             if let Some(series) = self.series.get(&(cause, subject))
                 && now_ms < series.last_ms + quiet_ms
-                && !self.alerts.contains(&lasting_key(&empty))
+                && !self.alerts.contains(&empty.lasting_key())
             {
                 if records::get::<Flaps>(state, &empty.key()) != Some(series.record) {
                     for operation in records::put_admitted(state, &series.record) {

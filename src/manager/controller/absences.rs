@@ -1,4 +1,4 @@
-//! Finds the nodes that were away for a round of `presence` or longer, and have come back.
+//! Finds the nodes that were away for a round of `dispatcher::presence` or longer, and have come back.
 //!
 //! A node counts only after this leader has seen it, so an election makes nobody absent. Neither does a shutdown, an upgrade, or
 //! the loss of the manager that had a worker's session.
