@@ -177,7 +177,16 @@ fn judge_service(round: &mut Round<'_>, service: &Service, routes: &[RouteStatus
     let timer = Timer::Failing(key.clone());
     let tasks = round.state.tasks(Selector::Service(service.id));
     let changed_ms = tasks.map(|task| round.clock.updated_ms(task)).fold(service.meta.updated_at.0, u64::max);
-    let Some(finding) = site_fault(service, routes) else {
+    let mut fault = site_fault(service, routes);
+    // A partial failure has a key of its own, so that receivers hear when a site is no longer down for everybody.
+    let partial_key = format!("partial-site/{}", service.id);
+    let partial = fault.take_if(|finding| finding.impact != Impact::Down);
+    if fault.is_some() || has_outage {
+        round.verdicts.insert(partial_key, Verdict::Unclear);
+    } else {
+        round.conclude(partial_key, changed_ms.max(last_report_ms(round)), partial);
+    }
+    let Some(finding) = fault else {
         // The wait goes on through a fault of the entry nodes, and through the moments in which a crashing task runs.
         if has_outage || round.was_running(&timer) && is_lull(round, &key) {
             round.since(timer, last_report_ms(round));

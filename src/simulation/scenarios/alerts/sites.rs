@@ -126,6 +126,19 @@ fn an_outage_whose_cause_changes_is_one_alert_after_one_wait() {
 }
 
 #[test]
+fn a_site_that_one_entry_node_reaches_again_is_no_longer_down() {
+    let mut world = serving(2, &[site("a")]);
+    let id = world.summary("a").service.id;
+    for node in [1, 2] {
+        report(&mut world, node, |report| report.backend_faults.push((id, 80, BackendFault::Unreachable)));
+    }
+    check_open(&mut world, 6 * MINUTE, &[(SiteDown, Impact::Down)]);
+    report(&mut world, 1, |_| {});
+    check_open(&mut world, 6 * MINUTE, &[(SiteDown, Impact::Degraded)]);
+    check(&mut world, 0, &[(SiteDown, ENDED), (SiteDown, OPEN)]);
+}
+
+#[test]
 fn a_lost_node_does_not_hide_the_site_that_it_takes_down() {
     let mut world = serving(2, &[site("a").constraint("node.hostname==n2")]);
     world.cut(2);
