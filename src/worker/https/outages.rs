@@ -129,7 +129,8 @@ impl Outages {
         let has_changed = seen.outcome.replace(outcome).is_some_and(|before| before != outcome);
         seen.count = if has_changed { 1 } else { seen.count.saturating_add(1) };
         seen.at_ms = now_ms;
-        seen.due_ms = (outcome == Outcome::ServerError && seen.count < FAILED_VISITS).then_some(now_ms + RETRY_MS);
+        let is_error = matches!(outcome, Outcome::ServerError | Outcome::Closed);
+        seen.due_ms = (is_error && seen.count < FAILED_VISITS).then_some(now_ms + RETRY_MS);
         watch.due_ms = now_ms + watch.interval_ms;
         if outcome == Outcome::Works {
             seen.has_worked = true;
@@ -199,7 +200,7 @@ impl Watch {
         if matches!(sample.status, 100..300 | 304) && !sample.is_static {
             self.served_ms = Some(now_ms);
             self.errors = 0;
-            if matches!(seen.outcome, Some(Outcome::ServerError | Outcome::Stalled)) {
+            if matches!(seen.outcome, Some(Outcome::ServerError | Outcome::Stalled | Outcome::Closed)) {
                 self.excused_ms = Some(now_ms);
             }
         } else if is_server_error(sample.status) {
@@ -215,12 +216,16 @@ impl Watch {
 
     fn fault(&self, now_ms: u64) -> Option<RouteFault> {
         if self.visitors.are_failing(now_ms) {
-            return Some(RouteFault::ServerErrors);
+            return Some(RouteFault::VisitorErrors);
         }
         let is_served = self.served_ms.is_some_and(|served_ms| now_ms < served_ms + SILENCE_MS);
         let mut fault = None;
         for seen in self.servers.values() {
             match seen.outcome? {
+                // Visitors get 502 from a handler that drops its connection, as Go's do after a panic.
+                Outcome::Closed if self.has_worked && seen.count >= FAILED_VISITS && !self.is_excused(now_ms) => {
+                    fault = Some(RouteFault::ServerErrors)
+                }
                 Outcome::Closed => {}
                 Outcome::Silent if !is_served => fault = Some(RouteFault::Silent),
                 _ if self.is_excused(now_ms) => return None,
@@ -253,4 +258,4 @@ const MAX_VISITS_OF_SERVER: usize = 4;
 const MAX_FAILING_BYTES: usize = 64 << 10;
 const MAX_LIST_BYTES: usize = 8 << 10;
 /// The JSON of a failing route has at most this size, without its address.
-const FAULT_BYTES: usize = 56;
+const FAULT_BYTES: usize = 57;

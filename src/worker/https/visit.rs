@@ -137,7 +137,7 @@ impl Response {
     fn wait(&mut self, patience: Duration) -> Option<Outcome> {
         let began = monotonic();
         let mut buffer = [0; 1024];
-        while self.start.len() < "HTTP/1.1 200".len() {
+        while !self.has_final_status() {
             if monotonic().since(began) >= patience {
                 return None;
             }
@@ -154,6 +154,17 @@ impl Response {
             Some(_) => Outcome::Works,
             None => Outcome::Closed,
         })
+    }
+
+    /// Drops interim responses such as 103 Early Hints (RFC 9110, section 15.2), and returns whether another has begun.
+    fn has_final_status(&mut self) -> bool {
+        while matches!(self.status(), Some(100 | 102..200)) {
+            let Some(end) = self.start.windows(4).position(|bytes| bytes == b"\r\n\r\n") else {
+                return self.start.len() > MAX_HEAD_BYTES;
+            };
+            self.start.drain(..end + 4);
+        }
+        self.start.len() >= "HTTP/1.1 200".len()
     }
 
     fn status(&self) -> Option<u16> {
@@ -177,3 +188,16 @@ const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
 /// nginx answers 504 for a stuck worker after 60 s, the default of its `proxy_read_timeout`.
 const LONGEST_PAGE: Duration = Duration::from_secs(65);
 const MAX_PAGE_BYTES: u64 = 1 << 20;
+const MAX_HEAD_BYTES: usize = 16 << 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn early_hints_do_not_stand_for_the_page() {
+        let bytes = "HTTP/1.1 103 Early Hints\r\nlink: </a.css>\r\n\r\nHTTP/1.1 500 Oops\r\n\r\n".as_bytes();
+        let mut response = Response { stream: Box::new(bytes), scheme: Scheme::Http, start: Vec::new() };
+        assert_eq!(response.wait(LONGEST_PAGE), Some(Outcome::ServerError));
+    }
+}

@@ -25,15 +25,22 @@ struct Errors {
     first_ms: u64,
     last_ms: u64,
     longest_gap_ms: u64,
+    /// The request that fails, as long as no other has failed.
+    only_request: Option<u64>,
     is_failure: bool,
 }
 
 impl Visitors {
     pub fn on_sample(&mut self, sample: &Sample, now_ms: u64) {
-        if (100..400).contains(&sample.status) {
-            self.on_success(sample.request);
-        } else if is_server_error(sample.status) && self.working.contains(&sample.request) {
-            self.on_error(now_ms);
+        // A web server sends files and redirects without its application, so they outweigh no error.
+        match sample.status {
+            _ if sample.is_static => {}
+            100..300 | 304 => self.on_success(sample.request),
+            300..400 => self.remember(sample.request),
+            status if is_server_error(status) && self.working.contains(&sample.request) => {
+                self.on_error(sample.request, now_ms)
+            }
+            _ => {}
         }
     }
 
@@ -49,12 +56,16 @@ impl Visitors {
         })
     }
 
-    fn on_success(&mut self, request: u64) {
+    fn remember(&mut self, request: u64) {
         self.working.retain(|known| *known != request);
         if self.working.len() >= MAX_WORKING {
             self.working.pop_front();
         }
         self.working.push_back(request);
+    }
+
+    fn on_success(&mut self, request: u64) {
+        self.remember(request);
         match &mut self.errors {
             Some(errors) if errors.score > SUCCESS_WEIGHT => {
                 errors.score -= SUCCESS_WEIGHT;
@@ -64,16 +75,27 @@ impl Visitors {
         }
     }
 
-    fn on_error(&mut self, now_ms: u64) {
+    fn on_error(&mut self, request: u64, now_ms: u64) {
         if self.errors.as_ref().is_some_and(|errors| now_ms >= errors.last_ms + LONGEST_LAPSE_MS) {
             self.errors = None;
         }
-        let first = Errors { score: 0, first_ms: now_ms, last_ms: now_ms, longest_gap_ms: 0, is_failure: false };
+        let first = Errors {
+            score: 0,
+            first_ms: now_ms,
+            last_ms: now_ms,
+            longest_gap_ms: 0,
+            only_request: Some(request),
+            is_failure: false,
+        };
         let errors = self.errors.get_or_insert(first);
         errors.score = MAX_SCORE.min(errors.score + 1);
         errors.longest_gap_ms = errors.longest_gap_ms.max(now_ms.saturating_sub(errors.last_ms));
         errors.last_ms = now_ms;
-        errors.is_failure |= errors.score >= MANY_ERRORS && now_ms >= errors.first_ms + SHORTEST_FAILURE_MS;
+        errors.only_request.take_if(|only| *only != request);
+        // A program that polls one broken URL says little about the rest of the site.
+        let is_polled = errors.only_request.is_some() && errors.longest_gap_ms >= POLL_MS && self.working.len() > 1;
+        errors.is_failure |=
+            !is_polled && errors.score >= MANY_ERRORS && now_ms >= errors.first_ms + SHORTEST_FAILURE_MS;
     }
 }
 
@@ -85,3 +107,4 @@ const MAX_WORKING: usize = 128;
 const SHORTEST_FAILURE_MS: u64 = 5000;
 const SHORTEST_LAPSE_MS: u64 = 15_000;
 const LONGEST_LAPSE_MS: u64 = 600_000;
+const POLL_MS: u64 = 30_000;

@@ -248,11 +248,10 @@ impl<'a> Judge<'a> {
             found.map(|(_, _, fault)| *fault)
         };
         // A node without visitors sees only the probed path fail. A node with visitors may know that the site works.
-        let excuses = |report: &EntryReport| report.excused_routes.iter().any(|route| route == address);
-        let is_excused = self.serving().any(|(_, report)| excuses(report));
+        let is_excused = self.serving().any(|(_, report)| report.excused_routes.iter().any(|route| route == address));
         let (node, fault) = self.serving().find_map(|(node, report)| {
             let fault = fault_of(report)?;
-            (fault == RouteFault::Silent || !is_excused || excuses(report)).then_some((node, fault))
+            (fault != RouteFault::ServerErrors || !is_excused).then_some((node, fault))
         })?;
         // An older node has no probes in its report, and would not notice silence.
         let gets_answers = |report: &EntryReport| {
@@ -264,6 +263,12 @@ impl<'a> Judge<'a> {
         };
         let (cause, severity, text, hint) = match fault {
             // All entry nodes share the tasks, so one that sees no errors only lacks the visitors who get them.
+            RouteFault::VisitorErrors => (
+                Cause::ServerErrors,
+                Severity::Error,
+                format!("the tasks of {name} answer their visitors with server errors (5xx)"),
+                format!("see `skep service logs {name}`; `skep route logs` shows the requests that fail"),
+            ),
             RouteFault::ServerErrors => (
                 Cause::ServerErrors,
                 Severity::Error,

@@ -180,10 +180,10 @@ fn a_route_that_hangs_or_gives_errors_is_down_unless_another_node_knows_better()
     check("Error backend_silent", "do not answer", |it| fail(it, RouteFault::Silent, None));
     check("Warning backend_silent", "node n1", |it| fail(it, RouteFault::Silent, Some(Probes::new())));
     check("Error server_errors", "5xx", |it| fail(it, RouteFault::ServerErrors, Some(Probes::new())));
-    for (excusing, expected) in [(1, "ready"), (0, "Error server_errors")] {
+    for (fault, expected) in [(RouteFault::ServerErrors, "ready"), (RouteFault::VisitorErrors, "Error server_errors")] {
         check(expected, "", |it| {
-            fail(it, RouteFault::ServerErrors, None);
-            it.reports[excusing].excused_routes = vec![HOST.to_owned()];
+            fail(it, fault, None);
+            it.reports[1].excused_routes = vec![HOST.to_owned()];
         });
     }
     check("Pending backend_pending", "yet", |it| {

@@ -3,6 +3,7 @@ use super::*;
 use crate::base::types::workload::https::route::ProbePath;
 
 const ERRORS: Option<RouteFault> = Some(RouteFault::ServerErrors);
+const VISITOR_ERRORS: Option<RouteFault> = Some(RouteFault::VisitorErrors);
 const SILENT: Option<RouteFault> = Some(RouteFault::Silent);
 
 #[derive(Default)]
@@ -59,7 +60,7 @@ fn site(number: u16, ports: &[u16]) -> Site {
 
 #[test]
 fn an_idle_route_fails_with_its_last_server_and_recovers_without_visitors() {
-    for (outcome, fault) in [(ServerError, ERRORS), (Silent, SILENT), (Stalled, SILENT), (Closed, None)] {
+    for (outcome, fault) in [(ServerError, ERRORS), (Silent, SILENT), (Stalled, SILENT), (Closed, ERRORS)] {
         let mut node = Node::with(vec![site(0, &[1, 2, 3])]);
         assert_eq!(node.run(60, |_| Works, &[]), None);
         assert_eq!(node.run(12, |_| outcome, &[]), fault);
@@ -85,12 +86,30 @@ fn files_and_unknown_paths_do_not_hide_an_application_that_fails() {
 }
 
 #[test]
+fn a_root_that_redirects_to_a_page_that_fails_is_an_outage() {
+    let mut node = Node::with(vec![site(0, &[1])]);
+    let requests = |status| [("GET", "/", 302), ("GET", "/login", status), ("GET", "/style.css", 200)];
+    node.run(1, |_| Works, &requests(200));
+    assert_eq!(node.run(10, |_| Works, &requests(500)), VISITOR_ERRORS);
+}
+
+#[test]
+fn a_broken_feed_that_is_polled_on_a_quiet_site_is_no_outage() {
+    let mut node = Node::with(vec![site(0, &[1])]);
+    node.run(1, |_| Works, &[("GET", "/", 200), ("GET", "/feed", 200)]);
+    for _ in 0..20 {
+        node.run(300, |_| Works, &[]);
+        assert_eq!(node.run(1, |_| Works, &[("GET", "/feed", 500)]), None);
+    }
+}
+
+#[test]
 fn an_api_is_judged_by_the_requests_that_used_to_work_whatever_its_root_does() {
     for root in [Works, ServerError, Closed, Stalled] {
         let mut node = Node::with(vec![site(0, &[1])]);
         assert_eq!(node.run(1, |_| root, &[("POST", "/orders", 201)]), None);
         assert_eq!(node.run(3600, |_| root, &[]), None);
-        assert_eq!(node.run(10, |_| root, &[("POST", "/orders", 500)]), ERRORS);
+        assert_eq!(node.run(10, |_| root, &[("POST", "/orders", 500)]), VISITOR_ERRORS);
         assert_eq!(node.run(15, |_| root, &[]), None);
     }
 }

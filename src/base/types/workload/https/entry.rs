@@ -68,7 +68,9 @@ pub struct EntryReport {
 pub enum RouteFault {
     /// The tasks send no answer.
     Silent,
-    /// Nearly all requests get a status of 500 or more.
+    /// Nearly all requests of visitors get a status of 500 or more.
+    VisitorErrors,
+    /// The probed path gets such a status.
     #[serde(other)]
     ServerErrors,
 }
