@@ -1,22 +1,33 @@
 //! Turns what `https::judge` says of certificates into findings.
 
+use std::collections::BTreeSet;
+
 use super::round::{Round, Timer, Verdict};
 use super::services::{is_switched_off, stack_of};
+use crate::base::sys::order::Order as _;
 use crate::base::types::alert::Subject;
 use crate::base::types::finding::{Cause, Finding, Impact};
+use crate::base::types::workload::https::route;
 use crate::base::types::workload::https::status::{self, Severity};
 use crate::manager::https::judge::{self as https, HostCertificate};
 
 pub(super) fn judge(round: &mut Round<'_>) {
-    for host in https::certificates(round.state, round.clock.wall_ms()) {
+    let running = round.state.services().filter(|service| !is_switched_off(service));
+    let routes = running.flat_map(|service| route::of(&service.spec.annotations.labels));
+    let served: BTreeSet<String> = routes.map(|route| route.host).collect();
+    let mut hosts = https::certificates(round.state, round.clock.wall_ms());
+    // The first host of a certificate decides its impact.
+    hosts.order_by_key(|certificate| !served.contains(&certificate.host));
+    for certificate in &hosts {
         round.wake_for_aging();
-        judge_certificate(round, &host);
+        judge_certificate(round, certificate, served.contains(&certificate.host));
     }
 }
 
 fn judge_certificate(
     round: &mut Round<'_>,
     HostCertificate { host, service, own, not_after, problem, stored }: &HostCertificate<'_>,
+    is_served: bool,
 ) {
     // The hosts of one of the user's certificates share its alert.
     let key = own.as_ref().map_or_else(|| format!("certificate/{host}"), |name| format!("own-certificate/{name}"));
@@ -48,7 +59,7 @@ fn judge_certificate(
         Subject { host: Some(host.clone()), stack: stack_of(service).map(str::to_owned), ..Subject::default() };
     let mut finding =
         Finding { detail: problem.text.clone(), ..Finding::new(Cause::Certificate, subject, summary, hint) };
-    if problem.severity != Severity::Warning && !is_switched_off(service) {
+    if problem.severity != Severity::Warning && is_served {
         // Browsers refuse the site.
         finding.impact = Impact::Down;
         finding.sites.push(host.clone());

@@ -20,7 +20,9 @@ use crate::base::types::record::{Record as _, StoredRecord};
 use crate::base::types::workload::Backend;
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{Certificate, Order, Source};
-use crate::base::types::workload::https::entry::{BackendFault, EntryReport, ProbeResult, Probes, RouteFault};
+use crate::base::types::workload::https::entry::{
+    BackendFault, EntryReport, FloatingState, ProbeResult, Probes, RouteFault,
+};
 use crate::base::types::workload::https::route::{self, HttpRoute, Scheme, Target};
 use crate::base::types::workload::https::status::{
     Cause, HttpsStatus, Problem, RouteStatus, Scope, ServedCertificate, Severity,
@@ -219,7 +221,9 @@ impl<'a> Judge<'a> {
             return is_pending.then(|| problem(Cause::BackendPending, Severity::Pending, text, String::new()));
         };
         // Only the path to the tasks differs between entry nodes.
-        let is_partial = fault == BackendFault::Unreachable && faults.len() < self.serving().count();
+        let is_partial = fault == BackendFault::Unreachable
+            && faults.len() < self.serving().count()
+            && !self.serving().any(|(_, report)| gets_all_visitors(report) && fault_of(report).is_some());
         let (cause, text, hint) = match fault {
             BackendFault::Refused => (
                 Cause::WrongPort,
@@ -261,6 +265,8 @@ impl<'a> Judge<'a> {
                 && !report.unproven_backends.contains(&(service.id, port))
                 && !report.unchecked_routes.iter().any(|route| route == address)
         };
+        let is_partial = self.serving().any(|(_, report)| gets_answers(report))
+            && !self.serving().any(|(_, report)| gets_all_visitors(report) && fault_of(report).is_some());
         let (cause, severity, text, hint) = match fault {
             // All entry nodes share the tasks, so one that sees no errors only lacks the visitors who get them.
             RouteFault::VisitorErrors => (
@@ -277,7 +283,7 @@ impl<'a> Judge<'a> {
                     "see `skep service logs {name}`; if the site works, name a path to probe in the label skep.probe"
                 ),
             ),
-            RouteFault::Silent if self.serving().any(|(_, report)| gets_answers(report)) => (
+            RouteFault::Silent if is_partial => (
                 Cause::BackendSilent,
                 Severity::Warning,
                 format!("the tasks of {name} accept connections from entry node {node}, but do not answer it"),
@@ -307,6 +313,10 @@ impl<'a> Judge<'a> {
         let nodes = self.status.entry_nodes.iter().filter(|node| node.is_serving);
         nodes.filter_map(|node| Some((node.name.as_str(), self.facts.reports.get(&node.id)?)))
     }
+}
+
+const fn gets_all_visitors(report: &EntryReport) -> bool {
+    matches!(report.floating, Some(FloatingState::Holding { .. }))
 }
 
 fn is_down(node: &Node) -> bool {

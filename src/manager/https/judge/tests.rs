@@ -179,6 +179,10 @@ fn a_route_that_hangs_or_gives_errors_is_down_unless_another_node_knows_better()
     };
     check("Error backend_silent", "do not answer", |it| fail(it, RouteFault::Silent, None));
     check("Warning backend_silent", "node n1", |it| fail(it, RouteFault::Silent, Some(Probes::new())));
+    check("Error backend_silent", "do not answer", |it| {
+        fail(it, RouteFault::Silent, Some(Probes::new()));
+        it.reports[0].floating = Some(FloatingState::Holding { hook_error: None });
+    });
     check("Error server_errors", "5xx", |it| fail(it, RouteFault::ServerErrors, Some(Probes::new())));
     for (fault, expected) in [(RouteFault::ServerErrors, "ready"), (RouteFault::VisitorErrors, "Error server_errors")] {
         check(expected, "", |it| {
