@@ -8,6 +8,8 @@ use super::{NodeId, ObjectId, Timestamp};
 
 /// The feature level from which a manager answers with findings.
 pub const LEVEL: u32 = 6;
+/// A finding names at most this many sites.
+pub const NAMED_SITES: usize = 16;
 
 /// The judgement of the whole swarm at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

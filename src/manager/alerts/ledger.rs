@@ -4,8 +4,9 @@ use std::cmp::{Ordering, Reverse};
 
 use crate::base::types::Timestamp;
 use crate::base::types::alert::{Alert, AlertKind, MAX_ENDED, MAX_OPEN, Subject};
-use crate::base::types::finding::{Cause, Finding};
+use crate::base::types::finding::{self, Cause, Finding, NAMED_SITES};
 use crate::base::types::record::Record as _;
+use crate::consensus::store::State;
 use crate::manager::control::findings::round::{Failure, Round, Timer, Verdict, tick_ms};
 use crate::manager::controller::Batch;
 use crate::manager::records;
@@ -25,14 +26,14 @@ pub(super) fn write(round: &mut Round<'_>, batch: &mut Batch) {
     open.into_values().for_each(|alert| ledger.follow(alert, None));
     ledger.open -= ledger.ended;
     new.sort_by_key(|(_, failure)| {
-        (is_of_service(&failure.draft), Reverse(failure.draft.impact), failure.draft.cause, failure.since_ms)
+        (Reverse(limit(&failure.draft)), Reverse(failure.draft.impact), failure.draft.cause, failure.since_ms)
     });
     let mut left_out_since_ms = None;
     for (key, failure) in new {
-        if !ledger.is_confirmed(&key) {
+        if !may_open(ledger.round.state, &failure.draft) || !ledger.is_confirmed(&key) {
             continue;
         }
-        if ledger.open < if is_of_service(&failure.draft) { MAX_OF_SERVICES } else { MAX_OPEN } {
+        if ledger.open < limit(&failure.draft) {
             ledger.begin(key, *failure);
         } else {
             left_out_since_ms.get_or_insert(failure.since_ms);
@@ -107,7 +108,13 @@ impl Ledger<'_, '_> {
     }
 
     /// Writes the occurrence with the texts of the failure.
-    fn describe(&mut self, alert: Alert, failure: Failure<'_>) {
+    fn describe(&mut self, mut alert: Alert, failure: Failure<'_>) {
+        if self.round.state.feature_level() < finding::LEVEL
+            && let Some(id) = alert.key.strip_prefix("update/")
+        {
+            // A leader of 0.4.0 knows it by this key, and `Round::new` reads both.
+            alert.key = format!("service/{id}");
+        }
         let finding = failure.finish(self.round.state, &mut self.tasks_read);
         self.put(&alert.described_by(finding));
     }
@@ -152,7 +159,8 @@ fn trend(open: &Alert, now: &Finding) -> Ordering {
     if open.cause == Cause::Other {
         return Ordering::Equal;
     }
-    let has_new_site = now.sites.iter().any(|site| !open.sites.contains(site));
+    // A list that was cut gains a site also when another one recovers.
+    let has_new_site = open.sites.len() < NAMED_SITES && now.sites.iter().any(|site| !open.sites.contains(site));
     let of_sites = if has_new_site { Ordering::Greater } else { now.sites.len().cmp(&open.sites.len()) };
     now.impact.cmp(&open.impact).then(of_sites)
 }
@@ -173,13 +181,20 @@ fn is_outdated(open: &Alert, Failure { draft, complete, .. }: &Failure<'_>) -> b
     }
 }
 
-/// Returns whether the finding is one of those that each of a thousand services may have. A site that is down goes before them.
-fn is_of_service(finding: &Finding) -> bool {
+/// Returns how many alerts may be open before the finding gets none. Each of a thousand services may fail for one lost node.
+fn limit(finding: &Finding) -> usize {
     match finding.cause.kind() {
-        AlertKind::SiteDown => false,
-        AlertKind::UpdateFailed => true,
-        _ => finding.subject.service.is_some(),
+        AlertKind::UpdateFailed => MAX_OF_SERVICES,
+        _ if finding.subject.service.is_none() => MAX_OPEN,
+        AlertKind::SiteDown => MAX_OF_SITES,
+        _ => MAX_OF_SERVICES,
     }
+}
+
+/// A manager of 0.4.0 that becomes the leader ends the alerts that it does not know, and tells the receivers so.
+fn may_open(state: &State, finding: &Finding) -> bool {
+    use AlertKind::{Flapping, Network, Receiver, SiteDown};
+    state.feature_level() >= finding::LEVEL || !matches!(finding.cause.kind(), SiteDown | Network | Flapping | Receiver)
 }
 
 fn too_many<'a>(since_ms: u64) -> Failure<'a> {
@@ -191,3 +206,4 @@ fn too_many<'a>(since_ms: u64) -> Failure<'a> {
 const OVERFLOW_KEY: &str = "too-many";
 /// Failing services leave room for sites, nodes, disks, backups and certificates.
 const MAX_OF_SERVICES: usize = MAX_OPEN - 20;
+const MAX_OF_SITES: usize = MAX_OPEN - 10;

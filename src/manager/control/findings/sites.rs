@@ -7,7 +7,9 @@ use super::round::{Round, Timer, Verdict, list, tick_ms};
 use super::services::{deploy_began, is_switched_off, stack_of, subject_of, update_state, why_and_logs};
 use crate::base::types::Selector;
 use crate::base::types::alert::Subject;
-use crate::base::types::finding::{Cause, Finding, Impact, Site, SiteState, node_key, service_key, site_key};
+use crate::base::types::finding::{
+    Cause, Finding, Impact, NAMED_SITES, Site, SiteState, node_key, service_key, site_key,
+};
 use crate::base::types::object::{Service, TaskState, UpdateState};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::https::entry::EntryReport;
@@ -277,7 +279,6 @@ fn last_report_ms(round: &Round<'_>) -> u64 {
 }
 
 const OUTAGE_KEY: &str = "sites";
-const NAMED_SITES: usize = 16;
 /// The entry nodes hold requests for this long during a planned gap.
 const HELD_MS: u64 = 30_000;
 const LONGEST_START_MS: u64 = 3_600_000;
