@@ -81,7 +81,8 @@ impl Message {
             ("X-Priority", self.by_urgency("urgent", "default", "low").to_owned()),
             ("X-Tags", tag.to_owned()),
         ];
-        Body::new(headers, &self.paragraphs(TEXT_BYTES, str::to_owned))
+        // ntfy puts the text twice into a push message of 4 KB (`toFirebaseMessage`).
+        Body::new(headers, &self.paragraphs(CHAT_BYTES, str::to_owned))
     }
 
     fn for_email(&self) -> Body {

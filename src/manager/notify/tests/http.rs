@@ -157,7 +157,7 @@ fn many_alerts_fit_each_limit_and_the_open_ones_come_first() {
     let mut entries = vec![entry("node n1 is down", "", Some(1000)); 50];
     entries.extend(vec![entry(&"é&_".repeat(20), &"@".repeat(300), None); 101]);
     for (format, field, limit) in
-        [(Format::Slack, "/text", 2000), (Format::Discord, "/content", 2000), (Format::Ntfy, "", 4000)]
+        [(Format::Slack, "/text", 2000), (Format::Discord, "/content", 2000), (Format::Ntfy, "", 2000)]
     {
         let body = body(format, entries.clone());
         let text = body.pointer(field).and_then(Value::as_str).unwrap();
