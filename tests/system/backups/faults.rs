@@ -160,6 +160,7 @@ impl Scene<'_> {
             Fault::Shim => drop(self.h2.sh("kill -9 $(cat data/shim/lock)").ok()),
             Fault::AllOfSkep => {
                 self.h2.sh("pids=$(pgrep '^(skep|restic)'); kill -STOP $pids || true; kill -9 $pids || true").ok();
+                self.h2.until("flock --nonblock data/LOCK true");
                 // As systemd would.
                 self.h2.start_node("--containers builtin");
             }
