@@ -333,7 +333,7 @@ impl Entry {
             floating: self.floating.state(),
             probes: self.health.results(),
             failing_routes: self.given.outages.failing(now_ms),
-            excused_routes: self.given.outages.excused(now_ms),
+            excused_routes: self.given.outages.excused(),
             unchecked_routes: self.given.outages.unchecked(now_ms),
         };
         Status { plan_id: plan.map(|(id, _)| *id), certificates_id: self.given.certificates_id, report }

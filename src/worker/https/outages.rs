@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::log::Sample;
 use super::protocol::{Server, Site};
 use super::visit::{Outcome, SILENCE_MS, Visit, is_server_error};
-use super::visitors::{MANY_ERRORS, Visitors};
+use super::visitors::Visitors;
 use crate::base::types::ObjectId;
 use crate::base::types::workload::https::entry::RouteFault;
 
@@ -37,12 +37,10 @@ struct Watch {
     visitors: Visitors,
     /// A visit has worked once, with any version.
     has_worked: bool,
-    /// When a visitor last got a page although the visits fail.
-    excused_ms: Option<u64>,
+    /// Counts the pages that visitors have got, less their server errors.
+    credit: u32,
     /// When a visitor last got a page.
     served_ms: Option<u64>,
-    /// The server errors that visitors have had since then.
-    errors: u32,
     interval_ms: u64,
     due_ms: u64,
     #[serde(skip)]
@@ -135,7 +133,10 @@ impl Outages {
         if outcome == Outcome::Works {
             seen.has_worked = true;
             watch.has_worked = true;
-            watch.excused_ms = None;
+        }
+        if has_changed && outcome == Outcome::Works {
+            // The errors of the visitors have most likely had the same cause.
+            watch.visitors.forget_errors();
         }
         if has_changed {
             for other in watch.servers.values_mut().filter(|other| other.outcome != Some(outcome)) {
@@ -168,8 +169,8 @@ impl Outages {
     }
 
     /// Returns the routes whose visits fail although their visitors get pages. Entry nodes without visitors cannot know that.
-    pub fn excused(&self, now_ms: u64) -> Vec<String> {
-        self.addresses(|watch| watch.is_excused(now_ms))
+    pub fn excused(&self) -> Vec<String> {
+        self.addresses(Watch::is_excused)
     }
 
     /// Returns the routes whose state depends on a first visit that has just begun.
@@ -194,24 +195,27 @@ impl Outages {
 
 impl Watch {
     fn on_sample(&mut self, sample: &Sample, now_ms: u64) {
-        let Some((_, seen)) = self.servers.iter().find(|(server, _)| server.task == sample.task) else { return };
+        if self.servers.keys().all(|server| server.task != sample.task) {
+            return;
+        }
         self.visitors.on_sample(sample, now_ms);
         // A web server sends files, redirects and 404 without its application.
         if matches!(sample.status, 100..300 | 304) && !sample.is_static {
             self.served_ms = Some(now_ms);
-            self.errors = 0;
-            if matches!(seen.outcome, Some(Outcome::ServerError | Outcome::Stalled | Outcome::Closed)) {
-                self.excused_ms = Some(now_ms);
-            }
+            self.credit = MAX_CREDIT.min(self.credit + 1);
         } else if is_server_error(sample.status) {
-            self.errors = self.errors.saturating_add(1);
+            self.credit = self.credit.saturating_sub(1);
         }
     }
 
-    /// A path that has never worked is no page of the site, so its excuse lasts. The path that the user has named has none.
-    fn is_excused(&self, now_ms: u64) -> bool {
-        let lasts = |since_ms: u64| !self.has_worked || now_ms < since_ms + EXCUSE_MS && self.errors < MANY_ERRORS;
-        !self.visit.is_named && self.excused_ms.is_some_and(lasts)
+    /// Returns whether the probed path must work. Nothing excuses it then: WordPress has some pages that need no database.
+    const fn is_vital(&self) -> bool {
+        self.has_worked || self.visit.is_named
+    }
+
+    /// A path that has never worked is no page of the site if most requests of visitors work, as with the root of some APIs.
+    const fn is_excused(&self) -> bool {
+        !self.is_vital() && self.credit >= EXCUSING_CREDIT
     }
 
     fn fault(&self, now_ms: u64) -> Option<RouteFault> {
@@ -223,14 +227,15 @@ impl Watch {
         for seen in self.servers.values() {
             match seen.outcome? {
                 // Visitors get 502 from a handler that drops its connection, as Go's do after a panic.
-                Outcome::Closed if self.has_worked && seen.count >= FAILED_VISITS && !self.is_excused(now_ms) => {
+                Outcome::Closed if self.has_worked && seen.count >= FAILED_VISITS => {
                     fault = Some(RouteFault::ServerErrors)
                 }
                 Outcome::Closed => {}
                 Outcome::Silent if !is_served => fault = Some(RouteFault::Silent),
-                _ if self.is_excused(now_ms) => return None,
+                _ if self.is_excused() => return None,
                 // A page that has never come may be a long poll.
-                Outcome::Stalled if self.has_worked || self.visit.is_named => fault = Some(RouteFault::Silent),
+                Outcome::Stalled if self.is_vital() => fault = Some(RouteFault::Silent),
+                Outcome::ServerError if !self.is_vital() => fault = Some(RouteFault::NeverWorked),
                 Outcome::ServerError if !seen.has_worked || seen.count >= FAILED_VISITS => {
                     fault = Some(RouteFault::ServerErrors)
                 }
@@ -250,7 +255,8 @@ const SERVICE_PAUSE_MS: u64 = 1000;
 const RETRY_MS: u64 = 1000;
 const FAILED_VISITS: u32 = 3;
 const FIRST_VISIT_MS: u64 = 3000;
-const EXCUSE_MS: u64 = 120_000;
+const EXCUSING_CREDIT: u32 = 8;
+const MAX_CREDIT: u32 = 100;
 /// Each is a thread.
 pub const MAX_VISITS: usize = 64;
 const MAX_VISITS_OF_SERVER: usize = 4;

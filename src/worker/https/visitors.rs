@@ -99,7 +99,7 @@ impl Visitors {
     }
 }
 
-pub const MANY_ERRORS: u32 = 8;
+const MANY_ERRORS: u32 = 8;
 /// The score grows only while more than nine of ten requests fail.
 const SUCCESS_WEIGHT: u32 = 9;
 const MAX_SCORE: u32 = 5 * SUCCESS_WEIGHT;

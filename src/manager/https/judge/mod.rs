@@ -255,7 +255,7 @@ impl<'a> Judge<'a> {
         let is_excused = self.serving().any(|(_, report)| report.excused_routes.iter().any(|route| route == address));
         let (node, fault) = self.serving().find_map(|(node, report)| {
             let fault = fault_of(report)?;
-            (fault != RouteFault::ServerErrors || !is_excused).then_some((node, fault))
+            (fault != RouteFault::NeverWorked || !is_excused).then_some((node, fault))
         })?;
         // An older node has no probes in its report, and would not notice silence.
         let gets_answers = |report: &EntryReport| {
@@ -275,7 +275,7 @@ impl<'a> Judge<'a> {
                 format!("the tasks of {name} answer their visitors with server errors (5xx)"),
                 format!("see `skep service logs {name}`; `skep route logs` shows the requests that fail"),
             ),
-            RouteFault::ServerErrors => (
+            RouteFault::ServerErrors | RouteFault::NeverWorked => (
                 Cause::ServerErrors,
                 Severity::Error,
                 format!("the tasks of {name} answer with server errors (5xx)"),

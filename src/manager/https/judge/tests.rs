@@ -184,7 +184,11 @@ fn a_route_that_hangs_or_gives_errors_is_down_unless_another_node_knows_better()
         it.reports[0].floating = Some(FloatingState::Holding { hook_error: None });
     });
     check("Error server_errors", "5xx", |it| fail(it, RouteFault::ServerErrors, Some(Probes::new())));
-    for (fault, expected) in [(RouteFault::ServerErrors, "ready"), (RouteFault::VisitorErrors, "Error server_errors")] {
+    for (fault, expected) in [
+        (RouteFault::NeverWorked, "ready"),
+        (RouteFault::ServerErrors, "Error server_errors"),
+        (RouteFault::VisitorErrors, "Error server_errors"),
+    ] {
         check(expected, "", |it| {
             fail(it, fault, None);
             it.reports[1].excused_routes = vec![HOST.to_owned()];

@@ -104,10 +104,28 @@ fn a_broken_feed_that_is_polled_on_a_quiet_site_is_no_outage() {
 }
 
 #[test]
+fn a_page_that_needs_no_database_hides_no_outage_even_after_a_reboot() {
+    let crawled = ("GET", "/wp-content/", 200);
+    let mut node = Node::with(vec![site(0, &[1])]);
+    node.run(10, |_| Works, &[]);
+    assert_eq!(node.run(60, |_| ServerError, &[crawled]), ERRORS);
+    let mut rebooted = Node::with(vec![site(0, &[1])]);
+    assert_eq!(rebooted.run(60, |_| ServerError, &[crawled, ("GET", "/", 500)]), Some(RouteFault::NeverWorked));
+}
+
+#[test]
+fn the_errors_of_visitors_end_with_those_of_the_probed_path() {
+    let mut node = Node::with(vec![site(0, &[1])]);
+    node.run(1, |_| Works, &[("GET", "/", 200)]);
+    assert_eq!(node.run(20, |_| ServerError, &[("GET", "/", 500)]), VISITOR_ERRORS);
+    assert_eq!(node.run(7, |_| Works, &[]), None);
+}
+
+#[test]
 fn an_api_is_judged_by_the_requests_that_used_to_work_whatever_its_root_does() {
     for root in [Works, ServerError, Closed, Stalled] {
         let mut node = Node::with(vec![site(0, &[1])]);
-        assert_eq!(node.run(1, |_| root, &[("POST", "/orders", 201)]), None);
+        assert_eq!(node.run(20, |_| root, &[("POST", "/orders", 201)]), None);
         assert_eq!(node.run(3600, |_| root, &[]), None);
         assert_eq!(node.run(10, |_| root, &[("POST", "/orders", 500)]), VISITOR_ERRORS);
         assert_eq!(node.run(15, |_| root, &[]), None);

@@ -70,7 +70,9 @@ pub enum RouteFault {
     Silent,
     /// Nearly all requests of visitors get a status of 500 or more.
     VisitorErrors,
-    /// The probed path gets such a status.
+    /// The probed path has always had such a status. Another node's visitors may show that the site works all the same.
+    NeverWorked,
+    /// The probed path gets such a status, although it has worked or the user has named it.
     #[serde(other)]
     ServerErrors,
 }
