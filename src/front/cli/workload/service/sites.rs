@@ -22,11 +22,15 @@ pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool,
         let Ok(routes) = context.client.http_routes(filter, false, READ_TIMEOUT) else { return Vec::new() };
         let is_pending =
             |route: &RouteStatus| route.problems.first().is_some_and(|it| it.severity == Severity::Pending);
-        let may_pass = |problem: &Problem| matches!(problem.cause, Cause::WrongPort | Cause::ServerErrors);
+        let has_problem = |cause: Cause| {
+            routes.iter().flat_map(|route| &route.problems).any(|problem: &Problem| problem.cause == cause)
+        };
         let patience = match routes.iter().any(is_pending) {
             true => PATIENCE.min(context.timeout),
-            // One entry node may see a moment later than another that a new task answers, and a task may begin with 503.
-            false if routes.iter().flat_map(|route| &route.problems).any(may_pass) => PROBE_PATIENCE,
+            // The deploy may have started the site's database, which only the next regular probe shows.
+            false if has_problem(Cause::ServerErrors) => NEXT_PROBE_PATIENCE,
+            // One entry node may see a moment later than another that a new task answers.
+            false if has_problem(Cause::WrongPort) => PROBE_PATIENCE,
             false if routes.iter().all(|route| route.is_applied) => Duration::ZERO,
             false => APPLY_PATIENCE,
         };
@@ -85,5 +89,6 @@ fn outlook(route: &RouteStatus) -> String {
 const PATIENCE: Duration = Duration::from_secs(10);
 const APPLY_PATIENCE: Duration = Duration::from_secs(1);
 const PROBE_PATIENCE: Duration = Duration::from_secs(3);
+const NEXT_PROBE_PATIENCE: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(100);
