@@ -64,6 +64,8 @@ struct Facts {
     crashes: Option<(u64, u64)>,
     has_failed_update: bool,
     is_updating: bool,
+    /// A slot does not do its work now. Otherwise the slots in trouble have only crashed lately.
+    has_lack: bool,
 }
 
 impl Services {
@@ -198,6 +200,7 @@ impl Tracked {
 impl Facts {
     fn add(&mut self, slot: SlotHealth, wait_ms: u64) {
         self.is_well = false;
+        self.has_lack |= slot.lack.is_some();
         match slot.lack {
             None | Some(Lack::Busy) => {}
             Some(Lack::Node { node, has_its_data }) => {
@@ -222,7 +225,10 @@ impl Facts {
 
     /// `lacks_data`: a lost node has the data of a service in its stack. Programs fail without their database.
     fn verdict<'a>(&self, round: &mut Round<'a>, service: &'a Service, lacks_data: bool) -> Verdict<'a> {
-        if self.is_well {
+        // Only the alert of a crash loop waits until the new task has outlived the one before it.
+        let was_missing =
+            round.open.get(&service_key(service.id)).is_some_and(|alert| alert.cause == Cause::ReplicasMissing);
+        if self.is_well || was_missing && !self.has_lack && self.crashes.is_none() {
             return Verdict::Well(self.changed_ms);
         }
         let lasting = self.lasting_causes(round, service, lacks_data);
@@ -232,7 +238,9 @@ impl Facts {
         let is_down = !service.spec.mode.is_job() && !self.has_steady_task(round, service);
         // A paused update explains the replicas that it has broken, as long as others serve.
         let is_paused = self.has_failed_update && update_state(service) != Some(UpdateState::RollbackCompleted);
-        if is_being_deployed(round.state, service) || is_paused && !is_down {
+        // Whoever asks during a command that hangs should learn of the crashes.
+        let is_shown = cause == Cause::CrashLoop && round.wait_ms() == 0;
+        if is_being_deployed(round.state, service) && !is_shown || is_paused && !is_down {
             return Verdict::Unclear;
         }
         self.failure(round, service, since_ms, outline(cause, service, is_down))
@@ -352,6 +360,11 @@ fn failed_update(service: &Service) -> Finding {
     let why = format!("`skep service why {name}` says why");
     let deploy =
         if stack_of(service).is_some() { "`skep up`".to_owned() } else { format!("`skep service update {name}`") };
+    // Only the rollback of a stack asks before an old image gets data that a newer one has opened.
+    let way_back = match stack_of(service) {
+        Some(stack) => format!("go back to a revision that `skep stack history {stack}` lists"),
+        None => format!("go back with `skep service rollback {name}`"),
+    };
     let (cause, summary, hint) = match update_state(service) {
         Some(UpdateState::RollbackCompleted) => (
             Cause::RolledBack,
@@ -366,7 +379,7 @@ fn failed_update(service: &Service) -> Finding {
         _ => (
             Cause::UpdatePaused,
             format!("the update of service {name} has failed, and is paused"),
-            format!("{why}; correct that and run {deploy}, or go back with `skep service rollback {name}`"),
+            format!("{why}; correct that and run {deploy}, or {way_back}"),
         ),
     };
     Finding::new(cause, subject_of(service), summary, hint)

@@ -5,15 +5,17 @@
 
 use super::round::{Round, Timer, Verdict, list, tick_ms};
 use super::services::{deploy_began, is_switched_off, stack_of, subject_of, update_state, why_and_logs};
-use crate::base::types::Selector;
 use crate::base::types::alert::Subject;
 use crate::base::types::finding::{
     Cause, Finding, Impact, NAMED_SITES, Site, SiteState, node_key, service_key, site_key,
 };
+use crate::base::types::labels::DEPENDS_ON;
 use crate::base::types::object::{Service, TaskState, UpdateState};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::https::entry::EntryReport;
 use crate::base::types::workload::https::status::{self, HttpsStatus, Problem, RouteStatus, Severity};
+use crate::base::types::{Kind, Selector};
+use crate::consensus::store::State;
 use crate::manager::https::judge as https;
 use crate::manager::records;
 
@@ -179,14 +181,15 @@ fn judge_service(round: &mut Round<'_>, service: &Service, routes: &[RouteStatus
     let timer = Timer::Failing(key.clone());
     let tasks = round.state.tasks(Selector::Service(service.id));
     let changed_ms = tasks.map(|task| round.clock.updated_ms(task)).fold(service.meta.updated_at.0, u64::max);
-    let mut fault = site_fault(service, routes);
+    let mut fault = site_fault(round.state, service, routes);
     // A partial failure has a key of its own, so that receivers hear when a site is no longer down for everybody.
     let partial_key = format!("partial-site/{}", service.id);
     let partial = fault.take_if(|finding| finding.impact != Impact::Down);
-    if fault.is_some() || has_outage {
+    let partial_ms = changed_ms.max(last_report_ms(round));
+    if fault.is_some() || has_outage || partial.is_some() && may_be_lost_node(round, &partial_key, partial_ms) {
         round.verdicts.insert(partial_key, Verdict::Unclear);
     } else {
-        round.conclude(partial_key, changed_ms.max(last_report_ms(round)), partial);
+        round.conclude(partial_key, partial_ms, partial);
     }
     let Some(finding) = fault else {
         // The wait goes on through a fault of the entry nodes, and through the moments in which a crashing task runs.
@@ -207,6 +210,12 @@ fn judge_service(round: &mut Round<'_>, service: &Service, routes: &[RouteStatus
     is_excused
 }
 
+/// Until a lost entry node is marked down, its last report makes an outage look partial. No alert says so for that long.
+fn may_be_lost_node(round: &mut Round<'_>, key: &str, stored_ms: u64) -> bool {
+    let since_ms = round.since(Timer::Failing(key.to_owned()), stored_ms);
+    round.wait_ms() > 0 && !round.has_come(since_ms + LOST_NODE_MS)
+}
+
 /// Returns whether a site that was failing has not yet worked for two rounds.
 fn is_lull(round: &mut Round<'_>, key: &str) -> bool {
     let since_ms = round.since_first_seen(Timer::Lull(key.to_owned()));
@@ -224,7 +233,7 @@ fn is_first_start(round: &mut Round<'_>, service: &Service) -> bool {
 }
 
 /// Describes the routes of a service that fail because of its tasks.
-fn site_fault(service: &Service, routes: &[RouteStatus]) -> Option<Finding> {
+fn site_fault(state: &State, service: &Service, routes: &[RouteStatus]) -> Option<Finding> {
     let mut faults = Vec::new();
     for route in routes {
         for problem in &route.problems {
@@ -246,18 +255,30 @@ fn site_fault(service: &Service, routes: &[RouteStatus]) -> Option<Finding> {
     // The status page names no secret.
     let why =
         if cause == Cause::NobodyAdmitted { "the secret with its passwords does not exist" } else { &problem.text };
-    let summary = format!("{} {verb} {extent}; {why}", list(&names));
+    let mut summary = format!("{} {verb} {extent}; {why}", list(&names));
     let name = &service.spec.annotations.name;
-    let hint = match problem.cause {
+    let mut hint = match problem.cause {
         status::Cause::NoReadyTask | status::Cause::BackendPending => why_and_logs(name),
         status::Cause::WrongPort => {
             format!("`skep service logs {name}` shows whether the server has ended; {}", problem.hint)
         }
         _ => problem.hint.clone(),
     };
+    if let Some(dependency) = stopped_dependency(state, service) {
+        summary += &format!("; it depends on {dependency}, which is stopped");
+        hint = format!("a deploy of the stack starts {dependency}; {hint}");
+    }
     let subject = Subject { host: route.address.split('/').next().map(str::to_owned), ..subject_of(service) };
     let impact = if is_down { Impact::Down } else { Impact::Degraded };
     Some(Finding { impact, sites, ..Finding::new(cause, subject, summary, hint) })
+}
+
+/// A service that is switched off has no finding, so nothing else would name it.
+fn stopped_dependency(state: &State, service: &Service) -> Option<String> {
+    DEPENDS_ON.of(&service.spec.annotations.labels).into_keys().find(|name| {
+        let other = state.by_name(Kind::Service, name).and_then(|stored| state.service(stored.object.id()));
+        other.is_some_and(|other| stack_of(other) == stack_of(service) && is_switched_off(other))
+    })
 }
 
 fn addresses(routes: &[&RouteStatus]) -> Vec<String> {
@@ -283,3 +304,4 @@ const OUTAGE_KEY: &str = "sites";
 const HELD_MS: u64 = 30_000;
 const LONGEST_START_MS: u64 = 3_600_000;
 const PENDING_PAUSE_MS: u64 = 5000;
+const LOST_NODE_MS: u64 = 60_000;

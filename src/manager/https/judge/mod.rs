@@ -238,7 +238,9 @@ impl<'a> Judge<'a> {
             BackendFault::Unreachable => (
                 Cause::BackendUnreachable,
                 format!("entry node {node} gets no answer from the tasks of {name}"),
-                format!("let it through the firewalls to the task ports of their nodes; see `skep doctor` on {node}"),
+                format!(
+                    "unless their machines are down, let it through the firewalls to their task ports; see `skep doctor` on {node}"
+                ),
             ),
         };
         Some(problem(cause, if is_partial { Severity::Warning } else { Severity::Error }, text, hint))

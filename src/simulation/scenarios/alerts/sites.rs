@@ -221,3 +221,31 @@ fn a_dead_receiver_is_an_alert_until_it_works() {
     put(&mut world, &delivery);
     check_open(&mut world, MINUTE, &[]);
 }
+
+#[test]
+fn a_restarted_task_ends_the_alert_about_its_absence() {
+    let mut world = swarm(1, &[Spec::replicated("a", 1).restart(RestartCondition::Any, 10_000, 0)]);
+    put(&mut world, &AlertSettings { after_ms: 3000, ..AlertSettings::default() });
+    world.run(MINUTE);
+    kill_one(&mut world, "a");
+    check_open(&mut world, 8000, &[(ReplicasMissing, Impact::Down)]);
+    check_open(&mut world, 8000, &[]);
+}
+
+#[test]
+fn a_site_that_fails_names_its_stopped_database() {
+    let mut world = serving(1, &[Spec::replicated("db", 0), site("a").label("skep.depends-on", "db:ready")]);
+    let fault = (world.summary("a").service.id, "a.example.com".to_owned(), RouteFault::ServerErrors);
+    report(&mut world, 1, |report| report.failing_routes.push(fault));
+    assert!(judgement(&world).findings[0].summary.ends_with("it depends on db, which is stopped"));
+}
+
+#[test]
+fn the_loss_of_the_entry_node_with_the_task_is_not_called_partial() {
+    let mut world = serving(2, &[site("a").constraint("node.hostname==n2")]);
+    put(&mut world, &AlertSettings { after_ms: 3000, ..AlertSettings::default() });
+    let id = world.summary("a").service.id;
+    world.cut(2);
+    report(&mut world, 1, |report| report.backend_faults.push((id, 80, BackendFault::Unreachable)));
+    check_open(&mut world, 2 * MINUTE, &[(SiteDown, Impact::Down), (NodeDown, Impact::Down)]);
+}
