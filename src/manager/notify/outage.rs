@@ -88,7 +88,7 @@ pub fn alert_of_no_room(state: &State, here: NodeId, hostname: &str, since: Time
         impact: Cause::NoRoom.impact(),
         subject: Subject { node: Some(hostname.to_owned()), ..Subject::default() },
         summary: format!(
-            "leader {hostname} can store no change and no other alert, because a manager's disk is full{}",
+            "a manager's disk is full; leader {hostname} can store no change and no other alert{}",
             cause.unwrap_or_default()
         ),
         hint,
