@@ -136,7 +136,8 @@ impl Outbox {
             match open.iter().find(|it| it.id == alert.id) {
                 Some(_) if is_under_way(alert.id) => {}
                 Some(present) if *is_announced => {
-                    if is_wanted && (present.escalations > alert.escalations || *again == Some(Again::Worse)) {
+                    let is_worse = present.escalations > alert.escalations || *again == Some(Again::Worse);
+                    if is_wanted && is_worse {
                         *alert = bounded(present);
                         *again = Some(Again::Worse);
                     }
