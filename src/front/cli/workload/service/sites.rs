@@ -27,8 +27,6 @@ pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool,
         };
         let patience = match routes.iter().any(is_pending) {
             true => PATIENCE.min(context.timeout),
-            // The deploy may have started the site's database, which only the next regular probe shows.
-            false if has_problem(Cause::ServerErrors) => NEXT_PROBE_PATIENCE,
             // One entry node may see a moment later than another that a new task answers.
             false if has_problem(Cause::WrongPort) => PROBE_PATIENCE,
             false if routes.iter().all(|route| route.is_applied) => Duration::ZERO,
@@ -37,7 +35,9 @@ pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool,
         let waited = monotonic().since(began);
         // A site is not called served before the entry nodes have seen the status of its new tasks.
         let awaits_status = waited < PROBE_PATIENCE && routes.iter().any(|route| route.is_unchecked);
-        if !awaits_status && (!has_waited || waited >= patience) {
+        // A deploy that has left the site alone may have started its database, which only the next regular probe shows.
+        let awaits_probe = waited < NEXT_PROBE_PATIENCE && has_problem(Cause::ServerErrors);
+        if !awaits_status && !awaits_probe && (!has_waited || waited >= patience) {
             break routes;
         }
         std::thread::sleep(POLL);
