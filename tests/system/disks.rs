@@ -45,7 +45,7 @@ fn the_only_manager_names_the_container_that_fills_its_disk_and_its_hint_makes_r
     host.skep("exec web.1 mkdir /stop");
     host.until_says("service ls", "0/1");
 
-    host.until_says("alert ls", "disk is full; the largest part is the files inside the containers of hog");
+    host.until_says("alert ls", "no other alert; the largest part is the files inside the containers of hog");
     let refused = host.skep("service scale web=2 --timeout 1s").stderr;
     assert!(refused.contains("these still work") && !refused.contains("raft transfer"), "{refused}");
     host.until_says("alert ls", "`skep service scale hog=0`");
