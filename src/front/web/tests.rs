@@ -147,9 +147,10 @@ fn no_finding_or_alert_shows_a_path_a_secret_or_a_receiver() {
     backup.subject.stack = Some("shop".to_owned());
     backup.detail = "hidden".to_owned();
     assert_eq!(public::summary(&backup), "the backup of a directory of shop has failed");
+    let quoted_path = "'shop:/srv/a hidden'";
     for private in [
         backup,
-        finding(Cause::NodeDown, "node w1 is down", "`skep volume restore 'shop:/srv/a hidden'`"),
+        finding(Cause::NodeDown, "node w1 is down", &format!("`skep volume restore {quoted_path}`")),
         finding(Cause::DiskFull, "the disk at /mnt/a; hidden is full", "empty ./hidden"),
         finding(Cause::NobodyAdmitted, "a.lan is down", "`skep secret create hidden -`"),
         finding(Cause::ReceiverFails, "receiver hidden gets no alerts", "`skep alert test hidden`"),
