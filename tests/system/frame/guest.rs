@@ -1,10 +1,10 @@
 //! A virtual machine of `scripts/vm`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::{Mirror, quote};
+use super::{Mirror, Router, quote};
 use crate::command::Ended;
 use crate::needs;
 
@@ -17,6 +17,8 @@ pub struct Guest {
     pub address: String,
     number: u8,
     kind: Kind,
+    /// `VM_ROUTER` of `scripts/vm`.
+    router: Option<PathBuf>,
 }
 
 impl Guest {
@@ -30,11 +32,17 @@ impl Guest {
     #[track_caller]
     pub fn start(number: u8, mirror: &Mirror) -> Self {
         let guest = Self::new(number, Kind::LivedIn { mirror_port: mirror.port });
-        if !is_kept() {
-            guest.vm(&["down", "--wipe"]).ok();
-        }
-        guest.boot();
-        guest.root("systemctl is-system-running --wait || systemctl --failed").ok();
+        guest.boot_anew();
+        guest
+    }
+
+    /// As [`Self::start`], but in a public subnet of its own behind the router.
+    #[track_caller]
+    pub fn start_rented(number: u8, mirror: &Mirror, router: &Router) -> Self {
+        let mut guest = Self::new(number, Kind::LivedIn { mirror_port: mirror.port });
+        guest.address = format!("{}.{number}", Router::SUBNETS[usize::from(number) - 1]);
+        guest.router = Some(router.sockets.clone());
+        guest.boot_anew();
         guest
     }
 
@@ -116,7 +124,16 @@ impl Guest {
     }
 
     fn new(number: u8, kind: Kind) -> Self {
-        Self { name: format!("vm{number}"), address: format!("198.51.100.{number}"), number, kind }
+        Self { name: format!("vm{number}"), address: format!("198.51.100.{number}"), number, kind, router: None }
+    }
+
+    #[track_caller]
+    fn boot_anew(&self) {
+        if !is_kept() {
+            self.vm(&["down", "--wipe"]).ok();
+        }
+        self.boot();
+        self.root("systemctl is-system-running --wait || systemctl --failed").ok();
     }
 
     fn vm(&self, arguments: &[&str]) -> Ended {
@@ -131,6 +148,9 @@ impl Guest {
             }
             Kind::Engine => command.env("VM_KIND", "engine"),
         };
+        if let Some(sockets) = &self.router {
+            command.env("VM_ROUTER", sockets);
+        }
         command.arg(self.number.to_string()).args(arguments).stdin(Stdio::null());
         command
     }

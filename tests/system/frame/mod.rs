@@ -29,6 +29,7 @@ mod mirror;
 mod network;
 mod pebble;
 mod receiver;
+mod router;
 mod swarm;
 mod webapp;
 
@@ -46,6 +47,7 @@ pub use self::mirror::Mirror;
 pub use self::network::Network;
 pub use self::pebble::Pebble;
 pub use self::receiver::Receiver;
+pub use self::router::Router;
 pub use self::swarm::{Containers, Swarm};
 pub use self::webapp::WebApp;
 pub use crate::command::eventually;
