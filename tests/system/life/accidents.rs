@@ -1,6 +1,6 @@
 //! The steps that happen to a node, and from which the swarm must recover by itself.
 
-use super::judges::{Finding, RECOVERY, Verdict, require, within};
+use super::judges::{Finding, GRACE, RECOVERY, Verdict, require, within};
 use super::play::Life;
 use crate::frame::{Container, Host};
 
@@ -40,17 +40,19 @@ impl Life<'_> {
         found.ok_or_else(|| Finding { rule: "the uploads have a claim", evidence: format!("{claims:?}") })
     }
 
-    pub fn containers(&self, service: &str) -> Vec<Container<'_>> {
+    pub fn only_container(&self, service: &str) -> Verdict<Container<'_>> {
         let filter = format!("--filter label=com.docker.swarm.service.name=shop_{service}");
-        self.world.nodes.iter().flat_map(|node| node.containers(&filter)).collect()
+        within(GRACE, "a service has one container between its updates", || {
+            let mut all: Vec<Container<'_>> =
+                self.world.nodes.iter().flat_map(|node| node.containers(&filter)).collect();
+            if all.len() == 1 { Ok(all.remove(0)) } else { Err(format!("{service} has {}", all.len())) }
+        })
     }
 
     fn kill(&self, service: &str) -> Verdict {
-        let containers = self.containers(service);
-        let evidence = format!("{service} has {}", containers.len());
-        require(containers.len() == 1, "a service with data has one container", evidence)?;
-        let node = containers[0].host;
-        let pid = containers[0].pid();
+        let container = self.only_container(service)?;
+        let node = container.host;
+        let pid = container.pid();
         self.world.run(node, &format!("kill -KILL {pid}  # the container of shop_{service}")).ok();
         node.until(&format!("test ! -e /proc/{pid}"));
         Ok(())

@@ -117,6 +117,8 @@ struct Body {
 fn explanations(action: Action) -> Vec<Explanation> {
     let any = |kinds| Explanation { kinds, service: "" };
     let tasks_of = |service| Explanation { kinds: &["replicas-missing", "crash-loop"], service };
+    // The visitor does not watch the site of the second stack.
+    let second_site = Explanation { kinds: &["site-down", "replicas-missing"], service: "gallery_web" };
     match action {
         Action::Deploy(change) | Action::DeployWithoutRollback(change) => {
             let (Change::Code(quirk) | Change::DatabaseImageAndCode(quirk)) = change else { return Vec::new() };
@@ -132,13 +134,16 @@ fn explanations(action: Action) -> Vec<Explanation> {
         // The entry nodes do not all get the port back at the same moment.
         Action::TakePort => vec![any(&["network"])],
         Action::HideUploads => vec![any(&["backup"]), tasks_of("shop_web")],
-        // The restore stops the second stack too, whose site the visitor does not watch.
-        Action::EmptyUploads => {
-            vec![any(&["backup"]), Explanation { kinds: &["site-down", "replicas-missing"], service: "gallery_web" }]
-        }
+        // The restore stops the second stack too.
+        Action::EmptyUploads => vec![any(&["backup"]), second_site],
         Action::DeleteDatabase => vec![any(&["backup"]), tasks_of("db")],
         Action::RestoreDatabase => vec![tasks_of("db")],
         Action::MoveQueue => vec![tasks_of("queue")],
+        Action::DrainMachine(_) | Action::RetireMachine(_) => vec![tasks_of(""), second_site],
+        Action::CutLink | Action::CutPower(_) | Action::LoseMachine(_) => {
+            vec![any(&["node-down", "majority-lost", "network", "flapping", "backup"]), tasks_of(""), second_site]
+        }
+        Action::LoseMajority(_) => vec![any(&["majority-lost", "flapping"])],
         Action::Break(..)
         | Action::Crawl
         | Action::DeployWithoutBuild

@@ -71,7 +71,7 @@ impl Life<'_> {
     }
 
     /// Returns the rows that the copy must have.
-    fn back_up(&self, name: &str) -> Verdict<Rows> {
+    pub fn back_up(&self, name: &str) -> Verdict<Rows> {
         let rows = self.visitor.rows();
         self.admin(&format!("backup now {name}"), "a backup of a working site succeeds")?;
         Ok(rows)

@@ -9,7 +9,7 @@
 //! | `project` | the application and its versions |
 //! | `steps` | what can happen, and the generator |
 //! | `play` | plays a list of steps |
-//! | `deploys`, `accidents`, `data`, `outages` | carry out the steps |
+//! | `deploys`, `accidents`, `data`, `machines`, `outages` | carry out the steps |
 //! | `model` | what must be true by now |
 //! | `visitor` | writes rows all the while |
 //! | `judges` | compare the site with the model |
@@ -24,6 +24,7 @@ mod alerts;
 mod data;
 mod deploys;
 mod judges;
+mod machines;
 mod model;
 mod outages;
 mod play;
@@ -129,7 +130,7 @@ impl Options {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             seeds: if seeds.is_empty() { (1..=10).collect() } else { seeds.into_iter().collect() },
-            steps: list("SKEP_LIFE_STEPS").pop().unwrap_or(30),
+            steps: list("SKEP_LIFE_STEPS").pop().unwrap_or(steps::DEFAULT_COUNT),
             jobs: list("SKEP_LIFE_JOBS").pop().unwrap_or(10.min(5 * processors)).max(1),
             shrink: list("SKEP_LIFE_SHRINK").pop().unwrap_or(8),
             only: list("SKEP_LIFE_ONLY"),

@@ -20,10 +20,7 @@ impl Life<'_> {
             Fault::Exits => ("kill $(cat /httpd.pid)", None),
         };
         self.await_ends()?;
-        let container = within(GRACE, "a service has one container between its updates", || {
-            let mut all = self.containers(service);
-            if all.len() == 1 { Ok(all.remove(0)) } else { Err(format!("{service} has {}", all.len())) }
-        })?;
+        let container = self.only_container(service)?;
         let enter = format!("nsenter --target {} --mount --pid --root /bin/sh -c", container.pid());
         let run = |script| self.world.run(container.host, &format!("{enter} '{script}'  # in shop_{service}"));
         // The exit code says nothing, because a container that exits takes the shell with it.

@@ -100,6 +100,12 @@ impl Life<'_> {
             Action::BreakAfterRollback => self.break_after_rollback(actor, number),
             Action::TakePort => self.take_port(),
             Action::Crawl => self.crawl(),
+            Action::DrainMachine(service) => self.drain_machine(service),
+            Action::CutLink => self.cut_link(),
+            Action::CutPower(service) => self.cut_power(service),
+            Action::LoseMajority(service) => self.lose_majority(service),
+            Action::RetireMachine(service) => self.retire_machine(service),
+            Action::LoseMachine(service) => self.lose_machine(service),
         }?;
         self.explain(action, began_s..now_s());
         self.judge_alerts()?;

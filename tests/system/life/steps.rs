@@ -56,6 +56,18 @@ pub enum Action {
     TakePort,
     /// Asks for many paths that give 500.
     Crawl,
+    /// Drains the machine of a service, and then lets it take tasks again.
+    DrainMachine(&'static str),
+    /// Takes the link of the database's machine away until that machine is declared down.
+    CutLink,
+    /// Cuts the power of a service's machine, and boots it.
+    CutPower(&'static str),
+    /// Kills the other managers, and then the container of a service.
+    LoseMajority(&'static str),
+    /// Adds a machine, and retires that of a service.
+    RetireMachine(&'static str),
+    /// Wipes the machine of a service, restores its data, and adds a machine.
+    LoseMachine(&'static str),
 }
 
 /// What goes wrong with a server. No health check or restart policy mends it within a step.
@@ -144,6 +156,9 @@ impl Random {
     }
 }
 
+/// The number of steps of a life, unless `--steps` gives another.
+pub const DEFAULT_COUNT: usize = 40;
+
 const ACTIONS: &[(u64, Action)] = &[
     (3, Action::Deploy(Change::Nothing)),
     (5, Action::Deploy(Change::Code(Quirk::None))),
@@ -180,6 +195,14 @@ const ACTIONS: &[(u64, Action)] = &[
     (1, Action::BreakAfterRollback),
     (1, Action::TakePort),
     (1, Action::Crawl),
+    (1, Action::DrainMachine("api")),
+    (1, Action::CutLink),
+    (1, Action::CutPower("db")),
+    (1, Action::CutPower("api")),
+    (1, Action::LoseMajority("db")),
+    (1, Action::LoseMajority("web")),
+    (2, Action::RetireMachine("db")),
+    (1, Action::LoseMachine("db")),
 ];
 
 #[test]
@@ -190,7 +213,7 @@ fn a_seed_fixes_its_steps_whatever_the_length_of_the_life() {
 
 #[test]
 fn the_ten_default_lives_have_every_action_and_deploys_by_every_actor() {
-    let steps: Vec<Step> = (1..=10).flat_map(|seed| generate(seed, 30)).collect();
+    let steps: Vec<Step> = (1..=10).flat_map(|seed| generate(seed, DEFAULT_COUNT)).collect();
     for (_, action) in ACTIONS {
         assert!(steps.iter().any(|step| step.action == *action), "{action:?}");
     }

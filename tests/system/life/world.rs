@@ -20,6 +20,8 @@ pub struct World {
     pub lan: Lan,
     /// The address of the backups, with the flags that open them.
     pub repository: String,
+    /// How many nodes the life has had, apart from that of the final recovery.
+    machine_count: usize,
     commands: RefCell<Vec<String>>,
     logs: PathBuf,
     transcript: File,
@@ -40,7 +42,7 @@ impl World {
         let nodes = Vec::from(["m1", "m2", "m3"].map(|name| host(name, Runtime::Crun)));
         let laptop = host("laptop", Runtime::Runc);
         for node in &nodes {
-            node.sh(FIREWALL).ok();
+            enable_firewall(node, &nodes);
         }
         let first = &nodes[0];
         first.start_node(first.container_flags());
@@ -58,15 +60,27 @@ impl World {
         first.skep(&format!("backup enable {repository} --keep last=1")).ok();
         first.skep(&format!("alert add {WEBHOOK} {}", Receiver::url(WEBHOOK))).ok();
         first.skep(&format!("alert update --after {WAIT_S}s")).ok();
-        laptop.write("admin", first.skep("user add op --role admin").ok());
-        laptop.write("deployer", first.skep("user add ci --role deployer --stack shop").ok());
+        // The laptop never gets these lines again, so its contexts must learn of each new manager.
+        for (context, user) in [("admin", "op --role admin"), ("deployer", "ci --role deployer --stack shop")] {
+            let line = first.skep(&format!("user add {user}")).ok();
+            laptop.sh_with_input(&format!("skep context add {context}"), line.as_bytes()).ok();
+        }
         laptop.start_engine_with("--bridge none --iptables=false");
         project::install(&lan, &laptop);
 
         let _ = fs::remove_dir_all(logs);
         fs::create_dir_all(logs).unwrap();
         let transcript = File::create(logs.join("commands.log")).unwrap();
-        Some(Self { nodes, laptop, lan, repository, commands: RefCell::default(), logs: logs.to_owned(), transcript })
+        Some(Self {
+            machine_count: nodes.len(),
+            nodes,
+            laptop,
+            lan,
+            repository,
+            commands: RefCell::default(),
+            logs: logs.to_owned(),
+            transcript,
+        })
     }
 
     /// Wipes all nodes, and sets up one empty machine.
@@ -75,8 +89,42 @@ impl World {
         self.nodes.clear();
         let mut node = self.lan.routed_host("new", Runtime::Crun);
         node.patience = PATIENCE;
-        node.sh(FIREWALL).ok();
+        enable_firewall(&node, &[]);
         self.nodes.push(node);
+    }
+
+    /// Joins a new manager in a subnet of its own, and makes it the last of the nodes.
+    pub fn add_node(&mut self) {
+        self.machine_count += 1;
+        let mut node = self.lan.routed_host(&format!("m{}", self.machine_count), Runtime::Crun);
+        node.patience = PATIENCE;
+        self.note(&format!("{} joins", node.name));
+        enable_firewall(&node, &self.nodes);
+        for other in &self.nodes {
+            admit(other, &node);
+        }
+        node.join(&self.nodes[0], "manager", node.container_flags());
+        self.nodes.push(node);
+        let voters = || self.nodes[0].rows("members").iter().filter(|member| member["role"] == "voter").count();
+        self.nodes[0].until_eq(self.nodes.len(), voters);
+    }
+
+    /// Cuts the power of a node, boots it, and starts its daemon.
+    pub fn reboot(&mut self, index: usize) {
+        self.note(&format!("{} loses its power, and boots", self.nodes[index].name));
+        self.lan.reboot(&mut self.nodes[index]);
+        let node = &self.nodes[index];
+        // A host's `/etc` does not outlast a boot.
+        enable_firewall(node, &self.nodes);
+        node.start_node(node.container_flags());
+    }
+
+    /// Takes a node away for good, with its disk.
+    pub fn wipe(&mut self, index: usize) {
+        let node = self.nodes.remove(index);
+        self.note(&format!("{} is wiped", node.name));
+        self.lan.set_link(&node, "down");
+        self.save_log(&node);
     }
 
     /// Returns a client of each entry node. The swarm has its private root only after the first deploy.
@@ -106,11 +154,11 @@ impl World {
 
     /// Runs a command of `skep` on the laptop, and records it.
     pub fn skep(&self, actor: Actor, line: &str) -> Ended {
-        let key = match actor.role {
+        let context = match actor.role {
             Role::Admin => "admin",
             Role::Deployer => "deployer",
         };
-        self.run(&self.laptop, &format!("cd {}; SKEP_CONTEXT=$(cat ~/{key}) skep {line}", actor.checkout))
+        self.run(&self.laptop, &format!("cd {}; SKEP_CONTEXT={context} skep {line}", actor.checkout))
     }
 
     /// Adds a text to the transcript, with the time in the format of the nodes' logs.
@@ -125,10 +173,11 @@ impl World {
     /// Saves the logs of the nodes, and what the swarm says about itself.
     pub fn save_logs(&self) {
         for node in &self.nodes {
-            fs::write(self.logs.join(format!("{}.log", node.name)), node.log("node")).unwrap();
+            self.save_log(node);
         }
         let mut state = String::new();
         for line in [
+            "node ls",
             "stack ps shop",
             "stack history shop",
             "volume ls",
@@ -142,16 +191,36 @@ impl World {
         }
         fs::write(self.logs.join("state.log"), state).unwrap();
     }
+
+    fn save_log(&self, node: &Host) {
+        fs::write(self.logs.join(format!("{}.log", node.name)), node.log("node")).unwrap();
+    }
+}
+
+/// Turns ufw on, with the ports that the manual says to open.
+fn enable_firewall(node: &Host, nodes: &[Host]) {
+    node.sh(FIREWALL_FOR_ALL).ok();
+    for other in nodes {
+        if other.name != node.name {
+            admit(node, other);
+        }
+    }
+    node.sh("ufw --force enable").ok();
+}
+
+fn admit(node: &Host, other: &Host) {
+    let from = other.address;
+    let rules = format!(
+        "ufw allow proto udp from {from} to any port 4789,20000:29999
+         ufw allow proto tcp from {from} to any port 20000:29999"
+    );
+    node.sh(&rules).ok();
 }
 
 /// The name of the receiver of alerts.
 pub const WEBHOOK: &str = "pager";
 /// Many lives share the processors.
 const PATIENCE: Duration = Duration::from_secs(400);
-/// These are the ports that the manual says to open. The nodes lie in 10.90.0.0/22, and the laptop does not.
-const FIREWALL: &str = "sed -i 's/^IPV6=.*/IPV6=no/; /^IPT_SYSCTL/d' /etc/default/ufw
+const FIREWALL_FOR_ALL: &str = "sed -i 's/^IPV6=.*/IPV6=no/; /^IPT_SYSCTL/d' /etc/default/ufw
     sed -i 's/^LOGLEVEL=.*/LOGLEVEL=off/' /etc/ufw/ufw.conf
-    ufw allow 80,443,4242/tcp
-    ufw allow proto udp from 10.90.0.0/22 to any port 4789,20000:29999
-    ufw allow proto tcp from 10.90.0.0/22 to any port 20000:29999
-    ufw --force enable";
+    ufw allow 80,443,4242/tcp";
