@@ -54,6 +54,19 @@ fn failed(addr: &str, status: Status) -> StartError {
     StartError::new(failure, what(addr), status.message, status.hint)
 }
 
+/// Explains why the first contact with a manager has failed. The client's own hints are for commands that have a `--timeout`.
+fn explain_unreachable(error: ClientError) -> ClientError {
+    match error {
+        ClientError::Unreachable(status) if matches!(status.code, Code::Unavailable | Code::DeadlineExceeded) => {
+            let hint = "check that a manager listens there and that no firewall blocks the port; if the manager is \
+                        behind NAT, as on many clouds, run `skep install --advertise PUBLIC-ADDRESS` on it, and join that \
+                        address";
+            ClientError::Unreachable(status.with_hint(hint))
+        }
+        error => error,
+    }
+}
+
 fn refused(addr: &str, error: &pki::PkiError) -> StartError {
     StartError::refused(what(addr), error, error.hint())
 }
@@ -178,7 +191,7 @@ pub fn certificate(
     let root_pem = with_retries(addr, "the swarm's root certificate", progress, None, |deadline| {
         let target = target(addr, None, Trust::Anything, None)
             .map_err(|error| ClientError::Refused(Status::new(Code::Internal, error.to_string())))?;
-        let mut client = Client::tls(target, deadline.since(monotonic()))?;
+        let mut client = Client::tls(target, deadline.since(monotonic())).map_err(explain_unreachable)?;
         match client.call(Call::GetRoot, &(), deadline.since(monotonic())) {
             Ok(Answer::Root { root }) => Ok(root),
             // Fetching the root needs no approval. An untrusted server must not be able to keep the node waiting.
@@ -409,6 +422,13 @@ pub fn find_peers(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_manager_that_does_not_answer_a_join_may_be_behind_nat() {
+        let silence = Status::new(Code::DeadlineExceeded, "10.0.0.1:4242 did not answer in time");
+        let hint = explain_unreachable(ClientError::Unreachable(silence)).into_status().hint;
+        assert!(hint.contains("skep install --advertise"), "{hint}");
+    }
 
     #[test]
     fn people_are_waited_for_as_long_as_they_take_and_machines_for_half_a_minute() {

@@ -95,6 +95,7 @@ fn a_worker_without_a_manager_says_why_and_waits() {
         (status["state"] == "no manager").then_some(status)
     });
     assert!(status["warnings"][0].as_str().unwrap().contains("no session with a manager"), "{status}");
+    assert!(status["warnings"][0].as_str().unwrap().contains("skep install --peer"), "{status}");
     assert_eq!(worker.skep(&["status"]).code, Some(4));
     worker.skep(&["config", "ls"]).refused_with_hint(3, &["this node is a worker", "skep status"]);
     swarm.managers[0].start();

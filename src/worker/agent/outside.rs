@@ -337,6 +337,7 @@ impl RemoteSwarm {
         if was_served {
             self.reconnect_deadline = now + MISSED * self.link.heartbeat();
         }
+        let status = with_peer_hint(status);
         if was_served || self.link.state().trouble.is_empty() {
             warn!("no session with a manager: {status}");
         } else {
@@ -566,6 +567,19 @@ fn fetch_roots(addr: &str) -> Option<String> {
     // and name constraints that exclude the managers.
     connect(pki::Trust::Roots(roots.clone()))?;
     Some(roots)
+}
+
+/// A worker cannot tell a manager that is down from one that has moved, or that was replaced while the worker was off.
+fn with_peer_hint(status: Status) -> Status {
+    if !matches!(status.code, Code::Unavailable | Code::DeadlineExceeded) {
+        return status;
+    }
+    let peer = "if the managers have moved or were replaced, name one here with `skep install --peer HOST:PORT` (without \
+                systemd: restart skep with that flag)";
+    // The hint for a timeout names a flag of the command line.
+    let keeps_hint = status.code == Code::Unavailable && !status.hint.is_empty();
+    let hint = if keeps_hint { format!("{}; {peer}", status.hint) } else { peer.to_owned() };
+    status.with_hint(hint)
 }
 
 #[cfg(test)]
