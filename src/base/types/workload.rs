@@ -29,6 +29,7 @@ pub(crate) mod instance;
 pub(crate) mod legacy;
 pub(crate) mod log_details;
 pub mod network;
+pub(crate) mod node_list;
 pub(crate) mod one_off;
 pub(crate) mod overview;
 pub(crate) mod process;

@@ -10,6 +10,7 @@ use ipnet::IpNet;
 use super::server::ServerOptions;
 use crate::base::types::object::GenericResource;
 use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
+use crate::front::command::context::SYSTEM_DATA_DIR;
 use crate::front::command::exit::Failure;
 use crate::node::{self, TaskPortClients};
 use crate::worker::docker::{self, Discovery};
@@ -146,6 +147,7 @@ impl ExecutorArgs {
             task_port_clients: self.task_ports_allow.clone(),
             task_ports: self.task_ports.clone(),
             tunnel_port: self.tunnel_port,
+            is_installed: data_dir == Path::new(SYSTEM_DATA_DIR),
             streams: StreamOptions { refuses_exec: self.no_exec, ..StreamOptions::default() },
             ..node::Options::default()
         };

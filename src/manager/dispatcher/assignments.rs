@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::address::changes_routes;
 use super::gathering::{Gathering, Urgency};
+use super::node_list::SharedList;
 use super::overlays::{self, Overlays};
 use super::pacer::Pacer;
 use super::peers;
@@ -47,6 +48,7 @@ pub struct Assignments<K> {
     devices: Option<Arc<BTreeSet<String>>>,
     /// `None` if that must be computed again.
     tunnels: Option<Arc<Tunnels>>,
+    node_list: SharedList,
     /// Streams that have become worth a pull.
     woken: BTreeSet<K>,
     /// Streams with deferred tasks.
@@ -71,6 +73,7 @@ impl<K> Default for Assignments<K> {
             stops: Stops::default(),
             devices: None,
             tunnels: None,
+            node_list: SharedList::default(),
             woken: BTreeSet::new(),
             starts: Pacer::default(),
             gathering: Gathering::default(),
@@ -91,6 +94,7 @@ impl<K: Copy + Ord> Assignments<K> {
         let (state, cursor) = store.view_and_watch();
         if self.cursor.is_none() {
             self.cursor = Some(cursor);
+            self.node_list = SharedList::default();
             self.refresh_routes(&state, state.services().map(|service| service.id).collect());
             self.sites.mark_everything();
             self.refresh_sites(cursor, store);
@@ -190,6 +194,7 @@ impl<K: Copy + Ord> Assignments<K> {
         let stream = self.streams.get_mut(&key)?;
         stream.sync_devices(state, self.devices.get_or_insert_with(|| wanted_devices(state).into()));
         stream.sync_tunnels(state, self.tunnels.get_or_insert_with(|| Tunnels::of(state).into()), &self.routes);
+        stream.sync_node_list(state, &mut self.node_list);
         stream.fill(state, &self.routes, &mut self.overlays, &self.sites, &mut self.stops);
         self.with_peers.extend(stream.peers.is_started().then_some(key));
         if !stream.withheld_tasks.is_empty() {
@@ -208,6 +213,9 @@ impl<K: Copy + Ord> Assignments<K> {
             }
         }
         if Tunnels::depend_on(change) && self.tunnels.take().is_some() {
+            self.woken.extend(self.streams.keys());
+        }
+        if self.node_list.follow(change) {
             self.woken.extend(self.streams.keys());
         }
         match change {
@@ -249,6 +257,7 @@ impl<K: Copy + Ord> Assignments<K> {
                 for key in new.or(old).and_then(|node| self.by_node.get(&node.id)).into_iter().flatten() {
                     self.streams.entry(*key).and_modify(|stream| stream.records.mark_all());
                     self.streams.entry(*key).and_modify(|stream| stream.sites.mark_all());
+                    self.streams.entry(*key).and_modify(|stream| stream.node_list.mark());
                     self.woken.insert(*key);
                 }
                 let Some(node) = new.or(old).filter(|_| peers::is_changed(old, new)) else { return };
@@ -274,12 +283,14 @@ impl<K: Copy + Ord> Assignments<K> {
     fn mark_everything(&mut self, store: &Store) {
         let (state, cursor) = store.view_and_watch();
         (self.cursor, self.devices, self.tunnels) = (Some(cursor), None, None);
+        self.node_list = SharedList::default();
         for (key, stream) in &mut self.streams {
             let stored = state.tasks(Selector::Node(stream.node.into())).map(|task| task.id);
             stream.dirty_tasks.extend(stored.chain(stream.sent.keys().copied()));
             stream.records.mark_all();
             stream.sites.mark_all();
             stream.peers.mark_all(&state);
+            stream.node_list.mark();
             self.woken.insert(*key);
         }
         self.sites.mark_everything();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
+use super::node_list::{NodeListFeed, SharedList};
 use super::overlays::Overlays;
 use super::peers::PeerFeed;
 use super::presence;
@@ -40,6 +41,7 @@ pub struct Stream {
     pub overlays: BTreeMap<ObjectId, (usize, Option<Arc<Overlay>>)>,
     pub dirty_overlays: BTreeSet<ObjectId>,
     pub peers: PeerFeed,
+    pub node_list: NodeListFeed,
     devices: Option<Arc<BTreeSet<String>>>,
     tunnels: TunnelFeed,
     pub records: records::Feed,
@@ -75,6 +77,7 @@ impl Stream {
             overlays: BTreeMap::new(),
             dirty_overlays: BTreeSet::new(),
             peers: PeerFeed::default(),
+            node_list: NodeListFeed::default(),
             devices: None,
             tunnels: TunnelFeed::default(),
             records: records::Feed::default(),
@@ -147,6 +150,12 @@ impl Stream {
         if self.devices.as_ref() != Some(wanted) && level() >= Some(devices::LEVEL) {
             self.devices = Some(wanted.clone());
             self.push(&Assignment::Devices((**wanted).clone()));
+        }
+    }
+
+    pub fn sync_node_list(&mut self, state: &State, shared: &mut SharedList) {
+        if let Some(record) = self.node_list.next(shared, state, self.node) {
+            self.push(&record);
         }
     }
 

@@ -9,6 +9,7 @@ pub mod exposure;
 pub mod links;
 pub mod operations;
 mod options;
+mod route_watch;
 pub mod sockets;
 pub mod startup_server;
 pub mod stop;

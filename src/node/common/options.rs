@@ -35,6 +35,8 @@ pub struct Options {
     pub(crate) witness: Option<WitnessSlot>,
     /// The advertise address was detected rather than configured. A worker then lets the managers choose its address.
     pub(crate) is_advertise_guessed: bool,
+    /// The node is the machine's installed service, whose firewall may follow the swarm's list of nodes.
+    pub(crate) is_installed: bool,
 }
 
 impl Options {

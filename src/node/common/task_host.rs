@@ -11,6 +11,7 @@ use super::address_watch::AddressWatch;
 use super::description::{describe_machine, non_member_hello};
 use super::disks::{self, DiskWatch};
 use super::exposure::Addresses;
+use super::route_watch::RouteWatch;
 use super::{Config, Options};
 use crate::base::codec::digest128;
 use crate::base::sys::metrics::Metrics;
@@ -51,6 +52,7 @@ struct Description {
     /// The part that does not change, and its facts.
     fixed: (NodeDescription, NodeFacts),
     addresses: AddressWatch,
+    routes: RouteWatch,
     latest: (NodeDescription, NodeFacts),
 }
 
@@ -109,6 +111,7 @@ impl TaskHost {
                     .extend(addresses.daemon_ports().into_iter().map(|(port, flag)| (port, flag.to_owned())));
                 // The leader asks a node's task manager whether the node still runs.
                 facts.instance = Some(instance);
+                facts.wants_node_list = options.is_installed;
             }
         });
         let uplink = Uplink { own: own.clone(), instance, source: Arc::default(), fallback: Arc::default() };
@@ -137,7 +140,8 @@ impl TaskHost {
         })?;
         let (doctor, disks) = (Arc::new(AssertUnwindSafe(doctor)), Arc::new(Mutex::new(Some(disks))));
         let fixed = (description.clone(), description.facts());
-        let description = Description { latest: fixed.clone(), fixed, addresses: AddressWatch::start() };
+        let description =
+            Description { latest: fixed.clone(), fixed, addresses: AddressWatch::start(), routes: RouteWatch::start() };
         Ok(Self { description: Arc::new(Mutex::new(description)), manager, uplink, doctor, disks })
     }
 
@@ -157,12 +161,13 @@ impl TaskHost {
 
     /// The node's description as it is now.
     pub fn describe(&self) -> NodeDescription {
-        let Description { fixed, addresses, latest } = &mut *lock(&self.description);
+        let Description { fixed, addresses, routes, latest } = &mut *lock(&self.description);
         let mut facts = fixed.1.clone();
         match addresses.addresses() {
             Ok(addresses) => facts.link_addresses = addresses,
             Err(error) => debug!("cannot list the addresses of this machine: {error}"),
         }
+        facts.routes = routes.routes();
         let engine_labels = self.manager.as_ref().map(|manager| manager.describe(&mut facts)).unwrap_or_default();
         if facts != latest.1 {
             latest.0.clone_from(&fixed.0);

@@ -24,4 +24,16 @@ impl Dialer {
         let answers = ask_nodes("doctor", nodes, timeout, ask).into_iter();
         answers.map(|(node, answer)| (node, answer.unwrap_or_else(late))).collect()
     }
+
+    /// Has these nodes run a test of their paths at the same time. `test` is its JSON.
+    pub fn test_paths<T: DeserializeOwned + Send + 'static>(
+        &self,
+        nodes: Vec<NodeId>,
+        test: String,
+        patience: Duration,
+    ) -> BTreeMap<NodeId, Result<T, String>> {
+        let dialer = self.clone();
+        let ask = move |node| receive_json(&dialer.request(Request::TestPaths { node, test: test.clone() }, patience)?);
+        ask_nodes("paths", nodes, patience, ask)
+    }
 }

@@ -12,11 +12,13 @@
 //! |---|---|
 //! | `connect` | connects to a port of a task |
 //! | `doctor` | runs `skep doctor` |
+//! | `admission` | has the host's firewall admit the swarm's nodes |
 //! | `exec` | runs a program whose input and output are a stream |
 //! | `process` | starts that program beside a process task |
 //! | `engine` | has an engine run it |
 //! | `attach` | gives the container of a one-off task its input and output |
 
+pub mod admission;
 mod attach;
 mod connect;
 pub mod doctor;
@@ -135,6 +137,8 @@ fn answer() -> io::Result<()> {
             send(&connection, &())?;
             send(&connection, &doctor::run(Path::new(OWN_BINARY), &data_dir, &socket))
         }
+        Job::AdmitNodes => send(&connection, &admission::run(Path::new(OWN_BINARY))),
+        Job::TestPaths(own, test) => send(&connection, &Ok::<_, String>(test.run(own))),
         Job::DeleteDiscardedVolumes => send(&connection, &Volumes::of(Path::new("..")).delete_discarded()),
     }
 }

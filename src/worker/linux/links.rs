@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 
 use crate::base::sys::error::describe;
 use crate::base::sys::netlink::{Netlink, array, attribute, text, value};
@@ -55,6 +55,22 @@ pub fn named_addresses() -> io::Result<Vec<(String, IpNet)>> {
     let socket = std::os::unix::net::UnixDatagram::unbound()?;
     let name = |(index, address)| Some((rustix::net::netdevice::index_to_name(&socket, index).ok()?, address));
     Ok(addresses()?.into_iter().filter_map(name).collect())
+}
+
+/// Lists the destinations of the IPv4 routes in all tables, each with the name of its link. A VPN may have a table of its
+/// own. A route with several paths has no link.
+pub fn routes() -> io::Result<Vec<(String, Ipv4Net)>> {
+    let mut request = [0; ROUTE_HEADER_BYTES];
+    request[0] = libc::AF_INET as u8;
+    let routes = Netlink::route()?.dump(libc::RTM_GETROUTE, &request, route)?;
+    let socket = std::os::unix::net::UnixDatagram::unbound()?;
+    let mut names = BTreeMap::new();
+    let mut named = Vec::new();
+    for (index, network) in routes {
+        let name = || rustix::net::netdevice::index_to_name(&socket, index).unwrap_or_default();
+        named.push((names.entry(index).or_insert_with(name).clone(), network));
+    }
+    Ok(named)
 }
 
 pub fn remove_address(link: u32, address: IpNet) -> io::Result<()> {
@@ -122,6 +138,19 @@ fn address(body: &[u8]) -> Option<(u32, IpNet)> {
     Some((u32::from_ne_bytes(link), IpNet::new(ip.ok()?, prefix_len).ok()?))
 }
 
+/// Parses the message of a unicast route into the link index and the destination. A default route has no destination.
+fn route(body: &[u8]) -> Option<(u32, Ipv4Net)> {
+    let (&[_, prefix_len, _, _, _, _, _, kind, ..], attributes) = body.split_first_chunk::<ROUTE_HEADER_BYTES>()?;
+    if kind != libc::RTN_UNICAST {
+        return None;
+    }
+    let destination = array::<4>(attributes, &[libc::RTA_DST])?;
+    let link = array(attributes, &[libc::RTA_OIF]).map_or(0, u32::from_ne_bytes);
+    Some((link, Ipv4Net::new(destination.into(), prefix_len).ok()?))
+}
+
+/// `rtmsg`.
+const ROUTE_HEADER_BYTES: usize = 12;
 /// `ifinfomsg`.
 const LINK_HEADER_BYTES: usize = 16;
 /// `ifaddrmsg`.

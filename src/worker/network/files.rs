@@ -29,6 +29,10 @@ impl StateFiles {
         self.root.join("networks")
     }
 
+    pub fn node_list(&self) -> PathBuf {
+        self.root.join("nodes")
+    }
+
     pub fn tunnel(&self) -> PathBuf {
         self.root.join("tunnel")
     }

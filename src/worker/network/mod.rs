@@ -9,6 +9,7 @@
 //! | part | charter |
 //! |---|---|
 //! | `files` | where the other parts keep their state |
+//! | `node_list` | the swarm's list of nodes, as an installed node keeps it |
 //! | `state` | what the daemon wants of the node's networks |
 //! | `resolv_conf` | the format of resolv.conf(5) |
 //! | `name_files` | a container's `/etc/resolv.conf` and `/etc/hosts` |
@@ -26,7 +27,7 @@
 //! | `firewall` | keeps the task ports of containers to the swarm's nodes |
 //! | `sandbox` | the network namespaces of built-in containers, their way out and their ports |
 //! | `driver` | the thread that makes `overlay`, `tunnel`, `sandbox` and `dns` match the `state`, and its client |
-//! | `paths` | tests with packets, for `skep doctor`, what the other parts have built |
+//! | `paths` | tests with packets, for `skep doctor` and after a join, what the other parts have built |
 
 pub mod connections;
 pub mod departures;
@@ -36,6 +37,7 @@ pub mod files;
 pub mod firewall;
 pub mod icmp;
 pub mod name_files;
+pub mod node_list;
 pub mod overlay;
 pub mod paths;
 pub mod peers;

@@ -11,13 +11,14 @@ use std::path::PathBuf;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::ObjectId;
 use crate::base::types::workload::backup::order::Order;
 use crate::base::types::workload::stream::{ExecSpec, WindowSize};
 use crate::base::types::workload::survey::{Adoption, Query};
 use crate::base::types::workload::volumes::transfer::Action;
+use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::stores::StoreSetup;
 use crate::worker::image::LayerJob;
+use crate::worker::network::paths::exchange::PathTest;
 
 /// The task of a job is a process or a container of either kind, unless it says otherwise.
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,6 +61,10 @@ pub enum Job {
         data_dir: PathBuf,
         socket: PathBuf,
     },
+    /// Makes the host's firewall follow the swarm's list of nodes. Answered with a line for each change.
+    AdmitNodes,
+    /// Probes the other nodes as this node. Answered with a `PathReport`.
+    TestPaths(NodeId, PathTest),
 }
 
 pub fn send(mut connection: &UnixStream, message: &impl Serialize) -> io::Result<()> {

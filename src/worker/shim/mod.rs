@@ -12,6 +12,7 @@
 //!                   log           the shim's own messages, if a daemon started it; log.1 has older ones
 //!                   networks      the overlay networks; the daemon sends them to networks.socket
 //!                   firewall      who may reach the ports of containers; firewall.error says why anybody can
+//!                   nodes         the swarm's list of nodes, on an installed node (`tasks::admission`)
 //!                   routes        the published ports
 //!                   unavailable   why the executor cannot start tasks, for `skep doctor`
 //!                   unreachable   the nodes that do not answer (`peers`), for `skep doctor`

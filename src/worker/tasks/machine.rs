@@ -533,6 +533,7 @@ impl Machine {
             | Assignment::HeartbeatPeriod { .. }
             | Assignment::ReadLogs { .. }
             | Assignment::Devices(_)
+            | Assignment::NodeList(_)
             | Assignment::OpenStream { .. }
             | Assignment::ReadUsage { .. } => {}
         }

@@ -18,6 +18,7 @@
 //!
 //! Not here: how a task runs (`executor`, `shim`), and the node's identity and session (`agent`).
 
+mod admission;
 mod announced;
 mod devices;
 mod doctor;

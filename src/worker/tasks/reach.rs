@@ -13,15 +13,16 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::base::sys::error::describe;
-use crate::base::types::ObjectId;
 use crate::base::types::workload::backup::order::Order;
 use crate::base::types::workload::disk::Disk;
 use crate::base::types::workload::stream::{ExecSpec, Usage, WindowSize};
 use crate::base::types::workload::survey::{Adoption, Query, Survey};
 use crate::base::types::workload::volumes::transfer::Action;
+use crate::base::types::{NodeId, ObjectId};
 use crate::transport::stream::Stream;
 use crate::worker::executor::access::Helpers;
 use crate::worker::helper;
+use crate::worker::network::paths::exchange::{PathReport, PathTest};
 use crate::worker::oci::job::{self, Job};
 use crate::worker::restic;
 
@@ -86,6 +87,18 @@ pub fn doctor(helpers: &Helpers, data_dir: &Path, socket: &Path) -> Option<Resul
     job::receive::<()>(&mut reader).ok()?;
     reader.get_ref().set_read_timeout(Some(helper::doctor::PATIENCE + TIMEOUT / 2)).ok()?;
     Some(job::receive(&mut reader).unwrap_or_else(|error| Err(silent(&error))))
+}
+
+/// Returns a line for each change of the host's firewall.
+pub fn admit_nodes(helpers: &Helpers) -> Result<Vec<String>, String> {
+    answer(open(helpers, &Job::AdmitNodes, Some(helper::admission::PATIENCE + TIMEOUT))?)
+}
+
+/// Without a helper the daemon sends the probes itself, and may be unable to watch for those of the other nodes.
+pub fn test_paths(helpers: Option<&Helpers>, own: NodeId, test: PathTest) -> PathReport {
+    let job = Job::TestPaths(own, test.clone());
+    let of_helper = helpers.and_then(|helpers| open(helpers, &job, Some(TIMEOUT)).and_then(answer).ok());
+    of_helper.unwrap_or_else(|| test.run(own))
 }
 
 pub fn connect(helpers: &Helpers, task: ObjectId, port: u16) -> Result<TcpStream, String> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rustix::event::PollFlags;
 
+use super::admission::Admission;
 use super::announced::Announced;
 use super::devices::Devices;
 use super::entry::Entry;
@@ -118,6 +119,7 @@ impl TaskManager {
         let runner = Runner {
             streams,
             pulls: Pulls::default(),
+            admission: Admission::new(node),
             machine: Machine::new(fields, names).with_announced(announced.load()),
             announced,
             executors: executors.into_iter().map(attach).collect(),
@@ -222,6 +224,7 @@ struct Runner {
     announced: Announced,
     streams: Streams,
     pulls: Pulls,
+    admission: Admission,
     executors: Vec<(Arc<dyn Executor>, Reporter)>,
     connector: Box<dyn Connector>,
     shared: Arc<Shared>,
@@ -407,6 +410,7 @@ impl Runner {
                 }
                 Assignment::ReadLogs { request, tasks } => self.read_logs(request, tasks)?,
                 Assignment::Devices(wanted) => self.shared.lock().devices.watch(wanted, self.helpers()),
+                Assignment::NodeList(json) => self.admission.follow(&json, self.helpers()),
                 Assignment::OpenStream { ticket } => self.streams.open(ticket, self.helpers()),
                 Assignment::ReadUsage { request } => {
                     self.streams.read_usage(self.links, request, self.machine.running().collect(), self.helpers());

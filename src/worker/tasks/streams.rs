@@ -153,6 +153,11 @@ fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, da
     if let Request::MachineUsage { .. } = request {
         return stream.send(&capacity::answer(data_dir));
     }
+    if let Request::TestPaths { node, test } = &request {
+        let test = serde_json::from_str(test).map_err(|_| unexpected())?;
+        let report = reach::test_paths(helpers, *node, test);
+        return stream.send(&Message::Json(serde_json::json!(report).to_string()));
+    }
     if let Request::Doctor { .. } = request {
         return stream.send(&Message::Json(options.doctor.examine()?));
     }

@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use ipnet::IpNet;
+
 /// The ports that tasks listen on, unless their node is given others.
 pub(crate) const DEFAULT_TASK_PORTS: RangeInclusive<u16> = 20_000..=29_999;
 
@@ -16,6 +18,17 @@ pub(crate) enum AddressCheck {
     Unconfirmed,
     /// The node has stated this address, which means another machine on each node. The one that it connects from is used.
     Refused(String),
+}
+
+/// Whether a network lies in a private range (RFC 1918, RFC 4193) or in the shared one (RFC 6598).
+pub(crate) fn is_private(network: IpNet) -> bool {
+    let ranges = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7", "100.64.0.0/10"];
+    ranges.into_iter().flat_map(str::parse::<IpNet>).any(|range| range.contains(&network.trunc()))
+}
+
+/// Whether strangers may share the network of an address.
+pub(crate) fn is_public(ip: IpAddr) -> bool {
+    !is_relative(ip) && !is_private(ip.to_canonical().into())
 }
 
 /// Whether an address leads to another machine depending on who uses it: loopback, link-local, wildcard and group addresses.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 
 use super::addresses::AddressCheck;
@@ -28,6 +28,10 @@ pub(crate) struct NodeFacts {
     /// The node runs built-in containers, and has no program for `--init`.
     pub lacks_init: bool,
     pub platforms: NodePlatforms,
+    /// The node is an installed service, and asks for the swarm's list of nodes.
+    pub wants_node_list: bool,
+    /// The IPv4 networks that the node has routes to, without default routes.
+    pub routes: Vec<String>,
 
     // The facts of 0.3.0. `NodeDescription` also has a method that reads each one alone, for loops over nodes or tasks.
     /// Of the node's build. Releases below level 3 do not state it.
@@ -124,6 +128,16 @@ impl NodeDescription {
     /// Returns [`NodeFacts::platforms`] alone.
     pub(crate) fn platforms(&self) -> NodePlatforms {
         self.json_facts().platforms
+    }
+
+    /// Returns [`NodeFacts::wants_node_list`] alone.
+    pub(crate) fn wants_node_list(&self) -> bool {
+        self.json_facts().wants_node_list
+    }
+
+    /// Returns [`NodeFacts::routes`] alone.
+    pub(crate) fn routes(&self) -> Vec<Ipv4Net> {
+        self.json_facts().routes.iter().filter_map(|network| network.parse().ok()).collect()
     }
 
     pub(super) fn entries(&self, wanted: &'static str) -> impl Iterator<Item = &str> {

@@ -135,6 +135,12 @@ pub enum Request {
     MachineUsage {
         node: NodeId,
     },
+    /// The JSON of a test of the paths to the other nodes. The node answers with the `Json` of its report. Sent only at
+    /// [`node_list::LEVEL`](super::node_list::LEVEL).
+    TestPaths {
+        node: NodeId,
+        test: String,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -457,6 +457,9 @@ pub(crate) enum Assignment {
     /// An entry node now has all [`Self::Entry`] and [`Self::HttpRoutes`] of this revision. It applies them only then, and
     /// reports the revision. Sent only to nodes of feature level 5.
     HttpRoutesAsOf(Revision),
+    /// The JSON of the [`NodeList`](super::node_list::NodeList), which is `null` in a swarm that is too large for one. Sent
+    /// only to nodes whose facts ask for it.
+    NodeList(String),
 }
 
 /// What the store says of a task.

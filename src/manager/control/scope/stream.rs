@@ -32,6 +32,7 @@ impl Scope {
             | Request::Collect
             | Request::Doctor { .. }
             | Request::MachineUsage { .. }
+            | Request::TestPaths { .. }
             | Request::CopyEvents(_)
             | Request::OutageTold { .. }
             | Request::Backup { .. }

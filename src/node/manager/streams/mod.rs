@@ -282,6 +282,7 @@ impl Server {
             Request::Task { node, .. }
             | Request::Volumes { node, .. }
             | Request::Entry { node, .. }
+            | Request::TestPaths { node, .. }
             | Request::Doctor { node } => self.reach_node(stream, node, &request, by),
             Request::Backup { node, order } => {
                 let order = self.store.view(|state| backup::with_access(state, &order))?;

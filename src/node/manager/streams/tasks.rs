@@ -12,7 +12,7 @@ use crate::base::types::access::Principal;
 use crate::base::types::object::NodeState;
 use crate::base::types::workload::stream::{DOCTOR_LEVEL, LEVEL, MACHINE_LEVEL, Message, Request, TaskUsage};
 use crate::base::types::workload::wire::Assignment;
-use crate::base::types::workload::{backup, https};
+use crate::base::types::workload::{backup, https, node_list};
 use crate::base::types::{Code, NodeId, Status};
 use crate::manager::https::entry_nodes;
 use crate::transport::access::audit::Action;
@@ -153,6 +153,7 @@ impl Server {
             Request::Entry { .. } => https::LEVEL,
             Request::Backup { .. } => backup::LEVEL,
             Request::Doctor { .. } => DOCTOR_LEVEL,
+            Request::TestPaths { .. } => node_list::LEVEL,
             Request::MachineUsage { .. } => MACHINE_LEVEL,
             _ => LEVEL,
         };

@@ -1,5 +1,7 @@
 //! Tests the paths of a node's traffic with packets: to the swarm's other nodes, and through this host's forwarding.
 //!
+//! `exchange` is the test after a join, in which the other nodes take part. The rest of this page is about `skep doctor`.
+//!
 //! It runs in the caller's process, from the files that the shim keeps, and blocks for seconds. The other node's kernel answers
 //! every probe, so that node may be of any version. Echo requests and namespaces need root, and are left out without it.
 //!
@@ -24,6 +26,7 @@ use crate::base::types::workload::network::{EndpointState, Overlay};
 use crate::base::types::workload::tunnel::Encryption;
 use crate::worker::linux::net::{self, in_namespace};
 
+pub mod exchange;
 mod packets;
 
 pub use packets::{Echo, Reply};
@@ -36,6 +39,8 @@ pub struct Swarm {
     pub nodes: BTreeMap<String, Option<u16>>,
     /// The tasks behind published TCP ports.
     pub backends: Vec<Backend>,
+    /// A port of the range of task ports, by host. It is probed on a node without such a task.
+    pub task_ports: BTreeMap<String, u16>,
     /// All traffic between nodes takes the tunnel.
     pub is_encrypted: bool,
 }
@@ -114,7 +119,7 @@ fn test_node(swarm: &Swarm, host: &str) -> Option<NodePath> {
         path.vxlan_port = Some(packets::udp((ip, VXLAN_PORT).into()));
     }
     let ports = BTreeSet::from_iter(swarm.backends.iter().filter(|it| it.host == host).map(|it| it.port));
-    path.task_port = ports.first().copied().map(knock);
+    path.task_port = ports.first().or(swarm.task_ports.get(host)).copied().map(knock);
     if let Some((port, _)) = path.task_port.filter(|(_, reply)| !reply.has_arrived()) {
         path.spare_port = (1..16).map(|bits| port ^ bits).find(|it| !ports.contains(it)).map(|it| knock(it).1);
     }

@@ -4,14 +4,16 @@ use std::io::{self, Read as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 
 use crate::base::sys::time::monotonic;
 use crate::worker::network::icmp::{self, ECHO_REQUEST};
-use crate::worker::network::proxy::withhold_handshake;
+use crate::worker::network::proxy::{turn_on, withhold_handshake};
 
 /// What came back from a port.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Reply {
     Accepted,
     /// The packet has arrived, and nothing listens.
@@ -34,7 +36,7 @@ impl Reply {
         matches!(self, Self::Accepted | Self::Refused)
     }
 
-    fn of(result: io::Result<()>) -> Self {
+    pub(super) fn of(result: io::Result<()>) -> Self {
         match result.map_err(|error| error.kind()) {
             Ok(()) => Self::Accepted,
             Err(io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset) => Self::Refused,
@@ -46,8 +48,21 @@ impl Reply {
 
 /// The program that listens sees no connection.
 pub fn tcp(address: SocketAddr) -> Reply {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None).and_then(withhold_handshake);
-    Reply::of(socket.and_then(|socket| socket.connect_timeout(&address.into(), PATIENCE)))
+    let socket = match Socket::new(Domain::for_address(address), Type::STREAM, None).and_then(withhold_handshake) {
+        Ok(socket) => socket,
+        Err(error) => return Reply::of(Err(error)),
+    };
+    // A free port answers with a reset, and a firewall that rejects with an ICMP error. Both refuse the connection, but only
+    // that error enters the socket's error queue (ip(7)). Without the option, such a firewall passes for a free port.
+    let _ = match address {
+        SocketAddr::V4(_) => turn_on(&socket, libc::IPPROTO_IP, libc::IP_RECVERR),
+        SocketAddr::V6(_) => turn_on(&socket, libc::IPPROTO_IPV6, libc::IPV6_RECVERR),
+    };
+    let has_icmp_error = || socket.recv_with_flags(&mut [], libc::MSG_ERRQUEUE | libc::MSG_DONTWAIT).is_ok();
+    match Reply::of(socket.connect_timeout(&address.into(), PATIENCE)) {
+        Reply::Refused if has_icmp_error() => Reply::Rejected,
+        reply => reply,
+    }
 }
 
 /// A port that takes the datagram is as silent as one that a firewall hides.
@@ -86,7 +101,12 @@ pub fn echo(mut socket: &Socket, ip: Ipv4Addr, mtu: u32) -> Echo {
     found
 }
 
-fn connect_udp(address: SocketAddr) -> io::Result<UdpSocket> {
+/// The source address of the route to an address. Nothing is sent.
+pub fn source(ip: IpAddr) -> Option<IpAddr> {
+    connect_udp((ip, 9).into()).and_then(|socket| socket.local_addr()).ok().map(|local| local.ip())
+}
+
+pub fn connect_udp(address: SocketAddr) -> io::Result<UdpSocket> {
     let any = if address.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(address).map(|()| socket)

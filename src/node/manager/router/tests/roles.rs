@@ -620,6 +620,7 @@ fn a_stream_reaches_only_the_stacks_own_tasks_volumes_and_blobs() {
             (Request::Collect, ADMINS),
             (Request::Doctor { node: FIRST }, ADMINS),
             (Request::MachineUsage { node: FIRST }, ADMINS),
+            (Request::TestPaths { node: FIRST, test: String::new() }, ADMINS),
             (events("{}"), EVERYONE),
             (events(r#"{"stack": "shop"}"#), EVERYONE),
             (events(r#"{"stack": "shop_x"}"#), [OK, STACK, OK]),
