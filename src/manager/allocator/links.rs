@@ -42,4 +42,28 @@ pub fn conflict<'a>(network: &Network, nodes: impl Iterator<Item = &'a Node>) ->
     })
 }
 
+/// Says which route of a node overlaps a network's subnet, if any does. The narrowest route is the likeliest to be in use.
+pub fn hidden_route(network: &Network, routes: &[(Ipv4Net, &str)]) -> Option<String> {
+    if network.spec.ingress || network.pending_delete {
+        return None;
+    }
+    let subnet = subnet(network)?;
+    let overlapping = routes.iter().filter(|(route, _)| route.contains(&subnet) || subnet.contains(route));
+    let (route, node) = overlapping.max_by_key(|(route, _)| route.prefix_len())?;
+    Some(format!(
+        "subnet {subnet} of network {} overlaps the route to {route} of node {node}: its containers cannot reach \
+         machines there that have an address of {subnet}",
+        network.name()
+    ))
+}
+
+/// Returns the routes of the nodes, each with its node's name.
+pub fn routes<'a>(nodes: impl Iterator<Item = &'a Node>) -> Vec<(Ipv4Net, &'a str)> {
+    let mut routes = Vec::new();
+    for node in nodes {
+        routes.extend(node.description.routes().into_iter().map(|route| (route, node.description.hostname.as_str())));
+    }
+    routes
+}
+
 const NAMED_NODES: usize = 3;

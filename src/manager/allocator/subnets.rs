@@ -4,7 +4,7 @@
 //! with the highest id still exists and that nobody has the next one. Two concurrent creations therefore exclude each other,
 //! and each sees all subnets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::Ipv4Net;
 
@@ -72,16 +72,26 @@ fn check_given(state: &State, given: Ipv4Net) -> Result<Ipv4Net, Status> {
     }
 }
 
-/// Stays out of the networks of the nodes' links. If they leave no room, as on a LAN that is all of 10.0.0.0/8, it avoids the
-/// nodes' own addresses at least.
+/// Stays out of the networks that the nodes are on or have routes to. If those leave no room, as with a VPN for all of
+/// 10.0.0.0/8, the widest ones are disregarded first. The nodes' own addresses are avoided in any case.
 fn next_default(state: &State) -> Result<Ipv4Net, Status> {
     let ingress = networks::get(state, INGRESS_ID);
-    let overlays: Vec<Ipv4Net> = state.networks().chain(ingress.as_deref()).filter_map(subnet).collect();
-    let links: Vec<Ipv4Net> = state.nodes().flat_map(links::of_node).collect();
-    let beside = |avoided: fn(&Ipv4Net) -> Ipv4Net| {
-        first_free(state.cluster()?, &Ipv4Net::aggregate(&links.iter().map(avoided).chain(overlays.clone()).collect()))
+    let mut needed: Vec<Ipv4Net> = state.networks().chain(ingress.as_deref()).filter_map(subnet).collect();
+    let mut avoided = BTreeSet::new();
+    for node in state.nodes() {
+        for link in links::of_node(node) {
+            needed.push(link.addr().into());
+            avoided.insert(link.trunc());
+        }
+        avoided.extend(node.description.routes());
+    }
+    let beside = |shortest_prefix: u8| {
+        let narrow = avoided.iter().filter(|network| network.prefix_len() >= shortest_prefix);
+        first_free(state.cluster()?, &Ipv4Net::aggregate(&narrow.chain(&needed).copied().collect()))
     };
-    beside(Ipv4Net::trunc).or_else(|| beside(|link| link.addr().into())).ok_or_else(|| {
+    // No prefix has 33 bits, so the last attempt avoids only what it must.
+    let prefixes: BTreeSet<u8> = avoided.iter().map(Ipv4Net::prefix_len).chain([33]).collect();
+    prefixes.into_iter().find_map(beside).ok_or_else(|| {
         Status::new(Code::FailedPrecondition, "the default address pool has no free subnet").with_hint(
             "name one, such as `--subnet 172.28.0.0/24`, remove a network, or use `skep cluster update --default-addr-pool`",
         )

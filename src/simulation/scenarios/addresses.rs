@@ -3,7 +3,7 @@
 use super::*;
 use crate::base::types::workload::addresses::AddressCheck;
 use crate::base::types::{Code, Operation, Status};
-use crate::manager::allocator::networks;
+use crate::manager::allocator::{links, networks};
 
 fn add_links(world: &mut World, node: usize, addresses: &[&str]) {
     let addresses: Vec<ipnet::IpNet> = addresses.iter().map(|address| address.parse().unwrap()).collect();
@@ -29,6 +29,29 @@ fn subnets_avoid_the_networks_of_the_nodes_or_at_least_their_addresses() {
     assert_eq!([next_subnet(&mut world), next_subnet(&mut world)], ["10.0.4.0/24", "10.0.6.0/24"]);
     add_links(&mut world, 2, &["10.0.3.1/8"]);
     assert_eq!(next_subnet(&mut world), "10.0.7.0/24");
+}
+
+#[test]
+fn subnets_avoid_the_routes_of_the_nodes_and_an_overlap_is_named() {
+    let mut world = World::new(1, 2);
+    let set_routes = |world: &mut World, routes: &[&str]| {
+        let routes: Vec<String> = routes.iter().map(|route| (*route).to_owned()).collect();
+        world.change_node(2, |node| node.description.update_facts(|facts| facts.routes = routes));
+    };
+    let overlaps = |world: &World| {
+        let state = world.state();
+        let routes = links::routes(state.nodes());
+        state.networks().filter_map(|network| links::hidden_route(network, &routes)).collect::<Vec<_>>()
+    };
+    set_routes(&mut world, &["10.0.0.0/16"]);
+    assert_eq!(next_subnet(&mut world), "10.1.0.0/24");
+    assert_eq!(overlaps(&world), [""; 0]);
+
+    // A VPN covers the whole pool. The narrower routes are still avoided.
+    set_routes(&mut world, &["10.0.0.0/8", "10.0.0.0/16", "10.1.1.0/24"]);
+    assert_eq!(next_subnet(&mut world), "10.1.2.0/24");
+    let named = overlaps(&world);
+    assert!(named.len() == 2 && named[0].contains("overlaps the route to 10.0.0.0/8 of node n2"), "{named:?}");
 }
 
 #[test]
