@@ -27,7 +27,7 @@ pub fn settings(state: &State) -> Option<HttpsSettings> {
 pub fn is_entry(settings: &HttpsSettings, node: &Node) -> bool {
     let holds = |text: &String| Constraint::parse(text).is_ok_and(|constraint| constraint.holds(node));
     match settings.entry_constraints.as_slice() {
-        _ if node.spec.membership == MembershipState::Pending => false,
+        _ if node.spec.membership == MembershipState::Pending || node.has_never_connected() => false,
         [] => node.role == Role::Manager,
         constraints => constraints.iter().all(holds),
     }

@@ -29,6 +29,15 @@ pub struct Node {
 }
 
 impl Node {
+    /// Whether the node has asked for a certificate, and has never connected with it. A join that has failed leaves such a node.
+    pub(crate) fn has_never_connected(&self) -> bool {
+        self.status.state != NodeState::Ready
+            && self.status.addr.is_empty()
+            && !self.certificate.in_use
+            && self.certificate.reported_issuer.is_empty()
+            && self.description.facts().executors.is_empty()
+    }
+
     /// The status message that a recovery stores, so that every later leader knows which nodes to wait for.
     pub(crate) const AWAITED: &str = "it has not reconnected since the swarm was recovered or restored";
 
