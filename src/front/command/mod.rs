@@ -25,6 +25,7 @@
 //! | `several` | commands that take several names |
 //! | `labels` | `--label-rm` |
 //! | `nodes` | questions about nodes |
+//! | `placement` | questions about where tasks can run |
 //! | `steps` | list, inspect, write, remove |
 //! | `backup_jobs` | jobs with restic on a node |
 //! | `live_data` | the data that services lose with a node |
@@ -46,6 +47,7 @@ pub mod objects;
 pub mod output;
 pub mod parse;
 pub mod passphrase;
+pub mod placement;
 pub mod question;
 pub mod remote;
 pub mod several;
