@@ -50,8 +50,9 @@ pub fn choose(
     let mut alone = "to try skep on this machine alone, run `skep run --listen 127.0.0.1:4242`".to_owned();
     if !host.starts_with('[') {
         if found.iter().any(IpAddr::is_ipv6) {
-            alone =
-                format!("this machine has an IPv6 address: to listen on it too, run `skep run --listen [::]:{port}`");
+            alone = format!(
+                "this machine has an IPv6 address: to listen on it too, add `--listen [::]:{port}` to the command"
+            );
         }
         // `0.0.0.0` listens on no other: while a machine starts, an IPv6 address may be there before the one that counts.
         found.retain(IpAddr::is_ipv4);
@@ -127,6 +128,16 @@ pub fn without_local_links(mut found: Vec<IpAddr>, kept: Option<&str>) -> Vec<Ip
     found.retain(|ip| kept.and_then(ip_of) == Some(*ip) || !links.iter().any(|it| it.ip == *ip && is_local(it)));
     found
 }
+
+/// Whether the links that lead to other machines have IPv6 addresses, and no IPv4 address.
+pub fn is_ipv6_only() -> bool {
+    let usable = without_local_links(interfaces(), None);
+    !usable.is_empty() && usable.iter().all(IpAddr::is_ipv6)
+}
+
+/// What it means for containers that a machine [has only IPv6](is_ipv6_only).
+pub const NO_WAY_OUT: &str =
+    "this machine has only IPv6, and containers have only IPv4: they reach each other, and nothing outside the swarm";
 
 /// By its name, because a machine's real address may be on a bridge too, such as `br0` or `br-lan`.
 fn is_engine_bridge(name: &str) -> bool {

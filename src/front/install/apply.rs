@@ -9,7 +9,7 @@ use std::{fs, io};
 use serde_json::json;
 
 use super::changes::Changes;
-use super::firewall::{FirewallChange, Purpose, Source};
+use super::firewall::{FirewallChange, Purpose, members};
 use super::options::{self, Flags};
 use super::packages::Package;
 use super::record::Record;
@@ -17,8 +17,8 @@ use super::registries::RegistrySettings;
 use super::systemd::{self, Cursor, UnitState, systemctl};
 use super::units::{self, DAEMON, SHIM, SHUTDOWN};
 use super::{
-    CONFIG_DIR, InstallArgs, OPTIONS_FILE, OWN_BINARY, TOKEN_FILE, VERSION, exceptions, is_newer, packages, plan,
-    progress, refusal, requirements, sudo,
+    CONFIG_DIR, InstallArgs, OPTIONS_FILE, OWN_BINARY, TOKEN_FILE, VERSION, exceptions, is_newer, joining, packages,
+    paths, plan, progress, refusal, requirements, sudo,
 };
 use crate::base::sys::time::monotonic;
 use crate::base::types::Code;
@@ -35,8 +35,13 @@ use crate::transport::client::Client;
 
 /// `skep install`.
 pub fn install(common: &Common, args: &InstallArgs, out: &mut Output) -> Ended {
+    if args.admit_nodes {
+        let changes = members::admit(&[]).map_err(|it| it.while_attempting(|| "cannot admit nodes".to_owned()))?;
+        out.line(&json!(changes).to_string())?;
+        return DONE;
+    }
     let attempted = |failure: Failure| failure.while_attempting(|| "cannot install".to_owned());
-    let _lock = systemd::lock(common).map_err(attempted)?;
+    let lock = systemd::lock(common).map_err(attempted)?;
     let mut installation = Installation::prepare(common, args).map_err(attempted)?;
     let missing = requirements::missing(&installation.flags, Path::new("/"));
     missing.warnings.iter().for_each(|warning| warn(common.json, warning));
@@ -48,23 +53,25 @@ pub fn install(common: &Common, args: &InstallArgs, out: &mut Output) -> Ended {
         .and_then(|()| installation.start(patience));
     let status = started.map_err(|failure| attempted(installation.roll_back(failure)))?;
     installation.record_membership()?;
-    match status {
-        Some(status) if status.state == "ready" => installation.report(&status, out),
-        status => Err(not_ready(status.as_deref())),
+    let status = match status {
+        Some(status) if status.state == "ready" => status,
+        status => return Err(not_ready(status.as_deref())),
+    };
+    // The shim must be able to change the firewall while the paths are tested.
+    drop(lock);
+    if installation.joins {
+        joining::admit_earlier_nodes(&status, &installation.flags, common.json);
     }
-}
-
-/// Lets these nodes through the firewall, if skep has opened it. Returns whether that has changed a rule.
-pub fn admit_nodes(nodes: &[Source], json: bool) -> Result<bool, Failure> {
-    let mut record = Record::load()?;
-    let Some(opened) = &record.firewall else { return Ok(false) };
-    let flags = options::read(&fs::read_to_string(OPTIONS_FILE).unwrap_or_default()).map_err(bad_options)?;
-    let Some(plan) = FirewallChange::follow(opened, &flags, nodes)? else { return Ok(false) };
-    let (_lock, mut changes) = (systemd::lock_units()?, Changes::default());
-    record.firewall = Some(plan.opened.clone());
-    record.save(&mut changes)?;
-    plan.apply().inspect_err(|_| drop((plan.undo(), changes.undo())))?.iter().for_each(|line| progress(json, line));
-    Ok(true)
+    if installation.before.is_new {
+        joining::name_private_link(&installation.flags, common.json);
+    }
+    installation.report(&status, out)?;
+    if installation.joins && !args.for_node_add {
+        out.flush()?;
+        let patience = if common.is_limited { common.timeout } else { paths::PATIENCE };
+        joining::test_paths(installation.client(), &status, &installation.flags, patience, common.json)?;
+    }
+    DONE
 }
 
 struct Installation {
@@ -72,6 +79,8 @@ struct Installation {
     binary: PathBuf,
     flags: Flags,
     token: Option<Sensitive>,
+    /// The command has `--join`.
+    joins: bool,
     before: Before,
     changes: Changes,
     record: Record,
@@ -114,7 +123,11 @@ impl Installation {
             _ if plan::is_member(before.phase) => None,
             token => token?,
         };
-        let flags = plan::flags(stored, given, before.phase, token.is_some())?;
+        let joins = given.has("join");
+        let mut flags = plan::flags(stored, given, before.phase, token.is_some())?;
+        if before.is_new {
+            joining::choose_listen(&mut flags, common.json);
+        }
         flags.render().map_err(Failure::usage)?;
         let registries = args.registry_settings.as_deref().map(RegistrySettings::read).transpose()?.unwrap_or_default();
         let mut record = Record::load()?;
@@ -133,6 +146,7 @@ impl Installation {
             binary,
             flags,
             token,
+            joins,
             before,
             changes: Changes::default(),
             record,
@@ -335,6 +349,13 @@ impl Installation {
         }
         self.changes.undo()?;
         systemctl(&["daemon-reload"])?;
+        // The node keeps its certificate, so that the next attempt goes on as the same node.
+        if !plan::is_member(self.before.phase) && node::is_member(dir) {
+            return Ok(String::from(
+                "all changes were undone, but the swarm lists this machine as a node that has never connected: repeat \
+                 the command, or run `skep node rm --force NODE` on a manager and `skep uninstall --purge` here",
+            ));
+        }
         if self.before.daemon.pid.is_none() || self.log_at_restart.is_none() {
             return Ok("all changes were undone".to_owned());
         }
@@ -426,7 +447,7 @@ impl Before {
             _ if args.no_firewall => Ok(None),
             _ if !purposes.is_empty() => {
                 let further = args.open_firewall.as_deref().unwrap_or_default();
-                FirewallChange::open(opened, flags, further, &purposes)
+                FirewallChange::open(opened, flags, further, &purposes, for_swarm)
             }
             Some(opened) => FirewallChange::follow(opened, flags, &[]),
             None => Ok(None),

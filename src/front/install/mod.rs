@@ -10,6 +10,7 @@
 //! | `options`, `units` | the contents of the options file and of the units |
 //! | `exceptions` | the files that make needrestart and the network managers leave skep alone |
 //! | `firewall` | the ports of the swarm and of an entry node in ufw or firewalld |
+//! | `joining`, `paths` | the node's address, and the test of the paths between the nodes after a join |
 //! | `registries` | the settings for registries that `node add` brings |
 //! | `packages`, `sudo` | missing packages, and the link that `sudo skep` needs |
 //! | `record` | what `uninstall` must know of all that |
@@ -33,8 +34,10 @@ mod apply;
 mod changes;
 mod exceptions;
 pub mod firewall;
+mod joining;
 pub mod options;
 mod packages;
+pub mod paths;
 mod plan;
 mod record;
 pub mod registries;
@@ -44,7 +47,7 @@ mod systemd;
 mod uninstall;
 mod units;
 
-pub use apply::{admit_nodes, install};
+pub use apply::install;
 pub use uninstall::uninstall;
 pub use units::PACKAGED_BINARY;
 
@@ -78,6 +81,12 @@ pub struct InstallArgs {
     /// The file that `skep node add` has brought
     #[arg(long, value_name = "FILE", hide = true)]
     registry_settings: Option<PathBuf>,
+    /// `skep node add` runs the command, and tests the paths itself
+    #[arg(long, hide = true)]
+    for_node_add: bool,
+    /// Only make the firewall follow the swarm's list of nodes, for the shim
+    #[arg(long, hide = true)]
+    admit_nodes: bool,
     #[command(flatten)]
     run: RunArgs,
 }

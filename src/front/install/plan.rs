@@ -86,8 +86,17 @@ fn for_daemon(mut given: Flags) -> Result<Flags, Failure> {
 }
 
 /// `skep run` lacks these.
-const OF_INSTALL: [&str; 8] =
-    ["group", "install-packages", "https", "floating", "backup", "open-firewall", "no-firewall", "registry-settings"];
+const OF_INSTALL: [&str; 9] = [
+    "group",
+    "install-packages",
+    "https",
+    "floating",
+    "backup",
+    "open-firewall",
+    "no-firewall",
+    "registry-settings",
+    "for-node-add",
+];
 /// By the `ProtectHome=` and `PrivateTmp=` of the unit.
 const HIDDEN: [&str; 4] = ["/home", "/root", "/tmp", "/var/tmp"];
 /// The unit gives these itself.

@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
+use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -15,9 +16,10 @@ use crate::base::types::Code;
 use crate::front::command::args::Common;
 use crate::front::command::context::SYSTEM_DATA_DIR;
 use crate::front::command::exit::Failure;
+use crate::worker::shim::layout::Layout;
 
 /// Checks that this process can manage the units. Until the result is dropped, no other `install` or `uninstall` runs.
-pub fn lock(common: &Common) -> Result<File, Failure> {
+pub fn lock(common: &Common) -> Result<Lock, Failure> {
     if common.data_dir.as_ref().is_some_and(|dir| dir != Path::new(SYSTEM_DATA_DIR)) {
         return Err(Failure::usage(format!("the service keeps its data in {SYSTEM_DATA_DIR}"))
             .with_hint("leave out --data-dir and SKEP_DATA_DIR; to use another disk, mount it there"));
@@ -26,11 +28,30 @@ pub fn lock(common: &Common) -> Result<File, Failure> {
     if !Path::new("/run/systemd/system").is_dir() {
         return Err(refusal("this machine does not run systemd", "have its service manager start `skep run`"));
     }
-    lock_units()
+    Ok(Lock { _units: lock_units()?, _firewall: lock_firewall()? })
 }
 
-/// The lock of [`lock`], for root.
-pub fn lock_units() -> Result<File, Failure> {
+/// The locks of an `install` or an `uninstall`.
+pub struct Lock {
+    _units: File,
+    _firewall: Option<File>,
+}
+
+/// Waits until no other process changes skep's rules in the firewall. The shim does that at any time, so it must not make a
+/// command fail. The lock is on the shim's directory, because `skep cluster upgrade` holds one on the data directory while
+/// it runs `skep install`. Without that directory there is no shim, and nothing is locked.
+pub fn lock_firewall() -> Result<Option<File>, Failure> {
+    let path = Layout::of(Path::new(SYSTEM_DATA_DIR)).root;
+    let failed = |error: io::Error| Failure::internal(format!("cannot lock {}: {error}", path.display()));
+    let dir = match File::open(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        opened => opened.map_err(failed)?,
+    };
+    rustix::io::retry_on_intr(|| flock(&dir, FlockOperation::LockExclusive)).map_err(|errno| failed(errno.into()))?;
+    Ok(Some(dir))
+}
+
+fn lock_units() -> Result<File, Failure> {
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::refused(Code::PermissionDenied, "it needs root").with_hint("run the command with sudo"));
     }

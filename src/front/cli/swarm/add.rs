@@ -1,6 +1,6 @@
 //! `skep node add`: runs `skep install` on other machines through the system's `ssh`, whose configuration applies.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
@@ -10,19 +10,22 @@ use self::binary::{Binary, in_directory};
 use self::host::{Host, quote};
 use self::machine::{Access, Machine, PROBE};
 use super::tokens;
-use crate::base::types::Kind;
+use crate::base::sys::lookup;
+use crate::base::types::Role;
 use crate::base::types::api::{Filter, Write};
-use crate::base::types::object::{Object, Sensitive};
+use crate::base::types::object::{Node, Sensitive};
+use crate::base::types::workload::node_list;
 use crate::front::command::args::{RoleArg, WriteArgs};
 use crate::front::command::backup_jobs::{SHARE_DIRECTORY, local_directory};
 use crate::front::command::context::{CommandContext, SHARED_SOCKET, SYSTEM_DATA_DIR, unexpected};
 use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::nodes;
 use crate::front::command::output::warn;
-use crate::front::install::firewall::{Source, admit_command};
+use crate::front::command::{nodes, placement};
+use crate::front::install::firewall::{Source, admit_command, members};
 use crate::front::install::options::Flags;
 use crate::front::install::registries::RegistrySettings;
-use crate::front::install::{VERSION, admit_nodes, progress, refusal};
+use crate::front::install::{VERSION, paths, progress, refusal};
+use crate::manager::constraint::host as host_of_node;
 use crate::worker::image::SettingsDirs;
 
 pub(super) mod binary;
@@ -73,6 +76,7 @@ pub fn add_nodes(context: &mut CommandContext, args: &AddArgs) -> Ended {
         flags: install_flags(context, args)?,
         registries: registry_settings(context, args)?,
     };
+    let earlier = paths::nodes(&mut context.client)?;
     let (json, mut rows, mut failures) = (context.out.json, Vec::new(), Vec::new());
     for destination in &args.hosts {
         let failure = job.add(context, destination).err();
@@ -91,13 +95,19 @@ pub fn add_nodes(context: &mut CommandContext, args: &AddArgs) -> Ended {
             &format!("backups go to {directory}, and a node without that directory makes none; {SHARE_DIRECTORY}"),
         );
     }
+    let tested = if failures.len() < args.hosts.len() { conclude(context, args, &earlier) } else { Ok(()) };
+    if let Err(failure) = &tested
+        && !failures.is_empty()
+    {
+        warn(json, &format!("{}; {}", failure.message, failure.hint));
+    }
     if json {
         context.out.document(&rows.into())?;
         context.out.flush()?;
     }
     let names = failures.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
     match failures.pop() {
-        None => DONE,
+        None => tested.and(DONE),
         Some((_, failure)) if args.hosts.len() == 1 => Err(failure),
         Some((_, last)) => Err(Failure { attempted: "not added".to_owned(), message: names, ..last }
             .with_hint("remove the causes and repeat the command; it keeps the nodes that were added")),
@@ -182,7 +192,7 @@ impl Job<'_> {
         })?;
         let copied = self.binary.copy_to(&host)?;
         let (dir, version) = (&copied.dir, &copied.version);
-        let known = node_addresses(context);
+        let known = paths::nodes(&mut context.client).unwrap_or_default();
         let once = WriteArgs { change_id: None };
         let prepared = self.further_flags(&host, machine, dir, version, &known).and_then(|flags| {
             let (token, role) = (tokens::make(context)?, self.args.role.into());
@@ -205,7 +215,7 @@ impl Job<'_> {
         machine: Machine,
         dir: &str,
         version: &str,
-        nodes: &[Source],
+        nodes: &[Node],
     ) -> Result<String, Failure> {
         let mut flags = String::new();
         let has_settings = !self.registries.is_empty() && (!machine.is_node || self.args.names_registries());
@@ -223,9 +233,14 @@ impl Job<'_> {
             host.run(&format!("cat >{}/registries", quote(dir)), &self.registries.encode(), |_| {})?;
             flags.push_str(r#" --registry-settings "$dir/registries""#);
         }
-        if machine.has_firewall && !machine.is_node && !nodes.is_empty() && !self.args.names_firewall() {
-            flags.push_str(&format!(" --open-firewall {}", list(nodes)));
+        // Without a list to follow, the machine admits the present nodes for good.
+        if machine.has_firewall && !machine.is_node && !has_node_list(nodes) && !self.args.names_firewall() {
+            let sources = addresses(nodes.iter());
+            if !sources.is_empty() {
+                flags.push_str(&format!(" --open-firewall {}", list(&sources)));
+            }
         }
+        flags.push_str(" --for-node-add");
         Ok(flags)
     }
 }
@@ -245,33 +260,66 @@ fn install(host: &Host<'_>, access: Access, dir: &str, flags: &str, token: &Sens
     }
 }
 
-/// Those from which the nodes reach the managers. Without an answer there are none, and each node admits only its neighbours.
-fn node_addresses(context: &mut CommandContext) -> Vec<Source> {
-    let nodes = context.client.list(Kind::Node, &Filter::default(), false, context.timeout).unwrap_or_default();
-    let address = |object| if let Object::Node(node) = object { node.status.addr.parse::<IpAddr>().ok() } else { None };
-    nodes
-        .into_iter()
-        .filter_map(address)
-        .filter(|ip| !ip.is_loopback() && !ip.is_unspecified())
-        .map(Source::from)
-        .collect()
+/// Returns the addresses of the nodes. A host name is resolved here.
+fn addresses<'a>(nodes: impl Iterator<Item = &'a Node>) -> Vec<Source> {
+    let ips =
+        nodes.map(host_of_node).filter(|host| !host.is_empty()).flat_map(|host| lookup::host(host).unwrap_or_default());
+    ips.filter(|ip| !ip.is_loopback() && !ip.is_unspecified()).map(Source::from).collect()
 }
 
-/// In this machine's firewall, if it is the installed node that the command talks to.
-fn admit_new_nodes(context: &mut CommandContext, known: &[Source]) {
-    if !context.socket.starts_with(SYSTEM_DATA_DIR) && context.socket != Path::new(SHARED_SOCKET) {
+/// Whether every manager sends the list that the firewalls of the nodes follow.
+fn has_node_list(nodes: &[Node]) -> bool {
+    let is_current = |node: &Node| node.description.feature_level() >= Some(node_list::LEVEL);
+    nodes.len() < node_list::MAX_NODES && nodes.iter().filter(|node| node.role == Role::Manager).all(is_current)
+}
+
+/// Admits the new nodes in this machine's firewall, if it is the installed node that the command talks to and does not
+/// follow the swarm's list. The test of the paths names what stays closed elsewhere.
+fn admit_new_nodes(context: &mut CommandContext, earlier: &[Node]) {
+    let is_installed = context.socket.starts_with(SYSTEM_DATA_DIR) || context.socket == Path::new(SHARED_SOCKET);
+    if !is_installed || members::is_following() && has_node_list(earlier) {
         return;
     }
-    let (json, mut new) = (context.out.json, node_addresses(context));
+    let json = context.out.json;
+    let nodes = paths::nodes(&mut context.client).unwrap_or_default();
+    let known = addresses(earlier.iter());
+    let mut new = addresses(nodes.iter());
     new.retain(|address| !known.contains(address));
-    let command = admit_command(&list(&new));
-    match admit_nodes(&new, json) {
-        Ok(true) if known.len() > 1 => warn(json, &format!("on each earlier node with a firewall, run `{command}`")),
-        Ok(_) => {}
+    if new.is_empty() {
+        return;
+    }
+    match members::admit(&new) {
+        Ok(lines) => {
+            for line in lines {
+                progress(json, &line);
+            }
+        }
         Err(failure) => {
-            warn(json, &format!("cannot open this machine's firewall: {}; run `{command}`", failure.message))
+            let command = admit_command(&list(&new));
+            warn(json, &format!("cannot open this machine's firewall: {}; run `{command}`", failure.message));
         }
     }
+}
+
+/// Says what the new nodes mean for the swarm, and tests the paths between all nodes.
+fn conclude(context: &mut CommandContext, args: &AddArgs, earlier: &[Node]) -> Result<(), Failure> {
+    let json = context.out.json;
+    if Role::from(args.role) == Role::Manager
+        && let Ok(managers) = nodes::member_reports(context)
+    {
+        paths::warn_of_two_managers(managers.len(), json);
+    }
+    let mut joined = paths::nodes(&mut context.client).unwrap_or_default();
+    joined.retain(|node| earlier.iter().all(|known| known.id != node.id));
+    let joined = joined.iter().map(|node| node.id).collect();
+    let patience = if context.is_limited { context.timeout } else { paths::PATIENCE };
+    paths::test_all(&mut context.client, &joined, patience, json)?;
+    let services = context.client.services(&Filter::default(), false, context.timeout).unwrap_or_default();
+    for service in placement::on_one_node(&mut context.client, &services, false, context.timeout) {
+        let (text, remedy) = placement::rebalance_advice(&service);
+        warn(json, &format!("{text}; {remedy}"));
+    }
+    Ok(())
 }
 
 fn list(addresses: &[Source]) -> String {

@@ -1,7 +1,7 @@
 //! Opens the swarm's own ports in the machine's ufw or firewalld, and closes them again.
 //!
-//! A new node gets its rules unasked, and an existing one only on request. From then on they follow the node's flags. A rule that
-//! the operator has made is neither changed nor removed.
+//! A new node gets its rules unasked, and an existing one only on request. From then on they follow the node's flags and
+//! the swarm's list of nodes (`members`). A rule that the operator has made is neither changed nor removed.
 //!
 //! Published ports stay the operator's to open, so [`warn_of_closed_ports`] says what to type. Those of an entry node are opened only
 //! by `skep install --https`, which [`warn_of_closed_entry`] names.
@@ -31,6 +31,7 @@ use crate::node;
 use crate::worker::executor::container::protocol_name;
 use crate::worker::shim;
 
+pub mod members;
 mod program;
 mod rules;
 
@@ -40,8 +41,12 @@ pub struct Opened {
     firewall: Firewall,
     #[serde(default = "only_swarm")]
     pub purposes: BTreeSet<Purpose>,
-    /// Where the swarm's nodes are.
+    /// The node's private subnet, and the sources that the operator has named.
     sources: BTreeSet<Source>,
+    /// The addresses of the other nodes. `None` if the firewall does not follow the swarm's list, because an earlier release
+    /// has opened it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    members: Option<BTreeSet<Source>>,
     /// The ports of other programs in the range of task ports.
     spared: BTreeSet<u16>,
     wanted: BTreeSet<Rule>,
@@ -56,6 +61,10 @@ fn only_swarm() -> BTreeSet<Purpose> {
 impl Opened {
     pub fn is_closed(&self) -> bool {
         self.wanted.is_empty()
+    }
+
+    fn all_sources(&self) -> BTreeSet<Source> {
+        Source::merged(self.sources.iter().chain(self.members.iter().flatten()).copied())
     }
 
     /// Removes skep's rules. The next [`FirewallChange::follow`] adds them again.
@@ -73,38 +82,52 @@ pub struct FirewallChange {
 }
 
 impl FirewallChange {
-    /// Opens all that is closed of the `asked` rules, for the node's neighbours and `further` sources. `None` if no firewall is active.
+    /// Opens all that is closed of the `asked` rules, for the node's neighbours and `further` sources. With `follows`, the
+    /// firewall admits the swarm's nodes from now on. `None` if no firewall is active.
     pub fn open(
         before: Option<&Opened>,
         flags: &Flags,
         further: &[Source],
         asked: &BTreeSet<Purpose>,
+        follows: bool,
     ) -> Result<Option<Self>, Failure> {
         let own = own_addresses(flags);
         let Some((firewall, _)) = Firewall::active(link_of(&own).as_deref(), &own) else { return Ok(None) };
         let subnets = node::addresses().unwrap_or_default().into_iter().filter(|it| own.contains(&it.addr()));
-        let managers = flags.get("join").map(resolve).unwrap_or_default().into_iter().map(Source::from);
         let earlier = before.iter().flat_map(|it| &it.sources);
-        let sources = subnets.filter_map(Source::of_neighbours).chain(managers).chain(earlier.chain(further).copied());
+        let sources = Source::merged(subnets.filter_map(Source::of_neighbours).chain(earlier.chain(further).copied()));
+        let mut members = before.and_then(|it| it.members.clone());
+        if follows || members.is_some() {
+            // The manager of `--join` stands for the list until that arrives.
+            let mut known = members.unwrap_or_default();
+            let managers = flags.get("join").map(resolve).unwrap_or_default();
+            known.extend(Source::merged(managers.into_iter().map(Source::from)));
+            members = Some(members::current(&known));
+        }
         let mut spared = &rules::used_task_ports(flags) - &shim::assigned_ports(Path::new(SYSTEM_DATA_DIR));
         spared.extend(before.iter().flat_map(|it| &it.spared));
-        let sources = Source::merged(sources);
         let purposes = before.map_or_else(|| asked.clone(), |it| &it.purposes | asked);
-        let [wanted, renewed] = [&purposes, asked].map(|purposes| rules::wanted(purposes, flags, &sources, &spared));
+        let mut opened =
+            Opened { firewall, purposes, sources, members, spared, wanted: BTreeSet::new(), added: BTreeSet::new() };
+        opened.wanted = rules::wanted(&opened.purposes, flags, &opened.all_sources(), &opened.spared);
+        let renewed = rules::wanted(asked, flags, &opened.all_sources(), &opened.spared);
         // A rule for another purpose that the operator has deleted does not come back.
-        let settled = before.filter(|it| it.firewall == firewall).map(|it| &it.wanted - &renewed).unwrap_or_default();
-        let opened = Opened { firewall, purposes, sources, spared, wanted, added: BTreeSet::new() };
+        let same_firewall = before.filter(|it| it.firewall == opened.firewall);
+        let settled = same_firewall.map(|it| &it.wanted - &renewed).unwrap_or_default();
         Self::towards(before, opened, &settled).map(Some)
     }
 
-    /// Follows a change of the flags, or `further` sources. A rule that the operator has deleted does not come back.
+    /// Follows a change of the flags or of the swarm's nodes, or `further` sources. A rule that the operator has deleted does
+    /// not come back.
     pub fn follow(before: &Opened, flags: &Flags, further: &[Source]) -> Result<Option<Self>, Failure> {
         let sources = Source::merged(before.sources.iter().chain(further).copied());
-        let wanted = rules::wanted(&before.purposes, flags, &sources, &before.spared);
-        if wanted == before.wanted {
+        let mut opened = Opened { sources, members: before.members.as_ref().map(members::current), ..before.clone() };
+        opened.wanted = rules::wanted(&opened.purposes, flags, &opened.all_sources(), &opened.spared);
+        // An interrupted run may have added rules that are no longer wanted.
+        if opened.wanted == before.wanted && before.added.is_subset(&before.wanted) {
             return Ok(None);
         }
-        Self::towards(Some(before), Opened { sources, wanted, ..before.clone() }, &before.wanted).map(Some)
+        Self::towards(Some(before), opened, &before.wanted).map(Some)
     }
 
     fn towards(before: Option<&Opened>, mut opened: Opened, settled: &BTreeSet<Rule>) -> Result<Self, Failure> {
@@ -139,8 +162,11 @@ impl FirewallChange {
 
     /// What stays closed, and what to type.
     pub fn advice(&self) -> Vec<String> {
-        let (admit, allow) = (admit_command("ADDRESS"), self.opened.firewall.allow_command("80/tcp"));
-        let mut lines = vec![format!("for a node at any other address, run here: {admit}")];
+        let allow = self.opened.firewall.allow_command("80/tcp");
+        let mut lines = vec![match self.opened.members {
+            Some(_) => "the firewall admits each node that joins the swarm, for as long as it is a member".to_owned(),
+            None => format!("to admit each node of the swarm, run here: {}", as_root("skep install --open-firewall")),
+        }];
         if !self.opened.purposes.contains(&Purpose::Https) {
             lines.push(format!("for each published port, such as that of `-p 80:80`, run here: {allow}"));
             lines.push(format!("for HTTPS on an entry node, run here: {}", as_root("skep install --https")));
@@ -196,7 +222,7 @@ fn local_firewall(context: &CommandContext) -> Option<(Firewall, String)> {
 }
 
 /// Those at which other nodes reach this one, as the daemon will choose them.
-fn own_addresses(flags: &Flags) -> Vec<IpAddr> {
+pub(super) fn own_addresses(flags: &Flags) -> Vec<IpAddr> {
     let (local, first) = (advertise::interfaces(), node::first_advertised(Path::new(SYSTEM_DATA_DIR)));
     let mut named =
         [flags.get("advertise"), flags.get("listen"), first.as_deref()].into_iter().flatten().flat_map(resolve);
@@ -218,7 +244,7 @@ fn resolve(address: &str) -> Vec<IpAddr> {
 }
 
 /// `HOST:PORT`. The daemon says what is wrong with an address, and warns of a URL.
-fn complete(text: &str) -> String {
+pub(super) fn complete(text: &str) -> String {
     let bare = text.split_once("://").map_or(text, |(_, rest)| rest.trim_end_matches('/'));
     address::complete("", bare, Some(address::DEFAULT_PORT), false).unwrap_or_default()
 }

@@ -71,8 +71,7 @@ pub struct Source(IpNet);
 impl Source {
     /// The subnet of one of this machine's addresses, unless it is public. A hoster's other customers share a public one.
     pub(super) fn of_neighbours(own: IpNet) -> Option<Self> {
-        let is_private = NOT_PUBLIC.iter().flat_map(|it| it.parse::<IpNet>()).any(|it| it.contains(&own.trunc()));
-        (is_private && own.prefix_len() < own.max_prefix_len()).then(|| Self(own.trunc()))
+        (addresses::is_private(own) && own.prefix_len() < own.max_prefix_len()).then(|| Self(own.trunc()))
     }
 
     /// Without those that another contains, and those that name no other machine.
@@ -209,19 +208,6 @@ pub fn describe(rules: &BTreeSet<Rule>) -> impl Iterator<Item = String> + use<> 
 }
 
 const VXLAN_PORT: u16 = 4789;
-/// Private (RFC 1918, RFC 4193), shared (RFC 6598), and for documentation and tests (RFC 5737, RFC 2544, RFC 3849).
-const NOT_PUBLIC: [&str; 10] = [
-    "10.0.0.0/8",
-    "172.16.0.0/12",
-    "192.168.0.0/16",
-    "fc00::/7",
-    "100.64.0.0/10",
-    "192.0.2.0/24",
-    "198.51.100.0/24",
-    "203.0.113.0/24",
-    "198.18.0.0/15",
-    "2001:db8::/32",
-];
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -239,6 +225,9 @@ mod tests {
         let (all, nodes) = ("4242/tcp 4243/udp for everybody", "4789/udp 20000-29999/tcp 20000-29999/udp for");
         assert_eq!(check("", "10.0.0.7/24", &["10.0.0.1"], &[]), [all, &format!("{nodes} 10.0.0.0/24")]);
         assert_eq!(check("", "11.0.0.7/20", &[], &[]), [all]);
+        for documentation in ["198.51.100.7/24", "203.0.113.7/24", "198.18.0.7/15", "2001:db8::7/64"] {
+            assert_eq!(check("", documentation, &[], &[]), [all]);
+        }
         assert_eq!(check("", "11.0.0.7/20", &["11.0.0.1", "127.0.0.1"], &[]), [all, &format!("{nodes} 11.0.0.1")]);
         assert!("0.0.0.0/0".parse::<Source>().is_err() && "10.0.0.7/24".parse::<Source>().is_err());
     }

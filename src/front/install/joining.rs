@@ -1,0 +1,116 @@
+//! What `skep install` does and says about the node's place in the swarm, around the installation itself.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use super::firewall::{self, members};
+use super::options::Flags;
+use super::sudo::as_root;
+use super::{paths, progress};
+use crate::base::sys::lookup;
+use crate::base::sys::time::monotonic;
+use crate::base::types::api::{Answer, QueryKind, RaftState, StatusReport};
+use crate::base::types::workload::addresses::is_public;
+use crate::front::command::exit::Failure;
+use crate::front::command::output::warn;
+use crate::front::command::{address, advertise};
+use crate::transport::client::Client;
+
+/// Makes a new node listen on IPv6 if it needs that. The daemon's default is IPv4 alone.
+pub fn choose_listen(flags: &mut Flags, json: bool) {
+    let is_ipv6_only = advertise::is_ipv6_only();
+    if is_ipv6_only && flags.get("executor") != Some("none") {
+        warn(json, advertise::NO_WAY_OUT);
+    }
+    let names_ipv6 = ["join", "advertise"].iter().filter_map(|name| flags.get(name)).any(has_only_ipv6);
+    if !flags.has("listen") && (is_ipv6_only || names_ipv6) {
+        flags.set("listen", Some(&format!("[::]:{}", address::DEFAULT_PORT)));
+    }
+}
+
+fn has_only_ipv6(address: &str) -> bool {
+    let found = lookup::socket_addresses(&firewall::complete(address)).unwrap_or_default();
+    !found.is_empty() && found.iter().all(SocketAddr::is_ipv6)
+}
+
+/// Names the private link of a new node for which skep has chosen a public address.
+pub fn name_private_link(flags: &Flags, json: bool) {
+    if flags.has("advertise") || flags.get("listen").is_some_and(|listen| !listen.starts_with("[::]")) {
+        return;
+    }
+    let usable = advertise::without_local_links(advertise::interfaces(), None);
+    if let Some(note) = private_link_note(&firewall::own_addresses(flags), &usable) {
+        progress(json, &note);
+    }
+}
+
+fn private_link_note(chosen: &[IpAddr], usable: &[IpAddr]) -> Option<String> {
+    let public = chosen.iter().find(|ip| is_public(**ip))?;
+    let private = usable.iter().find(|ip| !is_public(**ip))?;
+    Some(format!(
+        "the swarm uses the public address {public}, and this machine also has the private address {private}; to keep \
+         the traffic between nodes on that network, run here: {}",
+        as_root(&format!("skep install --listen {private}"))
+    ))
+}
+
+/// Admits the earlier nodes in the firewall of a node that has just joined. The daemon would do that too, but a moment
+/// later and without a word to the operator.
+pub fn admit_earlier_nodes(status: &StatusReport, flags: &Flags, json: bool) {
+    if flags.get("executor") == Some("none") {
+        return;
+    }
+    let deadline = monotonic() + LIST_PATIENCE;
+    let has_list = || members::saved_list().is_some_and(|saved| saved.list.get(status.node_id).is_some());
+    while !has_list() && monotonic() < deadline {
+        std::thread::sleep(POLL);
+    }
+    match members::admit(&[]) {
+        Ok(lines) => {
+            for line in lines {
+                progress(json, &line);
+            }
+        }
+        Err(failure) => warn(json, &format!("cannot admit the other nodes in the firewall: {}", failure.message)),
+    }
+}
+
+/// Ends `skep install --join`. `client` talks to the node itself.
+pub fn test_paths(
+    client: Option<Client>,
+    status: &StatusReport,
+    flags: &Flags,
+    patience: Duration,
+    json: bool,
+) -> Result<(), Failure> {
+    match client {
+        Some(mut client) if status.role != RaftState::Worker => {
+            if let Ok(Answer::Members(managers)) = client.query(QueryKind::Members, true, LIST_PATIENCE) {
+                paths::warn_of_two_managers(managers.len(), json);
+            }
+            paths::test_all(&mut client, &BTreeSet::from([status.node_id]), patience, json)
+        }
+        _ if flags.get("executor") == Some("none") => Ok(()),
+        _ => paths::test_own(patience, json),
+    }
+}
+
+/// Managers of an earlier release send no list.
+const LIST_PATIENCE: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(50);
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_private_link_is_named_only_beside_a_public_address_that_was_chosen() {
+        let public: IpAddr = "198.18.7.1".parse().unwrap();
+        let private: IpAddr = "10.0.0.2".parse().unwrap();
+        assert!(private_link_note(&[public], &[private, public]).unwrap().ends_with("skep install --listen 10.0.0.2"));
+        assert_eq!(private_link_note(&[private], &[private, public]), None);
+        assert_eq!(private_link_note(&[public], &[public]), None);
+    }
+}

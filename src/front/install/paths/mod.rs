@@ -1,0 +1,171 @@
+//! The last step of a command that joins machines: it tests the paths between them, and fails if tasks could not talk.
+//!
+//! The firewalls of the earlier nodes follow the swarm's list within seconds, so a test that fails is repeated for a while.
+//! A manager has all nodes probe each other. A worker may ask no other node, and tests only the paths that begin at itself.
+//!
+//! Not here: the packets (`worker::network::paths::exchange`), and what the answers mean (`verdict`).
+
+mod verdict;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use self::verdict::Verdict;
+use super::firewall::members::saved_list;
+use super::progress;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::time::monotonic;
+use crate::base::types::NodeId;
+use crate::base::types::api::Filter;
+use crate::base::types::object::{Kind, Node, Object};
+use crate::base::types::workload::node_list::{self, ListedNode, NodeList};
+use crate::base::types::workload::tunnel::{Encryption, TunnelSettings};
+use crate::front::command::exit::Failure;
+use crate::front::command::output::warn;
+use crate::manager::dispatcher;
+use crate::transport::client::Client;
+use crate::worker::network::paths::exchange::{PathReport, PathTest};
+
+/// For how long a test is repeated, unless `--timeout` is given. It allows for ufw on a slow machine.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Lists the swarm's nodes.
+pub fn nodes(client: &mut Client) -> Result<Vec<Node>, Failure> {
+    let as_node = |object| if let Object::Node(node) = object { Some(*node) } else { None };
+    let nodes = client.list_as(Kind::Node, &Filter::default(), false, READ_TIMEOUT, as_node)?;
+    Ok(nodes.into_iter().flatten().collect())
+}
+
+/// Has all nodes probe each other. `client` talks to a manager, and `joined` are the nodes that have just joined.
+pub fn test_all(client: &mut Client, joined: &BTreeSet<NodeId>, patience: Duration, json: bool) -> Result<(), Failure> {
+    if client.hello().feature_level < node_list::LEVEL {
+        warn(json, "the paths between the nodes were not tested, because this manager's skep is too old");
+        return Ok(());
+    }
+    let began = monotonic();
+    let round = || {
+        let mut nodes = nodes(client)?;
+        // Of a large swarm, the new nodes and some others take part.
+        nodes.sort_by_key(|node| !joined.contains(&node.id));
+        let whole = dispatcher::node_list::of(nodes.iter(), encryption(client)?);
+        let list = participants(&whole);
+        let is_current = |node: &&Node| node.description.feature_level() >= Some(node_list::LEVEL);
+        let senders = nodes.iter().filter(is_current).map(|node| node.id).filter(|id| list.get(*id).is_some());
+        let test = PathTest { tag: OsEntropy.next_u64(), senders: senders.collect(), list };
+        let reports = ask(client, &test)?;
+        // A node reports itself and connects to its manager a moment after it has joined.
+        let is_late = |id: &NodeId| !whole.get(*id).is_some_and(|node| node.is_ready);
+        let is_early = monotonic().since(began) < CONNECT_PATIENCE;
+        let lacks_reports = test.list.nodes.len() > 1 && reports.len() < test.senders.len();
+        let is_incomplete = is_early && (joined.iter().any(is_late) || lacks_reports);
+        Ok(Round { verdict: Verdict::of(&whole, &test.list, &reports), whole, is_incomplete })
+    };
+    let last = repeat(round, patience, json)?;
+    if let Some(untested) = last.verdict.untested() {
+        warn(json, &untested);
+    }
+    conclude(&last, json)
+}
+
+/// Probes the other nodes from this machine, which is a worker.
+pub fn test_own(patience: Duration, json: bool) -> Result<(), Failure> {
+    let Some(mut saved) = saved_list() else {
+        warn(json, "the paths to the other nodes were not tested, because no manager has sent a list of them");
+        return Ok(());
+    };
+    let round = || {
+        if let Some(newer) = saved_list() {
+            saved = newer;
+        }
+        let own = saved.own;
+        let mut whole = saved.list.clone();
+        whole.nodes.sort_by_key(|node| node.id != own);
+        let test = PathTest { tag: OsEntropy.next_u64(), senders: BTreeSet::new(), list: participants(&whole) };
+        let reports = BTreeMap::from([(own, test.run(own))]);
+        Ok(Round { verdict: Verdict::of(&whole, &test.list, &reports), whole, is_incomplete: false })
+    };
+    let last = repeat(round, patience, json)?;
+    conclude(&last, json)
+}
+
+/// Warns if the swarm has exactly two managers.
+pub fn warn_of_two_managers(managers: usize, json: bool) {
+    if managers == 2 {
+        let warning = "two managers are less available than one: losing either of them stops the swarm; add a third \
+                       with `skep node add --role manager USER@HOST`, or make one a worker with `skep node demote NODE`";
+        warn(json, warning);
+    }
+}
+
+/// The result of one test.
+struct Round {
+    /// All nodes, also those that took no part.
+    whole: NodeList,
+    verdict: Verdict,
+    /// A node that will soon be able to take part could not yet.
+    is_incomplete: bool,
+}
+
+fn repeat(mut round: impl FnMut() -> Result<Round, Failure>, patience: Duration, json: bool) -> Result<Round, Failure> {
+    let deadline = monotonic() + patience;
+    let mut has_told = false;
+    loop {
+        let last = round().map_err(|failure| {
+            failure.while_attempting(|| "the machines have joined, but their paths cannot be tested".to_owned())
+        })?;
+        if !last.is_incomplete && !last.verdict.has_faults() || monotonic() >= deadline {
+            return Ok(last);
+        }
+        if last.verdict.has_faults() && !has_told {
+            progress(json, "waiting until the firewalls of all nodes admit each other");
+            has_told = true;
+        }
+        std::thread::sleep(PAUSE);
+    }
+}
+
+fn conclude(last: &Round, json: bool) -> Result<(), Failure> {
+    if let Some((warning, remedy)) = last.whole.plain_public_traffic() {
+        warn(json, &format!("{warning}; {remedy}"));
+    }
+    if let Some(failure) = last.verdict.failure() {
+        return Err(failure);
+    }
+    if let Some(summary) = last.verdict.summary() {
+        progress(json, &summary);
+    }
+    Ok(())
+}
+
+/// Returns the first nodes that are ready and run tasks.
+fn participants(whole: &NodeList) -> NodeList {
+    let takes_part = |node: &&ListedNode| node.is_ready && node.task_ports.is_some();
+    let nodes = whole.nodes.iter().filter(takes_part).take(MAX_PARTICIPANTS).cloned().collect();
+    NodeList { nodes, is_encrypted: whole.is_encrypted }
+}
+
+fn encryption(client: &mut Client) -> Result<Encryption, Failure> {
+    for object in client.list(Kind::Cluster, &Filter::default(), false, READ_TIMEOUT)? {
+        if let Object::Cluster(cluster) = object {
+            return Ok(TunnelSettings::of(&cluster).encryption);
+        }
+    }
+    Ok(Encryption::Off)
+}
+
+/// Returns the reports of the nodes that have answered.
+fn ask(client: &Client, test: &PathTest) -> Result<BTreeMap<NodeId, PathReport>, Failure> {
+    if test.list.nodes.len() < 2 {
+        return Ok(BTreeMap::new());
+    }
+    let json = serde_json::to_string(test).map_err(|error| Failure::internal(error.to_string()))?;
+    let answers = client.dialer().test_paths(test.senders.iter().copied().collect(), json, ANSWER_PATIENCE);
+    Ok(answers.into_iter().filter_map(|(node, answer)| Some((node, answer.ok()?))).collect())
+}
+
+/// All of them must be asked at the same time, and each may cost a login over ssh.
+const MAX_PARTICIPANTS: usize = 32;
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+const ANSWER_PATIENCE: Duration = Duration::from_secs(25);
+const CONNECT_PATIENCE: Duration = Duration::from_secs(15);
+const PAUSE: Duration = Duration::from_millis(500);
