@@ -12,6 +12,7 @@ mod checks;
 pub mod facts;
 mod https;
 mod kernel;
+mod placement;
 mod runtimes;
 
 pub use checks::{Finding, Severity, examine};

@@ -12,12 +12,15 @@ use crate::base::types::object::{Node, NodeState};
 use crate::base::types::workload::addresses::AddressCheck;
 use crate::base::types::workload::tunnel::{Encryption, TunnelSettings};
 use crate::base::types::{Kind, Object};
+use crate::front::command::advertise;
 use crate::manager::allocator::links;
 use crate::manager::constraint::{host, host_of};
+use crate::manager::dispatcher::node_list;
 use crate::manager::encryption;
 use crate::node::PortNotes;
 use crate::transport::client::Client;
 use crate::worker::network::driver::NetworksClient;
+use crate::worker::network::node_list::SavedList;
 use crate::worker::network::paths::{self, Paths, Swarm};
 use crate::worker::network::sandbox::passage::{self, ClosedChain};
 use crate::worker::network::state::TunnelStatus;
@@ -33,6 +36,11 @@ pub struct AddressFacts {
     pub firewall_error: Option<String>,
     /// A message for each network whose subnet contains a node's address.
     pub subnet_conflicts: Vec<String>,
+    /// A message for each other network whose subnet overlaps a node's route.
+    pub hidden_routes: Vec<String>,
+    /// The warning and its remedy, if tasks talk without encryption between public addresses.
+    pub plain_public_traffic: Option<(String, &'static str)>,
+    pub is_ipv6_only: bool,
     /// The nodes whose advertised address was rejected, as (host name, advertised address, address in use).
     pub refused: Vec<(String, String, String)>,
     /// From this node's shim, if it has a tunnel.
@@ -53,6 +61,7 @@ impl AddressFacts {
         let mut facts = Self {
             absent_ips: notes.absent_ips(),
             notes,
+            is_ipv6_only: advertise::is_ipv6_only(),
             firewall_error: firewall::error(&Layout::of(dir).network()),
             tunnel: shim.has_tunnel().then(|| shim.tunnel_status().map_err(|error| describe(&error))),
             ..Self::default()
@@ -62,7 +71,13 @@ impl AddressFacts {
         let nodes = client.list(Kind::Node, &Filter::default(), true, timeout).unwrap_or_default();
         let nodes: Vec<Node> = nodes.into_iter().filter_map(as_node).collect();
         let networks = client.networks(&Filter::default(), true, timeout).unwrap_or_default();
-        facts.subnet_conflicts = networks.iter().filter_map(|network| links::conflict(network, nodes.iter())).collect();
+        let routes = links::routes(nodes.iter());
+        for network in &networks {
+            match links::conflict(network, nodes.iter()) {
+                Some(conflict) => facts.subnet_conflicts.push(conflict),
+                None => facts.hidden_routes.extend(links::hidden_route(network, &routes)),
+            }
+        }
         let own = client.hello().node_id;
         facts.tunnel_faults = encryption::faults(nodes.iter(), |one, other| one != own && other != own);
         let is_on =
@@ -75,6 +90,8 @@ impl AddressFacts {
                 let hint = "until it can, its published ports reach no other node".to_owned();
                 Some((format!("node {name} cannot encrypt traffic: {why}"), hint))
             }));
+        } else {
+            facts.plain_public_traffic = node_list::of(nodes.iter(), Encryption::Off).plain_public_traffic();
         }
         for node in nodes.iter().filter(|node| node.id != own && node.status.state == NodeState::Ready) {
             facts.nodes.insert(host(node).to_owned(), None);
@@ -87,7 +104,8 @@ impl AddressFacts {
         facts
     }
 
-    /// Sends packets to the other nodes. A worker knows its manager, and the nodes that it shares traffic with.
+    /// Sends packets to the other nodes. A worker that is not installed knows only its manager, and the nodes that it shares
+    /// traffic with.
     pub fn with_paths(mut self, dir: &Path, manager: Option<&ManagerFacts>, worker: Option<&StatusReport>) -> Self {
         let own = manager.and_then(|it| it.status.as_ref()).map(|status| status.node_id);
         let members = manager.iter().flat_map(|it| &it.members).filter(|it| Some(it.node_id) != own).map(|it| &it.addr);
@@ -97,7 +115,12 @@ impl AddressFacts {
         }
         self.nodes.remove("");
         let (layout, tunnel) = (Layout::of(dir), self.tunnel.as_ref().and_then(|status| status.as_ref().ok()));
+        let task_ports = listed_task_ports(&layout);
+        for host in task_ports.keys() {
+            self.nodes.entry(host.clone()).or_default();
+        }
         self.paths = paths::test(&Swarm {
+            task_ports,
             state: NetworksClient::new(layout.network()).saved_state(),
             nodes: self.nodes.clone(),
             backends: proxy::saved_tcp_backends(&layout.routes()),
@@ -108,4 +131,19 @@ impl AddressFacts {
         }
         self
     }
+}
+
+/// Returns the last task port of each other node that is ready, by the list of an installed node that runs tasks.
+fn listed_task_ports(layout: &Layout) -> BTreeMap<String, u16> {
+    let mut ports = BTreeMap::new();
+    let Some(SavedList { own, list }) = SavedList::load(&layout.network()) else { return ports };
+    if list.is_encrypted {
+        return ports;
+    }
+    for node in list.nodes {
+        if let Some(range) = node.task_ports.filter(|_| node.id != own && node.is_ready) {
+            ports.insert(node.host, *range.end());
+        }
+    }
+    ports
 }

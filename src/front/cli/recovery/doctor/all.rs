@@ -27,6 +27,7 @@ struct Report {
 /// What the manager that was asked knows of the way to a node.
 #[derive(Clone, Copy, Debug, Default)]
 struct Way {
+    has_never_connected: bool,
     is_down: bool,
     is_worker: bool,
     has_executors: bool,
@@ -50,13 +51,14 @@ pub fn run(context: &mut CommandContext) -> Ended {
     nodes.sort_by_key(|node| (Some(node.id) != status.leader, node.id != status.node_id));
     let has_old_manager = nodes.iter().any(|node| node.role == Role::Manager && is_old(node));
     let way = |node: &Node| Way {
+        has_never_connected: node.has_never_connected(),
         is_down: node.status.state == NodeState::Down,
         is_worker: node.role == Role::Worker,
         has_executors: node.description.instance().is_some(),
         has_leader: status.leader.is_some(),
         has_old_manager,
     };
-    let asked = Vec::from_iter(nodes.iter().filter(|node| !is_old(node)).map(|node| node.id));
+    let asked = nodes.iter().filter(|node| !is_old(node) && !node.has_never_connected()).map(|node| node.id).collect();
     let mut answers = client.dialer().doctor::<Vec<Finding>>(asked, PATIENCE, context.is_limited.then_some(timeout));
     if let Some(Err(denial)) = answers.get(&status.node_id)
         && denial.code == Code::PermissionDenied
@@ -103,8 +105,13 @@ fn name(node: &Node, all: &[Node]) -> String {
 /// Why there is no answer. `error` is `None` for a node that is too old to be asked.
 fn silence(way: Way, error: Option<Status>) -> Finding {
     const THERE: &str = "run `skep doctor` on that machine";
-    let Way { is_down, is_worker, has_executors, has_leader, has_old_manager } = way;
+    let Way { has_never_connected, is_down, is_worker, has_executors, has_leader, has_old_manager } = way;
     let (severity, text, hint) = match error {
+        _ if has_never_connected => (
+            Severity::Warn,
+            "not asked: it has begun to join, and has never connected".to_owned(),
+            "approve it or repeat its join, or remove it with `skep node rm --force NODE`".to_owned(),
+        ),
         _ if is_down => (
             Severity::Fail,
             "the node is down".to_owned(),

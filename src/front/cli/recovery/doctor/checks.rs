@@ -15,6 +15,7 @@ mod disk;
 mod https;
 mod kernel;
 mod paths;
+mod placement;
 mod ports;
 mod raft;
 mod tunnel;
@@ -77,7 +78,7 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in output order.
-const CHECKS: [(&str, Scope, Check); 44] = [
+const CHECKS: [(&str, Scope, Check); 45] = [
     ("daemon", Scope::Node, daemon::daemon),
     ("stopped", Scope::Node, daemon::stopped),
     ("version", Scope::Node, daemon::version),
@@ -104,6 +105,7 @@ const CHECKS: [(&str, Scope, Check); 44] = [
     ("task-ports", Scope::Node, ports::task_ports),
     ("subnets", Scope::Swarm, ports::subnets),
     ("addresses", Scope::Swarm, ports::node_addresses),
+    ("placement", Scope::Swarm, placement::services),
     ("voters", Scope::Swarm, raft::voters),
     ("quorum", Scope::Swarm, raft::quorum),
     ("members", Scope::Swarm, raft::members),

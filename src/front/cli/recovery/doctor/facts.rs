@@ -10,6 +10,7 @@ use super::addresses::AddressFacts;
 use super::backups::BackupFacts;
 use super::https::HttpsFacts;
 use super::kernel::KernelFacts;
+use super::placement::PlacementFacts;
 use super::runtimes::{self, Flaw};
 use crate::base::pki::{self, Identity};
 use crate::base::sys::files::RealDisk;
@@ -55,6 +56,7 @@ pub struct Facts {
     pub https: HttpsFacts,
     pub backups: BackupFacts,
     pub kernel: KernelFacts,
+    pub placement: PlacementFacts,
     /// `None` unless a manager answers that knows alerts.
     pub alerts: Option<Judgement>,
 }
@@ -214,6 +216,7 @@ pub fn collect(common: &Common) -> Result<Facts, Failure> {
         backups: BackupFacts::collect(&dir.path, running.then_some(socket.as_path()), common.timeout),
         alerts: manager.as_deref().ok().and_then(|manager| super::alerts::collect(&socket, manager, common.timeout)),
         kernel: KernelFacts::collect(&dir.path),
+        placement: PlacementFacts::collect(pid, running.then_some(socket.as_path()), common.timeout),
         socket,
         token: token(pid),
         process: pid.and_then(process),

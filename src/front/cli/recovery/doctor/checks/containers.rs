@@ -11,6 +11,10 @@ pub(super) fn engine(facts: &Facts) -> Vec<Found> {
             ok("this node runs no containers; for them, start its Docker or Podman, or give it `--containers builtin`")
         }
         None if !machine.lacks_engine => Vec::new(),
+        None if !machine.has_runtime && facts.placement.expects_containers => warn(
+            "this node runs no containers, because it has neither crun nor runc, and no Docker or Podman",
+            "`skep install --install-packages` adds crun; for a node without containers, give it `--containers none`",
+        ),
         None if !machine.has_runtime => {
             ok("this node runs no containers; for them, install crun or runc, and restart skep")
         }

@@ -1,6 +1,7 @@
 //! The checks that rest on packets: the paths to the other nodes, and the way out of containers.
 
 use super::{Facts, Found, fail, ok, warn};
+use crate::front::command::advertise::NO_WAY_OUT;
 use crate::worker::executor::choice::BUILTIN;
 use crate::worker::network::paths::{Echo, Forwarding, NodePath, Reply};
 
@@ -95,7 +96,7 @@ fn task_port(NodePath { host, task_port, spare_port, .. }: &NodePath) -> Vec<Fou
 fn open(port: &str) -> String {
     let for_ufw = port.replace('-', ":");
     format!(
-        "open it to the other nodes there, as with `ufw allow from NODE to any port {}` or `firewall-cmd --add-port={port}` \
+        "run `skep install --open-firewall` there, which opens all of the swarm's ports to its nodes; or open this one, as with `ufw allow from NODE to any port {}` or `firewall-cmd --add-port={port}` \
          (again with --permanent)",
         for_ufw.replace('/', " proto ")
     )
@@ -110,6 +111,9 @@ pub(super) fn forwarding(facts: &Facts) -> Vec<Found> {
             chains
                 .flat_map(|it| warn(format!("{it} will drop the forwarded packets of containers"), it.remedy()))
                 .collect()
+        }
+        Some(Forwarding::Works(_)) if facts.addresses.is_ipv6_only => {
+            warn(NO_WAY_OUT, "give the machine an IPv4 address or a CLAT, if its containers need the outside")
         }
         Some(Forwarding::Works(Some(node))) => ok(format!("a packet from a container's link reaches node {node}")),
         Some(Forwarding::Works(None)) => ok("this host forwards a packet from a container's link"),

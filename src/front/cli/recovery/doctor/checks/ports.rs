@@ -37,7 +37,13 @@ pub(super) fn task_ports(facts: &Facts) -> Vec<Found> {
 pub(super) fn subnets(facts: &Facts) -> Vec<Found> {
     let hint = "published ports fail through such a node; remove the network and create it again without --subnet or with \
          another, and see `skep cluster update --default-addr-pool`";
-    facts.addresses.subnet_conflicts.iter().flat_map(|conflict| warn(conflict, hint)).collect()
+    let mut found: Vec<Found> = facts.addresses.subnet_conflicts.iter().flat_map(|it| warn(it, hint)).collect();
+    let hint = "choose a pool that no route covers with `skep cluster update --default-addr-pool`; then remove the \
+                network, and create it again";
+    for overlap in &facts.addresses.hidden_routes {
+        found.extend(warn(overlap, hint));
+    }
+    found
 }
 
 pub(super) fn node_addresses(facts: &Facts) -> Vec<Found> {
@@ -47,7 +53,8 @@ pub(super) fn node_addresses(facts: &Facts) -> Vec<Found> {
             "correct --listen or --advertise on that node",
         )
     });
-    found.collect()
+    let plain = facts.addresses.plain_public_traffic.iter().flat_map(|(text, hint)| warn(text, *hint));
+    found.chain(plain).collect()
 }
 
 /// Whether the node is running. The port settings that the node saved on disk (`PortNotes`) are current only then.

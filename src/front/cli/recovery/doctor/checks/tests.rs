@@ -123,6 +123,7 @@ fn healthy() -> Facts {
     };
     Facts {
         now_ms: NOW,
+        placement: Default::default(),
         version: "1.0".to_owned(),
         socket: PathBuf::from("/d/skep.sock"),
         manager: Ok(Box::new(ManagerFacts { diagnosis, status: Some(status), members: (1..=3).map(member).collect() })),
@@ -596,6 +597,23 @@ fn an_installed_node_is_advised_the_commands_of_an_installation() {
         };
         check(cut_off, "state", Severity::Fail, &[peer]);
     }
+}
+
+#[test]
+fn a_missing_runtime_is_a_warning_and_a_failure_once_a_service_waits_for_it() {
+    let without_runtime = |facts: &mut Facts| {
+        facts.dir.containers.lacks_engine = true;
+        facts.placement.expects_containers = true;
+    };
+    check(without_runtime, "engine", Severity::Warn, &["neither crun nor runc", "--install-packages"]);
+    let waiting = |facts: &mut Facts| facts.placement.without_runtime = vec!["web".to_owned()];
+    check(waiting, "placement", Severity::Fail, &["cannot start: web", "--install-packages"]);
+}
+
+#[test]
+fn replicas_on_one_node_are_named_with_the_command_that_spreads_them() {
+    let stacked = |facts: &mut Facts| facts.placement.on_one_node = vec!["web".to_owned()];
+    check(stacked, "placement", Severity::Warn, &["`skep service rebalance web`"]);
 }
 
 #[test]
