@@ -1,6 +1,7 @@
 //! `skep install`, `uninstall` and `node add` with real ssh and real firewalls. A script stands in for systemd, whose own part
 //! `guests` checks.
 
+mod joining;
 mod upgrade;
 
 use crate::command::Ended;
@@ -9,7 +10,10 @@ use crate::needs;
 
 /// A host whose `/usr` and `/var/lib` are copies too, without an engine. Root's home is `/run/root`.
 pub fn machine(lan: &Lan, name: &str) -> Host {
-    let host = lan.host(name);
+    as_machine(lan.host(name))
+}
+
+fn as_machine(host: Host) -> Host {
     host.sh("for dir in /usr /var/lib; do
             mkdir -p /run/.$dir/upper /run/.$dir/work
             mount -t overlay -o lowerdir=$dir,upperdir=/run/.$dir/upper,workdir=/run/.$dir/work overlay $dir
