@@ -15,7 +15,7 @@ use crate::base::types::{ChangeId, Code, Kind, ObjectId, Status};
 use crate::front::stack::{Dialect, Files, Input, Project, Source, Warnings};
 use crate::manager::control::workload::decide;
 use crate::manager::records;
-use crate::manager::users::fields::reaches_node;
+use crate::manager::users::fields::{check_data, check_network, reaches_node};
 use crate::transport::net::requests::Step;
 
 /// Keys of the service `web`, and how the refusal goes on after `may not add`.
@@ -467,4 +467,56 @@ fn an_image_is_the_stacks_own_or_public_or_one_that_an_admin_has_given_it() {
     swarm.deployer(update(&web("hub.test/shop/web:2").0)).unwrap();
     swarm.only_admin(update(&web("hub.test/bank/db").0), "it would be pulled with the login");
     swarm.deployer(update(&web("postgres:16").0)).unwrap();
+}
+
+#[test]
+fn a_deployer_takes_no_name_that_a_guest_of_its_network_may_use() {
+    let mut swarm = Swarm::new();
+    let attach = |swarm: &Swarm, mut spec: Spec, network: &str, alias: &str| {
+        let target = swarm.0.state().by_name(Kind::Network, network).unwrap().object.id();
+        let aliases = vec![alias.to_owned()];
+        spec.0.task.networks.push(NetworkAttachmentConfig { target, aliases, ..NetworkAttachmentConfig::default() });
+        spec
+    };
+    swarm.deployer(create(&swarm.web("networks: {default: {aliases: [old.example.com]}}"))).unwrap();
+    swarm.admin(create(&attach(&swarm, of_stack("bank_db", "bank"), "bank_default", "db").0));
+    let guest = attach(&swarm, of_stack("bank_api", "bank"), "bank_default", "api");
+    swarm.admin(create(&attach(&swarm, guest, "shop_default", "api").0));
+
+    let new = |swarm: &Swarm, alias: &str| attach(swarm, of_stack("shop_new", "shop"), "shop_default", alias);
+    for alias in ["db", "DB", "api", "bank_db", "bank_later", "smtp.example.com"] {
+        swarm.refused(create(&new(&swarm, alias).0), &format!("the name {alias} on the network shop_default"));
+    }
+    for hostname in ["db", "{{.Service.Labels.name}}"] {
+        let spec = new(&swarm, "new").container(|it| it.hostname = hostname.to_owned());
+        swarm.refused(create(&spec.0), "another stack has joined the network");
+    }
+    swarm.deployer(create(&new(&swarm, "cache").0)).unwrap();
+    swarm.deployer(remove("shop_new")).unwrap();
+    swarm.deployer(update(&swarm.web("networks: {default: {aliases: [old.example.com]}}, init: true"))).unwrap();
+}
+
+#[test]
+fn a_version_follows_its_original_when_another_stack_has_come_to_share_its_prefix() {
+    let mut swarm = Swarm::new();
+    swarm.admin(data(Kind::Secret, annotations("shop_db_password", "shop")));
+    swarm.deployer(version("shop_db_password", "shop", "shop_db_password.v2")).unwrap();
+    for name in ["shop_db_key", "shop_db_key.v2"] {
+        swarm.refused(version("shop_db_password", "shop", name), "the names of another stack begin like that");
+    }
+}
+
+#[test]
+fn only_a_mounted_file_may_have_the_start_of_a_long_stacks_name() {
+    let state = Swarm::new().0.state();
+    let stack = "customer-portal-frontend-staging";
+    let user = User::for_test("ci", UserRole::Deployer, &[stack]);
+    let is_free = |kind, name: &str| {
+        let name = format!("customer-portal-frontend_{name}");
+        check_data(&state, &user, kind, None, &annotations(&name, stack)).is_ok()
+    };
+    assert!(is_free(Kind::Secret, "app.conf-0123456789ab"));
+    assert!(!is_free(Kind::Secret, "password") && !is_free(Kind::Config, "app.conf-0123456789ab"));
+    let annotations = annotations("customer-portal-frontend_default", stack);
+    assert!(check_network(&state, &user, &NetworkSpec { annotations, ..NetworkSpec::default() }).is_err());
 }

@@ -17,8 +17,9 @@ use crate::manager::users::fields;
 impl Scope {
     pub fn check_write(&self, state: &State, write: &Write) -> Result<(), Status> {
         let own = |kind, reference: &str| self.resolve(state, (kind, reference), |it| self.owns(it.labels()));
-        let check_data =
-            |kind, old: Option<&Annotations>, new: &Annotations| fields::check_data(state, &self.user, kind, old, new);
+        let check_data = |kind, old: Option<&Annotations>, new: &Annotations| {
+            fields::check_data(state, &self.user, kind, old, new).map_err(Status::from)
+        };
         match write {
             Write::CreateConfig { name, labels, .. } => check_data(Kind::Config, None, &annotations(name, labels)),
             Write::CreateSecret { name, labels, .. } => check_data(Kind::Secret, None, &annotations(name, labels)),
@@ -59,19 +60,25 @@ impl Scope {
             WorkloadWrite::RollbackService { service } | WorkloadWrite::RollbackVersion { service, .. } => self
                 .with_service(state, service, |old| {
                     let mut previous = old.previous_spec.iter();
-                    previous.try_for_each(|spec| fields::check_service(state, user, Some(&old.spec), spec))
+                    previous.try_for_each(|spec| {
+                        fields::check_service(state, user, Some(&old.spec), spec).map_err(Status::from)
+                    })
                 }),
             WorkloadWrite::ScaleService { service, .. } | WorkloadWrite::RebalanceService { service, .. } => {
                 self.with_service(state, service, |_| Ok(()))
             }
-            WorkloadWrite::RemoveService { service, .. } => {
-                self.with_service(state, service, |old| fields::check_removal(state, user, &old.spec))
-            }
+            WorkloadWrite::RemoveService { service, .. } => self.with_service(state, service, |old| {
+                fields::check_removal(state, user, &old.spec).map_err(Status::from)
+            }),
             WorkloadWrite::OneOff { service, .. } => self.with_service(state, service, |it| self.check_exec(&it.spec)),
             WorkloadWrite::Deploy { stack, step } => self.check_lease(state, stack, step),
-            WorkloadWrite::CreateSecret(spec) => fields::check_data(state, user, Kind::Secret, None, &spec.annotations),
-            WorkloadWrite::CreateConfig(spec) => fields::check_data(state, user, Kind::Config, None, &spec.annotations),
-            WorkloadWrite::CreateNetwork(spec) => fields::check_network(state, user, spec),
+            WorkloadWrite::CreateSecret(spec) => {
+                fields::check_data(state, user, Kind::Secret, None, &spec.annotations).map_err(Status::from)
+            }
+            WorkloadWrite::CreateConfig(spec) => {
+                fields::check_data(state, user, Kind::Config, None, &spec.annotations).map_err(Status::from)
+            }
+            WorkloadWrite::CreateNetwork(spec) => fields::check_network(state, user, spec).map_err(Status::from),
             WorkloadWrite::RemoveNetwork { network } => match find_network(state, network) {
                 Ok(found) if !self.owns(&found.spec.annotations.labels) => Err(self.outside(Kind::Network, network)),
                 Ok(_) | Err(_) => Ok(()),
@@ -101,7 +108,10 @@ impl Scope {
             return Ok(());
         }
         let is_of_stack = |it: &&Service| it.spec.annotations.labels.get(STACK_LABEL).is_some_and(|own| own == stack);
-        state.services().filter(is_of_stack).try_for_each(|it| fields::check_removal(state, &self.user, &it.spec))
+        state
+            .services()
+            .filter(is_of_stack)
+            .try_for_each(|it| fields::check_removal(state, &self.user, &it.spec).map_err(Status::from))
     }
 
     /// Bounds the spec first: this runs on the `net` thread, and each mount may be compared with all claims.
@@ -111,7 +121,7 @@ impl Scope {
         if mounts(new) > MAX_MOUNTS.max(old.map_or(0, mounts)) {
             return Err(self.for_admins(format_args!("volumes: a service with more than {MAX_MOUNTS} mounts")));
         }
-        fields::check_service(state, &self.user, old, new)
+        fields::check_service(state, &self.user, old, new).map_err(Status::from)
     }
 
     /// Refuses a service that is not the user's, and runs `check` on one that is.

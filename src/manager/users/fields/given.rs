@@ -4,6 +4,7 @@
 
 use std::fmt::Debug;
 
+use super::names::Guests;
 use super::{Inventory, labels, stack_of, volumes};
 use crate::base::types::labels::VOLUMES;
 use crate::base::types::object::*;
@@ -99,6 +100,8 @@ struct Walk<'a> {
     service: &'a Annotations,
     stack: &'a str,
     shares_network: bool,
+    /// Those of each of the stack's own networks that has any.
+    guests: Vec<Guests>,
     /// A template in a given field may read the service's labels.
     reads_labels: bool,
     given: Vec<Given>,
@@ -107,7 +110,15 @@ struct Walk<'a> {
 impl<'a> Walk<'a> {
     fn new(swarm: &'a dyn Inventory, service: &'a Annotations) -> Self {
         let stack = stack_of(&service.labels).unwrap_or_default();
-        Self { swarm, service, stack, shares_network: false, reads_labels: false, given: Vec::new() }
+        Self {
+            swarm,
+            service,
+            stack,
+            shares_network: false,
+            guests: Vec::new(),
+            reads_labels: false,
+            given: Vec::new(),
+        }
     }
 
     fn service_labels(&mut self) {
@@ -144,6 +155,12 @@ impl<'a> Walk<'a> {
             self.shares_network = true;
             let given = Given::new("networks", format!("the network {name}")).with((target, aliases));
             self.given.push(given.because("it is not the stack's own, and aliases count there"));
+        } else if let Some(guests) = Guests::of(self.swarm, self.stack, *target) {
+            for alias in aliases.iter().chain([&self.service.name]).filter(|alias| guests.may_use(alias)) {
+                let given = Given::new("networks", format!("the name {alias:.80} on the network {name}"));
+                self.given.push(given.with(alias).because(USED_BY_GUEST));
+            }
+            self.guests.push(guests);
         }
         if !addresses.is_empty() || !driver_options.is_empty() {
             let given = Given::new("driver_opts", format!("the options for the network {name}"));
@@ -224,6 +241,10 @@ impl<'a> Walk<'a> {
         if self.shares_network && !hostname.is_empty() {
             let given = Given::new("hostname", format!("the host name {hostname:.80}")).with(hostname);
             self.given.push(given.because("it is a name on a network that is not the stack's own"));
+            self.note_templates([hostname]);
+        } else if !hostname.is_empty() && self.guests.iter().any(|guests| guests.may_use(hostname)) {
+            let given = Given::new("hostname", format!("the host name {hostname:.80}")).with(hostname);
+            self.given.push(given.because(USED_BY_GUEST));
             self.note_templates([hostname]);
         }
         if *oom_score_adj < 0 {
@@ -382,6 +403,7 @@ fn are_plain_options(options: &str) -> bool {
     words.all(|word| word.starts_with(|it: char| it.is_ascii_digit()) || TMPFS_OPTIONS.contains(&word))
 }
 
+const USED_BY_GUEST: &str = "another stack has joined the network, and may mean something else by that name";
 const RESERVED: &str = "its target is a template, or in /dev, /proc or /sys";
 const FIXED_FIELDS: [&str; 7] =
     [".Task.Slot", ".Task.ID", ".Task.Name", ".Service.Name", ".Service.ID", ".Node.ID", ".Node.Hostname"];

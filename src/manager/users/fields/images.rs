@@ -4,14 +4,13 @@
 //! stack has, or would have after a rollback. Changing the image is what a deployer is for, so it may drop such a one.
 
 use super::given::Given;
-use super::{Deployer, specs, stack_of};
+use super::{Denial, Deployer, specs, stack_of};
 use crate::base::image::login::{holds_login, is_same_registry};
 use crate::base::image::reference::{DOCKER_HUB, Reference, split_port};
-use crate::base::types::Status;
 use crate::base::types::object::{ContainerSpec, ServiceSpec};
 use crate::base::types::workload::{image, pushed};
 
-pub(super) fn check(deployer: &Deployer<'_>, spec: &ServiceSpec) -> Result<(), Status> {
+pub(super) fn check(deployer: &Deployer<'_>, spec: &ServiceSpec) -> Result<(), Denial> {
     let Some(new) = spec.task.container().filter(|it| !it.is_host()) else { return Ok(()) };
     let own = deployer.services().filter(|it| it.spec.annotations.name == spec.annotations.name);
     let earlier = Vec::from_iter(own.flat_map(specs).filter_map(|it| it.task.container()));
@@ -19,7 +18,8 @@ pub(super) fn check(deployer: &Deployer<'_>, spec: &ServiceSpec) -> Result<(), S
     if !new.registry_auth.0.is_empty() && !earlier.iter().any(|it| it.registry_auth == new.registry_auth) {
         let given = Given::new("--with-registry-auth", "a registry login".to_owned());
         let hint = "leave the flag out: a service keeps the login with which an admin has deployed it";
-        return Err(deployer.refusal(&given, "add", "to").with_hint(hint));
+        let Denial { key, status } = deployer.refusal(&given, "add", "to");
+        return Err(Denial { key, status: status.with_hint(hint) });
     }
     let Some(why) = obstacle(deployer, new, &earlier) else { return Ok(()) };
     let of_stack = deployer.services().flat_map(specs).filter_map(|it| it.task.container());

@@ -33,6 +33,7 @@ pub(super) fn given(key: &str, text: &str) -> Given {
         (PRIVILEGED.key, "privileged"),
         (DEVICES.key, "devices"),
         (PORT_ADDRESSES.key, "ports"),
+        (FIREWALL.key, "ports"),
         (VIRTUAL_IPS.key, "ipv4_address"),
     ];
     let written = written.into_iter().find(|it| it.0 == key).map_or("labels", |it| it.1);
@@ -103,6 +104,7 @@ mod tests {
         // Such a volume gets no backup.
         &DISPOSABLE_VOLUMES,
         &DOCKER_SOCKET,
+        &FIREWALL,
         &PORT_ADDRESSES,
         &PRIVILEGED,
         &ROUTE,

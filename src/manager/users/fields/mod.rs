@@ -14,6 +14,7 @@
 //! |---|---|
 //! | `given.rs` | each field of a spec; a new field does not compile without a decision |
 //! | `labels.rs` | labels; a new one under `skep.` is an admin's until it is listed as free |
+//! | `names.rs` | names on a stack's own network that another stack has joined |
 //! | `volumes.rs` | which volumes are a stack's own |
 //! | `images.rs` | images and logins, which a deployer may drop |
 //!
@@ -22,6 +23,7 @@
 mod given;
 mod images;
 mod labels;
+mod names;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,10 +37,23 @@ use crate::base::types::workload::tunnel;
 use crate::base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL};
 use crate::base::types::{Code, Kind, ObjectId, Status};
 use crate::consensus::store::State;
-use crate::manager::images::names;
 use crate::manager::records;
 
 pub type Labels = BTreeMap<String, String>;
+
+/// A refusal of a part of a spec.
+#[derive(Debug)]
+pub struct Denial {
+    /// The key in a Compose file. The audit log may have it, unlike the message, which quotes values.
+    pub key: &'static str,
+    pub status: Status,
+}
+
+impl From<Denial> for Status {
+    fn from(denial: Denial) -> Self {
+        denial.status
+    }
+}
 
 /// What the checks know of the swarm. A client knows less than the leader, and leaves the rest to it.
 pub trait Inventory {
@@ -71,7 +86,7 @@ pub fn check_service(
     user: &User,
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
-) -> Result<(), Status> {
+) -> Result<(), Denial> {
     let Some(deployer) = Deployer::of(swarm, user, Kind::Service, old.map(|it| &it.annotations), &new.annotations)?
     else {
         return Ok(());
@@ -87,18 +102,18 @@ pub fn check_service(
 }
 
 /// Whether `user` may remove a service of its stack. It could neither create the service again, nor be made to keep its restrictions.
-pub fn check_removal(swarm: &dyn Inventory, user: &User, spec: &ServiceSpec) -> Result<(), Status> {
+pub fn check_removal(swarm: &dyn Inventory, user: &User, spec: &ServiceSpec) -> Result<(), Denial> {
     let Some(deployer) = Deployer::of(swarm, user, Kind::Service, Some(&spec.annotations), &spec.annotations)? else {
         return Ok(());
     };
     deployer.given_to_it_alone(spec).first().map_or(Ok(()), |Given { key, what, .. }| {
-        let message = format!("{key}: the deployer {} may not remove {}, which has {what}", user.name, deployer.object);
-        Err(denied(message, "an admin has given it that, so an admin removes it; a deployer can stop it"))
+        let message = format!("the deployer {} may not remove {}, which has {what}", user.name, deployer.object);
+        Err(denied(key, &message, "an admin has given it that, so an admin removes it; a deployer can stop it"))
     })
 }
 
 /// Whether `user` may create a network.
-pub fn check_network(swarm: &dyn Inventory, user: &User, spec: &NetworkSpec) -> Result<(), Status> {
+pub fn check_network(swarm: &dyn Inventory, user: &User, spec: &NetworkSpec) -> Result<(), Denial> {
     // Compose's networks are attachable, which opens only the stack's own network. `control` refuses the other drivers.
     let NetworkSpec { annotations, driver, ipam, ingress, config_from, attachable: _, internal: _, ipv6: _ } = spec;
     let Some(deployer) = Deployer::of(swarm, user, Kind::Network, None, annotations)? else { return Ok(()) };
@@ -120,14 +135,14 @@ pub fn check_data(
     kind: Kind,
     old: Option<&Annotations>,
     new: &Annotations,
-) -> Result<(), Status> {
+) -> Result<(), Denial> {
     let Some(deployer) = Deployer::of(swarm, user, kind, old, new)? else { return Ok(()) };
     let given = |annotations: &Annotations| {
         let mut given = labels::of_object(&annotations.labels, deployer.stack);
         // Whoever uses the original may follow its newest version.
         let is_foreign = |original: &&String| match swarm.object(kind, ObjectId(0), original) {
             Some((_, labels)) => stack_of(labels) != Some(deployer.stack),
-            None => check_name(swarm, deployer.stack, original).is_err(),
+            None => check_name(swarm, deployer.stack, kind, original).is_err(),
         };
         let original = annotations.labels.get(labels::VERSION_OF).filter(is_foreign);
         given.extend(original.map(|it| Given::new("labels", format!("the label {}={it:.80}", labels::VERSION_OF))));
@@ -165,7 +180,7 @@ impl Inventory for State {
     }
 
     fn is_pushed(&self, image: &str) -> bool {
-        names::find(self, image).is_some()
+        crate::manager::images::names::find(self, image).is_some()
     }
 
     fn claimants(&self, source: &str) -> BTreeSet<String> {
@@ -199,27 +214,30 @@ impl<'a> Deployer<'a> {
         kind: Kind,
         old: Option<&Annotations>,
         new: &'a Annotations,
-    ) -> Result<Option<Self>, Status> {
+    ) -> Result<Option<Self>, Denial> {
         let (name, object) = (&user.name, format!("{kind} {:.80}", new.name));
         match user.role {
             UserRole::Admin => return Ok(None),
             UserRole::Deployer => {}
             UserRole::Viewer => {
-                return Err(denied(format!("the viewer {name} may not write {object}"), "ask an admin"));
+                let status = Status::new(Code::PermissionDenied, format!("the viewer {name} may not write {object}"));
+                return Err(Denial { key: "", status: status.with_hint("ask an admin") });
             }
         }
         let stack = stack_of(&new.labels).filter(|stack| user.stacks.contains(*stack));
         let Some(stack) = stack.filter(|stack| old.is_none_or(|old| stack_of(&old.labels) == Some(*stack))) else {
             let stacks = Vec::from_iter(user.stacks.iter().map(String::as_str)).join(", ");
             return Err(denied(
-                format!("labels: the deployer {name} may write {object} only as a part of its stacks ({stacks})"),
+                "labels",
+                &format!("the deployer {name} may write {object} only as a part of its stacks ({stacks})"),
                 &format!("a new object needs the label {STACK_LABEL}=STACK, and an object keeps that label"),
             ));
         };
-        if old.is_none() {
-            check_name(swarm, stack, &new.name).map_err(|why| {
+        if old.is_none() && !is_version_of_own(swarm, stack, kind, new) {
+            check_name(swarm, stack, kind, &new.name).map_err(|why| {
                 denied(
-                    format!("name: the deployer {name} may not create {object}: {why}"),
+                    "name",
+                    &format!("the deployer {name} may not create {object}: {why}"),
                     &format!("rename it, or {ONCE}"),
                 )
             })?;
@@ -243,7 +261,7 @@ impl<'a> Deployer<'a> {
         given
     }
 
-    fn compare(&self, before: &[Given], after: &[Given]) -> Result<(), Status> {
+    fn compare(&self, before: &[Given], after: &[Given]) -> Result<(), Denial> {
         let (had, has) = (BTreeSet::from_iter(before), BTreeSet::from_iter(after));
         let added = after.iter().find(|it| !had.contains(it));
         let dropped = Vec::from_iter(before.iter().filter(|it| !has.contains(it)));
@@ -256,16 +274,19 @@ impl<'a> Deployer<'a> {
         Err(self.refusal(given, verb, word))
     }
 
-    fn refusal(&self, Given { key, what, why, .. }: &Given, verb: &str, word: &str) -> Status {
+    fn refusal(&self, Given { key, what, why, .. }: &Given, verb: &str, word: &str) -> Denial {
         let why = if why.is_empty() { String::new() } else { format!(": {why}") };
-        denied(format!("{key}: the deployer {} may not {verb} {what} {word} {}{why}", self.name, self.object), ONCE)
+        denied(key, &format!("the deployer {} may not {verb} {what} {word} {}{why}", self.name, self.object), ONCE)
     }
 }
 
 /// A name does not prove who owns an object. This rule only keeps a stack from taking a name that another will refer to.
-fn check_name(swarm: &dyn Inventory, stack: &str, name: &str) -> Result<(), String> {
-    // The secret of a mounted file has only the start of a long stack's name.
-    if !name.starts_with(&format!("{stack}_")) && !name.starts_with(&format!("{stack:.24}_")) {
+fn check_name(swarm: &dyn Inventory, stack: &str, kind: Kind, name: &str) -> Result<(), String> {
+    // The secret of a mounted file has only the start of a long stack's name. Its hash keeps it from the names of others.
+    if kind == Kind::Secret && name.starts_with(&format!("{stack:.24}_")) && ends_in_hash(without_version(name)) {
+        return Ok(());
+    }
+    if !name.starts_with(&format!("{stack}_")) {
         return Err(format!("the names of the stack begin with {stack}_"));
     }
     let services = swarm.all_services();
@@ -277,6 +298,31 @@ fn check_name(swarm: &dyn Inventory, stack: &str, name: &str) -> Result<(), Stri
     }
 }
 
+/// Returns whether the object is a version of a secret or config that the stack has. Its name follows that of the original,
+/// whichever stacks have come since.
+fn is_version_of_own(swarm: &dyn Inventory, stack: &str, kind: Kind, new: &Annotations) -> bool {
+    let Some(original) = new.labels.get(labels::VERSION_OF) else { return false };
+    let stem = without_version(&new.name);
+    // The name of a long original is cut to make room for the suffix.
+    let is_cut = new.name.len() == MAX_DATA_NAME_BYTES && original.starts_with(stem);
+    [Kind::Secret, Kind::Config].contains(&kind)
+        && stem != new.name
+        && (stem == original || is_cut)
+        && swarm.object(kind, ObjectId(0), original).is_some_and(|(_, labels)| stack_of(labels) == Some(stack))
+}
+
+/// Takes a suffix such as `.v2` off a name.
+fn without_version(name: &str) -> &str {
+    match name.rsplit_once(".v") {
+        Some((stem, number)) if number.parse::<u32>().is_ok() => stem,
+        _ => name,
+    }
+}
+
+fn ends_in_hash(name: &str) -> bool {
+    name.rsplit_once('-').is_some_and(|(_, hash)| hash.len() == 12 && hash.bytes().all(|it| it.is_ascii_hexdigit()))
+}
+
 fn stack_of(labels: &Labels) -> Option<&str> {
     labels.get(STACK_LABEL).map(String::as_str)
 }
@@ -286,8 +332,9 @@ fn specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
     std::iter::once(&service.spec).chain(service.previous_spec.as_deref())
 }
 
-fn denied(message: String, hint: &str) -> Status {
-    Status::new(Code::PermissionDenied, message).with_hint(hint)
+fn denied(key: &'static str, message: &str, hint: &str) -> Denial {
+    Denial { key, status: Status::new(Code::PermissionDenied, format!("{key}: {message}")).with_hint(hint) }
 }
 
 const ONCE: &str = "let an admin deploy this once; a deployer then keeps it as it is";
+const MAX_DATA_NAME_BYTES: usize = 64;

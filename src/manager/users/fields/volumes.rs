@@ -4,6 +4,7 @@
 //! same one, so the name alone proves nothing. The claim says whose it is. Without a claim, nobody else may mount it.
 
 use super::{Inventory, check_name, specs};
+use crate::base::types::Kind;
 use crate::base::types::object::{Annotations, Mount, MountKind};
 use crate::base::types::workload::volumes::is_name;
 use crate::manager::volumes::mounts;
@@ -37,7 +38,7 @@ pub(super) fn is_own(swarm: &dyn Inventory, stack: &str, source: &str) -> bool {
         // A name that begins with another template could be any.
         others.map(|it| name(&spec.annotations, it)).any(|other| other.starts_with(stack) && may_equal(source, &other))
     });
-    !is_used_otherwise && check_name(swarm, stack, source).is_ok()
+    !is_used_otherwise && check_name(swarm, stack, Kind::Volume, source).is_ok()
 }
 
 /// Whether two sources may expand to one name. It compares what comes before their first templates, and after their last.
