@@ -98,7 +98,8 @@ impl Swarm<'_> {
         kept.complete(&mut storage, stack, &plan.steps, &facts, warnings);
         travel::remove_unused(stack, &existing, &mut plan);
         if let Some(user) = &user {
-            role::check(user, stack, &existing, &mut plan).map_err(ClientError::Refused)?;
+            role::check(user, stack, &existing, &mut plan)
+                .map_err(|denial| role::report(self.client, &stack.name, denial, self.timeout))?;
         }
         jobs::describe(&mut plan, &existing.services, wall_ms());
         for warning in jobs::warnings_of_older_leader(&plan, facts.level) {

@@ -3,6 +3,7 @@
 //! A deployer does not see the whole swarm. What it cannot see counts as the stack's own here, and the leader decides.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::node::{Location, Warnings};
 use super::plan::{DeployPlan, Existing, Operation, Step};
@@ -11,7 +12,8 @@ use super::{NAMESPACE_LABEL, Stack};
 use crate::base::types::object::{MountKind, Runtime, Service, ServiceSpec};
 use crate::base::types::user::User;
 use crate::base::types::{Code, Kind, ObjectId, Status};
-use crate::manager::users::fields::{self, Inventory, Labels};
+use crate::manager::users::fields::{self, Denial, Inventory, Labels};
+use crate::transport::client::{Client, ClientError};
 
 /// A CI job passes `--with-registry-auth` out of habit, and a service keeps its login without it.
 pub(super) fn drop_logins(user: &User, stack: &mut Stack, warnings: &mut Warnings) {
@@ -36,8 +38,14 @@ pub(super) fn explain_missing(user: Option<&User>, status: Status) -> Status {
     ))
 }
 
-pub(super) fn check(user: &User, stack: &Stack, existing: &Existing, plan: &mut DeployPlan) -> Result<(), Status> {
+pub(super) fn check(user: &User, stack: &Stack, existing: &Existing, plan: &mut DeployPlan) -> Result<(), Denial> {
     check_steps(user, &stack.name, Some(stack), existing, plan)
+}
+
+/// Tells a manager of a refusal, because the audit log would otherwise have no trace of it.
+pub(super) fn report(client: &mut Client, stack: &str, denial: Denial, timeout: Duration) -> ClientError {
+    client.report_denial(stack, denial.key, timeout);
+    ClientError::Refused(denial.status)
 }
 
 /// `files` locates the networks, secrets and configs that the plan creates. A rollback has none.
@@ -47,7 +55,7 @@ pub(super) fn check_steps(
     files: Option<&Stack>,
     existing: &Existing,
     plan: &mut DeployPlan,
-) -> Result<(), Status> {
+) -> Result<(), Denial> {
     let old = |step: &Step| existing.services.iter().find(|it| Some(it.id) == step.id).map(|it| &it.spec);
     for step in &mut plan.steps {
         if let (Some(old), Operation::UpdateService(new)) = (old(step), &mut step.operation) {
@@ -59,7 +67,7 @@ pub(super) fn check_steps(
     plan.steps.iter().try_for_each(|step| match &step.operation {
         Operation::CreateService(new) | Operation::UpdateService(new) => {
             fields::check_service(&seen, user, old(step), &new.spec)
-                .map_err(|status| explain_checkout(files, old(step), &new.spec, status))
+                .map_err(|it| Denial { status: explain_checkout(files, old(step), &new.spec, it.status), ..it })
                 .map_err(at(Some(&new.location)))
         }
         Operation::CreateNetwork(spec) => {
@@ -106,10 +114,12 @@ fn keep_directory(old: &ServiceSpec, new: &mut ServiceSpec) {
     }
 }
 
-fn at(location: Option<&Location>) -> impl FnOnce(Status) -> Status {
-    move |status| match location {
-        Some(location) => Status { message: format!("{location}: {}", status.message), ..status },
-        None => status,
+fn at(location: Option<&Location>) -> impl FnOnce(Denial) -> Denial {
+    move |mut denial| {
+        if let Some(location) = location {
+            denial.status.message = format!("{location}: {}", denial.status.message);
+        }
+        denial
     }
 }
 
@@ -162,7 +172,8 @@ mod tests {
             specs.zip(1..).map(|(spec, id)| Service { id: ObjectId(id), spec, ..Service::default() }).collect();
         let existing = Existing { services, ..Existing::default() };
         let (mut plan, stack) = planned(after, "/builds/7", &existing);
-        check(&User::for_test("ci", UserRole::Deployer, &["s"]), &stack, &existing, &mut plan).map(|()| plan)
+        check(&User::for_test("ci", UserRole::Deployer, &["s"]), &stack, &existing, &mut plan)?;
+        Ok(plan)
     }
 
     #[test]

@@ -94,7 +94,7 @@ impl Swarm<'_> {
         // The leader would refuse too, but only after the steps before it.
         if let Some(user) = client.restricted_user(timeout)? {
             role::check_steps(&user, &history.stack, None, &present.into_existing(), &mut rollback.plan)
-                .map_err(ClientError::Refused)?;
+                .map_err(|denial| role::report(client, &history.stack, denial, timeout))?;
         }
         Ok(rollback)
     }

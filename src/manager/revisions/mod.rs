@@ -18,7 +18,7 @@ pub use leases::Leases;
 use crate::base::types::access::Principal;
 use crate::base::types::object::Service;
 use crate::base::types::workload::revision::{
-    DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackHistory, StackLease,
+    DeniedDeploy, DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackHistory, StackLease,
 };
 use crate::base::types::workload::volumes::STACK_LABEL;
 use crate::base::types::{Code, Operation, Status, Timestamp, record};
@@ -29,6 +29,9 @@ use crate::manager::volumes::stacks;
 /// The operations of one [`DeployStep`].
 pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64) -> Result<Vec<Operation>, Status> {
     record::check_protocol(state.feature_level())?;
+    if serde_json::from_str::<DeniedDeploy>(step).is_ok() {
+        return Err(Status::new(Code::PermissionDenied, "the client has refused this change of the stack"));
+    }
     let DeployStep { lease: id, action, commit } = serde_json::from_str(step).map_err(|_| {
         Status::new(Code::InvalidArgument, "the step of the deploy cannot be read")
             .with_hint("use the same version of skep as the managers")
@@ -72,6 +75,7 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
             Err(Status::new(Code::InvalidArgument, "a deploy cannot end with this outcome"))
         }
         (LeaseAction::Finish(outcome), Some(own)) if own.id == id => Ok(end(state, &own, outcome)),
+        (LeaseAction::FinishRefused, Some(own)) if own.id == id => Ok(end(state, &own, DeployOutcome::Interrupted)),
         _ => {
             let why = format!("the leader has not heard from this command for {} s, and has ended it", LEASE_MS / 1000);
             Err(Status::new(Code::Aborted, why).with_hint("run the command again; it does only what is left"))

@@ -13,7 +13,7 @@ use crate::base::types::api::Call;
 use crate::base::types::object::Sensitive;
 use crate::base::types::record::{self, Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, Versioned};
 use crate::base::types::workload::defaults::ServiceDefaults;
-use crate::base::types::workload::revision::DeployStep;
+use crate::base::types::workload::revision::{DeniedDeploy, DeployStep};
 use crate::base::types::workload::wire::{NodeReport, Page, WorkloadAnswer, WorkloadRead, WorkloadWrite};
 use crate::base::types::{ChangeId, Code, Expect, Revision};
 
@@ -95,6 +95,13 @@ impl Client {
         self.check_knows_records()?;
         let write = WorkloadWrite::Deploy { stack: stack.to_owned(), step: serde_json::json!(step).to_string() };
         self.write_workload(write, None, timeout).map(drop)
+    }
+
+    /// Has the audit log note that this client has refused a change of a stack, because of the user's role.
+    pub(crate) fn report_denial(&mut self, stack: &str, key: &str, timeout: Duration) {
+        let step = serde_json::json!(DeniedDeploy { denied_key: key.to_owned() }).to_string();
+        // The answer is a denial, and the caller has a more exact one.
+        let _ = self.write_workload(WorkloadWrite::Deploy { stack: stack.to_owned(), step }, None, timeout);
     }
 
     /// Makes further clients of the same swarm, on any thread.

@@ -28,6 +28,14 @@ pub struct DeployStep {
     pub commit: Option<GitCommit>,
 }
 
+/// What a client sends in place of a [`DeployStep`] after it has refused a change that the user's role does not allow. The leader
+/// denies it, which puts the refusal into the audit log. A leader of version 0.4.0 cannot read it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeniedDeploy {
+    /// The key of the file, or the flag, that was refused. It is empty if the whole stack was.
+    pub denied_key: String,
+}
+
 /// The commit that a client says it deploys. It is in no spec, so a new commit alone replaces no task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GitCommit {
@@ -47,6 +55,8 @@ pub enum LeaseAction {
     Finish(DeployOutcome),
     /// Sets [`StackLease::is_restart`]. A leader of version 0.4.0 refuses it.
     Restart,
+    /// Ends the lease of a command that was refused before it changed a service. A leader of version 0.4.0 refuses it.
+    FinishRefused,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

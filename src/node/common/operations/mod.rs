@@ -28,7 +28,7 @@ use crate::base::types::workload::backup::{BackupRequest, BackupSettings, Standb
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{Certificate, Order};
 use crate::base::types::workload::one_off;
-use crate::base::types::workload::revision::{DeployStep, LeaseAction};
+use crate::base::types::workload::revision::{DeniedDeploy, DeployStep, LeaseAction};
 use crate::base::types::workload::stream::{EntryAction, Request, TaskAction, VolumeAction};
 use crate::base::types::workload::survey::Adoption;
 use crate::base::types::workload::volumes::transfer::{self, Step};
@@ -318,12 +318,19 @@ fn transfer_action(action: &transfer::Action) -> Rule {
 
 /// The writes of a deploy have their own lines.
 fn deploy_step(stack: String, step: &str) -> Rule {
+    if let Ok(DeniedDeploy { denied_key }) = serde_json::from_str(step) {
+        let mut action = Action::new("changes", "stack").named(stack);
+        if !denied_key.is_empty() {
+            action = action.with(format_args!("at {}", quoted(&denied_key)));
+        }
+        return (Deploy, Some(action));
+    }
     match serde_json::from_str::<DeployStep>(step).map(|step| step.action) {
         Ok(LeaseAction::RollBack(_)) => named(Deploy, "rolls back", "stack", stack),
         Ok(LeaseAction::Begin(purpose)) => {
             (Deploy, Some(Action::new("begins", purpose.activity()).with(format_args!("stack {}", quoted(&stack)))))
         }
-        Ok(LeaseAction::Finish(_)) => named(Deploy, "finishes with", "stack", stack),
+        Ok(LeaseAction::Finish(_) | LeaseAction::FinishRefused) => named(Deploy, "finishes with", "stack", stack),
         Ok(LeaseAction::Renew | LeaseAction::Restart) | Err(_) => (Deploy, None),
     }
 }

@@ -224,6 +224,9 @@ pub fn describe(state: &State, action: &Action) -> Event {
 /// Only the lease knows what a command is at when it finishes.
 fn describe_step(state: &State, step: LeaseAction, event: &mut Event) {
     let purpose = records::get::<StackLease>(state, &event.stack).map(|lease| lease.purpose);
+    if let (Some(purpose), LeaseAction::Finish(_) | LeaseAction::FinishRefused) = (purpose, step) {
+        event.text = format!("finishes {} stack {}", purpose.activity(), quoted(&event.stack));
+    }
     match step {
         LeaseAction::RollBack(to) => {
             event.text += &format!(" to revision {to}");
@@ -232,10 +235,11 @@ fn describe_step(state: &State, step: LeaseAction, event: &mut Event) {
                 event.level = Level::Warning;
             }
         }
+        LeaseAction::FinishRefused => {
+            event.level = Level::Warning;
+            "refused".clone_into(&mut event.outcome);
+        }
         LeaseAction::Finish(outcome) => {
-            if let Some(purpose) = purpose {
-                event.text = format!("finishes {} stack {}", purpose.activity(), quoted(&event.stack));
-            }
             let (level, word) = match outcome {
                 DeployOutcome::Succeeded | DeployOutcome::Found => (Level::Info, "succeeded"),
                 DeployOutcome::Detached => (Level::Info, "detached"),

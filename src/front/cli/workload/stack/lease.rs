@@ -7,6 +7,7 @@ use std::time::Duration;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
+use super::steps::Stopped;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::metrics::Gauge;
 use crate::base::sys::mutex::lock;
@@ -148,10 +149,23 @@ impl Lease {
 
     /// Gives the lease back. If that fails, the leader ends it.
     pub fn finish(self, context: &mut CommandContext, outcome: DeployOutcome) {
+        self.end(context, outcome, false);
+    }
+
+    /// Does the same after a deploy or a rollback, so that the history tells one that was refused from one that was interrupted.
+    pub fn finish_run(self, context: &mut CommandContext, outcome: DeployOutcome, result: &Result<(), Stopped>) {
+        let is_refused = outcome == DeployOutcome::Interrupted && result.as_ref().is_err_and(Stopped::is_refusal);
+        self.end(context, outcome, is_refused);
+    }
+
+    fn end(self, context: &mut CommandContext, outcome: DeployOutcome, is_refused: bool) {
         let Some((held, _stop)) = self.0 else { return };
         let _writing = lock(&held.writing);
         let timeout = if outcome == DeployOutcome::Interrupted { PATIENCE } else { LEASE };
-        let result = held.send(&mut context.client, LeaseAction::Finish(outcome), timeout.min(context.timeout));
+        let mut send = |action| held.send(&mut context.client, action, timeout.min(context.timeout));
+        // An older leader knows only the other action.
+        let has_ended = is_refused && send(LeaseAction::FinishRefused).is_ok();
+        let result = if has_ended { Ok(()) } else { send(LeaseAction::Finish(outcome)) };
         Signals::get().is_fatal.store(true, SeqCst);
         held.end_if_signalled(|| None);
         if let (Err(error), false) = (result, outcome == DeployOutcome::Interrupted) {

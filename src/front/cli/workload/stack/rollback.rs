@@ -47,7 +47,7 @@ pub fn run(context: &mut CommandContext, stack: &str, args: &RollbackArgs) -> Re
         Err(failure) => Err(cannot(failure).into()),
     };
     let outcome = run.outcome(&result);
-    lease.finish(context, outcome);
+    lease.finish_run(context, outcome, &result);
     result.map_err(|stopped| *stopped.error)?;
     let filter = Filter { labels: stack_labels(Some(stack)), ..Filter::default() };
     sites::announce(context, &filter, args.detach != Some(true), args.quiet);

@@ -37,6 +37,13 @@ pub struct Stopped {
     pub has_failed: bool,
 }
 
+impl Stopped {
+    /// Returns whether a check has refused the command. A lost lease is no refusal.
+    pub fn is_refusal(&self) -> bool {
+        matches!(&*self.error, CommandError::Failure(it) if it.exit == Exit::Refused && it.code != Code::Aborted.name())
+    }
+}
+
 impl From<Failure> for Stopped {
     fn from(failure: Failure) -> Self {
         Self { error: Box::new(failure.into()), has_failed: false }

@@ -34,6 +34,7 @@ pub fn run(context: &mut CommandContext, reading: &Reading, args: &DownArgs) -> 
     let json = context.out.json;
     let _heartbeat = Heartbeat::start(args.quiet || json, &format!("looking for the data of {stack}"));
     if context.client.restricted_user(context.timeout)?.is_some() {
+        context.client.report_denial(stack, "--volumes", context.timeout);
         return Err(Failure::refused(Code::PermissionDenied, "only an admin deletes volumes; nothing was changed")
             .with_hint(format!("`skep stack rm {stack}` removes the stack, and keeps its data")));
     }

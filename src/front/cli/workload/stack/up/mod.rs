@@ -182,6 +182,7 @@ fn check_role(context: &mut CommandContext, stack: &str) -> Result<(), Failure> 
     let Some(user) = user.filter(|it| it.role != UserRole::Deployer || !it.stacks.contains(stack)) else {
         return Ok(());
     };
+    context.client.report_denial(stack, "", context.timeout);
     let why = format!("the {} {} may not change stack {stack}", user.role, user.name);
     Err(Failure::refused(Code::PermissionDenied, why).with_hint(
         "`skep user ls` shows its stacks; without a `name` in the file, a stack is named after its directory",
