@@ -33,6 +33,7 @@ pub struct SimNode {
     pub routes: Vec<Route>,
     pub overlays: Vec<Overlay>,
     pub peers: Option<Vec<String>>,
+    pub route_ports: crate::worker::executor::RoutePorts,
     pub tunnel: Option<Box<TunnelState>>,
     pub entry: Option<Box<crate::worker::tasks::EntryView>>,
     /// Its stream of assignments, and the beginning of a record.
@@ -87,6 +88,7 @@ impl SimNode {
             routes: Vec::new(),
             overlays: Vec::new(),
             peers: None,
+            route_ports: Default::default(),
             tunnel: None,
             entry: None,
             stream: None,
@@ -249,6 +251,7 @@ impl SimNode {
                 Effect::Permit(..) => unreachable!("these executors start a task at once"),
                 Effect::Publish(routes) => self.routes = routes,
                 Effect::Peers(hosts) => self.peers = hosts,
+                Effect::RoutePorts(ports) => self.route_ports = ports,
                 Effect::Entry(view) => self.entry = view,
                 Effect::Tunnel(state) => self.tunnel = state,
                 Effect::Networks(overlays) => self.overlays = overlays,

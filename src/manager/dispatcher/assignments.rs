@@ -16,6 +16,7 @@ use super::node_list::SharedList;
 use super::overlays::{self, Overlays};
 use super::pacer::Pacer;
 use super::peers;
+use super::route_ports::RoutePortIndex;
 use super::routes::routes_of;
 use super::sites::Sites;
 use super::stops::Stops;
@@ -44,6 +45,7 @@ pub struct Assignments<K> {
     overlays: Overlays,
     sites: Sites,
     stops: Stops,
+    route_ports: RoutePortIndex,
     /// The devices that services ask for. `None` if that must be computed again.
     devices: Option<Arc<BTreeSet<String>>>,
     /// `None` if that must be computed again.
@@ -71,6 +73,7 @@ impl<K> Default for Assignments<K> {
             overlays: Overlays::default(),
             sites: Sites::default(),
             stops: Stops::default(),
+            route_ports: RoutePortIndex::default(),
             devices: None,
             tunnels: None,
             node_list: SharedList::default(),
@@ -195,7 +198,7 @@ impl<K: Copy + Ord> Assignments<K> {
         stream.sync_devices(state, self.devices.get_or_insert_with(|| wanted_devices(state).into()));
         stream.sync_tunnels(state, self.tunnels.get_or_insert_with(|| Tunnels::of(state).into()), &self.routes);
         stream.sync_node_list(state, &mut self.node_list);
-        stream.fill(state, &self.routes, &mut self.overlays, &self.sites, &mut self.stops);
+        stream.fill(state, &self.routes, &mut self.overlays, &self.sites, &mut self.stops, &mut self.route_ports);
         self.with_peers.extend(stream.peers.is_started().then_some(key));
         if !stream.withheld_tasks.is_empty() {
             self.withholding.insert(key);
@@ -220,6 +223,12 @@ impl<K: Copy + Ord> Assignments<K> {
         }
         match change {
             Changed::Task { old, new } => {
+                if let Some(node) = self.route_ports.note(old, new) {
+                    for key in &self.with_peers {
+                        self.streams.entry(*key).and_modify(|stream| stream.route_ports.mark(node));
+                    }
+                    self.woken.extend(&self.with_peers);
+                }
                 let Some(task) = new.or(old) else { return };
                 services.extend(
                     task.service_id
@@ -291,8 +300,10 @@ impl<K: Copy + Ord> Assignments<K> {
             stream.sites.mark_all();
             stream.peers.mark_all(&state);
             stream.node_list.mark();
+            stream.route_ports.mark_all(&state);
             self.woken.insert(*key);
         }
+        self.route_ports = RoutePortIndex::default();
         self.sites.mark_everything();
         self.stops.forget_ended(&state);
         self.refresh_sites(cursor, store);

@@ -49,6 +49,7 @@ mod overlays;
 mod pacer;
 mod peers;
 pub mod presence;
+mod route_ports;
 mod routes;
 mod sites;
 pub(crate) mod status;

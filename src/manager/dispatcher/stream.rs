@@ -9,6 +9,7 @@ use super::node_list::{NodeListFeed, SharedList};
 use super::overlays::Overlays;
 use super::peers::PeerFeed;
 use super::presence;
+use super::route_ports::{RoutePortFeed, RoutePortIndex};
 use super::sites::{SiteFeed, Sites};
 use super::stops::Stops;
 use super::tunnels::{TunnelFeed, Tunnels};
@@ -42,6 +43,7 @@ pub struct Stream {
     pub dirty_overlays: BTreeSet<ObjectId>,
     pub peers: PeerFeed,
     pub node_list: NodeListFeed,
+    pub route_ports: RoutePortFeed,
     devices: Option<Arc<BTreeSet<String>>>,
     tunnels: TunnelFeed,
     pub records: records::Feed,
@@ -78,6 +80,7 @@ impl Stream {
             dirty_overlays: BTreeSet::new(),
             peers: PeerFeed::default(),
             node_list: NodeListFeed::default(),
+            route_ports: RoutePortFeed::default(),
             devices: None,
             tunnels: TunnelFeed::default(),
             records: records::Feed::default(),
@@ -113,6 +116,7 @@ impl Stream {
         overlays: &mut Overlays,
         sites: &Sites,
         stops: &mut Stops,
+        route_ports: &mut RoutePortIndex,
     ) {
         let period_ms = presence::heartbeat(state).as_millis() as u64;
         if self.heartbeat_ms.replace(period_ms) != Some(period_ms) {
@@ -124,6 +128,8 @@ impl Stream {
                 let routes = routes.map(|routes| routes.to_vec()).unwrap_or_default();
                 self.push(&Assignment::Routes { service, routes });
             } else if let Some(record) = self.peers.next(state, self.node) {
+                self.push(&record);
+            } else if let Some(record) = self.route_ports.next(state, route_ports, self.node) {
                 self.push(&record);
             } else if let Some(id) = self.dirty_overlays.pop_first() {
                 self.sync_overlay(id, overlays.get(state, id));

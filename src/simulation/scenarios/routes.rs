@@ -300,3 +300,29 @@ fn a_route_gets_its_users_from_a_secret_and_what_cannot_work_is_refused() {
     assert_eq!(told(&mut world, 1)[0].users["good"][0].hash.0, hash.as_bytes());
     assert_eq!(world.state().find(Kind::Service, &[claims::users_of_secret("Good")]).len(), 1);
 }
+
+#[test]
+fn every_node_knows_the_ports_that_exist_only_for_routes_and_an_older_node_is_sent_none() {
+    let mut world = World::new(1, 3);
+    for number in [1, 3] {
+        world.change_node(number, |node| node.description.state_feature_level());
+    }
+    let ports = |world: &mut World, node: usize| {
+        world.settle();
+        world.run(100);
+        world.node(node).route_ports.clone()
+    };
+    create(&mut world, &site("published", "a.test:80").publish(PublishMode::Ingress, 80)).unwrap();
+    assert!(ports(&mut world, 1).is_empty());
+
+    create(&mut world, &site("routed", "b.test:80")).unwrap();
+    let of_third = ports(&mut world, 1).others;
+    assert_eq!(of_third, [("10.0.0.3".to_owned(), BTreeSet::from([20_000]))].into());
+    assert_eq!(ports(&mut world, 3).own, BTreeSet::from([20_000]));
+    assert!(ports(&mut world, 2).is_empty());
+    world.change_node(2, |node| node.description.state_feature_level());
+    assert_eq!(ports(&mut world, 2).others, of_third);
+
+    world.try_write(WorkloadWrite::RemoveService { service: "routed".to_owned(), if_version: None }).unwrap();
+    assert!(ports(&mut world, 1).is_empty() && ports(&mut world, 3).is_empty());
+}

@@ -22,7 +22,7 @@ use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route};
 use crate::worker::executor::access::Helpers;
 use crate::worker::executor::pool::{Limits, Pool, await_pull};
-use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
+use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter, RoutePorts};
 use crate::worker::process::ProcessExecutor;
 use crate::worker::shim::ShimHandle;
 
@@ -93,6 +93,12 @@ impl Executor for ContainerExecutor {
 
     fn publish(&self, routes: &[Route]) {
         self.own_shim.iter().for_each(|shim| shim.publish(routes));
+    }
+
+    fn route_ports(&self, ports: &RoutePorts) {
+        if let Some(shim) = &self.own_shim {
+            shim.route_ports(ports);
+        }
     }
 
     fn peers(&self, hosts: Option<&[String]>) {

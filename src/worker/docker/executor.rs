@@ -22,7 +22,7 @@ use crate::base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route}
 use crate::worker::executor::access::Helpers;
 use crate::worker::executor::choice;
 use crate::worker::executor::stores::{Containers, StoreSetup};
-use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
+use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter, RoutePorts};
 use crate::worker::process::ProcessExecutor;
 use crate::worker::shim::ShimHandle;
 
@@ -152,6 +152,12 @@ impl Executor for DockerExecutor {
 
     fn publish(&self, routes: &[Route]) {
         self.own_shim.iter().for_each(|shim| shim.publish(routes));
+    }
+
+    fn route_ports(&self, ports: &RoutePorts) {
+        if let Some(shim) = &self.own_shim {
+            shim.route_ports(ports);
+        }
     }
 
     fn peers(&self, hosts: Option<&[String]>) {

@@ -1,5 +1,6 @@
 //! At which addresses a node serves ports, and to whom.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,32 @@ pub(crate) struct Exposure {
     pub task_port_clients: Option<Vec<String>>,
     /// The one node whose host name may resolve to a loopback or link-local address. `None` in a swarm on one machine.
     pub only_local_node: Option<NodeId>,
+}
+
+/// The task ports that exist only for routes, which the node's containers must not reach.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RoutePorts {
+    pub own: BTreeSet<u16>,
+    /// Those of the other nodes, by each address and host name.
+    pub others: BTreeMap<String, BTreeSet<u16>>,
+}
+
+impl RoutePorts {
+    /// `ports` and `hosts` are what the managers have said of each node.
+    pub fn new(own: NodeId, ports: &BTreeMap<NodeId, BTreeSet<u16>>, hosts: &BTreeMap<NodeId, Vec<String>>) -> Self {
+        let mut all = Self { own: ports.get(&own).cloned().unwrap_or_default(), ..Self::default() };
+        for (node, ports) in ports.iter().filter(|(node, ports)| **node != own && !ports.is_empty()) {
+            for host in hosts.get(node).into_iter().flatten() {
+                all.others.entry(host.clone()).or_default().extend(ports);
+            }
+        }
+        all
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.own.is_empty() && self.others.is_empty()
+    }
 }
 
 impl Exposure {

@@ -39,7 +39,7 @@ pub(crate) mod stop;
 pub(crate) mod stores;
 pub(crate) mod volumes;
 
-pub(crate) use exposure::{Exposure, without_covered};
+pub(crate) use exposure::{Exposure, RoutePorts, without_covered};
 
 /// Runs the tasks whose [`TaskSpec::executor`](crate::base::types::object::TaskSpec::executor) is its name.
 pub trait Executor: Send + Sync {
@@ -86,6 +86,12 @@ pub trait Executor: Send + Sync {
     /// as on a node without containers.
     fn peers(&self, hosts: Option<&[String]>) {
         let _ = hosts;
+    }
+
+    /// Takes the task ports that the node's containers must not reach, whenever they may have changed.
+    #[doc(hidden)]
+    fn route_ports(&self, ports: &RoutePorts) {
+        let _ = ports;
     }
 
     /// The tasks that only attach somebody else's container to a network. A shutdown of the node does not stop them, because

@@ -10,7 +10,7 @@ use crate::base::types::ObjectId;
 use crate::base::types::workload::addresses::DEFAULT_TASK_PORTS;
 use crate::base::types::workload::{LogPage, LogPosition, PROCESS_EXECUTOR, Route};
 use crate::worker::executor::access::Helpers;
-use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
+use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter, RoutePorts};
 use crate::worker::shim::ShimHandle;
 
 /// Runs the tasks whose image is `host` as processes on the node, through a shim that outlives the node.
@@ -75,6 +75,10 @@ impl Executor for ProcessExecutor {
 
     fn peers(&self, hosts: Option<&[String]>) {
         self.shim.peers(hosts);
+    }
+
+    fn route_ports(&self, ports: &RoutePorts) {
+        self.shim.route_ports(ports);
     }
 
     fn helpers(&self) -> Option<Helpers> {

@@ -35,7 +35,7 @@ use crate::transport::client::connect_unix;
 use crate::worker::executor::access::Helpers;
 use crate::worker::executor::status::Status;
 use crate::worker::executor::stores::StoreSlot;
-use crate::worker::executor::{Detach, Launch, NodeInfo, Reporter};
+use crate::worker::executor::{Detach, Launch, NodeInfo, Reporter, RoutePorts};
 use crate::worker::linux::user;
 use crate::worker::network::state::Peers;
 use crate::worker::oci::job::{self, Job};
@@ -81,6 +81,8 @@ struct Pending {
     routes: Option<Vec<Route>>,
     are_routes_sent: bool,
     peers: Peers,
+    /// They are sent with the peers.
+    route_ports: Option<RoutePorts>,
     are_peers_sent: bool,
     detach: Option<Detach>,
 }
@@ -118,6 +120,7 @@ impl ShimHandle {
                 node: node.id,
                 exposure: node.exposure.clone(),
                 peers: Peers::Unchanged,
+                route_ports: None,
                 grants_permits: true,
             },
             mailbox: mailbox.clone(),
@@ -171,6 +174,13 @@ impl ShimHandle {
     pub fn peers(&self, hosts: Option<&[String]>) {
         let peers = hosts.map_or(Peers::Unknown, |hosts| Peers::Known(hosts.to_vec()));
         self.post(|pending| (pending.peers, pending.are_peers_sent) = (peers, false));
+    }
+
+    pub fn route_ports(&self, ports: &RoutePorts) {
+        self.post(|pending| {
+            pending.route_ports = Some(ports.clone());
+            pending.are_peers_sent = false;
+        });
     }
 
     pub fn detach(&self, detach: Detach) {
@@ -267,6 +277,8 @@ impl Pending {
         !self.orders.is_empty()
             || !self.calls.is_empty()
             || self.routes.as_ref().is_some_and(|routes| !routes.is_empty())
+            // A container without ports or networks needs no shim otherwise.
+            || self.route_ports.as_ref().is_some_and(|ports| !ports.is_empty())
     }
 }
 
@@ -468,6 +480,7 @@ impl Link {
             if !std::mem::replace(&mut pending.are_peers_sent, true) && pending.peers != Peers::Unchanged {
                 return Some(Request::Configure(ShimSettings {
                     peers: pending.peers.clone(),
+                    route_ports: pending.route_ports.clone(),
                     ..self.settings.clone()
                 }));
             }

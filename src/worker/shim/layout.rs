@@ -137,6 +137,7 @@ impl Layout {
         self.routes().exists()
             || self.network().networks().exists()
             || self.network().tunnel().exists()
+            || self.network().firewall().exists()
             || self.https().exists()
             || self.task_ids().is_ok_and(|ids| !ids.is_empty())
             || !self.container_ids().is_empty()

@@ -18,8 +18,8 @@ use super::calls::{Answer, Call};
 use super::spec::{ContainerSpec, ProcessSpec};
 use crate::base::types::workload::{ProxyCounts, Route};
 use crate::base::types::{NodeId, ObjectId};
-use crate::worker::executor::Exposure;
 use crate::worker::executor::status::Status;
+use crate::worker::executor::{Exposure, RoutePorts};
 use crate::worker::network::state::Peers;
 
 pub const VERSION: u32 = 1;
@@ -58,6 +58,9 @@ pub struct ShimSettings {
     pub exposure: Exposure,
     #[serde(default)]
     pub peers: Peers,
+    /// With `None` the shim keeps those that it has.
+    #[serde(default)]
+    pub route_ports: Option<RoutePorts>,
     /// The daemon understands [`Event::Prepared`].
     #[serde(default)]
     pub grants_permits: bool,

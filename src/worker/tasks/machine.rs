@@ -26,7 +26,7 @@ use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::wire::{AssignedTask, Assignment, ShutdownState, StatusBatch};
 use crate::base::types::workload::{PROCESS_EXECUTOR, Route};
 use crate::base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
-use crate::worker::executor::{Launch, Reports};
+use crate::worker::executor::{Launch, Reports, RoutePorts};
 use crate::worker::network::state::TunnelState;
 
 /// Executors are named by their place in the list that the machine was made with.
@@ -42,6 +42,7 @@ pub struct Machine {
     overlays_changed: bool,
     peers: BTreeMap<NodeId, Vec<String>>,
     peers_changed: bool,
+    route_ports: BTreeMap<NodeId, BTreeSet<u16>>,
     tunnel: TunnelView,
     tunnel_changed: bool,
     https: HttpsView,
@@ -85,6 +86,8 @@ pub enum Effect {
     Networks(Vec<Overlay>),
     /// To every executor.
     Peers(Option<Vec<String>>),
+    /// To every executor.
+    RoutePorts(RoutePorts),
     /// To the shim. `None` if the swarm encrypts nothing.
     Tunnel(Option<Box<TunnelState>>),
     /// To the shim. `None` if the node is no entry node.
@@ -193,6 +196,7 @@ impl Machine {
             overlays_changed: false,
             peers: BTreeMap::new(),
             peers_changed: false,
+            route_ports: BTreeMap::new(),
             tunnel: TunnelView::default(),
             tunnel_changed: false,
             https: HttpsView::default(),
@@ -316,6 +320,7 @@ impl Machine {
         if std::mem::take(&mut self.peers_changed) {
             let hosts = || Vec::from_iter(self.peers.values().flatten().cloned().collect::<BTreeSet<_>>());
             effects.push(Effect::Peers(self.peers.contains_key(&self.node.id).then(hosts)));
+            effects.push(Effect::RoutePorts(RoutePorts::new(self.node.id, &self.route_ports, &self.peers)));
         }
         if std::mem::take(&mut self.overlays_changed) {
             effects.push(Effect::Networks(self.tunnel.overlays(self.overlays.values())));
@@ -450,6 +455,7 @@ impl Machine {
         self.https.reset(self.node.id);
         self.overlays.clear();
         self.peers.clear();
+        self.route_ports.clear();
         (self.tunnel, self.tunnel_changed) = (TunnelView::default(), true);
         (self.routes_changed, self.overlays_changed, self.peers_changed) = (true, true, true);
         self.pulls_changed = true;
@@ -520,6 +526,10 @@ impl Machine {
                 } else {
                     self.peers.insert(node, hosts)
                 };
+            }
+            Assignment::RoutePorts { node, ports } => {
+                self.peers_changed = true;
+                self.route_ports.insert(node, ports);
             }
             Assignment::Entry(json) => self.https.set_config(json.as_deref()),
             Assignment::HttpRoutes { service, json } => {

@@ -385,6 +385,11 @@ impl Runner {
             }
             Effect::Entry(view) => lock(&self.shared.entry).set(view.map(|view| *view), self.helpers()),
             Effect::Peers(hosts) => self.executors.iter().for_each(|(executor, _)| executor.peers(hosts.as_deref())),
+            Effect::RoutePorts(ports) => {
+                for (executor, _) in &self.executors {
+                    executor.route_ports(&ports);
+                }
+            }
             Effect::Networks(overlays) => self.executors.iter().for_each(|(executor, _)| executor.networks(&overlays)),
             Effect::Tunnel(state) => lock(&self.shared.tunnel).set(state.map(|state| *state), self.helpers()),
             Effect::Pull(executor, key, task) => {

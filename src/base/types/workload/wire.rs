@@ -460,6 +460,11 @@ pub(crate) enum Assignment {
     /// The JSON of the [`NodeList`](super::node_list::NodeList), which is `null` in a swarm that is too large for one. Sent
     /// only to nodes whose facts ask for it.
     NodeList(String),
+    /// The task ports of a node that exist only for routes. Sent only to nodes of feature level 6.
+    RoutePorts {
+        node: NodeId,
+        ports: BTreeSet<u16>,
+    },
 }
 
 /// What the store says of a task.

@@ -40,7 +40,12 @@ fn set_unavailable(machine: &mut Machine, inventory: Option<&[ObjectId]>) {
 fn reported(machine: &mut Machine) -> Option<TaskState> {
     assert!(machine.decide(at(0), 1).iter().all(|effect| matches!(
         effect,
-        Effect::Publish(_) | Effect::Networks(_) | Effect::Peers(_) | Effect::Tunnel(_) | Effect::Entry(None)
+        Effect::Publish(_)
+            | Effect::Networks(_)
+            | Effect::Peers(_)
+            | Effect::RoutePorts(_)
+            | Effect::Tunnel(_)
+            | Effect::Entry(None)
     )));
     machine.take_report(Instant::default()).map(|batch| batch.0[0].1.state)
 }

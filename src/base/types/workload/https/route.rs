@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Cidr;
 use crate::base::types::ObjectId;
-use crate::base::types::object::Sensitive;
+use crate::base::types::object::{PortConfig, Protocol, Sensitive};
 use crate::base::types::workload::Backend;
 
 /// The key of a service's label, alone or before `.NAME`.
@@ -31,6 +31,23 @@ pub fn of(labels: &BTreeMap<String, String>) -> Vec<HttpRoute> {
 /// Whether there is a route's label. It parses nothing.
 pub fn is_routed(labels: &BTreeMap<String, String>) -> bool {
     texts(labels).next().is_some()
+}
+
+/// Returns the ports of its node that a task has only for routes. `mapped` has the node's port for each of the `wanted` ones.
+/// Only those have their names, because a stored status drops them.
+pub fn exclusive_ports(wanted: &[PortConfig], mapped: &[PortConfig]) -> BTreeSet<u16> {
+    let key = |port: &PortConfig| (port.protocol, port.target_port, port.publish_mode);
+    let is_for_route = |port: &PortConfig| wanted.iter().any(|it| it.name == LABEL && key(it) == key(port));
+    let mut exclusive = BTreeSet::new();
+    for port in mapped.iter().filter(|port| is_for_route(port)) {
+        // A target that is also published in host mode may have the same port.
+        let mut same =
+            mapped.iter().filter(|it| (it.protocol, it.published_port) == (Protocol::Tcp, port.published_port));
+        if same.all(is_for_route) {
+            exclusive.extend(u16::try_from(port.published_port));
+        }
+    }
+    exclusive
 }
 
 /// The ports of the tasks that routes lead to.

@@ -144,6 +144,7 @@ impl SimulatedNode {
             | Effect::Publish(_)
             | Effect::Networks(_)
             | Effect::Peers(_)
+            | Effect::RoutePorts(_)
             | Effect::Tunnel(_)
             | Effect::Entry(_)
             | Effect::CancelPull(_) => {}

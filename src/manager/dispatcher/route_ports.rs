@@ -1,0 +1,94 @@
+//! The task ports that exist only for routes. Every node with containers gets those of all nodes, and closes them to its containers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::types::object::{Node, Task};
+use crate::base::types::workload::DOCKER_EXECUTOR;
+use crate::base::types::workload::facts::ExecutorState;
+use crate::base::types::workload::https::route;
+use crate::base::types::workload::network::HOST_NETWORK_ID;
+use crate::base::types::workload::wire::Assignment;
+use crate::base::types::{NodeId, Selector};
+use crate::consensus::store::State;
+
+/// The ports of each node, which all streams share. Those of a node are computed when a stream first needs them.
+#[derive(Debug, Default)]
+pub(super) struct RoutePortIndex(BTreeMap<NodeId, BTreeSet<u16>>);
+
+/// What one stream has yet to say of those ports.
+#[derive(Debug, Default)]
+pub(super) struct RoutePortFeed {
+    is_started: bool,
+    dirty: BTreeSet<NodeId>,
+    /// The nodes of which the receiver holds ports.
+    sent: BTreeSet<NodeId>,
+}
+
+impl RoutePortIndex {
+    /// Takes in the change of a task. Returns its node, if the ports there have changed.
+    pub fn note(&mut self, old: Option<&Task>, new: Option<&Task>) -> Option<NodeId> {
+        if old.map(of_task).unwrap_or_default() == new.map(of_task).unwrap_or_default() {
+            return None;
+        }
+        let node = new.or(old)?.node_id?;
+        self.0.remove(&node);
+        Some(node)
+    }
+
+    fn get(&mut self, state: &State, node: NodeId) -> &BTreeSet<u16> {
+        self.0.entry(node).or_insert_with(|| state.tasks(Selector::Node(node.into())).flat_map(of_task).collect())
+    }
+}
+
+impl RoutePortFeed {
+    pub fn mark(&mut self, node: NodeId) {
+        if self.is_started {
+            self.dirty.insert(node);
+        }
+    }
+
+    pub fn mark_all(&mut self, state: &State) {
+        if self.is_started {
+            self.dirty.extend(state.nodes().map(|node| node.id));
+            self.dirty.extend(&self.sent);
+        }
+    }
+
+    pub fn next(&mut self, state: &State, index: &mut RoutePortIndex, receiver: NodeId) -> Option<Assignment> {
+        if !self.is_started && state.node(receiver).is_some_and(needs_ports) {
+            self.is_started = true;
+            self.mark_all(state);
+        }
+        while let Some(node) = self.dirty.pop_first() {
+            let ports = index.get(state, node).clone();
+            if !ports.is_empty() {
+                self.sent.insert(node);
+            } else if !self.sent.remove(&node) {
+                continue;
+            }
+            return Some(Assignment::RoutePorts { node, ports });
+        }
+        None
+    }
+}
+
+/// A container on the network `host` listens on a port of its own choice, which may have other clients.
+fn of_task(task: &Task) -> BTreeSet<u16> {
+    if task.status.ports.is_empty() || task.status.state.is_terminal() {
+        return BTreeSet::new();
+    }
+    let is_on_host = task.spec.networks.iter().any(|network| network.target == HOST_NETWORK_ID);
+    if is_on_host && task.spec.executor() == DOCKER_EXECUTOR {
+        return BTreeSet::new();
+    }
+    let wanted = task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.spec.ports);
+    route::exclusive_ports(wanted, &task.status.ports)
+}
+
+fn needs_ports(node: &Node) -> bool {
+    node.description.feature_level() >= Some(LEVEL)
+        && node.description.executor(DOCKER_EXECUTOR) != ExecutorState::Missing
+}
+
+/// An older node cannot decode the record.
+const LEVEL: u32 = 6;
