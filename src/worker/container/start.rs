@@ -206,6 +206,7 @@ fn reserve(shared: &Shared, launch: &Launch, spec: &ContainerSpec, is_on_host: b
     let files = launch.secrets.iter().chain(&launch.configs);
     let is_read_only = docker_socket::is_read_only(&launch.task.service_annotations.labels);
     let api = || ApiTarget { socket: shared.api_socket.clone(), group: None, is_read_only };
+    let firewalled = container::firewalled_bindings(&launch.task, is_on_host, &shared.node);
     let needs = Needs {
         ports: container::ports(&launch.task)
             .iter()
@@ -214,11 +215,13 @@ fn reserve(shared: &Shared, launch: &Launch, spec: &ContainerSpec, is_on_host: b
             .collect(),
         files: files.map(FileSpec::of).collect(),
         api: spec.mounts.iter().any(container::is_docker_socket).then(api),
+        firewalled: firewalled.clone(),
     };
-    if needs.ports.is_empty() && needs.files.is_empty() && needs.api.is_none() {
+    if needs.is_empty() {
         return Ok(Reservation::default());
     }
     match shared.shim.call(Call::Reserve(launch.task.id, needs), SHIM_TIMEOUT)? {
+        Answer::Reserved(it) if it.firewalled != firewalled => Err(container::SHIM_LACKS_FIREWALL.to_owned()),
         Answer::Reserved(reservation) => Ok(reservation),
         answer => Err(format!("the shim answers {answer:?} to a reservation")),
     }

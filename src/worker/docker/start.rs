@@ -233,20 +233,25 @@ impl Task {
         let api = step.shared.api_socket.clone().filter(|_| spec.mounts.iter().any(is_docker_socket));
         let group = || std::fs::metadata(&step.engine.socket).ok().map(|socket| socket.gid());
         let is_read_only = docker_socket::is_read_only(&launch.task.service_annotations.labels);
+        let firewalled = container::firewalled_bindings(&launch.task, plan.mode == HOST_NETWORK, &step.shared.node);
         let needs = Needs {
             ports: ports.cloned().collect(),
             files: files
                 .map(|file| FileSpec { target: on_node(&file.target, &step.engine), ..FileSpec::of(file) })
                 .collect(),
             api: api.map(|socket| ApiTarget { socket, group: group(), is_read_only }),
+            firewalled: firewalled.clone(),
         };
-        if needs.ports.is_empty() && needs.files.is_empty() && needs.api.is_none() {
+        if needs.is_empty() {
             return Ok(Reservation::default());
         }
         self.record.uses_shim = true;
         match step.shared.shim.call(Call::Reserve(self.id, needs), SHIM_TIMEOUT).map_err(Obstacle::Reject)? {
             Answer::Reserved(Reservation { api: Some(api), .. }) if api.is_read_only != is_read_only => {
                 Err(Obstacle::Reject(format!("the node's shim is too old for label {}", docker_socket::LABEL)))
+            }
+            Answer::Reserved(reservation) if reservation.firewalled != firewalled => {
+                Err(Obstacle::Reject(container::SHIM_LACKS_FIREWALL.to_owned()))
             }
             Answer::Reserved(reservation) => {
                 self.record.api_inode =

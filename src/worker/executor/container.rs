@@ -11,12 +11,14 @@ use serde::{Deserialize, Serialize};
 use super::spec::{Limits, resource_variables};
 use super::stop::DEFAULT_STOP_GRACE_MS;
 use super::{Launch, NodeInfo};
+use crate::base::types::labels::FIREWALL;
 use crate::base::types::object::{
     ContainerSpec, DnsConfig, Driver, Isolation, Mount, MountKind, PortConfig, Privileges, Protocol, PublishMode, Task,
     TmpfsOptions, Ulimit,
 };
 use crate::base::types::workload::devices::HostAccess;
 use crate::base::types::workload::docker_socket::USUAL_PATHS;
+use crate::base::types::workload::host_ports::Port;
 
 /// What a task asks of its container, before the defaults of the image apply. It holds no secret data.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -167,6 +169,19 @@ pub fn bindings(task: &Task, mapped: &[PortConfig], node: &NodeInfo) -> Vec<Bind
     bindings
 }
 
+/// Returns the bindings of the ports that the host's firewall must apply to.
+pub fn firewalled_bindings(task: &Task, is_on_host: bool, node: &NodeInfo) -> Vec<Binding> {
+    if is_on_host {
+        return Vec::new();
+    }
+    let listed = FIREWALL.of(&task.service_annotations.labels);
+    let mut wanted = ports(task).to_vec();
+    wanted.retain(|port| is_fixed(port) && listed.contains(&Port::of(port)));
+    let mut found = bindings(task, &wanted, node);
+    found.retain(|binding| !binding.ip.is_some_and(|ip| ip.is_loopback()));
+    found
+}
+
 pub const fn protocol_name(protocol: Protocol) -> &'static str {
     match protocol {
         Protocol::Tcp => "tcp",
@@ -226,3 +241,6 @@ pub fn tmpfs_options(mount: &Mount, tmpfs: &TmpfsOptions) -> String {
     }
     options.join(",")
 }
+
+/// Rejects a task whose ports would be open to everybody.
+pub const SHIM_LACKS_FIREWALL: &str = "the node's shim is too old for label skep.firewall";

@@ -80,7 +80,7 @@ pub fn attempt(program: &str, script: &str) {
     let _ = run_script(program, &["-force", "-batch", "-"], script);
 }
 
-/// Whether a chain exists and has a rule. `table` includes its family, `ip` or `inet`. It starts no program.
+/// Whether a chain exists and has a rule. `table` includes its family: `ip`, `ip6` or `inet`. It starts no program.
 pub fn has_chain(table: &str, chain: &str) -> bool {
     Netlink::netfilter().is_ok_and(|socket| has_chain_through(&socket, table, chain))
 }
@@ -88,7 +88,11 @@ pub fn has_chain(table: &str, chain: &str) -> bool {
 /// The same in the namespace of a socket.
 pub fn has_chain_through(socket: &Netlink, table: &str, chain: &str) -> bool {
     let Some((family, table)) = table.split_once(' ') else { return false };
-    let family = if family == "ip" { libc::NFPROTO_IPV4 } else { libc::NFPROTO_INET } as u8;
+    let family = match family {
+        "ip" => libc::NFPROTO_IPV4,
+        "ip6" => libc::NFPROTO_IPV6,
+        _ => libc::NFPROTO_INET,
+    } as u8;
     let request =
         [vec![family, 0, 0, 0], text_attribute(RULE_TABLE, table), text_attribute(RULE_CHAIN, chain)].concat();
     socket.dump(GET_RULES, &request, |_| Some(())).is_ok_and(|rules| !rules.is_empty())

@@ -24,7 +24,7 @@
 //! | `dns` | the DNS server of containers |
 //! | `resolver` | the addresses of the nodes that tasks run on |
 //! | `proxy` | serves the published ports |
-//! | `firewall` | keeps the task ports of containers to the swarm's nodes |
+//! | `firewall` | guards the ports of containers: task ports, the ports of routes, and ports in host mode |
 //! | `sandbox` | the network namespaces of built-in containers, their way out and their ports |
 //! | `driver` | the thread that makes `overlay`, `tunnel`, `sandbox` and `dns` match the `state`, and its client |
 //! | `paths` | tests with packets, for `skep doctor` and after a join, what the other parts have built |

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::sys::queue::Sender;
 use crate::base::types::ObjectId;
 use crate::base::types::object::PortConfig;
+use crate::worker::executor::container::Binding;
 use crate::worker::executor::spec::FileSpec;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -47,6 +48,15 @@ pub struct Needs {
     pub ports: Vec<PortConfig>,
     pub files: Vec<FileSpec>,
     pub api: Option<ApiTarget>,
+    /// The ports in host mode that the host's firewall must apply to.
+    #[serde(default)]
+    pub firewalled: Vec<Binding>,
+}
+
+impl Needs {
+    pub const fn is_empty(&self) -> bool {
+        self.ports.is_empty() && self.files.is_empty() && self.api.is_none() && self.firewalled.is_empty()
+    }
 }
 
 /// The node's Docker API, for a container that mounts it.
@@ -69,6 +79,9 @@ pub struct Reservation {
     /// A directory on a tmpfs. Each file of [`Needs::files`] is named by its index.
     pub files: Option<PathBuf>,
     pub api: Option<ApiTarget>,
+    /// An older shim leaves it empty, whatever the container needs.
+    #[serde(default)]
+    pub firewalled: Vec<Binding>,
 }
 
 /// A process as the engine reports it. The number counts only if that process is in a cgroup of the container, because the

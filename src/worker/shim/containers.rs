@@ -21,6 +21,7 @@ use crate::base::sys::error::describe;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::PortConfig;
+use crate::worker::executor::container::Binding;
 use crate::worker::executor::spec::FileSpec;
 use crate::worker::linux::budget::{Budget, Shares};
 use crate::worker::linux::{directories, spawn};
@@ -107,8 +108,8 @@ impl Containers {
         released.into_iter().for_each(|id| self.release(id, ports));
     }
 
-    pub fn ports(&self) -> impl Iterator<Item = (ObjectId, &[PortConfig])> {
-        self.reservations.iter().map(|(task, reservation)| (*task, reservation.ports.as_slice()))
+    pub fn ports(&self) -> impl Iterator<Item = (ObjectId, &[PortConfig], &[Binding])> {
+        self.reservations.iter().map(|(task, it)| (*task, it.ports.as_slice(), it.firewalled.as_slice()))
     }
 
     /// The containers that must get no traffic.
@@ -138,7 +139,7 @@ impl Containers {
     ) -> Result<Reservation, String> {
         let files = (!needs.files.is_empty()).then(directories::choose_on_tmpfs).transpose()?;
         let ports = ports.assign(&needs.ports, &settings.task_ports, monotonic())?;
-        let reservation = Reservation { ports, files, api: needs.api.clone() };
+        let reservation = Reservation { ports, files, api: needs.api.clone(), firewalled: needs.firewalled.clone() };
         self.reservations.insert(id, reservation.clone());
         // First, so that no secret is ever without a record.
         let saved = Saved { version: VERSION, origin: self.origin.clone(), reservation: reservation.clone() };

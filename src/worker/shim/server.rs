@@ -457,6 +457,7 @@ impl Server {
                 self.proxy.set_node(settings.node);
                 self.proxy.configure(settings.listen_ip, &settings.exposure);
                 self.firewall.configure(settings.node, &settings.exposure, &settings.peers);
+                self.firewall.close_to_containers(settings.listen_ip, settings.route_ports.as_ref());
                 daemon.settings = Some(settings);
                 self.supervisor.set_has_daemon(true);
             }
@@ -488,7 +489,7 @@ impl Server {
                 }
                 let answer = self.containers.answer(call, settings, self.supervisor.ports());
                 if let (Some(task), Ok(Answer::Reserved(reservation))) = (reserving, &answer) {
-                    self.firewall.add(task, &reservation.ports);
+                    self.firewall.add(task, &reservation.ports, &reservation.firewalled);
                     daemon.held_answers.push((monotonic(), Event::Answer(number, answer)));
                 } else {
                     daemon.connection.queue(&Event::Answer(number, answer));
@@ -503,7 +504,7 @@ impl Server {
                 self.supervisor.remove_all();
                 self.networks.clear();
                 self.https.clear();
-                self.firewall.retain(|_| false);
+                self.firewall.clear();
             }
         }
         Ok(())

@@ -13,6 +13,7 @@ use crate::base::types::size;
 use crate::base::types::workload::backup::labels::Choice;
 use crate::base::types::workload::backup::{self, Retention};
 use crate::base::types::workload::devices::{self, Device, PortAddress};
+use crate::base::types::workload::host_ports::{self, Port};
 use crate::base::types::workload::https::{self, route};
 use crate::base::types::workload::{WORKLOAD_LEVEL, docker_socket, volumes};
 
@@ -401,6 +402,20 @@ table! {
         help: "A container's port in host mode listens only at this address.",
         set_by: Some("an address in `ports` with `--compose`"),
         page: Some("reference/compose.md"),
+    };
+
+    FIREWALL: BTreeSet<Port> = Label {
+        key: "skep.firewall",
+        reader: Reader::new(host_ports::parse_list, BTreeSet::new),
+        level: 6,
+        node: Some((6, "skep.firewall")),
+        on_change: OnChange::Replaces,
+        syntax: "PORT[-PORT][/udp],...|none",
+        example: "5432,53/udp",
+        default: "a container's ports in host mode pass the firewall",
+        help: "The firewall of the node applies to these published ports in host mode. Tasks still see the client's address.",
+        set_by: Some("`ports` without a `mode` with `--compose`"),
+        page: Some("reference/networking.md#ports-in-host-mode"),
     };
 
     DRAIN: Option<u64> = Label {

@@ -1,16 +1,21 @@
-//! Keeps the task ports of containers to the swarm's nodes.
+//! Guards the ports of containers, whose packets are translated before a host firewall like ufw sees them.
 //!
-//! The engine translates the destination of such a port before a host firewall like ufw sees the packet, so anybody could pass by
-//! the proxy. An nft table of the shim's drops that traffic. It names the ports that containers have, and not the whole range,
-//! which may also hold published ports and other programs.
+//! | file | its nft table |
+//! |---|---|
+//! | `rules` | keeps task ports to the swarm's nodes, or anybody could pass by the proxy |
+//! | `route_ports` | keeps this node's containers from the task ports that exist only for routes, on all nodes |
+//! | `host_ports` | has the host's firewall decide on the ports of the label `skep.firewall` |
 //!
-//! [`Firewall`] belongs to the shim's main thread. The `firewall` thread runs `nft`, restores the table if it is flushed, and
-//! keeps the state in a file for the next shim. Containers outlive a shim that stops, so the table does too.
+//! The tables name the ports that tasks have, and not the whole range, which may also hold published ports and other programs.
+//!
+//! [`Firewall`] belongs to the shim's main thread. The `firewall` thread runs `nft`, restores a table that is flushed, and
+//! keeps the state in a file for the next shim. Containers outlive a shim that stops, so the tables do too.
 //!
 //! Not here: the ports of processes, which a host firewall sees, and VXLAN (`overlay`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,12 +24,20 @@ use serde::{Deserialize, Serialize};
 use super::files::StateFiles;
 use super::state::Peers;
 use crate::base::types::object::{PortConfig, Protocol, PublishMode};
+use crate::base::types::workload::https::route;
 use crate::base::types::{NodeId, ObjectId};
-use crate::worker::executor::Exposure;
+use crate::worker::executor::container::Binding;
+use crate::worker::executor::{Exposure, RoutePorts};
+use crate::worker::linux::net::has_chain;
+use crate::worker::linux::procfs::boot_id;
 
+mod host_ports;
+mod route_ports;
 mod rules;
 mod run;
 
+use host_ports::Family;
+pub use route_ports::is_container_link;
 use run::Handle;
 
 pub struct Firewall {
@@ -40,17 +53,53 @@ pub struct Firewall {
 #[serde(default)]
 struct State {
     node: NodeId,
+    /// The boot in which the tasks run. It is empty in a file of version 0.4.0.
+    boot_id: String,
     /// The networks that are admitted besides the nodes. `None` admits all.
     clients: Option<Vec<String>>,
     /// The addresses and host names of the nodes. `None` while the managers name none.
     peers: Option<Vec<String>>,
     /// By task.
     ports: BTreeMap<ObjectId, Vec<(Protocol, u32)>>,
+    /// Containers can reach the task ports, which is false for a node that listens on the loopback.
+    are_ports_reachable: bool,
+    /// The ports that each task has only for routes. They are closed before the managers have heard of them.
+    reserved_for_routes: BTreeMap<ObjectId, BTreeSet<u16>>,
+    /// What the managers have said of such ports.
+    route_ports: RoutePorts,
+    /// The ports of each task that the host's firewall applies to.
+    firewalled: BTreeMap<ObjectId, Vec<Binding>>,
 }
 
 impl State {
     fn is_wanted(&self) -> bool {
+        self.guards_task_ports() || self.guards_route_ports() || !self.firewalled.is_empty()
+    }
+
+    fn guards_task_ports(&self) -> bool {
         self.clients.is_some() && !self.ports.is_empty()
+    }
+
+    fn guards_route_ports(&self) -> bool {
+        self.are_ports_reachable && !(self.reserved_for_routes.is_empty() && self.route_ports.is_empty())
+    }
+
+    fn add(&mut self, task: ObjectId, reserved: &[PortConfig], firewalled: &[Binding]) {
+        self.ports.insert(task, task_ports(reserved));
+        self.reserved_for_routes.insert(task, route::exclusive_ports(reserved, reserved));
+        self.firewalled.insert(task, firewalled.to_vec());
+        self.retain(|_| true);
+    }
+
+    /// Also drops the tasks that have no port of a kind.
+    fn retain(&mut self, is_kept: impl Fn(&ObjectId) -> bool) {
+        self.ports.retain(|task, ports| is_kept(task) && !ports.is_empty());
+        self.reserved_for_routes.retain(|task, ports| is_kept(task) && !ports.is_empty());
+        self.firewalled.retain(|task, ports| is_kept(task) && !ports.is_empty());
+    }
+
+    fn firewalled_ports(&self) -> BTreeSet<Binding> {
+        self.firewalled.values().flatten().copied().collect()
     }
 
     fn load(files: &StateFiles) -> Option<Self> {
@@ -62,13 +111,21 @@ impl Firewall {
     /// Enforces the state in the file. Calls `wake` from another thread when [`Self::is_current`] may have changed.
     pub fn recover<'a>(
         files: StateFiles,
-        reservations: impl Iterator<Item = (ObjectId, &'a [PortConfig])>,
+        reservations: impl Iterator<Item = (ObjectId, &'a [PortConfig], &'a [Binding])>,
         wake: impl Fn() + Send + Sync + 'static,
     ) -> Self {
-        let mut state = State::load(&files).unwrap_or_default();
-        let reserved = reservations.map(|(task, ports)| (task, task_ports(ports)));
-        state.ports.extend(reserved.filter(|(_, ports)| !ports.is_empty()));
-        let mut firewall = Self { files, state: State::default(), wake: Arc::new(wake), thread: None };
+        let saved = State::load(&files).unwrap_or_default();
+        let mut state = State { boot_id: boot_id(), ..saved.clone() };
+        if !saved.boot_id.is_empty() && saved.boot_id != state.boot_id {
+            // Nothing releases the tasks of an earlier boot, and their ports may be another task's by now.
+            state.retain(|_| false);
+        }
+        for (task, reserved, firewalled) in reservations {
+            state.add(task, reserved, firewalled);
+        }
+        // The thread acts on a difference: it either loads the rules, or deletes the file.
+        let before = if state.is_wanted() { State::default() } else { saved };
+        let mut firewall = Self { files, state: before, wake: Arc::new(wake), thread: None };
         firewall.change(|own| *own = state);
         firewall
     }
@@ -85,21 +142,44 @@ impl Firewall {
         });
     }
 
-    /// Guards the ports that a container has reserved.
-    pub fn add(&mut self, task: ObjectId, reserved: &[PortConfig]) {
-        self.change(|state| match task_ports(reserved) {
-            ports if ports.is_empty() => drop(state.ports.remove(&task)),
-            ports => drop(state.ports.insert(task, ports)),
+    /// Takes what the managers have said of the ports of routes. With `None` their last word stays.
+    pub fn close_to_containers(&mut self, listen_ip: IpAddr, ports: Option<&RoutePorts>) {
+        self.change(|state| {
+            state.are_ports_reachable = !listen_ip.is_loopback();
+            if let Some(ports) = ports {
+                state.route_ports.clone_from(ports);
+            }
         });
     }
 
+    /// Guards the ports that a container has reserved.
+    pub fn add(&mut self, task: ObjectId, reserved: &[PortConfig], firewalled: &[Binding]) {
+        self.change(|state| state.add(task, reserved, firewalled));
+    }
+
     pub fn retain(&mut self, is_kept: impl Fn(&ObjectId) -> bool) {
-        self.change(|state| state.ports.retain(|task, _| is_kept(task)));
+        self.change(|state| state.retain(is_kept));
+    }
+
+    /// Removes all rules, for a node that has left the swarm.
+    pub fn clear(&mut self) {
+        self.change(|state| {
+            state.retain(|_| false);
+            state.route_ports = RoutePorts::default();
+        });
     }
 
     /// Whether the last change has taken effect, or has failed to.
     pub fn is_current(&self) -> bool {
         self.thread.as_ref().is_none_or(Handle::is_current)
+    }
+
+    /// Returns why the host's firewall may not apply to the ports in host mode that were added last.
+    pub fn host_ports_error(&self) -> Option<String> {
+        match &self.thread {
+            Some(thread) if thread.is_current() => thread.host_ports_error(),
+            _ => Some("its rules were not loaded in time".to_owned()),
+        }
     }
 
     /// Waits for the last change, and ends the thread.
@@ -122,7 +202,7 @@ impl Firewall {
     }
 }
 
-/// Deletes the table that a stopped shim has left for containers that have been removed since.
+/// Deletes the tables that a stopped shim has left for containers that have been removed since.
 pub(crate) fn remove(files: &StateFiles) {
     if let Some(state) = State::load(files) {
         run::remove(files, state.node);
@@ -132,6 +212,17 @@ pub(crate) fn remove(files: &StateFiles) {
 /// Why the task ports of the node's containers are open to everybody, although they should not be.
 pub(crate) fn error(files: &StateFiles) -> Option<String> {
     fs::read_to_string(files.firewall_error()).ok()
+}
+
+/// Returns the ports in host mode that the host's firewall applies to at this moment. It needs root.
+pub(crate) fn firewalled_ports(files: &StateFiles) -> BTreeSet<Binding> {
+    let state = State::load(files).unwrap_or_default();
+    let mut ports = state.firewalled_ports();
+    ports.retain(|port| {
+        let family = if port.ip.is_some_and(|ip| ip.is_ipv6()) { Family::Ipv6 } else { Family::Ipv4 };
+        has_chain(&host_ports::table(state.node, family), rules::CHECK)
+    });
+    ports
 }
 
 /// A port that is also published in host mode is meant for everybody.

@@ -1,16 +1,18 @@
 //! The `firewall` thread.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fs, io};
 
 use ipnet::IpNet;
 
-use super::{State, rules};
+use super::host_ports::{self, Delivery, Family};
+use super::{State, route_ports, rules};
 use crate::base::sys::lookup;
+use crate::base::sys::mutex::lock;
 use crate::base::sys::queue::Latest;
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
@@ -32,18 +34,26 @@ struct Shared {
     /// The number of the last state that the thread has dealt with.
     applied: AtomicU64,
     must_stop: AtomicBool,
+    /// Why the host's firewall does not apply to the ports in host mode.
+    host_ports_error: Mutex<Option<String>>,
 }
 
 impl Handle {
     pub fn start(files: StateFiles, on_applied: Arc<dyn Fn() + Send + Sync>) -> io::Result<Self> {
-        let (applied, must_stop) = Default::default();
-        let shared = Arc::new(Shared { inbox: Latest::default(), wake: Wake::new()?, applied, must_stop });
+        let shared = Arc::new(Shared {
+            inbox: Latest::default(),
+            wake: Wake::new()?,
+            applied: AtomicU64::new(0),
+            must_stop: AtomicBool::new(false),
+            host_ports_error: Mutex::default(),
+        });
         let runner = Runner {
             files,
             shared: shared.clone(),
             state: State::default(),
             is_saved: true,
-            script: None,
+            scripts: BTreeMap::new(),
+            delivery: Delivery::Translated,
             error: None,
             names: BTreeMap::new(),
             resolve_at: Instant::default(),
@@ -61,6 +71,10 @@ impl Handle {
         self.shared.applied.load(Ordering::SeqCst) == self.sent
     }
 
+    pub fn host_ports_error(&self) -> Option<String> {
+        lock(&self.shared.host_ports_error).clone()
+    }
+
     /// False if the thread has not ended in time.
     pub fn finish(self, patience: Duration) -> bool {
         self.shared.must_stop.store(true, Ordering::SeqCst);
@@ -74,8 +88,10 @@ struct Runner {
     shared: Arc<Shared>,
     state: State,
     is_saved: bool,
-    /// What `nft` last ran with success.
-    script: Option<String>,
+    /// What `nft` last ran with success, by table.
+    scripts: BTreeMap<String, String>,
+    /// It is [`Delivery::Relayed`] once the kernel has refused the other.
+    delivery: Delivery,
     error: Option<String>,
     /// The addresses of the nodes that have a host name.
     names: BTreeMap<String, Vec<IpAddr>>,
@@ -90,9 +106,11 @@ impl Runner {
                 let before = std::mem::replace(&mut self.state, state);
                 if !self.state.is_wanted() || before.is_wanted() && before.node != self.state.node {
                     remove(&self.files, if before.is_wanted() { before.node } else { self.state.node });
-                    (self.script, self.error) = (None, None);
+                    self.scripts.clear();
+                    self.error = None;
                 }
                 self.is_saved = false;
+                self.delivery = Delivery::Translated;
                 self.enforce();
                 self.shared.applied.store(number, Ordering::SeqCst);
                 on_applied();
@@ -112,7 +130,9 @@ impl Runner {
         }
         // First, so that the next shim knows of the table. On a full disk the ports are guarded all the same.
         self.is_saved = self.is_saved || self.save().is_ok();
-        let error = self.apply().err();
+        self.guard_host_ports();
+        self.resolve_names();
+        let error = self.guard_task_ports().and(self.guard_route_ports()).err();
         if error != self.error {
             match &error {
                 Some(error) => warn!("the task ports of containers are open to everybody: {error}"),
@@ -128,28 +148,85 @@ impl Runner {
         self.error = error;
     }
 
-    fn apply(&mut self) -> Result<(), String> {
+    fn guard_task_ports(&mut self) -> Result<(), String> {
         let node = self.state.node;
-        let script = match self.admitted() {
-            Some(admitted) => rules::guard(node, &self.state.ports.values().flatten().copied().collect(), &admitted),
-            // An old list would shut out the nodes that join.
-            None => rules::remove(node),
-        };
-        let has_peers = self.state.peers.is_some();
-        if self.script.as_ref() != Some(&script) || has_peers && !has_chain(&rules::table(node), "check") {
-            self.script = None;
-            nft(&script)?;
-            self.script = Some(script);
+        if !self.state.guards_task_ports() {
+            return self.load(rules::table(node), None);
         }
-        if has_peers { Ok(()) } else { Err(NO_PEERS.to_owned()) }
+        if self.state.peers.is_none() {
+            // An old list would shut out the nodes that join.
+            self.load(rules::table(node), None)?;
+            return Err(NO_PEERS.to_owned());
+        }
+        let script = rules::guard(node, &self.state.ports.values().flatten().copied().collect(), &self.admitted());
+        self.load(rules::table(node), Some(script))
     }
 
-    /// `None` while the nodes are not known.
-    fn admitted(&mut self) -> Option<Vec<IpNet>> {
-        let peers = self.state.peers.as_ref()?;
+    fn guard_route_ports(&mut self) -> Result<(), String> {
+        let mut own = BTreeSet::new();
+        let mut others = BTreeSet::new();
+        if self.state.guards_route_ports() {
+            own.extend(self.state.reserved_for_routes.values().flatten().chain(&self.state.route_ports.own));
+            for (host, ports) in &self.state.route_ports.others {
+                for ip in self.addresses(host) {
+                    others.extend(ports.iter().map(|port| (ip, *port)));
+                }
+            }
+        }
+        let script = route_ports::script(self.state.node, &own, &others, &self.admitted());
+        self.load(route_ports::table(self.state.node), script)
+    }
+
+    /// If this fails, no container with such a port starts, and `skep doctor` names the ports of those that run.
+    fn guard_host_ports(&mut self) {
+        let mut result = self.load_host_ports(Family::Ipv4, self.delivery);
+        if self.delivery == Delivery::Translated && !self.state.firewalled.is_empty() {
+            if let Err(error) = &result {
+                // Each later attempt would fail in the same way.
+                if self.load_host_ports(Family::Ipv4, Delivery::Relayed).is_ok() {
+                    warn!(
+                        "the ports of skep.firewall are relayed, so tasks do not see their clients' addresses: {error}"
+                    );
+                    self.delivery = Delivery::Relayed;
+                    result = Ok(());
+                }
+            } else {
+                result = host_ports::loosen_loopback();
+            }
+        }
+        // A kernel that cannot translate IPv6 lets no engine do so either.
+        let _ = self.load_host_ports(Family::Ipv6, Delivery::Relayed);
+        let error = result.err();
+        let before = std::mem::replace(&mut *lock(&self.shared.host_ports_error), error.clone());
+        if let Some(error) = error.filter(|error| before.as_ref() != Some(error)) {
+            warn!("cannot put the ports of skep.firewall behind the host's firewall: {error}");
+        }
+    }
+
+    fn load_host_ports(&mut self, family: Family, delivery: Delivery) -> Result<(), String> {
+        let script = host_ports::script(self.state.node, family, &self.state.firewalled_ports(), delivery);
+        self.load(host_ports::table(self.state.node, family), script)
+    }
+
+    /// Runs a table's script unless the table has those rules. Without a script it deletes the table.
+    fn load(&mut self, table: String, script: Option<String>) -> Result<(), String> {
+        let loaded = self.scripts.remove(&table);
+        let has_rules = has_chain(&table, rules::CHECK);
+        let Some(script) = script else {
+            return if has_rules || loaded.is_some() { nft(&rules::remove(&table)) } else { Ok(()) };
+        };
+        if !has_rules || loaded.as_ref() != Some(&script) {
+            nft(&script)?;
+        }
+        self.scripts.insert(table, script);
+        Ok(())
+    }
+
+    /// Looks up the nodes that have a host name.
+    fn resolve_names(&mut self) {
         let is_due = monotonic() >= self.resolve_at;
         let mut before = std::mem::take(&mut self.names);
-        for name in peers.iter().filter(|host| host.parse::<IpAddr>().is_err()) {
+        for name in self.state.peers.iter().flatten().filter(|host| host.parse::<IpAddr>().is_err()) {
             let known = before.remove(name);
             let found = (is_due || known.is_none()).then(|| lookup::host(name).ok()).flatten();
             // A name server that is down must not shut a node out.
@@ -159,9 +236,19 @@ impl Runner {
         if is_due {
             self.resolve_at = monotonic() + NAME_LIFETIME;
         }
-        let ips = peers.iter().filter_map(|host| host.parse().ok()).chain(self.names.values().flatten().copied());
+    }
+
+    /// Returns the nodes, and the other clients of task ports.
+    fn admitted(&self) -> Vec<IpNet> {
+        let nodes = self.state.peers.iter().flatten().flat_map(|host| self.addresses(host)).map(IpNet::from);
         let clients = self.state.clients.iter().flatten().filter_map(|network| network.parse().ok());
-        Some(ips.map(|ip: IpAddr| IpNet::from(ip.to_canonical())).chain(clients).collect())
+        nodes.chain(clients).collect()
+    }
+
+    /// Returns the addresses that a node's address or host name stands for.
+    fn addresses(&self, host: &str) -> Vec<IpAddr> {
+        let found = host.parse().map_or_else(|_| self.names.get(host).cloned().unwrap_or_default(), |ip| vec![ip]);
+        found.iter().map(IpAddr::to_canonical).collect()
     }
 
     fn save(&self) -> io::Result<()> {
@@ -171,10 +258,12 @@ impl Runner {
     }
 }
 
-/// Deletes the table and the files, of which any may be missing.
+/// Deletes the tables and the files, of which any may be missing.
 pub fn remove(files: &StateFiles, node: NodeId) {
+    let of_ipv4 = [rules::table(node), route_ports::table(node), host_ports::table(node, Family::Ipv4)];
     // Where `nft` fails, it has made no table either.
-    let _ = nft(&rules::remove(node));
+    let _ = nft(&of_ipv4.map(|table| rules::remove(&table)).concat());
+    let _ = nft(&rules::remove(&host_ports::table(node, Family::Ipv6)));
     let _ = (fs::remove_file(files.firewall()), fs::remove_file(files.firewall_error()));
 }
 
