@@ -45,7 +45,7 @@ pub struct ExecutorArgs {
     /// Who may reach the task ports of containers: nodes, all, or addresses and subnets besides the nodes [default: nodes; all
     /// with a data directory of version 0.1.0]
     #[arg(long, value_name = "nodes|all|CIDR,...", value_parser = task_port_clients)]
-    task_ports_allow: Option<TaskPortClients>,
+    pub(super) task_ports_allow: Option<TaskPortClients>,
     /// The addresses that published ports listen on, or all [default: all; that of --listen if it is a loopback address, or
     /// with a data directory of version 0.1.0]
     #[arg(long, value_name = "all|ADDR,...", value_delimiter = ',', value_parser = publish_ip)]

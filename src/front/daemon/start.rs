@@ -35,12 +35,12 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
 fn site(args: &RunArgs, config: &Config) -> Result<Site, Failure> {
     let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let given = [&config.name, &config.advertise, &config.http].into_iter().flatten().cloned();
-    let pages = args.ui.then(|| status_page(config)).transpose()?;
+    let pages = args.ui.then(|| status_page(args, config)).transpose()?;
     Ok(Site { pages, own_hosts: given.chain([hostname]).collect(), listed_hosts: args.http_host.clone() })
 }
 
-fn status_page(config: &Config) -> Result<Pages, Failure> {
+fn status_page(args: &RunArgs, config: &Config) -> Result<Pages, Failure> {
     let socket = config.control_socket();
-    crate::front::web::start(&socket)
+    crate::front::web::start(&socket, args.executors.task_ports_allow.clone())
         .map_err(|error| Failure::internal(format!("cannot start the status page: {error}")))
 }

@@ -7,6 +7,7 @@
 //! | file | job |
 //! |---|---|
 //! | `server` | routes, headers, limits |
+//! | `visitors` | refuses the swarm's containers |
 //! | `cache` | shares one document among all browsers |
 //! | `ring` | `ui/raft.json`: every manager's view of Raft |
 //! | `routes` | `ui/routes.json`: the state and the requests of each route |
@@ -31,5 +32,6 @@ mod server;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
+mod visitors;
 
 pub(crate) use server::start;

@@ -13,17 +13,20 @@ use super::glance::{read_alerts, read_events, read_machines, read_stacks};
 use super::judgement;
 use super::ring::Sampler;
 use super::routes::RouteSampler;
+use super::visitors::{REFUSAL, Visitors};
 use crate::base::http::Response;
 use crate::base::sys::limits::is_kept_back;
 use crate::base::sys::metrics::Gauge;
 use crate::base::sys::queue::bounded;
 use crate::base::sys::thread;
 use crate::base::sys::time::{monotonic, wall_ms};
+use crate::node::TaskPortClients;
 use crate::transport::client::{Client, ClientError, UsageSampler};
 use crate::transport::net::{PageRequest, Pages};
 
 /// Starts the `web` thread for the node with this control socket. It ends when the result and its clones are dropped.
-pub(crate) fn start(socket: &Path) -> io::Result<Pages> {
+/// `allowed` is the value of `--task-ports-allow`.
+pub(crate) fn start(socket: &Path, allowed: Option<TaskPortClients>) -> io::Result<Pages> {
     let (pages, requests) = bounded::<PageRequest>(MAX_ANSWERS, Gauge::default());
     let mut sampler = Sampler::default();
     let raft = source(socket.to_owned(), move |client| sampler.sample(client));
@@ -47,6 +50,7 @@ pub(crate) fn start(socket: &Path) -> io::Result<Pages> {
         Ok(judgement::document(&current, wall_ms(), lifetime + JUDGEMENT_GRACE))
     });
     let site = Arc::new(Site {
+        visitors: Visitors::new(socket.to_owned(), allowed),
         judgement: Cache::new(|cost| (cost * REST_FACTOR).clamp(SWARM_LIFETIME, OVERVIEW_TIMEOUT), judged),
         events: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), events),
         machines: Cache::new(|cost| (cost * REST_FACTOR).clamp(MACHINES_LIFETIME, OVERVIEW_TIMEOUT), machines),
@@ -74,6 +78,7 @@ pub(crate) fn start(socket: &Path) -> io::Result<Pages> {
 }
 
 struct Site {
+    visitors: Visitors,
     judgement: Cache,
     events: Cache,
     machines: Cache,
@@ -89,7 +94,9 @@ impl Site {
     fn answer(&self, mut request: PageRequest) {
         let (path, wants_body) = (request.path.clone(), request.wants_body);
         let fixed = |status, text: &'static str| Document { status, body: Bytes::from_static(text.as_bytes()) };
+        let is_admitted = request.socket.peer_addr().is_ok_and(|client| self.visitors.admits(client.ip()));
         let (content_type, document) = match (path.as_str(), FILES.iter().find(|(name, ..)| *name == path)) {
+            _ if !is_admitted => (TEXT, fixed(403, REFUSAL)),
             (_, Some((_, content_type, text))) => (*content_type, fixed(200, text)),
             ("/ui/judgement.json", _) => (JSON, self.judgement.get()),
             ("/ui/events.json", _) => (JSON, self.events.get()),
