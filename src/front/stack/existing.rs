@@ -11,10 +11,10 @@ use ipnet::Ipv4Net;
 
 use super::convert::{Conduct, FixedAddress};
 use super::node::Warnings;
-use super::{Condition, NetworkDefinition, ServiceDefinition, Stack, up};
+use super::{Condition, NetworkDefinition, ServiceDefinition, Stack, exposure, up};
 use crate::base::types::api::Filter;
 use crate::base::types::labels::{
-    CONCURRENT_VOLUMES, DEPENDS_ON, DNS_SELF, KEEPS_UNHEALTHY, PROXY_PROTOCOL, SCHEDULE, VIRTUAL_IPS,
+    CONCURRENT_VOLUMES, DEPENDS_ON, DNS_SELF, FIREWALL, KEEPS_UNHEALTHY, PROXY_PROTOCOL, SCHEDULE, VIRTUAL_IPS,
 };
 use crate::base::types::object::{
     IpamConfig, Network, NodeState, PortConfig, Protocol, PublishMode, ResolutionMode, Service, ServiceMode,
@@ -34,24 +34,26 @@ pub(super) struct Surroundings {
     pub has_older_node: bool,
     /// The swarm lets no service with a pinned volume start first.
     pub lacks_overlap: bool,
+    /// A manager, or a node that is up, is too old for the label `skep.firewall`.
+    pub lacks_firewall: bool,
     pub node_count: usize,
     pub defaults: ServiceDefaults,
 }
 
 impl Surroundings {
     pub fn read(client: &mut Client, timeout: Duration) -> Result<Self, ClientError> {
-        let is_older = |object: Object| match object {
-            Object::Node(node) if node.status.state == NodeState::Ready => {
-                node.description.feature_level().is_some_and(|level| level < KEEPS_UNHEALTHY.level)
-            }
-            _ => false,
+        let level_if_up = |object: Object| match object {
+            Object::Node(node) if node.status.state == NodeState::Ready => node.description.feature_level(),
+            _ => None,
         };
         let level = |object: Object| if let Object::Cluster(it) = object { Some(it.feature_level) } else { None };
         let levels = client.list_as(Kind::Cluster, &Filter::default(), false, timeout, level)?;
         let is_below = |needed: u32| levels.iter().flatten().any(|level| *level < needed);
-        let nodes = client.list_as(Kind::Node, &Filter::default(), false, timeout, is_older)?;
+        let nodes = client.list_as(Kind::Node, &Filter::default(), false, timeout, level_if_up)?;
+        let has_node_below = |needed: u32| nodes.iter().flatten().any(|level| *level < needed);
         Ok(Self {
-            has_older_node: is_below(KEEPS_UNHEALTHY.level) || nodes.contains(&true),
+            has_older_node: is_below(KEEPS_UNHEALTHY.level) || has_node_below(KEEPS_UNHEALTHY.level),
+            lacks_firewall: is_below(FIREWALL.level) || has_node_below(FIREWALL.level),
             lacks_overlap: is_below(CONCURRENT_VOLUMES.level),
             node_count: nodes.len(),
             defaults: client.service_defaults(false, timeout)?,
@@ -68,6 +70,10 @@ pub(super) fn adapt(
     warnings: &mut Warnings,
 ) -> Result<(), Status> {
     let shared_ports = shared_ports(&stack.services);
+    for service in &mut stack.services {
+        let old = services.iter().map(|it| &it.spec).find(|it| it.annotations.name == service.spec.annotations.name);
+        exposure::order_networks(service, old, &stack.networks, networks);
+    }
     let mut addresses = Addresses::new(&mut stack.networks, networks);
     let mut on_one_node = Vec::new();
     for service in &mut stack.services {
@@ -81,6 +87,7 @@ pub(super) fn adapt(
             if publish_on_host(service, old, &conduct, &shared_ports) && old.is_none() {
                 on_one_node.push(name);
             }
+            exposure::apply_firewall(&mut service.spec, old, &conduct, !swarm.lacks_firewall);
         } else {
             warn_of_former_behaviour(old.is_none(), &conduct, warnings);
         }

@@ -26,6 +26,7 @@ mod deploy;
 mod environment;
 mod existing;
 mod expand;
+mod exposure;
 mod fields;
 mod guards;
 pub mod images;

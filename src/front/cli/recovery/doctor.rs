@@ -10,6 +10,7 @@ pub mod all;
 mod backups;
 mod checks;
 pub mod facts;
+mod host_ports;
 mod https;
 mod kernel;
 mod placement;

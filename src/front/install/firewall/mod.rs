@@ -3,7 +3,7 @@
 //! A new node gets its rules unasked, and an existing one only on request. From then on they follow the node's flags and
 //! the swarm's list of nodes (`members`). A rule that the operator has made is neither changed nor removed.
 //!
-//! Published ports stay the operator's to open, so [`warn_of_closed_ports`] says what to type. Those of an entry node are opened only
+//! Published ports stay the operator's to open, so [`warn_of_ports`] says what to type. Those of an entry node are opened only
 //! by `skep install --https`, which [`warn_of_closed_entry`] names.
 //!
 //! Not here: the forwarding of the packets of containers (`worker::network`).
@@ -15,24 +15,25 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use self::program::{Action, Firewall};
+pub use self::published::{PortChange, SKIPPED_RULE_REMEDY, active_name, skipped_rule, warn_of_ports};
 use self::rules::Rule;
 pub use self::rules::{Purpose, Source};
 use super::OPTIONS_FILE;
 use super::options::Flags;
 use super::sudo::as_root;
 use crate::base::sys::lookup;
-use crate::base::types::object::{EndpointSpec, PortConfig, Protocol, PublishMode};
+use crate::base::types::object::Protocol;
 use crate::base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
 use crate::front::command::context::{CommandContext, SYSTEM_DATA_DIR};
 use crate::front::command::exit::Failure;
 use crate::front::command::output::warn;
 use crate::front::command::{address, advertise};
 use crate::node;
-use crate::worker::executor::container::protocol_name;
 use crate::worker::shim;
 
 pub mod members;
 mod program;
+mod published;
 mod rules;
 
 /// What skep has done to a firewall.
@@ -179,26 +180,7 @@ pub fn admit_command(address: &str) -> String {
     as_root(&format!("skep install --open-firewall {address}"))
 }
 
-/// Warns of each ingress port that this machine's firewall has no rule for. Only root on a node can ask its firewall.
-pub fn warn_of_closed_ports<'a>(context: &CommandContext, endpoints: impl IntoIterator<Item = &'a EndpointSpec>) {
-    let of = |port: &PortConfig| {
-        let number = u16::try_from(port.published_port).ok().filter(|number| *number > 0)?;
-        (port.publish_mode == PublishMode::Ingress && port.protocol != Protocol::Sctp)
-            .then_some((number, port.protocol))
-    };
-    let ports = BTreeSet::from_iter(endpoints.into_iter().flat_map(|endpoint| &endpoint.ports).filter_map(of));
-    let Some((firewall, listing)) = (!ports.is_empty()).then(|| local_firewall(context)).flatten() else { return };
-    for (number, protocol) in
-        ports.into_iter().filter(|(number, protocol)| !firewall.mentions(&listing, *number, *protocol))
-    {
-        let port = format!("{number}/{}", protocol_name(protocol));
-        let command = firewall.allow_command(&port);
-        let remedy = format!("to let other machines in, run on each node with that firewall: {command}");
-        warn(context.out.json, &format!("{firewall} has no rule for {port}; {remedy}"));
-    }
-}
-
-/// As [`warn_of_closed_ports`], for what an entry node needs.
+/// As [`warn_of_ports`], for what an entry node needs.
 pub fn warn_of_closed_entry(context: &CommandContext, has_floating_ip: bool) {
     let Some((firewall, listing)) = local_firewall(context) else { return };
     let ports = [HTTP_PORT, HTTPS_PORT].into_iter().filter(|port| !firewall.mentions(&listing, *port, Protocol::Tcp));
@@ -217,8 +199,15 @@ pub fn warn_of_closed_entry(context: &CommandContext, has_floating_ip: bool) {
 
 /// With its listing.
 fn local_firewall(context: &CommandContext) -> Option<(Firewall, String)> {
-    let can_ask = rustix::process::geteuid().is_root() && !context.is_remote();
-    can_ask.then(|| Firewall::active(link_of(&own_addresses(&Flags::default())).as_deref(), &[])).flatten()
+    can_ask(context).then(machine_firewall).flatten()
+}
+
+fn can_ask(context: &CommandContext) -> bool {
+    rustix::process::geteuid().is_root() && !context.is_remote()
+}
+
+fn machine_firewall() -> Option<(Firewall, String)> {
+    Firewall::active(link_of(&own_addresses(&Flags::default())).as_deref(), &[])
 }
 
 /// Those at which other nodes reach this one, as the daemon will choose them.

@@ -1,6 +1,7 @@
 //! Which services behave as under Compose.
 
 use super::*;
+use crate::base::types::ObjectId;
 use crate::base::types::object::{Network, PublishMode, Service};
 use crate::base::types::workload::defaults::ServiceDefaults;
 use crate::base::types::workload::{Convergence, ServiceSummary};
@@ -156,4 +157,58 @@ fn a_deploy_repeats_a_failed_job_unless_it_has_a_schedule() {
         };
         assert_eq!(runs_again(&summary), is_repeated, "{labels}");
     }
+}
+
+/// Returns the label `skep.firewall` of a service with a volume and these keys.
+fn firewalled(keys: &str, old: Option<&Stack>, swarm: &Surroundings) -> (Stack, String) {
+    let stack = adapted(converted(&format!("a: {{image: a, volumes: ['v:/v'], {keys}}}")), old, swarm).unwrap().0;
+    let label = stack.services[0].spec.annotations.labels.get("skep.firewall").cloned().unwrap_or_default();
+    (stack, label)
+}
+
+#[test]
+fn the_firewall_applies_to_the_ports_that_are_in_host_mode_by_skeps_choice() {
+    for (keys, label) in [
+        ("ports: ['5432:5432', '53:5353/udp']", "5432,53/udp"),
+        ("ports: ['192.0.2.1:81:80', '127.0.0.1:82:80']", "81"),
+        ("ports: ['80:80', {target: 81, published: 81, mode: host}]", "80"),
+        ("ports: ['80:80'], scale: 2", ""),
+        ("ports: ['80:80'], deploy: {labels: {skep.firewall: none}}", "none"),
+    ] {
+        let (first, found) = firewalled(keys, None, &Surroundings::default());
+        assert_eq!(found, label, "{keys}");
+        let older = Surroundings { lacks_firewall: true, ..Surroundings::default() };
+        assert_eq!(definitions(&firewalled(keys, Some(&first), &older).0), definitions(&first), "{keys}");
+    }
+}
+
+#[test]
+fn a_port_that_passes_the_firewall_goes_on_doing_so_and_a_new_one_does_not() {
+    let older = Surroundings { lacks_firewall: true, ..Surroundings::default() };
+    let keys = "ports: ['80:80', '127.0.0.1:81:81']";
+    let (former, label) = firewalled(keys, None, &older);
+    assert_eq!(label, "");
+    let upgraded = Surroundings::default();
+    assert_eq!(definitions(&firewalled(keys, Some(&former), &upgraded).0), definitions(&former));
+    assert_eq!(firewalled("ports: ['80:80', '81:81', '82:82']", Some(&former), &upgraded).1, "81,82");
+}
+
+#[test]
+fn a_new_service_asks_its_own_networks_for_a_name_first_and_an_existing_one_keeps_its_order() {
+    let file = "services: {a: {image: a, networks: [default, api]}}\nnetworks: {api: {external: true, name: app_api}}";
+    let mut networks = Vec::new();
+    for (id, name) in [(1, "app_api"), (2, "s_default")] {
+        let mut network = Network { id: ObjectId(id), ..Network::default() };
+        name.clone_into(&mut network.spec.annotations.name);
+        networks.push(network);
+    }
+    let order = |services: &[Service]| {
+        let mut stack = load(&[file]).unwrap().0;
+        adapt(&mut stack, services, &networks, &Surroundings::default(), &mut Warnings::default()).unwrap();
+        stack.services.remove(0).networks
+    };
+    assert_eq!(order(&[]), ["s_default", "app_api"]);
+    let mut former = load(&[file]).unwrap().0.services.remove(0);
+    former.resolve_networks(&networks.iter().map(|it| (it.name().to_owned(), it.id)).collect());
+    assert_eq!(order(&[Service { spec: former.spec, ..Service::default() }]), ["app_api", "s_default"]);
 }

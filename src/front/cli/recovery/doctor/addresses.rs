@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::facts::ManagerFacts;
+use super::host_ports::PassingPorts;
 use crate::base::sys::error::describe;
 use crate::base::types::api::{Filter, StatusReport};
 use crate::base::types::object::{Node, NodeState};
@@ -34,6 +35,7 @@ pub struct AddressFacts {
     pub absent_ips: Vec<IpAddr>,
     /// Why the firewall rules for the containers' task ports could not be installed.
     pub firewall_error: Option<String>,
+    pub passing_ports: PassingPorts,
     /// A message for each network whose subnet contains a node's address.
     pub subnet_conflicts: Vec<String>,
     /// A message for each other network whose subnet overlaps a node's route.
@@ -63,6 +65,7 @@ impl AddressFacts {
             notes,
             is_ipv6_only: advertise::is_ipv6_only(),
             firewall_error: firewall::error(&Layout::of(dir).network()),
+            passing_ports: PassingPorts::collect(dir),
             tunnel: shim.has_tunnel().then(|| shim.tunnel_status().map_err(|error| describe(&error))),
             ..Self::default()
         };
@@ -141,7 +144,10 @@ fn listed_task_ports(layout: &Layout) -> BTreeMap<String, u16> {
         return ports;
     }
     for node in list.nodes {
-        if let Some(range) = node.task_ports.filter(|_| node.id != own && node.is_ready) {
+        if node.id != own
+            && node.is_ready
+            && let Some(range) = node.task_ports
+        {
             ports.insert(node.host, *range.end());
         }
     }

@@ -9,6 +9,7 @@ use super::{CommandError, cannot, data, pinned, sites};
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::Filter;
 use crate::base::types::labels::CONCURRENT_VOLUMES;
+use crate::base::types::labels::FIREWALL;
 use crate::base::types::object::ServiceSpec;
 use crate::base::types::workload::https::route;
 use crate::base::types::workload::wire::WorkloadWrite;
@@ -19,7 +20,7 @@ use crate::front::command::escape::clean;
 use crate::front::command::exit::Failure;
 use crate::front::command::heartbeat::Heartbeat;
 use crate::front::command::output::{tell, warn};
-use crate::front::install::firewall::warn_of_closed_ports;
+use crate::front::install::firewall::{PortChange, warn_of_ports};
 use crate::manager::control::workload::login;
 use crate::manager::settings::gaps::Gaps;
 use crate::transport::client::Written;
@@ -47,7 +48,7 @@ pub fn create(
     if pinned::is_loose(&spec) && !pinned::is_pinned_by_swarm(context, &spec) {
         warn(context.out.json, &pinned::advice(&[&name], "add `--label skep.volumes=pin`"));
     }
-    warn_of_closed_ports(context, &spec.endpoint);
+    warn_of_ports(context, &[(&spec, PortChange::Publishes)]);
     let is_routed = route::is_routed(&spec.annotations.labels);
     let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
     write_and_wait(context, "create service", writes, &Goal::Tasks, &args.change)?;
@@ -120,7 +121,10 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         let (removed, added) = (&args.flags.removals.network_rm, &args.flags.additions.network);
         warnings.extend(networks::apply(&mut service.spec, removed, added, |name| network_id(context, name))?);
         warnings.extend(gaps(context, &service.spec)?.warnings(Some(&read), &service.spec));
-        let published = service.spec.endpoint.clone().filter(|_| !args.flags.additions.publish.is_empty());
+        let is_firewall_changed =
+            FIREWALL.of(&read.annotations.labels) != FIREWALL.of(&service.spec.annotations.labels);
+        let has_new_port = !args.flags.additions.publish.is_empty() || is_firewall_changed;
+        let published = has_new_port.then(|| service.spec.clone());
         let is_routed = route::is_routed(&service.spec.annotations.labels);
         let write = WorkloadWrite::UpdateService {
             service: service.id.to_string(),
@@ -133,7 +137,9 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
             Err(failure) => return Err(failure),
             Ok(written) => {
                 warnings.iter().for_each(|warning| warn(context.out.json, warning));
-                warn_of_closed_ports(context, &published);
+                if let Some(spec) = &published {
+                    warn_of_ports(context, &[(spec, PortChange::Publishes)]);
+                }
                 return Ok((written, is_routed));
             }
         }

@@ -1,9 +1,10 @@
 //! Says where the published ports of a service are open.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::types::object::{PublishMode, ServiceSpec, TaskState};
 use crate::base::types::workload::TaskFilter;
+use crate::base::types::workload::host_ports::{self, Reach};
 use crate::front::command::context::CommandContext;
 use crate::manager::settings;
 
@@ -14,14 +15,32 @@ pub fn describe(context: &mut CommandContext, spec: &ServiceSpec) -> Option<Stri
     if let Some(numbers) = numbers(spec, PublishMode::Ingress) {
         parts.push(format!("port {numbers} on every node"));
     }
-    if let Some(numbers) = numbers(spec, PublishMode::Host) {
-        parts.push(format!("port {numbers} on {}", nodes(context, name)));
-    }
+    parts.extend(in_host_mode(spec, || nodes(context, name)));
     (!parts.is_empty()).then(|| format!("{name}: publishes {}", parts.join(", and ")))
 }
 
+/// Describes the fixed ports in host mode, with their addresses. `place` names their nodes.
+pub fn in_host_mode(spec: &ServiceSpec, place: impl FnOnce() -> String) -> Option<String> {
+    let mut groups = BTreeMap::<_, BTreeSet<u16>>::new();
+    for it in host_ports::of(spec).into_iter().filter(|it| it.port.number != 0) {
+        let addresses: BTreeSet<_> = it.addresses.into_iter().collect();
+        groups.entry((addresses, it.reach)).or_default().insert(it.port.number);
+    }
+    if groups.is_empty() {
+        return None;
+    }
+    let place = place();
+    let mut parts = Vec::new();
+    for ((addresses, reach), numbers) in groups {
+        let at = if addresses.is_empty() { String::new() } else { format!(" at {}", listed(&addresses)) };
+        let remark = if reach == Reach::PassesFirewall { " (past its firewall)" } else { "" };
+        parts.push(format!("port {}{at} on {place}{remark}", listed(&numbers)));
+    }
+    Some(parts.join(", and "))
+}
+
 /// Lists the fixed numbers of the ports in one mode.
-pub fn numbers(spec: &ServiceSpec, mode: PublishMode) -> Option<String> {
+fn numbers(spec: &ServiceSpec, mode: PublishMode) -> Option<String> {
     let ports = settings::ports(spec).iter().filter(|port| port.publish_mode == mode && port.published_port != 0);
     let numbers: BTreeSet<u32> = ports.map(|port| port.published_port).collect();
     (!numbers.is_empty()).then(|| listed(&numbers))

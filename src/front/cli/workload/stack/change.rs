@@ -24,7 +24,7 @@ use crate::front::command::escape::clean;
 use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::heartbeat;
 use crate::front::command::output::warn;
-use crate::front::install::firewall::warn_of_closed_ports;
+use crate::front::install::firewall::{PortChange, warn_of_ports};
 use crate::front::stack::{Action, Condition, DeployOptions, DeployPlan, Stack, Step, Swarm, Warnings};
 use crate::transport::client::ClientError;
 
@@ -123,7 +123,7 @@ pub fn deploy(
         outcome = rollback::undo(context, &lease, &name, args.wait, &waiter, observer, error);
     }
     let has_revisions = lease.is_held();
-    lease.finish(context, outcome);
+    lease.finish_run(context, outcome, &result);
     result.map_err(|stopped| *stopped.error)?;
     if let Some(known_gaps) = known_gaps {
         known_gaps.warn_of_new(context);
@@ -166,12 +166,26 @@ fn plan(
     if let names @ [_, ..] = &Vec::from_iter(loose.map(|step| step.name.as_str()))[..] {
         warn(json, &pinned::advice(names, "add `skep.volumes: pin` to deploy.labels, or deploy with --compose"));
     }
-    warn_of_closed_ports(context, plan.steps.iter().filter_map(|step| step.created()?.endpoint.as_ref()));
+    warn_of_firewall(context, stack, &plan);
     let has_conditions = plan.steps.iter().any(|step| step.after.values().any(|it| *it > Condition::Started));
     if has_conditions && args.detach == Some(true) && !args.dry_run {
         warn(json, "with --detach, depends_on only orders the writes, and a failed service stops nothing");
     }
     Ok(plan)
+}
+
+fn warn_of_firewall(context: &CommandContext, stack: &mut Stack, plan: &DeployPlan) {
+    let mut services = Vec::new();
+    for spec in stack.specs_mut() {
+        let step = plan.steps.iter().find(|step| step.kind == Kind::Service && step.name == spec.annotations.name);
+        let change = match step.map(Step::action) {
+            Some(Action::Create) => PortChange::Publishes,
+            Some(Action::Update) => PortChange::Updates,
+            _ => PortChange::Keeps,
+        };
+        services.push((&*spec, change));
+    }
+    warn_of_ports(context, &services);
 }
 
 fn settle_storage(context: &mut CommandContext, lease: &Lease, plan: DeployPlan) -> Result<DeployPlan, ClientError> {

@@ -12,7 +12,6 @@ use crate::base::sys::metrics::Gauge;
 use crate::base::sys::queue::{Received, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::object::PublishMode;
 use crate::base::types::size::binary_size;
 use crate::base::types::workload::stream::Message;
 use crate::base::types::workload::volumes::transfer::{
@@ -278,8 +277,8 @@ impl<'a> Session<'a> {
     pub fn note_host_ports(&mut self, services: &BTreeSet<String>, peer: &Peer) {
         for name in services {
             let Ok(summary) = self.context.client.service(name, true, self.context.timeout) else { continue };
-            if let Some(numbers) = ports::numbers(&summary.service.spec, PublishMode::Host) {
-                self.note(&format!("{name}: publishes port {numbers} on node {}", peer.hostname));
+            if let Some(ports) = ports::in_host_mode(&summary.service.spec, || format!("node {}", peer.hostname)) {
+                self.note(&format!("{name}: publishes {ports}"));
             }
         }
     }

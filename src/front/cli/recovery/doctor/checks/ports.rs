@@ -1,6 +1,8 @@
 //! The checks of ports, subnets and addresses.
 
 use super::{Facts, Found, manager, warn};
+use crate::base::types::workload::host_ports::{self, Port};
+use crate::front::install::firewall::SKIPPED_RULE_REMEDY;
 
 pub(super) fn published(facts: &Facts) -> Vec<Found> {
     let old = facts.addresses.notes.old_publish_ip.iter().flat_map(|ip| {
@@ -16,7 +18,30 @@ pub(super) fn published(facts: &Facts) -> Vec<Found> {
             "that is right for a floating address that another node holds; otherwise correct --publish-addr",
         )
     });
-    old.chain(absent).filter(|_| runs(facts)).collect()
+    let mut found = passing(facts);
+    if runs(facts) {
+        found.extend(old.chain(absent));
+    }
+    found
+}
+
+fn passing(facts: &Facts) -> Vec<Found> {
+    let passing = &facts.addresses.passing_ports;
+    let mut found = Vec::new();
+    if let Some(what) = &passing.skipped_rule {
+        found.extend(warn(what, SKIPPED_RULE_REMEDY));
+    }
+    for (service, ports) in &passing.by_service {
+        let names: Vec<String> = ports.iter().map(Port::to_string).collect();
+        found.extend(warn(
+            format!("{} does not apply to {} of {service}, which everybody can reach", passing.firewall, names.join(", ")),
+            format!(
+                "publish with a fixed number, and list {} in the service label skep.firewall; if the label has it, see the shim's log",
+                host_ports::write_list(ports)
+            ),
+        ));
+    }
+    found
 }
 
 pub(super) fn task_ports(facts: &Facts) -> Vec<Found> {

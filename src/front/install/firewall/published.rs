@@ -1,0 +1,195 @@
+//! Tells whoever publishes a port what the firewall of a node does with it.
+//!
+//! Only root on a node can ask a firewall, and only that of its own machine. A command from elsewhere says what holds if the
+//! node has one.
+
+use std::collections::BTreeSet;
+
+use super::program::Firewall;
+use super::{can_ask, local_firewall, machine_firewall};
+use crate::base::types::labels::FIREWALL;
+use crate::base::types::object::{PublishMode, ServiceSpec};
+use crate::base::types::workload::host_ports::{self, HostPort, Port, Reach};
+use crate::front::command::context::CommandContext;
+use crate::front::command::escape::clean;
+use crate::front::command::output::warn;
+use crate::manager::settings;
+use crate::worker::linux::programs;
+
+/// What a command does to a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PortChange {
+    /// It creates the service, or adds ports.
+    Publishes,
+    Updates,
+    Keeps,
+}
+
+/// Warns of each port that this machine's firewall has no rule for, and of each that passes the firewall.
+pub fn warn_of_ports(context: &CommandContext, services: &[(&ServiceSpec, PortChange)]) {
+    let has_news = |(spec, change): &(&ServiceSpec, PortChange)| {
+        !ports_to_open(spec, *change).is_empty() || passing(spec).is_some()
+    };
+    if !services.iter().any(has_news) {
+        return;
+    }
+    let mut lines = match local_firewall(context) {
+        Some((firewall, listing)) => of_known_firewall(&firewall, &listing, services),
+        None if can_ask(context) => Vec::new(),
+        None => of_unknown_firewall(services),
+    };
+    let has_listed = |spec: &ServiceSpec| !FIREWALL.of(&spec.annotations.labels).is_empty();
+    if can_ask(context) && services.iter().any(|(spec, change)| *change != PortChange::Keeps && has_listed(spec)) {
+        lines.extend(skipped_rule().map(|what| format!("{what}; {SKIPPED_RULE_REMEDY}")));
+    }
+    for line in lines {
+        warn(context.out.json, &clean(&line));
+    }
+}
+
+/// Returns the name of the firewall that closes this machine's ports, if it has one.
+pub fn active_name() -> Option<String> {
+    machine_firewall().map(|(firewall, _)| firewall.to_string())
+}
+
+/// Describes a rule with which the operator closes the ports of Docker's containers by link, as Docker's manual teaches. The
+/// first packet for a port of `skep.firewall` comes to that rule from the loopback.
+pub fn skipped_rule() -> Option<String> {
+    let listing = programs::run("iptables", &["-w", "2", "-S", "DOCKER-USER"], "").ok()?;
+    let rule = listing.lines().find(|rule| closes_by_link(rule))?;
+    Some(format!("the rule `{rule}` does not apply to the ports of the service label {}", FIREWALL.key))
+}
+
+pub const SKIPPED_RULE_REMEDY: &str =
+    "close them in the host's input rules, or set the label to none so that the rule applies";
+
+fn closes_by_link(rule: &str) -> bool {
+    let words: Vec<&str> = rule.split_whitespace().collect();
+    let value = |flag: &str| words.windows(2).find(|pair| pair[0] == flag).map(|pair| pair[1]);
+    value("-i").is_some_and(|link| link != "lo") && value("-j").is_some_and(|it| !["ACCEPT", "RETURN"].contains(&it))
+}
+
+fn of_known_firewall(firewall: &Firewall, listing: &str, services: &[(&ServiceSpec, PortChange)]) -> Vec<String> {
+    let mut lines = Vec::new();
+    let ports: BTreeSet<Port> = services.iter().flat_map(|(spec, change)| ports_to_open(spec, *change)).collect();
+    for port in ports {
+        if !firewall.mentions(listing, port.number, port.protocol) {
+            let command = firewall.allow_command(&port.to_string());
+            let remedy = format!("to let other machines in, run on each node with that firewall: {command}");
+            lines.push(format!("{firewall} has no rule for {port}; {remedy}"));
+        }
+    }
+    for (spec, _) in services {
+        if let Some((ports, remedy)) = passing(spec) {
+            let name = &spec.annotations.name;
+            lines.push(format!("{firewall} does not apply to {ports} of {name}, which everybody can reach; {remedy}"));
+        }
+    }
+    lines
+}
+
+fn of_unknown_firewall(services: &[(&ServiceSpec, PortChange)]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (spec, change) in services {
+        let name = &spec.annotations.name;
+        if *change == PortChange::Publishes {
+            for port in FIREWALL.of(&spec.annotations.labels) {
+                lines.push(format!(
+                    "the firewall of its node applies to {port} of {name}; to let other machines in, run there \
+                     `ufw allow {port}`, or `firewall-cmd --add-port={port}` and that again with --permanent"
+                ));
+            }
+        }
+        if let Some((ports, remedy)) = passing(spec) {
+            lines.push(format!("a node's firewall does not apply to {ports} of {name}; {remedy}"));
+        }
+    }
+    lines
+}
+
+/// Returns the ports that stay closed until the operator opens them. An update may have put a port behind the firewall.
+fn ports_to_open(spec: &ServiceSpec, change: PortChange) -> BTreeSet<Port> {
+    let mut ports = BTreeSet::new();
+    if change == PortChange::Publishes {
+        let ingress = settings::ports(spec).iter().filter(|port| port.publish_mode == PublishMode::Ingress);
+        ports.extend(ingress.map(Port::of));
+    }
+    if change != PortChange::Keeps {
+        let firewalled = host_ports::of(spec).into_iter().filter(|it| it.reach == Reach::Firewalled);
+        ports.extend(firewalled.map(|it| it.port));
+    }
+    ports.retain(|port| port.can_be_firewalled());
+    ports
+}
+
+/// Names the ports of a service that pass the firewall, and says how to change that.
+fn passing(spec: &ServiceSpec) -> Option<(String, String)> {
+    let mut ports: Vec<HostPort> = host_ports::of(spec);
+    ports.retain(|it| it.reach == Reach::PassesFirewall);
+    if ports.is_empty() {
+        return None;
+    }
+    let mut names = Vec::new();
+    let mut listed = FIREWALL.of(&spec.annotations.labels);
+    for HostPort { port, target, .. } in &ports {
+        names.push(if port.number == 0 { format!("the port that leads to {target}") } else { port.to_string() });
+        if port.can_be_firewalled() {
+            listed.insert(*port);
+        }
+    }
+    let remedy = if ports.iter().all(|it| it.port.can_be_firewalled()) {
+        format!("the service label {}={} changes that", FIREWALL.key, host_ports::write_list(&listed))
+    } else {
+        format!("the service label {} changes that for a TCP or UDP port with a fixed number", FIREWALL.key)
+    };
+    Some((names.join(", "), remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::object::{ContainerSpec, PortConfig, Runtime};
+
+    /// The service has 5432 behind the firewall, 81 in host mode without it, and 8080 in ingress mode.
+    fn spec() -> ServiceSpec {
+        let mut spec = ServiceSpec::default();
+        spec.annotations.name = "db".to_owned();
+        spec.annotations.labels.insert(FIREWALL.key.to_owned(), "5432".to_owned());
+        spec.task.runtime = Runtime::Container(ContainerSpec { image: "a".to_owned(), ..Default::default() }.into());
+        for (published_port, publish_mode) in
+            [(5432, PublishMode::Host), (81, PublishMode::Host), (8080, PublishMode::Ingress)]
+        {
+            let port = PortConfig { published_port, publish_mode, target_port: 80, ..PortConfig::default() };
+            spec.endpoint.get_or_insert_default().ports.push(port);
+        }
+        spec
+    }
+
+    #[test]
+    fn a_closed_port_gets_its_command_and_one_that_passes_is_named_at_every_deploy() {
+        let check = |listing, change| of_known_firewall(&Firewall::Ufw, listing, &[(&spec(), change)]).join("\n");
+        let first = check("", PortChange::Publishes);
+        assert!(first.contains("ufw allow 5432/tcp") && first.contains("ufw allow 8080/tcp"), "{first}");
+        assert!(!first.contains("ufw allow 81"), "{first}");
+        assert!(!check("5432/tcp ALLOW IN Anywhere", PortChange::Publishes).contains("allow 5432"));
+        assert_eq!(
+            check("", PortChange::Keeps),
+            "ufw does not apply to 81/tcp of db, which everybody can reach; \
+             the service label skep.firewall=81,5432 changes that"
+        );
+    }
+
+    #[test]
+    fn only_a_rule_that_closes_ports_by_link_is_skipped() {
+        let rules =
+            ["! -s 192.0.2.0/24 -i eth0 -j DROP", "! -s 192.0.2.0/24 -j DROP", "-i eth0 -j RETURN", "-j RETURN"];
+        assert_eq!(rules.map(closes_by_link), [true, false, false, false]);
+    }
+
+    #[test]
+    fn a_deploy_from_another_machine_prints_the_commands_of_both_firewalls() {
+        let text = of_unknown_firewall(&[(&spec(), PortChange::Publishes)]).join("\n");
+        assert!(text.contains("`ufw allow 5432/tcp`") && text.contains("--add-port=5432/tcp"), "{text}");
+        assert!(text.contains("does not apply to 81/tcp of db"), "{text}");
+    }
+}

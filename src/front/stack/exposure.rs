@@ -1,0 +1,66 @@
+//! What a deploy does so that a service is reached by nobody whom its file does not mean. No I/O.
+//!
+//! A service that exists keeps what it has, so an unchanged file changes nothing after an upgrade.
+
+use std::collections::BTreeSet;
+
+use super::convert::Conduct;
+use super::{NetworkDefinition, ServiceDefinition};
+use crate::base::sys::order::Order as _;
+use crate::base::types::labels::FIREWALL;
+use crate::base::types::object::{Network, ServiceSpec};
+use crate::base::types::workload::host_ports::{self, Port, Reach};
+
+/// Puts the ports that are in host mode although the file names no mode behind the firewall of their node. A label of the file
+/// comes first. `is_supported` is false while a node is too old for the label.
+pub(super) fn apply_firewall(spec: &mut ServiceSpec, old: Option<&ServiceSpec>, conduct: &Conduct, is_supported: bool) {
+    if spec.annotations.labels.contains_key(FIREWALL.key) {
+        return;
+    }
+    let without_mode: BTreeSet<Port> = conduct.ports_without_mode.iter().map(Port::of).collect();
+    let listed_before = old.map(|old| FIREWALL.of(&old.annotations.labels)).unwrap_or_default();
+    let passing_before = old.map(passing_ports).unwrap_or_default();
+    let mut listed = BTreeSet::new();
+    for port in passing_ports(spec) {
+        let is_due = listed_before.contains(&port) || is_supported && !passing_before.contains(&port);
+        if is_due && without_mode.contains(&port) && port.can_be_firewalled() {
+            listed.insert(port);
+        }
+    }
+    if !listed.is_empty() {
+        spec.annotations.labels.insert(FIREWALL.key.to_owned(), host_ports::write_list(&listed));
+    }
+}
+
+/// Puts the stack's own networks before the external ones, because the first network that has a name answers for it. Otherwise a
+/// service `db` of another stack could get the connections that are meant for this stack's.
+pub(super) fn order_networks(
+    service: &mut ServiceDefinition,
+    old: Option<&ServiceSpec>,
+    declared: &[NetworkDefinition],
+    existing: &[Network],
+) {
+    let old_attachments = old.map_or(&[][..], |old| &old.task.networks);
+    let old_position = |name: &str| {
+        let network = existing.iter().find(|network| network.name().eq_ignore_ascii_case(name))?;
+        old_attachments.iter().position(|attachment| attachment.target == network.id)
+    };
+    let is_external = |name: &str| declared.iter().any(|network| network.name == name && network.spec.is_none());
+    let is_unchanged = old_attachments.len() == service.networks.len()
+        && service.networks.iter().all(|name| old_position(name).is_some());
+
+    let mut pairs: Vec<_> = service.networks.drain(..).zip(service.spec.task.networks.drain(..)).collect();
+    if is_unchanged {
+        pairs.order_by_key(|(name, _)| old_position(name));
+    } else {
+        pairs.order_by_key(|(name, _)| is_external(name));
+    }
+    for (name, attachment) in pairs {
+        service.networks.push(name);
+        service.spec.task.networks.push(attachment);
+    }
+}
+
+fn passing_ports(spec: &ServiceSpec) -> BTreeSet<Port> {
+    host_ports::of(spec).into_iter().filter(|it| it.reach == Reach::PassesFirewall).map(|it| it.port).collect()
+}
