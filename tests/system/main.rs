@@ -30,6 +30,7 @@ mod draining;
 mod engines;
 mod events;
 mod explaining;
+mod exposure;
 mod flapping;
 mod floating_ip;
 mod flushed_firewall;
