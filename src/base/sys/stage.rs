@@ -8,7 +8,7 @@
 //!
 //! A stage must not block, because it may run on a thread that has other duties.
 
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst, fence};
 use std::sync::{Mutex, MutexGuard, TryLockError};
 
 /// A stage's state, present between [`Stage::begin`] and [`Stage::end`], and a flag for pending work.
@@ -47,7 +47,7 @@ impl<T> Stage<T> {
     pub fn try_run(&self, mut turn: impl FnMut(&mut T)) -> bool {
         self.due.store(true, SeqCst);
         // If `try_lock` fails, no work is lost: the lock's holder checks `due` again after it unlocks.
-        while self.due.load(SeqCst) {
+        while self.is_due() {
             let mut state = match self.state.try_lock() {
                 Ok(state) => state,
                 Err(TryLockError::WouldBlock) => return false,
@@ -69,10 +69,17 @@ impl<T> Stage<T> {
             self.due.store(false, SeqCst);
             let result = turn(state.as_mut()?);
             drop(state);
-            if !self.due.load(SeqCst) {
+            if !self.is_due() {
                 return Some(result);
             }
         }
+    }
+
+    /// One thread sets `due` and then tries the lock, while another unlocks and then reads `due`. A mutex does not order those
+    /// steps on every processor. With the fence between them, at least one thread sees what the other has written.
+    fn is_due(&self) -> bool {
+        fence(SeqCst);
+        self.due.load(SeqCst)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<T>> {
