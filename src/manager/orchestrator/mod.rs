@@ -14,6 +14,7 @@
 //! | `update` | which slots are replaced next in an update, a drain or a rebalance; pause and rollback |
 //! | `probes` | whether the entry nodes reach a new task, so that it can take over |
 //! | `first_start` | which slow starts and early exits a Compose project's deploy bears with |
+//! | `boot_order` | which tasks wait for their `depends_on` after a boot |
 //! | `pull` | whether an update waits for a node to pull the new image |
 //! | `unplaced` | which tasks without a node an update does not wait for |
 //! | `schedule` | when a scheduled job runs next |
@@ -47,6 +48,7 @@ use crate::manager::volumes;
 
 #[cfg(test)]
 pub mod audit;
+mod boot_order;
 mod enforcer;
 mod events;
 mod first_start;
@@ -113,6 +115,8 @@ struct Orchestrator {
     global: BTreeSet<ObjectId>,
     /// The services that need a whole pass when the probes of the entry nodes change.
     probed: BTreeSet<ObjectId>,
+    /// The services with a task that waits for other services after a boot. Any change may end that wait.
+    ordered: BTreeSet<ObjectId>,
     standby: Option<Standby>,
 }
 
@@ -153,6 +157,10 @@ impl Controller for Orchestrator {
                 self.indexes.remove(&id);
                 self.services.mark(id);
             }
+        }
+        for id in std::mem::take(&mut self.ordered) {
+            self.indexes.remove(&id);
+            self.services.mark(id);
         }
         match change {
             Changed::Service { old, new } => {
@@ -292,6 +300,9 @@ impl Orchestrator {
             if view.has_read_probes() {
                 self.probed.insert(id);
             }
+            if view.has_read_dependencies() {
+                self.ordered.insert(id);
+            }
             match memo {
                 Memo::Agenda(mut agenda) => {
                     for (slot, at_ms) in std::mem::take(&mut agenda.postponed) {
@@ -320,6 +331,9 @@ impl Orchestrator {
             *is_guarded = plan.is_guarded();
             if view.has_read_probes() {
                 self.probed.insert(id);
+            }
+            if view.has_read_dependencies() {
+                self.ordered.insert(id);
             }
             plan.finish()
         });

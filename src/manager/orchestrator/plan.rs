@@ -1,5 +1,6 @@
 //! Turns the steps of a pass into operations.
 
+use super::boot_order;
 use super::first_start;
 use super::isolation;
 use super::record::Record;
@@ -71,7 +72,7 @@ impl<'p, 'a> Plan<'p, 'a> {
         };
         record.sequence = slot.next_sequence();
         record.is_global_job = node_id.is_some() && service.spec.mode.is_job();
-        let must_wait = must_wait || record.delay_ms > 0 || self.has_stopping_task(slot);
+        let must_wait = must_wait || record.delay_ms > 0 || record.boot_wait.is_some() || self.has_stopping_task(slot);
         let endpoint = routes::task_endpoint(&service.spec);
         let spec = model.map_or(&service.spec.task, |model| &model.spec);
         if node_id.is_none() && spec.container().is_some_and(ContainerSpec::has_local_volume) {
@@ -116,16 +117,24 @@ impl<'p, 'a> Plan<'p, 'a> {
         self.mark_lost(slot);
     }
 
-    /// Lets a waiting task start if its delay is over and its predecessors have ended. Returns whether it did.
+    /// Lets a waiting task start if its delay is over, its predecessors have ended, and after a boot its dependencies are ready.
+    /// Returns whether it has written the task.
     pub fn start_if_due(&mut self, slot: &Slot<'_>, entry: &Entry<'_>) -> bool {
         let is_due = entry.task.desired_state == TaskState::Ready
             && self.view.has_passed(self.view.clock.created_ms(entry.task), entry.record.delay_ms)
             && !self.has_stopping_task(slot);
-        if is_due {
-            self.edit(entry.task, TaskEdit::SetDesiredState(self.goal()));
-            self.mark_lost(slot);
+        if !is_due {
+            return false;
         }
-        is_due
+        match boot_order::hold(self.view, entry).map(boot_order::Hold::wait) {
+            None => {
+                self.edit(entry.task, TaskEdit::SetDesiredState(self.goal()));
+                self.mark_lost(slot);
+            }
+            boot_wait if boot_wait == entry.record.boot_wait => return false,
+            boot_wait => self.set_record(entry.task, &Record { boot_wait, ..entry.record.clone() }),
+        }
+        true
     }
 
     /// Stops a task, and keeps it as history.

@@ -1,7 +1,9 @@
 //! How far a service is, computed on reading from the same facts that the orchestrator decides from.
 
+use super::boot_order::{self, Hold};
 use super::jobs::{self, Phase};
 use super::pull::{self, Pull};
+use super::record::{BootWait, Record};
 use super::restart::{self, Exhausted};
 use super::view::{Entry, Slot, SlotKey, View};
 use super::{first_start, probes, stopped, update};
@@ -207,9 +209,11 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
             _ if slot.entries.iter().any(|it| view.is_stopping(it.task)) => {
                 "waits for the task before it to stop".to_owned()
             }
-            _ if entry.record.delay_ms == 0 => {
-                return Holdup::Waiting(ReasonKind::Step, "is about to start".to_owned());
-            }
+            _ if entry.record.delay_ms == 0 => match boot_order::hold(view, entry) {
+                Some(Hold::Node) => return Holdup::Unplaced,
+                Some(Hold::Dependency(dependency)) => dependency.text(),
+                None => return Holdup::Waiting(ReasonKind::Step, "is about to start".to_owned()),
+            },
             Some(last) => format!("waits for its restart delay; the task before it {}", ending(view, last.task)),
             None => "waits for its restart delay".to_owned(),
         },
@@ -282,7 +286,12 @@ fn trouble(view: &View<'_>, slot: &Slot<'_>, task: &Task, holdup: Holdup) -> Str
     let has_failed = |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
     let last_failure = slot.entries.iter().rev().take(2).map(|entry| entry.task).find(|task| has_failed(task));
     let name = format!("{}.{}", task.service_annotations.name, task.slot_name());
+    let boot_wait = if task.desired_state == TaskState::Ready { Record::of(task).boot_wait } else { None };
     match (holdup, last_failure) {
+        (Holdup::Unplaced, _) if boot_wait == Some(BootWait::ForNode) => {
+            format!("{name}: waits for a node that is away")
+        }
+        (Holdup::Waiting(ReasonKind::Obstacle, text), _) if boot_wait.is_some() => format!("{name}: {text}"),
         (Holdup::Unplaced, _) if awaits_stop(view, task) => format!("{name}: waits for an earlier task to stop"),
         (Holdup::Waiting(ReasonKind::Obstacle, text), _) if task.is_serving() && !view.is_unreachable(task) => {
             format!("{name}: {text}")

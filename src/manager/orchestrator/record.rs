@@ -54,6 +54,15 @@ pub struct Record {
     pub hostname: Option<String>,
     /// The task runs without networks and ports, because its volume awaited a dump when it was created.
     pub is_isolated: bool,
+    /// The task replaces one that ended with its node, and starts after the services that it depends on.
+    pub boot_wait: Option<BootWait>,
+}
+
+/// What a task waits for after a boot. The last wait stays in its record once it has started. The numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BootWait {
+    ForNode = 1,
+    ForDependencies = 2,
 }
 
 /// The restarts of a slot with one task template.
@@ -105,6 +114,9 @@ impl Record {
             has_exited_early: labels.contains_key(EXITED_EARLY),
             hostname: hostnames::of(task).map(str::to_owned),
             is_isolated: isolation::is_isolated(task),
+            boot_wait: [BootWait::ForNode, BootWait::ForDependencies]
+                .into_iter()
+                .find(|wait| number(BOOT_WAIT) == Some(*wait as u64)),
         }
     }
 
@@ -125,6 +137,7 @@ impl Record {
             (LOST, positive(self.is_lost.into())),
             (EXITED_EARLY, positive(self.has_exited_early.into())),
             (isolation::LABEL, positive(self.is_isolated.into())),
+            (BOOT_WAIT, self.boot_wait.map(|wait| wait as u64)),
             (MUST_MOVE, positive(self.must_move.into())),
             (WAS_STOPPED, positive(self.was_stopped.into())),
             (GLOBAL_JOB_LABEL, positive(self.is_global_job.into())),
@@ -175,3 +188,4 @@ const WAS_STOPPED: &str = "skep.was-stopped";
 const MUST_MOVE: &str = "skep.must-move";
 const REACHED_BY: &str = "skep.reached-by";
 const EXITED_EARLY: &str = "skep.exited-early";
+const BOOT_WAIT: &str = "skep.boot-wait";

@@ -1,5 +1,6 @@
 //! The restart policy: whether and when a slot gets another task.
 
+use super::boot_order;
 use super::record::{Cause, Record, Restarts};
 use super::view::{Entry, View};
 use crate::base::types::labels::UP;
@@ -38,7 +39,7 @@ pub(super) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exh
     if !is_allowed {
         return Err(Exhausted::Condition);
     }
-    let mut record = retry(view, last);
+    let mut record = Record { boot_wait: boot_order::wait_after(view, last), ..retry(view, last) };
     if ended_by_itself(last) {
         let ended_ms = ended_ms(view, last).saturating_add_signed(view.clock.step_since_creation_ms(last.task));
         let (restarts, has_window) = (&mut record.restarts, policy.max_attempts > 0 && policy.window_ms > 0);

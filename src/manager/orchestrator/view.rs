@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 
+use super::boot_order::{self, Dependency};
 use super::probes::RouteProbes;
 use super::record::Record;
 use crate::base::types::labels::DRAIN;
@@ -38,6 +39,7 @@ pub(super) struct View<'a> {
     devices: Vec<Device>,
     template: TaskTemplate,
     probes: OnceCell<RouteProbes<'a>>,
+    dependencies: OnceCell<Vec<Dependency<'a>>>,
     /// For each older spec version, whether its tasks run the present template.
     same_template: RefCell<BTreeMap<Option<Revision>, bool>>,
     /// The earliest time that [`Self::has_passed`] was asked about and that has not come.
@@ -97,6 +99,7 @@ impl<'a> View<'a> {
             devices: HostAccess::of(&service.spec.annotations.labels).devices,
             template: TaskTemplate::of(&service.spec),
             probes: OnceCell::new(),
+            dependencies: OnceCell::new(),
             same_template: RefCell::default(),
             next_deadline_ms: Cell::new(None),
         }
@@ -210,6 +213,16 @@ impl<'a> View<'a> {
     /// Whether a decision has depended on those reports.
     pub fn has_read_probes(&self) -> bool {
         self.probes.get().is_some_and(RouteProbes::has_routes)
+    }
+
+    /// Reads the tasks of the services in `skep.depends-on` at the first call.
+    pub fn dependencies(&self) -> &[Dependency<'a>] {
+        self.dependencies.get_or_init(|| boot_order::dependencies(self))
+    }
+
+    /// Whether a decision has depended on those services.
+    pub fn has_read_dependencies(&self) -> bool {
+        self.dependencies.get().is_some()
     }
 
     pub fn node_of(&self, task: &Task) -> Option<&'a Node> {

@@ -9,6 +9,7 @@ use crate::base::types::workload::wire::WorkloadWrite;
 
 mod addresses;
 mod alerts;
+mod boot_order;
 mod clocks;
 mod compose;
 mod control;

@@ -539,7 +539,7 @@ table! {
         syntax: "SERVICE[:ready],...",
         example: "shop_db:ready",
         default: "no order",
-        help: "`stack start` waits for these services first, and `stack stop` stops them later.",
+        help: "`stack start` and a start after a boot wait for these services first, and `stack stop` stops them later.",
         set_by: Some("`depends_on` with `--compose`"),
         page: Some("reference/stacks.md#stopping-and-starting"),
     };
