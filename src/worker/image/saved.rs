@@ -409,8 +409,10 @@ impl Read for Reader<'_> {
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const NOT_SAVED: &str = "make it with `docker save`, not with `docker export`";
-/// With containerd's store, `docker save` may leave out layers and still succeed.
-const INCOMPLETE: &str = "pull or build the image for that platform again, and save it with `docker save --platform`";
+/// With containerd's store, `docker save` may leave out layers and still succeed. A pull does not fetch a layer that is already
+/// unpacked for another image (moby#49473), whereas a build does.
+const INCOMPLETE: &str = "Docker lacks a layer that it shares with another image, and a new pull does not fetch it: build an image \
+                          `FROM` this one for that platform and push that, or let the nodes pull it from its registry";
 const BUFFER_BYTES: usize = 256 << 10;
 const MAX_ENTRIES: usize = 20_000;
 const MAX_NESTED_INDEXES: usize = 2;

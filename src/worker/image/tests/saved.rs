@@ -135,7 +135,7 @@ fn a_platform_that_was_saved_in_part_is_named() {
         file.write_all(&tar(&files)).and_then(|()| file.rewind()).unwrap();
         Saved::archive(file, |_| {}).unwrap()
     };
-    assert_fails(open(&["arm64"]).images(), &["for linux/arm64, it lacks the file", "--platform"]);
+    assert_fails(open(&["arm64"]).images(), &["for linux/arm64, it lacks the file", "build an image `FROM` this one"]);
     let mut saved = open(&["amd64", "arm64"]);
     assert_eq!(outline(&saved.images().unwrap()), json!([[["a:1"], ["linux/amd64"], 3]]));
     assert!(
