@@ -41,6 +41,7 @@ mod history;
 mod https;
 mod install;
 mod isolation;
+mod jobs;
 mod life;
 mod mounted_files;
 mod moves;

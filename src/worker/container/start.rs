@@ -142,6 +142,7 @@ fn prepare(
         drain_ms,
         drain_limit_ms,
         keeps_unhealthy,
+        is_job: task.job_iteration.is_some(),
         notes: Some(notes),
         warnings,
     })

@@ -1,5 +1,5 @@
 //! The short-lived children of the shim. They do what needs privileges and may block: for the shim the launch of a
-//! container and its health checks, and for the daemon each [`Job`].
+//! container, its health checks and the keeper of a job, and for the daemon each [`Job`].
 //!
 //! A helper finds a task by the records on disk, whichever executor runs it. An exec is one helper for its whole life, so
 //! its program is killed even if the daemon is.
@@ -43,6 +43,7 @@ use crate::worker::oci::job::{DISK_FULL, Job, receive, send};
 use crate::worker::oci::paths::cannot;
 use crate::worker::oci::volumes::Volumes;
 use crate::worker::oci::{launch, runtime, terminal};
+use crate::worker::shim::keeper;
 use crate::worker::shim::layout::Layout;
 use crate::worker::target::{Kind, Target};
 use crate::worker::{backup, data, image, oci};
@@ -65,6 +66,11 @@ pub fn main(arguments: &[OsString]) -> ExitCode {
         [role] if role == "idle" => loop {
             std::thread::park();
         },
+        [role] if role == "launch-job" => match keeper::launch() {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
+        [role] if role == "keep" => keeper::keep(),
         [role] if role == "relay" => terminal::relay(),
         [role, until_ms] if role == "thaw" => {
             until_ms.to_string_lossy().parse().map(backup::guard_pause).map_err(io::Error::other)

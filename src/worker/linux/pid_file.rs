@@ -3,7 +3,7 @@
 //! The shim learns a pid only after the fork, and may be killed before it has written it down. The child holds a copy of
 //! the shim's lock until it has written this file, so the next shim starts only after that.
 //!
-//! The file has a slot for each [`Role`], with the beginning of `/proc/self/stat`. Both lie in one block, so a probe needs
+//! The file has a slot for each [`Role`], with the beginning of `/proc/self/stat`. All lie in one block, so a probe needs
 //! no free space.
 
 use std::fs::{self, File};
@@ -20,6 +20,10 @@ pub enum Role {
     Main = 0,
     /// The latest probe.
     Probe = 1,
+    /// The parent of a job's main process. The launcher is then in the slot [`Role::Main`].
+    Keeper = 2,
+    /// The program that a keeper has started for a process task.
+    Kept = 3,
 }
 
 #[derive(Debug)]
@@ -43,7 +47,7 @@ impl Slot {
             if written == SLOT_BYTES { Ok(()) } else { Err(Errno::NOSPC) }
         };
         match self.role {
-            Role::Main => write(),
+            Role::Main | Role::Keeper | Role::Kept => write(),
             // A full disk must not make a task unhealthy.
             Role::Probe => write().or(Ok(())),
         }

@@ -18,7 +18,7 @@
 //!                   unreachable   the nodes that do not answer (`peers`), for `skep doctor`
 //!                   announced     the jobs that are about to start (`tasks::announced`)
 //!                   paused        what the last backup has frozen, and until when (`linux::freezer`)
-//!                   tasks/ID/     record, environment, pids, the FIFOs stdout and stderr, log.OFFSET, a container's bundle (`oci`)
+//!                   tasks/ID/     record, environment, pids, a job's exit, the FIFOs stdout and stderr, log.OFFSET, a container's bundle (`oci`)
 //!                   runtime/      the OCI runtime's state of the built-in containers
 //!                   trash/        files of containers that are being deleted
 //!                   jobs.socket   privileged work for the daemon (`jobs`)
@@ -51,6 +51,7 @@
 //! | `output` | copies a task's output to them |
 //! | `spec` | a task as the shim is told of it |
 //! | `record` | what the shim keeps of a task on disk |
+//! | `keeper` | keeps the exit code of a job across a crash of the shim |
 //! | `calls` | what a container needs of the shim |
 //! | `protocol` | the messages between the daemon and the shim |
 //! | `volumes` | gives a process its named volumes |
@@ -76,6 +77,7 @@ mod client;
 mod containers;
 mod daemon_ports;
 mod jobs;
+pub(crate) mod keeper;
 pub mod layout;
 mod liveness;
 mod lock;

@@ -1,10 +1,12 @@
 //! Turns a spec into a process: ports, cgroup, record, directories, output, and then the process.
 
-use std::fs::File;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use super::keeper;
 use super::layout::cannot_write;
 use super::output::Output;
 use super::pending::Ready;
@@ -12,13 +14,23 @@ use super::protocol::ShimSettings;
 use super::record::Record;
 use super::volumes;
 use crate::base::sys::time::monotonic;
+use crate::base::types::ObjectId;
 use crate::base::types::workload::process::Rotation;
+use crate::worker::executor::spec::DEFAULT_PATH;
 use crate::worker::linux::cgroup::Cgroup;
 use crate::worker::linux::directories::{CONFIGS, Directories, SECRETS};
 use crate::worker::linux::pid_file::{Role, Slot};
-use crate::worker::linux::spawn::{Environment, Spawning};
+use crate::worker::linux::procfs::{self, ProcessId, TASK_ID_VARIABLE};
+use crate::worker::linux::spawn::{self, Environment, Spawning};
 use crate::worker::linux::user::Credentials;
 use crate::worker::network::ports::TaskPorts;
+
+/// The child that the shim has started for a process task.
+pub enum Child {
+    Main(Spawning),
+    /// That of a job, which exits when its keeper has started the main process.
+    Launcher(ProcessId),
+}
 
 /// Starts the task whose directory is `dir`, and returns its process and its output. `record` names all that was set up, also
 /// after an error, which says why the task is rejected.
@@ -28,7 +40,7 @@ pub fn start(
     record: &mut Record,
     settings: &ShimSettings,
     ports: &mut TaskPorts,
-) -> Result<(Spawning, Option<Output>), String> {
+) -> Result<(Child, Option<Output>), String> {
     let spec = &ready.spec;
     record.directories =
         Directories::choose(spec.has_files(), spec.volumes.iter().map(|it| it.source.clone()).collect())?;
@@ -39,6 +51,7 @@ pub fn start(
     record.set_notes(notes);
     (record.drain_limit_ms, record.keeps_unhealthy) = (spec.drain_limit_ms, spec.keeps_unhealthy);
     (record.stop_signal, record.stop_grace_ms, record.rotation) = (spec.stop_signal, spec.stop_grace_ms, spec.rotation);
+    record.has_keeper = spec.is_job;
     let environment = environment(ready, record);
     record.health_check = spec.health_check.clone().map(|check| (check, environment.clone()));
     record
@@ -54,7 +67,35 @@ pub fn start(
     }
     let (output, streams) = streams(spec.rotation, dir, &environment.credentials)
         .map_err(|error| cannot_write("create the task's output", &error))?;
-    Ok((Spawning::begin(&spec.argv, &environment, &record.cgroup, streams, Some(slot))?, output))
+    if !spec.is_job {
+        let main = Spawning::begin(&spec.argv, &environment, &record.cgroup, streams, Some(slot))?;
+        return Ok((Child::Main(main), output));
+    }
+    let unwritable = |error| cannot_write("write the task's record", &error);
+    let argv = keeper::prepare(dir, &spec.argv).map_err(unwritable)?;
+    let mut of_keeper = helper_environment(spec.id, dir).map_err(unwritable)?;
+    // A shim that is not root has to pass its capability on through the keeper.
+    of_keeper.credentials.uid = rustix::process::geteuid().as_raw();
+    of_keeper.binds_low_port = environment.binds_low_port;
+    Ok((Child::Launcher(start_launcher(&argv, &of_keeper, streams, slot)?), output))
+}
+
+/// What a helper starts with that works for the task in `dir`.
+pub fn helper_environment(task: ObjectId, dir: &Path) -> io::Result<Environment> {
+    let variables = [("PATH", DEFAULT_PATH.to_owned()), (TASK_ID_VARIABLE, task.to_string())];
+    let variables = BTreeMap::from(variables.map(|(name, value)| (name.to_owned(), value)));
+    Ok(Environment { variables, dir: fs::canonicalize(dir)?, ..Environment::default() })
+}
+
+/// Starts the launcher of a container or a job.
+pub fn start_launcher(
+    argv: &[String],
+    environment: &Environment,
+    streams: [OwnedFd; 2],
+    slot: Slot,
+) -> Result<ProcessId, String> {
+    let pid = spawn::spawn(argv, environment, &Cgroup::default(), streams, Some(slot))?;
+    Ok(procfs::stat(pid).map_or(ProcessId { pid, start_ticks: 0 }, |stat| stat.id))
 }
 
 fn environment(Ready { spec, credentials, home, .. }: &Ready, record: &Record) -> Environment {

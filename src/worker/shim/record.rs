@@ -44,6 +44,9 @@ pub struct Record {
     /// An unhealthy task is not stopped.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_unhealthy: bool,
+    /// A keeper is the parent of its main process.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_keeper: bool,
     pub directories: Directories,
     pub cgroup: Cgroup,
     /// The notes of the status, as the end of its message.
@@ -101,7 +104,7 @@ pub enum StopCause {
 pub enum Exit {
     Code(i32),
     Signal(i32),
-    /// The shim was not its parent.
+    /// Neither the shim nor a keeper was its parent.
     Unknown,
     /// It ran before the last boot.
     Reboot,

@@ -45,6 +45,9 @@ pub struct ProcessSpec {
     /// An unhealthy task is not stopped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_unhealthy: bool,
+    /// It is the task of a job, and gets a keeper.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_job: bool,
     pub ports: Vec<PortConfig>,
     pub secrets: Vec<FileSpec>,
     pub configs: Vec<FileSpec>,
@@ -70,6 +73,9 @@ pub struct ContainerSpec {
     /// An unhealthy task is not stopped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_unhealthy: bool,
+    /// It is the task of a job, and gets a keeper.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_job: bool,
     /// For its status. `None` from a daemon of 0.3.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notes: Option<Notes>,
@@ -118,6 +124,7 @@ impl ProcessSpec {
             rotation: Rotation::of(task.log_driver.as_ref().or(task.spec.log_driver.as_ref()))?,
             health_check: container.healthcheck.as_ref().map(HealthCheck::new).transpose()?.flatten(),
             keeps_unhealthy: KEEPS_UNHEALTHY.of(&task.service_annotations.labels),
+            is_job: task.job_iteration.is_some(),
             ports: task.endpoint.as_ref().map(|endpoint| endpoint.spec.ports.clone()).unwrap_or_default(),
             secrets: files(&launch.secrets),
             configs: files(&launch.configs),

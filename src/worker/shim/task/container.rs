@@ -3,7 +3,6 @@
 //! The shim starts a launcher (`oci`), which becomes the runtime. When that exits, the container's first process is the task's
 //! main process. It is a child of the shim by then, or becomes one when the runtime's last process has ended.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::Path;
 use std::time::Duration;
@@ -13,24 +12,23 @@ use mio::Token;
 use super::{ADOPTION_POLL, Adoption, Context, Phase, Task, descriptors};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::object::TaskState;
+use crate::base::types::workload::LogPosition;
 use crate::base::types::workload::details::TaskCause;
 use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::process::signal_number;
 use crate::worker::executor::health::HealthCheck;
-use crate::worker::executor::spec::DEFAULT_PATH;
 use crate::worker::linux::cgroup::Cgroup;
 use crate::worker::linux::pid_file::{self, Role, Slot};
-use crate::worker::linux::procfs::{self, ProcessId, TASK_ID_VARIABLE};
-use crate::worker::linux::spawn::{self, Environment};
-use crate::worker::linux::{budget, directories};
+use crate::worker::linux::procfs::{self, ProcessId};
+use crate::worker::linux::{budget, directories, spawn};
 use crate::worker::network::connections::ConnectionScanner;
 use crate::worker::oci::bundle::{Bundle, PID, PROBE, RELAY, RUNTIME_STATE, WRITABLE, helper_command};
 use crate::worker::oci::job::DISK_FULL;
 use crate::worker::shim::layout::cannot_write;
 use crate::worker::shim::output::Output;
-use crate::worker::shim::prepare;
 use crate::worker::shim::record::{ContainerRecord, Exit, StopCause};
 use crate::worker::shim::spec::ContainerSpec;
+use crate::worker::shim::{keeper, logs, prepare};
 
 impl Task {
     pub fn start_container(spec: &ContainerSpec, token: Token, context: &mut Context) -> Self {
@@ -59,10 +57,7 @@ impl Task {
         });
         fs::create_dir(&self.dir).and_then(|()| Bundle(&self.dir).save_plan(plan)).map_err(unwritable)?;
         self.claim.as_ref().ok_or_else(budget::exhausted)?;
-        let variables = [("PATH", DEFAULT_PATH.to_owned()), (TASK_ID_VARIABLE, self.id.to_string())];
-        let variables = BTreeMap::from(variables.map(|(name, value)| (name.to_owned(), value)));
-        let environment =
-            Environment { variables, dir: fs::canonicalize(&self.dir).map_err(unwritable)?, ..Environment::default() };
+        let environment = prepare::helper_environment(self.id, &self.dir).map_err(unwritable)?;
         // Only a shim of version 0.3.0 runs this command, after an upgrade that was undone. Later ones start a helper.
         let text = |path: &Path| path.to_string_lossy().into_owned();
         let (runtime, state, id) =
@@ -74,6 +69,7 @@ impl Task {
             (signal_number(&plan.description.stop_signal)?, plan.description.stop_grace_ms);
         (record.drain_limit_ms, record.keeps_unhealthy) = (spec.drain_limit_ms, spec.keeps_unhealthy);
         (record.rotation, record.status.ports) = (spec.rotation, spec.ports.clone());
+        record.has_keeper = spec.is_job;
         let cgroup_path;
         (record.cgroup, cgroup_path) = Cgroup::of_container(self.id);
         record.save(&self.dir).and_then(|()| record.reserve_space(&self.dir)).map_err(unwritable)?;
@@ -86,12 +82,14 @@ impl Task {
         let streams;
         (self.output, streams) =
             prepare::streams(spec.rotation, &self.dir, &environment.credentials).map_err(unwritable)?;
-        let argv = helper_command(&["launch", &text(&cgroup_path)]);
-        let pid = spawn::spawn(&argv, &environment, &Cgroup::default(), streams, Some(slot))?;
-        Ok(procfs::stat(pid).map_or(ProcessId { pid, start_ticks: 0 }, |stat| stat.id))
+        let mut argv = helper_command(&["launch", &text(&cgroup_path)]);
+        if spec.is_job {
+            argv = keeper::prepare(&self.dir, &argv).map_err(unwritable)?;
+        }
+        prepare::start_launcher(&argv, &environment, streams, slot)
     }
 
-    /// Takes over a container whose start the last shim did not see to its end.
+    /// Takes over a container or a job whose start the last shim did not see to its end.
     pub(super) fn recover_launch(&mut self, context: &mut Context) {
         self.record.set_state(TaskState::Starting, "starting", String::new());
         match pid_file::read(&self.dir, Role::Main).and_then(ProcessId::stat) {
@@ -124,10 +122,10 @@ impl Task {
     /// The launcher, or the runtime that it became, has ended.
     pub(super) fn on_launched(&mut self, exit: Exit, context: &mut Context) {
         let bundle = Bundle(&self.dir);
-        let Some(container) = &mut self.record.container else { return };
+        let Some(container) = &mut self.record.container else { return self.on_job_launched(exit, context) };
         self.phase = Phase::Exited;
         let Some(pid) = bundle.pid(PID).filter(|_| matches!(exit, Exit::Code(0) | Exit::Unknown)) else {
-            let why = bundle.error().unwrap_or_else(|| explain(exit));
+            let why = bundle.error().unwrap_or_else(|| explain(exit, last_output(&mut self.output, &self.dir)));
             container.rejection =
                 self.record.stop_cause.is_none().then(|| format!("cannot start the container: {why}"));
             // The runtime may have left a process in the cgroup.
@@ -159,15 +157,17 @@ impl Task {
 
     /// The processes of the task that may be children of the shim without being known as such.
     pub fn spared_processes(&self) -> Vec<i32> {
-        match self.is_launching() {
-            true => [PID, RELAY].iter().filter_map(|file| Bundle(&self.dir).pid(file)).collect(),
-            false => Vec::from_iter(self.relay().map(|relay| relay.pid)),
+        if !self.is_launching() {
+            return self.helpers().map(|helper| helper.pid).collect();
         }
+        let named = [PID, RELAY].iter().filter_map(|file| Bundle(&self.dir).pid(file));
+        named.chain(keeper::find(&self.dir).map(|keeper| keeper.pid)).collect()
     }
 
-    /// Whether the relay of a container that has exited still has output to copy. It gets a limited time for that.
-    pub fn awaits_relay(&mut self, now: Instant) -> bool {
-        if self.relay().is_some() && now < *self.relay_deadline.get_or_insert(now + RELAY_TIMEOUT) {
+    /// Whether the relay of a task that has exited still has output to copy, or its keeper the exit code to write. They get a
+    /// limited time for that.
+    pub fn awaits_helpers(&mut self, now: Instant) -> bool {
+        if self.helpers().next().is_some() && now < *self.helpers_deadline.get_or_insert(now + HELPERS_TIMEOUT) {
             self.output.iter_mut().for_each(|output: &mut Output| {
                 output.set_readable();
                 output.pump(now);
@@ -175,11 +175,14 @@ impl Task {
             return true;
         }
         self.record.container.iter_mut().for_each(|container| container.relay = None);
+        self.keeper = None;
         false
     }
 
-    fn relay(&self) -> Option<ProcessId> {
-        self.record.container.as_ref()?.relay.filter(|relay| relay.is_alive())
+    /// The relay and the keeper, as far as the task has them and they run.
+    fn helpers(&self) -> impl Iterator<Item = ProcessId> {
+        let relay = self.record.container.as_ref().and_then(|container| container.relay);
+        relay.into_iter().chain(self.keeper).filter(|helper| helper.is_alive())
     }
 
     /// For the connections in the container's own network namespace. `None` for a task on the host's network.
@@ -199,21 +202,33 @@ impl Task {
     }
 }
 
-fn explain(exit: Exit) -> String {
+/// The last line that a launcher or its runtime has printed. The dynamic loader, for one, writes to no log of the runtime.
+fn last_output(output: &mut Option<Output>, dir: &Path) -> Option<String> {
+    output.as_mut()?.drain();
+    let page = logs::read(dir, LogPosition::Start { tail: Some(1), since_ns: 0 }, LAST_OUTPUT_BYTES).ok()?;
+    let text = String::from_utf8_lossy(&page.lines.last()?.text).replace(char::is_control, " ");
+    Some(format!("{:.300}", text.trim())).filter(|text| !text.is_empty())
+}
+
+fn explain(exit: Exit, last_output: Option<String>) -> String {
     match exit {
         Exit::Code(code) if code == i32::from(DISK_FULL) => "the disk of the node's data directory is full".to_owned(),
         Exit::Signal(libc::SIGKILL) => {
             "its start was killed, or has hung, as on a volume whose server does not answer".to_owned()
         }
         Exit::Unknown => "the node's shim ended meanwhile".to_owned(),
-        exit => format!("the runtime has failed, perhaps on a full disk: {exit}"),
+        exit => match last_output {
+            Some(line) => format!("the runtime has failed with {exit}: {line}"),
+            None => format!("the runtime has failed, perhaps on a full disk: {exit}"),
+        },
     }
 }
 
 /// A start may copy a large directory into a volume.
-const LAUNCH_TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const LAUNCH_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a start may go on after the order to stop, so that a program that has begun gets its grace period.
 pub(super) const LAUNCH_STOP_TIMEOUT: Duration = Duration::from_secs(3);
-const RELAY_TIMEOUT: Duration = Duration::from_secs(2);
+const HELPERS_TIMEOUT: Duration = Duration::from_secs(2);
+const LAST_OUTPUT_BYTES: usize = 16 << 10;
 /// A probe through the runtime costs ten times as much as a process, so a container is probed less often.
 pub(super) const PROBE_PAUSE: Duration = Duration::from_millis(250);

@@ -10,6 +10,7 @@ use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::process::{Pid, PidfdFlags};
 
+use super::keeper;
 use super::layout::Layout;
 use super::output::Output;
 use super::probe::{self, Probe};
@@ -97,7 +98,9 @@ pub struct Task {
     is_unsaved: bool,
     /// While a container with its own network drains.
     scanner: Option<ConnectionScanner>,
-    relay_deadline: Option<Instant>,
+    /// The parent of a job's main process.
+    keeper: Option<procfs::ProcessId>,
+    helpers_deadline: Option<Instant>,
     /// The main process, until it has executed its program. Its descriptor takes the place of a guard's.
     spawning: Option<spawn::Spawning>,
     /// Why it could not.
@@ -110,7 +113,7 @@ pub struct Task {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// A container is being built.
+    /// A container is being built, or the keeper of a job starts its program.
     Launching {
         launcher: procfs::ProcessId,
         kill_at: Instant,
@@ -158,7 +161,8 @@ impl Task {
             claim: None,
             is_unsaved: false,
             scanner: None,
-            relay_deadline: None,
+            keeper: None,
+            helpers_deadline: None,
             spawning: None,
             rejection: None,
             quiet_until: None,
@@ -218,8 +222,9 @@ impl Task {
         // A record of an older shim has no space yet. Without it, a save that fails is repeated.
         let _ = task.record.reserve_space(&task.dir);
         probe::kill_leftover(&task.dir);
+        let has_launcher = task.record.container.is_some() || task.record.has_keeper;
         if task.record.process.is_none()
-            && task.record.container.is_none()
+            && !has_launcher
             && let Some(process) = pid_file::read(&task.dir, Role::Main)
         {
             // The last shim was killed before it could save the start.
@@ -230,9 +235,10 @@ impl Task {
         task.output = task.record.rotation.and_then(|rotation| {
             Output::open(&task.dir, rotation).inspect_err(|error| warn!("task {id} has no output: {error}")).ok()
         });
-        match (&task.record.container, task.record.process) {
-            (Some(_), None) => task.recover_launch(context),
-            _ => task.watch(context),
+        if has_launcher && task.record.process.is_none() {
+            task.recover_launch(context);
+        } else {
+            task.watch(context);
         }
         task
     }
@@ -240,8 +246,11 @@ impl Task {
     /// Begins to watch the main process, if it is still there.
     fn watch(&mut self, context: &mut Context) {
         let id = self.id;
+        if self.record.has_keeper {
+            self.keeper = keeper::find(&self.dir);
+        }
         match self.record.process.and_then(procfs::ProcessId::stat) {
-            // A child of crun may be the parent of a new container for a moment longer. The shim inherits it then.
+            // A keeper or a child of crun may be its parent. The shim inherits it from them.
             Some(stat) if procfs::is_in_own_tree(stat.parent) => drop(context.children.insert(stat.id.pid, id)),
             Some(stat) => {
                 // If the pid is reused right now, `advance` finds that the process is gone.
@@ -509,7 +518,9 @@ impl Task {
             self.reject(error + if was_out_of_memory { "; its memory limit is too low" } else { "" }, context);
         } else {
             self.release(context);
-            self.record.set_ended(self.record.exit.unwrap_or(Exit::Unknown), was_out_of_memory);
+            let seen = self.record.exit.filter(|exit| *exit != Exit::Unknown);
+            let exit = seen.or_else(|| keeper::exit(&self.dir)).unwrap_or(Exit::Unknown);
+            self.record.set_ended(exit, was_out_of_memory);
         }
         (self.phase, self.adoption, self.health) = (Phase::Ended, None, None);
         self.save();

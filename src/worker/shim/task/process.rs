@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use mio::Token;
 
-use super::{Context, Phase, Task, descriptors};
+use super::container::LAUNCH_TIMEOUT;
+use super::{Adoption, Context, Phase, Task, descriptors};
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
@@ -15,10 +16,13 @@ use crate::base::types::workload::details::TaskCause;
 use crate::worker::linux::budget::Claim;
 use crate::worker::linux::directories::Directories;
 use crate::worker::linux::pid_file::{self, Role};
+use crate::worker::oci::bundle::Bundle;
+use crate::worker::oci::job::DISK_FULL;
 use crate::worker::shim::layout::cannot_write;
 use crate::worker::shim::pending::{Outcome, QUIET_WAIT};
-use crate::worker::shim::prepare;
+use crate::worker::shim::prepare::{self, Child};
 use crate::worker::shim::protocol::ShimSettings;
+use crate::worker::shim::record::Exit;
 use crate::worker::shim::spec::ProcessSpec;
 
 impl Task {
@@ -40,14 +44,49 @@ impl Task {
         fs::create_dir(&self.dir).map_err(|error| cannot_write("create the task's directory", &error))?;
         let (ready, claim) = outcome?;
         let (child, output) = prepare::start(&ready, &self.dir, &mut self.record, settings, &mut context.ports)?;
-        context.children.insert(child.pid, self.id);
-        self.register(child.as_fd(), context).unwrap_or_else(|error| error!("cannot watch task {}: {error}", self.id));
-        self.record.status.process =
-            Some(ContainerStatus { pid: child.pid, container_id: String::new(), exit_code: 0 });
+        match child {
+            Child::Main(main) => {
+                context.children.insert(main.pid, self.id);
+                if let Err(error) = self.register(main.as_fd(), context) {
+                    error!("cannot watch task {}: {error}", self.id);
+                }
+                self.record.status.process =
+                    Some(ContainerStatus { pid: main.pid, container_id: String::new(), exit_code: 0 });
+                self.phase = Phase::Active;
+                self.spawning = Some(main);
+            }
+            Child::Launcher(launcher) => {
+                context.children.insert(launcher.pid, self.id);
+                self.phase = Phase::Launching { launcher, kill_at: monotonic() + LAUNCH_TIMEOUT };
+            }
+        }
         self.record.set_state(TaskState::Starting, "starting", String::new());
-        (self.phase, self.quiet_until) = (Phase::Active, Some(monotonic() + QUIET_WAIT));
-        (self.spawning, self.output, self.claim) = (Some(child), output, Some(claim));
+        self.quiet_until = Some(monotonic() + QUIET_WAIT);
+        self.output = output;
+        self.claim = Some(claim);
         Ok(())
+    }
+
+    /// The launcher of a job that is a process has ended.
+    pub(super) fn on_job_launched(&mut self, exit: Exit, context: &mut Context) {
+        self.phase = Phase::Exited;
+        self.quiet_until = None;
+        let error = Bundle(&self.dir).error();
+        let has_started = error.is_none() && matches!(exit, Exit::Code(0) | Exit::Unknown);
+        let main = if has_started { pid_file::read(&self.dir, Role::Kept) } else { None };
+        let Some(main) = main else {
+            if self.record.stop_cause.is_none() {
+                self.rejection = Some(error.unwrap_or_else(|| format!("cannot start the job: {}", explain(exit))));
+            }
+            // The keeper may have left a process.
+            self.adoption = Some(Adoption::default());
+            return;
+        };
+        self.record.process = Some(main);
+        self.record.exit = context.early_exits.remove(&main.pid);
+        self.set_started(main.pid);
+        self.save();
+        self.watch(context);
     }
 
     /// Whether the status is about to change, and not worth a report.
@@ -95,6 +134,18 @@ impl Task {
             (directories.files, directories.volumes) = (None, None);
         }
         self.removal.is_some()
+    }
+}
+
+/// Why the launcher of a job has ended without a program, if it has left no error.
+fn explain(exit: Exit) -> String {
+    match exit {
+        Exit::Code(code) if code == i32::from(DISK_FULL) => "the disk of the node's data directory is full".to_owned(),
+        Exit::Signal(libc::SIGKILL) => {
+            "its start was killed, or has hung, as on a file server that does not answer".to_owned()
+        }
+        Exit::Unknown => "the node's shim ended meanwhile".to_owned(),
+        exit => format!("its keeper has failed: {exit}"),
     }
 }
 

@@ -1,0 +1,134 @@
+//! Keeps the exit code of a job across a crash of the shim.
+//!
+//! Only its parent learns how a process has ended, and a job whose success is unknown would run again. So each task of a job has
+//! a *keeper* as the parent of its main process. Other tasks have none, because they are replaced however they end.
+//!
+//! ```text
+//! shim -> launcher -> keeper -> the program
+//!                            -> the container's launcher (`oci`), which leaves the first process to the keeper
+//! ```
+//!
+//! The launcher exits as soon as the main process runs or cannot, as that of any container does. When the main process has ended,
+//! the keeper writes its exit code to the task's directory, and exits without reaping it. The process so becomes a child of the
+//! shim, which reaps it like any other. Only a shim that has adopted the task reads the code.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
+use std::process::{Command, ExitCode, ExitStatus};
+
+use rustix::process::{Pid, WaitId, WaitIdOptions, WaitOptions};
+
+use super::record::{Exit, Record};
+use crate::base::sys::error::describe;
+use crate::worker::linux::pid_file::{self, Role, Slot};
+use crate::worker::linux::procfs::{self, ProcessId};
+use crate::worker::linux::{cgroup, spawn};
+use crate::worker::oci::bundle::{Bundle, ERROR, HELPER_ARGUMENT, OWN_BINARY, PID, helper_command};
+use crate::worker::oci::job::DISK_FULL;
+
+/// Writes the keeper's files to the task's directory, and returns the command of the launcher. `argv` is the program of a process
+/// task, or the launcher of a container.
+pub fn prepare(dir: &Path, argv: &[String]) -> io::Result<Vec<String>> {
+    // In the keeper's arguments, the command would make `pkill -f` hit the keeper too.
+    fs::write(dir.join(COMMAND_FILE), serde_json::to_vec(argv)?)?;
+    // The keeper overwrites these bytes, so it needs no free space.
+    fs::write(dir.join(EXIT_FILE), [b' '; EXIT_BYTES])?;
+    Ok(helper_command(&["launch-job"]))
+}
+
+/// The keeper of the task in `dir`, while it runs.
+pub fn find(dir: &Path) -> Option<ProcessId> {
+    pid_file::read(dir, Role::Keeper).filter(|keeper| keeper.is_alive())
+}
+
+/// How the main process of the task in `dir` has ended, if a keeper has seen that.
+pub fn exit(dir: &Path) -> Option<Exit> {
+    serde_json::from_slice(&fs::read(dir.join(EXIT_FILE)).ok()?).ok()
+}
+
+/// The launcher, in the task's directory. It ends as the start does that the keeper reports.
+pub fn launch() -> io::Result<ExitCode> {
+    let (mut reports, keepers_end) = UnixStream::pair()?;
+    Command::new(OWN_BINARY).args([HELPER_ARGUMENT, "keep"]).stdin(OwnedFd::from(keepers_end)).spawn()?;
+    let mut report = [0; 4];
+    reports.read_exact(&mut report)?;
+    let status = ExitStatus::from_raw(i32::from_ne_bytes(report));
+    if let Some(signal) = status.signal() {
+        spawn::kill(procfs::own_pid(), signal);
+    }
+    Ok(status.code().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
+/// The keeper, in the task's directory. Its standard input leads to the launcher.
+pub fn keep() -> io::Result<()> {
+    let mut launcher = UnixStream::from(spawn::take_stdin()?);
+    let started = start().unwrap_or_else(|why| {
+        // On a full disk only the exit code is left to tell.
+        let code = if fs::write(ERROR, why).is_ok() { 1 } else { DISK_FULL };
+        Err(ExitStatus::from_raw(i32::from(code) << 8))
+    });
+    // A launcher that has ended with the shim needs no report.
+    let _ = launcher.write_all(&started.err().unwrap_or_default().into_raw().to_ne_bytes());
+    drop(launcher);
+    let Ok(main) = started else { return Ok(()) };
+    let exit = serde_json::to_vec(&wait_without_reaping(main)?)?;
+    File::options().write(true).open(EXIT_FILE)?.write_all(&exit)
+}
+
+/// Returns the main process, or else how the launcher of a container has ended. The error is for people.
+fn start() -> Result<Result<Pid, ExitStatus>, String> {
+    let dir = Path::new(".");
+    let failed = |error: io::Error| format!("cannot start the job's keeper: {}", describe(&error));
+    let argv = become_keeper(dir).map_err(failed)?;
+    let pid = if Bundle(dir).exists() {
+        let (program, arguments) = argv.split_first().ok_or("the command is empty")?;
+        let status = Command::new(program).args(arguments).status().map_err(failed)?;
+        if !status.success() {
+            return Ok(Err(status));
+        }
+        Bundle(dir).pid(PID)
+    } else {
+        let record = Record::load(dir).ok_or("the task has no record")?;
+        let environment = record.environment(dir).ok_or("the task has no environment")?;
+        let stdout = io::stdout().as_fd().try_clone_to_owned().map_err(failed)?;
+        let stderr = io::stderr().as_fd().try_clone_to_owned().map_err(failed)?;
+        let slot = Slot::open(dir, Role::Kept).map_err(failed)?;
+        Some(spawn::spawn(&argv, &environment, &record.cgroup, [stdout, stderr], Some(slot))?)
+    };
+    Ok(Ok(pid.and_then(Pid::from_raw).ok_or("the runtime has named no process")?))
+}
+
+/// Makes this process outlive the shim and its unit. Returns the command to start.
+fn become_keeper(dir: &Path) -> io::Result<Vec<String>> {
+    rustix::process::setsid()?;
+    rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
+    Slot::open(dir, Role::Keeper)?.fill()?;
+    cgroup::leave_unit();
+    let argv = serde_json::from_slice(&fs::read(dir.join(COMMAND_FILE))?)?;
+    // A command may hold a password, and the directory outlasts the task.
+    fs::remove_file(dir.join(COMMAND_FILE))?;
+    Ok(argv)
+}
+
+/// Also reaps the other processes that the keeper inherits. A child of crun may be the parent of `main` for a moment.
+fn wait_without_reaping(main: Pid) -> io::Result<Exit> {
+    loop {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        rustix::io::retry_on_intr(|| rustix::process::waitid(WaitId::All, options))?;
+        if let Ok(Some(status)) = rustix::process::waitid(WaitId::Pid(main), options | WaitIdOptions::NOHANG) {
+            let signal = status.terminating_signal().map(Exit::Signal);
+            return Ok(status.exit_status().map(Exit::Code).or(signal).unwrap_or(Exit::Unknown));
+        }
+        for other in procfs::children().into_iter().filter_map(Pid::from_raw).filter(|pid| *pid != main) {
+            rustix::process::waitpid(Some(other), WaitOptions::NOHANG)?;
+        }
+    }
+}
+
+const COMMAND_FILE: &str = "command";
+const EXIT_FILE: &str = "exit";
+const EXIT_BYTES: usize = 32;
