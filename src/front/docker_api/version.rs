@@ -14,6 +14,8 @@ impl ApiVersion {
     pub const OLDEST: Self = Self(1, 24);
     /// The first version that creates a container on more than one network.
     pub const SEVERAL_ENDPOINTS: Self = Self(1, 44);
+    /// The first version of an engine that starts no container whose `NetworkMode` it cannot find.
+    pub const CHECKS_NETWORK_MODE: Self = Self(1, 44);
     /// The last version whose start takes a `HostConfig`.
     pub const START_WITH_CONFIG: Self = Self(1, 23);
 

@@ -103,6 +103,10 @@ fn a_server_is_reached_and_listed(app: &App) {
     let networks = &h2.node_docker("inspect tool").json()[0]["NetworkSettings"]["Networks"];
     assert_eq!(Vec::from_iter(networks.as_object().unwrap().keys()), ["app_front"]);
     assert_eq!(networks["app_front"]["IPAddress"], SERVER);
+    assert_eq!(
+        h2.node_docker("inspect -f '{{.HostConfig.NetworkMode}} {{len .Config.Labels}}' tool").ok(),
+        "app_front 0"
+    );
     assert_eq!(h2.node_docker("ps -f network=app_front -f name=tool -f name=own --format '{{.Names}}'").ok(), "tool");
     let overlay = &h2.node_docker("network inspect app_front").json()[0];
     assert_eq!((overlay["Scope"].as_str(), overlay["Peers"].as_array().unwrap().len()), (Some("swarm"), 3));

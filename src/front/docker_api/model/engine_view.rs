@@ -18,6 +18,12 @@ use crate::worker::executor::health::HealthCheck;
 /// Names the overlays of an inspected or listed container, and hides what implements them.
 pub fn show_networks(container: &mut Value, own: &EngineNetworks, attachments: &[Attachment]) {
     let id = container["Id"].clone();
+    let mode = network_mode(container).to_owned();
+    for pointer in LABELS {
+        if let Some(labels) = container.pointer_mut(pointer).and_then(Value::as_object_mut) {
+            labels.remove(NETWORK_MODE_LABEL);
+        }
+    }
     if let Some(networks) = container.pointer_mut("/NetworkSettings/Networks").and_then(Value::as_object_mut) {
         networks.remove(&own.gateway);
         for bridge in Vec::from_iter(networks.keys().filter(|name| own.is_bridge(name)).cloned()) {
@@ -35,10 +41,8 @@ pub fn show_networks(container: &mut Value, own: &EngineNetworks, attachments: &
             networks.insert(name.clone(), endpoint.into());
         }
     }
-    if let Some(mode) = container.pointer_mut("/HostConfig/NetworkMode")
-        && let Some((_, name)) = mode.as_str().and_then(|bridge| own.overlays.get(bridge))
-    {
-        *mode = json!(name);
+    if let Some(Value::String(shown)) = container.pointer_mut("/HostConfig/NetworkMode") {
+        *shown = own.overlays.get(&mode).map_or(mode, |(_, name)| name.clone());
     }
     let is_own = |mount: &Value| {
         let is_network_file = |key| matches!(mount[key].as_str(), Some("/etc/hosts" | "/etc/resolv.conf"));
@@ -50,6 +54,17 @@ pub fn show_networks(container: &mut Value, own: &EngineNetworks, attachments: &
             mounts.retain(|mount| !is_own(mount));
         }
     }
+}
+
+/// The `NetworkMode` that the creator of an inspected or listed container has asked for.
+pub fn network_mode(container: &Value) -> &str {
+    let mode = container["HostConfig"]["NetworkMode"].as_str().unwrap_or_default();
+    // A container that really has no network may have the label from an image, which `docker commit` has made.
+    if mode != "none" || container["NetworkSettings"]["Networks"].get("none").is_some() {
+        return mode;
+    }
+    let label = LABELS.iter().find_map(|pointer| container.pointer(pointer)?[NETWORK_MODE_LABEL].as_str());
+    label.unwrap_or(mode)
 }
 
 /// Adds `State.Health` to an inspected container, and the check to its `Config`.
@@ -195,6 +210,11 @@ pub fn container_event(event: &ContainerEvent) -> Value {
     })
 }
 
+/// Names the overlay that a container was created on, if the engine has the mode `none` in its place.
+pub const NETWORK_MODE_LABEL: &str = "skep.network-mode";
+/// Where an inspected and a listed container have their labels.
+const LABELS: [&str; 2] = ["/Config/Labels", "/Labels"];
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -238,6 +258,20 @@ mod tests {
             "NetworkSettings": { "Networks": { "public": public, "near": endpoint } },
         });
         assert_eq!(container, expected);
+    }
+
+    #[test]
+    fn the_mode_is_the_overlay_that_the_container_was_created_on() {
+        for (network, expected) in [("skep-n-1", "public"), ("none", "none")] {
+            let mut container = json!({
+                "Config": { "Labels": { NETWORK_MODE_LABEL: "public", "own": "1" } },
+                "HostConfig": { "NetworkMode": "none" },
+                "NetworkSettings": { "Networks": { network: {} } },
+            });
+            show_networks(&mut container, &own(), &[]);
+            assert_eq!(container["HostConfig"]["NetworkMode"], expected);
+            assert_eq!(container["Config"]["Labels"], json!({ "own": "1" }));
+        }
     }
 
     #[test]

@@ -3,6 +3,9 @@
 //! The engine creates a container with the name of a network that it does not have, and refuses to start it. Such an endpoint
 //! is *pending*. A start through this API attaches the container to the overlay of that name, and drops the pending endpoint.
 //! So a container gets its address at its first start, as in Swarm, and skep stores nothing before that.
+//!
+//! From Docker 25 on, a start also fails if `NetworkMode` names a network that the engine lacks (`normalizeNetMode` in moby's
+//! `daemon/container_operations.go`). There the container gets the mode `none`, and a label keeps the overlay's name.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -15,6 +18,7 @@ use super::super::engine::Engine;
 use super::super::error::{ApiError, Result, refuse_if};
 use super::super::exchange::{Call, Reply};
 use super::super::json::{self, non_default};
+use super::super::model::engine_view::{NETWORK_MODE_LABEL, network_mode};
 use super::super::model::network::{Connection, EndpointConfig};
 use super::super::version::ApiVersion;
 use super::networks::is_engines;
@@ -63,6 +67,9 @@ pub fn create(call: &mut Call<'_>) -> Result<Reply> {
             mount(config, "/etc/hosts", |config| executor.create_hosts(config))?;
         }
     }
+    if pending.contains(&&mode) && engine.at(ApiVersion::CURRENT).version()? >= ApiVersion::CHECKS_NETWORK_MODE {
+        move_mode_to_label(&mut body, &mode);
+    }
     let reply = engine.send("POST", &format!("/containers/create?{}", call.query), Some(&body))?;
     let Some(Value::Object(mut created)) = reply.json() else { return Ok(reply.into()) };
     let id = created.get("Id").and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -73,6 +80,26 @@ pub fn create(call: &mut Call<'_>) -> Result<Reply> {
     warnings.splice(..0, created.get("Warnings").and_then(Value::as_array).cloned().unwrap_or_default());
     created.insert("Warnings".to_owned(), warnings.into());
     Ok(Reply::json(201, &created))
+}
+
+/// Replaces the overlay `mode` in the body of a `create` by a mode that every engine has. The engine joins the network of the
+/// mode only if the container has no endpoint, and `none` then gives it no way out.
+fn move_mode_to_label(body: &mut Value, mode: &str) {
+    *object(object(body, "HostConfig"), "NetworkMode") = json!("none");
+    if let Some(labels) = object(body, "Labels").as_object_mut() {
+        labels.insert(NETWORK_MODE_LABEL.to_owned(), json!(mode));
+    }
+    // The engine refuses a container's own MAC address with that mode, and an overlay does not keep one.
+    if let Some(address) = field(body, &["MacAddress"]) {
+        *address = json!("");
+    }
+    let networking = object(body, "NetworkingConfig");
+    if networking.is_object()
+        && let Some(endpoints) = object(networking, "EndpointsConfig").as_object_mut()
+        && endpoints.is_empty()
+    {
+        endpoints.insert(mode.to_owned(), json!({}));
+    }
 }
 
 /// Also for `restart`, which starts a container that does not run.
@@ -189,7 +216,7 @@ impl Container {
     /// The engine starts a container that has none on the network that it was created with.
     fn endpoints(&self) -> Map<String, Value> {
         let endpoints = self.0["NetworkSettings"]["Networks"].as_object().filter(|endpoints| !endpoints.is_empty());
-        let mode = self.0["HostConfig"]["NetworkMode"].as_str().unwrap_or_default();
+        let mode = network_mode(&self.0);
         endpoints.cloned().unwrap_or_else(|| Map::from_iter([(mode.to_owned(), Value::Null)]))
     }
 
@@ -387,3 +414,22 @@ const SUPPORTED: &str = "a container gets an IPv4 address and aliases on an over
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(60);
 const REPORT_PATIENCE: Duration = Duration::from_secs(3);
 const REPORT_POLL: Duration = Duration::from_millis(20);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_overlay_leaves_the_mode_and_stays_an_endpoint() {
+        let endpoints = |endpoint: Value| json!({ "EndpointsConfig": { "front": endpoint } });
+        let aliases = json!({ "Aliases": ["tool"] });
+        for (given, expected) in [(json!(null), endpoints(json!({}))), (endpoints(aliases.clone()), endpoints(aliases))]
+        {
+            let mut body = json!({ "HostConfig": { "NetworkMode": "front" }, "NetworkingConfig": given });
+            move_mode_to_label(&mut body, "front");
+            let labels = json!({ NETWORK_MODE_LABEL: "front" });
+            let config = json!({ "NetworkMode": "none" });
+            assert_eq!(body, json!({ "HostConfig": config, "Labels": labels, "NetworkingConfig": expected }));
+        }
+    }
+}
