@@ -1,6 +1,6 @@
 //! What a task reaches, and what it does not.
 
-use std::io::ErrorKind::TimedOut;
+use std::io::ErrorKind::{NetworkUnreachable, TimedOut};
 use std::net::UdpSocket;
 
 use super::{App, OTHER_DNS, REPLICAS, REQUEST_TIMEOUT, until_open};
@@ -62,7 +62,9 @@ fn networks_are_closed_to_each_other(app: &App) {
 
     let outside = app.outside().address.to_string();
     assert_eq!(error(&front, &outside), None);
-    assert_eq!(error(&back, &outside), Some(TimedOut), "an internal network has no way out");
+    // Newer engines give a container no default route over an internal network.
+    let way_out = error(&back, &outside);
+    assert!(matches!(way_out, Some(TimedOut | NetworkUnreachable)), "an internal network has no way out: {way_out:?}");
     assert_eq!((client.addresses("outside.test"), db.addresses("outside.test")), (vec![outside], vec![]));
 }
 

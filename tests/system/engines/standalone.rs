@@ -77,7 +77,11 @@ fn docker_run_has_the_overlay_from_the_start(app: &App) {
     let hosts_file = worker.node_docker(&format!("{run} -h solo box grep solo /etc/hosts")).ok();
     assert_eq!(Vec::from_iter(hosts_file.split_whitespace()), [SERVER, "solo"]);
 
-    worker.node_docker(&format!("create --name later box sh -c '{REACH}'")).ok();
+    // From Docker 25 on, a container that was created without the overlay has its names a moment after its start.
+    let version = worker.docker("version -f '{{.Server.Version}}'").ok();
+    let is_late = version.split('.').next().unwrap().parse::<u32>().unwrap() >= 25;
+    let wait = if is_late { "until nslookup -type=a web >/dev/null; do sleep 0.1; done;" } else { "" };
+    worker.node_docker(&format!("create --name later box sh -c '{wait} {REACH}'")).ok();
     worker.node_docker("network connect app_front later").ok();
     assert_eq!(without_slots(&worker.node_docker("start -a later").ok()), REACHED);
     worker.docker("rm later").ok();

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{Network, OUTSIDE, REGISTRY, Runtime};
+use super::{Network, OUTSIDE, Runtime, engine};
 use crate::command::{Ended, PATIENCE, eventually, run_within};
 
 /// Its `/etc` is a copy that a test may change. `/run`, `/var/tmp` and `/dev/shm` are empty. Its `/srv` is its own, and
@@ -48,6 +48,7 @@ impl Host {
         let dir = tempfile::Builder::new().prefix("skep-host").tempdir().unwrap();
         fs::create_dir(dir.path().join("bin")).unwrap();
         std::os::unix::fs::symlink(binary(), dir.path().join("bin/skep")).unwrap();
+        engine::link_programs(dir.path());
         let (holder, init) = boot(name, dir.path(), runtime);
         Self {
             name: name.to_owned(),
@@ -289,6 +290,7 @@ fn boot(name: &str, dir: &Path, runtime: Runtime) -> (Child, u32) {
         Runtime::Crun => ("runc", HIDE_CGROUP2),
         Runtime::Runc => ("crun", ""),
     };
+    let engine_settings = engine::settings();
     let script = format!(
         r#"for dir in /run /var/tmp /dev/shm; do mount -t tmpfs tmpfs $dir; done; chmod 755 /run
         mkdir -p .srv; mount --bind .srv /srv
@@ -297,7 +299,7 @@ fn boot(name: &str, dir: &Path, runtime: Runtime) -> (Child, u32) {
         rm -rf /etc/resolv.conf /etc/skep /etc/docker; mkdir /etc/docker
         echo 'nameserver {OUTSIDE}' >/etc/resolv.conf
         printf '127.0.0.1 localhost {name}\n{OUTSIDE} registry.test\n' >/etc/hosts
-        echo '{{"insecure-registries": ["{REGISTRY}"]}}' >/etc/docker/daemon.json
+        echo '{engine_settings}' >/etc/docker/daemon.json
         for path in /usr/local/sbin /usr/local/bin /usr/sbin /usr/bin; do
             [ ! -f $path/{other} ] || mount --bind /dev/null $path/{other}
         done

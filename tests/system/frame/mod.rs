@@ -19,6 +19,7 @@
 
 mod bucket;
 mod docker;
+mod engine;
 mod guest;
 mod host;
 mod https;
