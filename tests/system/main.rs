@@ -57,6 +57,7 @@ mod project;
 mod reach;
 mod registries;
 mod replication;
+mod retiring;
 mod revisions;
 mod routed_tasks;
 mod runtimes;

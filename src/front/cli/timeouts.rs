@@ -39,6 +39,8 @@ const DEFAULTS: &[(&str, &[&str])] = &[
     ("90s", &["cert retry"]),
     ("2m", &["network connect", "network disconnect"]),
     ("5m for each node", &["cluster upgrade"]),
+    ("15m for each wait", &["cluster reboot"]),
+    ("15m for each wait; 10s for each request", &["node retire"]),
 ];
 
 /// Returns the same grammar with those defaults. Use it only to print help.

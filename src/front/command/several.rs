@@ -6,9 +6,22 @@ use super::args::WriteArgs;
 use super::context::CommandContext;
 use super::escape::clean;
 use super::exit::{DONE, Ended, Failure};
-use super::output::tree;
+use super::output::{tell, tree, warn};
 use crate::base::types::api::Write;
 use crate::transport::client::Written;
+
+/// Prints all reasons against a command but the last, which ends the command.
+pub fn refuse(mut problems: Vec<Failure>, json: bool) -> Failure {
+    let mut last = problems.pop().expect("a refusal has a reason");
+    for problem in problems {
+        match json {
+            true => warn(json, problem.json()["message"].as_str().unwrap_or_default()),
+            false => tell(problem.text().trim_end()),
+        }
+    }
+    last.message.push_str("; nothing was changed");
+    last
+}
 
 /// Prints the document that `read` returns for each name. Prints nothing if one of them fails.
 pub fn show(

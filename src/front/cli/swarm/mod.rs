@@ -10,9 +10,11 @@
 //! | `users` | `skep user` |
 //! | `alerts` | `skep alert` |
 //! | `add` | `skep node add` |
+//! | `baseline` | how well the services ran before a machine was taken away |
+//! | `retire` | `skep node retire` |
 //! | `nodes` | `skep node` and `skep members` |
 //! | `unlock` | `skep unlock` and `skep unlock-key` |
-//! | `upgrade` | `skep cluster upgrade` |
+//! | `upgrade` | `skep cluster upgrade` and `reboot` |
 //! | `encryption` | `skep cluster update --encrypt-traffic` |
 //! | `contexts` | `skep context` |
 //! | `cluster` | `skep cluster` |
@@ -22,6 +24,7 @@
 
 pub mod add;
 pub mod alerts;
+mod baseline;
 pub mod ca;
 pub mod cluster;
 pub mod contexts;
@@ -29,6 +32,7 @@ mod encryption;
 pub mod nodes;
 pub mod raft;
 pub mod resources;
+mod retire;
 pub mod status;
 pub mod tokens;
 pub mod unlock;

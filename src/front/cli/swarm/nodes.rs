@@ -98,6 +98,11 @@ pub enum NodeCommand {
         #[command(flatten)]
         write: WriteArgs,
     },
+    /// Move a node's pinned data and its tasks to other nodes, and then remove it
+    ///
+    /// It checks first, shows its plan and asks. It removes the node only when the services run again, and deletes nothing on
+    /// its disk. After an interruption, run it again.
+    Retire(super::retire::RetireArgs),
     /// Remove a node that is down
     #[command(alias = "remove")]
     Rm {
@@ -183,6 +188,7 @@ fn member_row(member: &MemberReport) -> Value {
 pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
     match command {
         NodeCommand::Add(args) => super::add::add_nodes(context, args),
+        NodeCommand::Retire(args) => super::retire::retire(context, args),
         NodeCommand::Ls { quiet, filter, format } => {
             let objects = list_nodes(context, filter)?;
             if let Some(format) = format.get(*quiet) {
@@ -251,7 +257,7 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
                 pinned::report(context, is_there, "its tasks stop and wait until the node is active again");
             }
             if *wait && drains {
-                drain::wait(context, &node)?;
+                drain::wait(context, &node, &node)?;
             }
             if *wait && role.is_some() {
                 wait_for_role(context, &node)?;

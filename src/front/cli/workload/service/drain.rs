@@ -11,12 +11,12 @@ use crate::front::command::context::CommandContext;
 use crate::front::command::exit::Failure;
 use crate::transport::client::Client;
 
-/// Waits until every task on the node has ended.
-pub fn wait(context: &mut CommandContext, node: &str) -> Result<(), Failure> {
+/// Waits until every task on the node has ended. `reference` selects the node, and `node` is its name in messages.
+pub fn wait(context: &mut CommandContext, reference: &str, node: &str) -> Result<(), Failure> {
     let waiter = Waiter::new(context, WaitArgs::default());
     let (mut poll, mut progress) = (waiter.poll(), waiter.progress());
     let states = TaskState::ALL.into_iter().filter(|state| !state.is_terminal()).collect();
-    let filter = TaskFilter { nodes: vec![node.to_owned()], states, ..TaskFilter::default() };
+    let filter = TaskFilter { nodes: vec![reference.to_owned()], states, ..TaskFilter::default() };
     loop {
         let listed = context.client.tasks_as(&filter, false, poll.read_timeout(), |it| (it.name, it.task.id));
         let (state, mut tasks) = match listed {

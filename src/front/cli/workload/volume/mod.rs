@@ -3,7 +3,7 @@
 mod archive;
 mod claim;
 pub mod nodes;
-mod relocate;
+pub mod relocate;
 mod replaced;
 pub mod restore;
 mod session;

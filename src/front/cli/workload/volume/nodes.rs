@@ -99,7 +99,7 @@ impl Peer {
         self.dialer.request(Request::Volumes { node: self.id, action }, self.timeout)
     }
 
-    fn of(context: &CommandContext, node: &Node) -> Self {
+    pub fn of(context: &CommandContext, node: &Node) -> Self {
         Self::new(context, node.id, &node.description.hostname)
     }
 

@@ -56,6 +56,34 @@ struct Part {
     is_target_outdated: bool,
 }
 
+/// What a move would do.
+pub struct Preview {
+    pub plan: Plan,
+    pub size_bytes: u64,
+    /// The names under which the target has data that is not known to be out of date.
+    pub replaced: Vec<String>,
+}
+
+/// Makes the checks of a move, and changes nothing.
+pub fn preview(context: &mut CommandContext, claim: &Claim, target: &Peer) -> Result<Preview, Failure> {
+    let intent = Intent { is_move: true, ..Intent::import(&claim.name, claim.node, target.id) };
+    let plan = context.client.plan_transfer(&intent, context.timeout)?;
+    let parts = Part::all(context, &plan, target)?;
+    rebound(&plan, &parts, target)?;
+    let size_bytes = parts.iter().map(|part| part.size_bytes).sum();
+    Ok(Preview { plan, size_bytes, replaced: replaced_names(&parts) })
+}
+
+/// Moves a volume for another command, and does not wait for its services. It asks before it replaces data, unless `may_replace`.
+pub fn move_to(context: &mut CommandContext, name: &str, target: &Peer, may_replace: bool) -> Result<(), Failure> {
+    let node = target.id.to_string();
+    let args = MoveArgs { volume: name.to_owned(), node, yes: may_replace, detach: true, quiet: false };
+    let mut session = Session::new(context, args.quiet);
+    let (_, target, plan) = relocate(&mut session, &args)?;
+    session.note_host_ports(&plan.services, &target);
+    Ok(())
+}
+
 pub fn run(context: &mut CommandContext, args: &MoveArgs) -> Result<(), Failure> {
     let mut session = Session::new(context, args.quiet);
     let (name, target, plan) = relocate(&mut session, args).map_err(cannot("move volume", &args.volume))?;
@@ -74,10 +102,7 @@ fn relocate(session: &mut Session<'_>, args: &MoveArgs) -> Result<(String, Peer,
     let from = locate(session.context, &name)?.ok_or_else(not_found)?.id;
     let intent = Intent { is_move: true, ..Intent::import(&name, from, target.id) };
     let mut plan = session.plan(&intent)?;
-    let mut parts = Vec::new();
-    for claim in plan.claims.iter().filter(|claim| outer(&plan, claim).is_none()) {
-        parts.extend(Part::of(session.context, &plan, claim, &target)?);
-    }
+    let parts = Part::all(session.context, &plan, &target)?;
     let rebound = rebound(&plan, &parts, &target)?;
     if rebound.is_empty() {
         session.note(&format!("{name} is on {} already", target.hostname));
@@ -97,6 +122,14 @@ fn relocate(session: &mut Session<'_>, args: &MoveArgs) -> Result<(String, Peer,
 }
 
 impl Part {
+    fn all(context: &CommandContext, plan: &Plan, target: &Peer) -> Result<Vec<Self>, Failure> {
+        let mut parts = Vec::new();
+        for claim in plan.claims.iter().filter(|claim| outer(plan, claim).is_none()) {
+            parts.extend(Self::of(context, plan, claim, target)?);
+        }
+        Ok(parts)
+    }
+
     /// `None` if the data is where the target's tasks look.
     fn of(context: &CommandContext, plan: &Plan, claim: &Claim, target: &Peer) -> Result<Option<Self>, Failure> {
         let (source, name, stays) = (Peer::of_claim(context, claim), &claim.name, claim.node == target.id);
@@ -199,8 +232,12 @@ fn warn_of_missing_backups(context: &mut CommandContext, moved: &BTreeMap<String
     warn(context.out.json, &format!("{names} will get no backup, because node {} {why}", target.hostname));
 }
 
+fn replaced_names(parts: &[Part]) -> Vec<String> {
+    parts.iter().filter(|it| it.replaces && !it.is_target_outdated).map(|it| it.subject.name.clone()).collect()
+}
+
 fn confirm(context: &CommandContext, parts: &[Part], target: &Peer, is_confirmed: bool) -> Result<(), Failure> {
-    let names = listed(parts.iter().filter(|it| it.replaces && !it.is_target_outdated).map(|it| &it.subject.name));
+    let names = replaced_names(parts).join(", ");
     let text = format!("Node {} has data in {names}. This replaces it, and keeps it as a copy.", target.hostname);
     question::ask(&clean(&text), is_confirmed || names.is_empty(), context.out.json, std::io::stdin().lock())
 }

@@ -1,0 +1,65 @@
+//! Makes sure that no pushed image leaves the swarm with a manager.
+//!
+//! A manager that was promoted a moment ago may have none yet. Offering an image's blobs again, as a push does, ends only when a
+//! majority of the managers has them. A majority of two or more includes another manager than the retiring one.
+
+use std::time::Duration;
+
+use crate::base::sys::time::monotonic;
+use crate::base::types::NodeId;
+use crate::base::types::workload::pushed::{PushedImage, Version};
+use crate::base::types::workload::stream::Message;
+use crate::front::cli::workload::image::push;
+use crate::front::command::context::{CommandContext, unexpected};
+use crate::front::command::exit::Failure;
+use crate::front::install::{progress, refusal};
+use crate::transport::client::of_manager;
+
+pub fn hand_over(context: &mut CommandContext, retiring: NodeId) -> Result<(), Failure> {
+    let images = context.client.records::<PushedImage>("", false, context.timeout)?;
+    if !images.is_empty() {
+        progress(context.out.json, "making sure that the other managers have the pushed images");
+    }
+    for image in images {
+        let PushedImage { name, versions } = image.value;
+        for version in versions {
+            let reference = format!("{name}@{}", version.digest);
+            replicate(context, retiring, version).map_err(|failure| {
+                let first = if failure.hint.is_empty() { "push it again" } else { &failure.hint };
+                let hint = format!("{first}, or remove it with `skep image rm {reference}`");
+                Failure { message: format!("image {name}: {}", failure.message), hint, ..failure }
+            })?;
+        }
+    }
+    Ok(())
+}
+
+fn replicate(context: &mut CommandContext, retiring: NodeId, mut version: Version) -> Result<(), Failure> {
+    let deadline = monotonic() + if context.is_limited { context.timeout } else { FETCH_PATIENCE };
+    loop {
+        let (stream, missing) = push::offer(context, &version)?;
+        if missing.is_empty() {
+            loop {
+                match stream.receive().map_err(of_manager)? {
+                    Message::Replicated { .. } => {}
+                    Message::Done => return Ok(()),
+                    _ => return Err(unexpected()),
+                }
+            }
+        }
+        // A manager does not fetch the blobs of a push that is open.
+        stream.close();
+        if context.client.hello().node_id == retiring {
+            // What it lacks cannot leave with it.
+            version.blobs.retain(|blob| !missing.contains(&blob.digest));
+        } else if monotonic() < deadline {
+            std::thread::sleep(FETCH_PAUSE);
+        } else {
+            return Err(refusal("the manager that answers has not been able to fetch it", ""));
+        }
+    }
+}
+
+const FETCH_PATIENCE: Duration = Duration::from_secs(120);
+/// Longer than the tick of a manager's thread that fetches blobs.
+const FETCH_PAUSE: Duration = Duration::from_secs(3);
