@@ -355,4 +355,4 @@ const SLOW_START_MS: u64 = 3000;
 /// More than the default grace period.
 const SLOW_STOP_MS: u64 = 12_000;
 /// A slot whose task has served for so long after a restart is well again.
-pub(super) const CRASH_LOOP_MS: u64 = 10 * 60_000;
+pub const CRASH_LOOP_MS: u64 = 10 * 60_000;

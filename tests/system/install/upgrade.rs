@@ -1,8 +1,8 @@
-//! `skep cluster upgrade`. The nodes begin with `SKEP_OLD_BIN`, or else with another build of this version.
+//! `skep cluster upgrade` and `reboot`. The nodes begin with `SKEP_OLD_BIN`, or else with another build of this version.
 
 use std::time::Duration;
 
-use super::{machine, says, serve_ssh, sh};
+use super::{machine, program, says, serve_ssh, sh};
 use crate::frame::{Host, Lan, binary, quote};
 use crate::needs;
 
@@ -62,7 +62,7 @@ fn an_interrupted_cluster_upgrade_leaves_its_manager_unlocked_and_admits_no_seco
     let upgrade = "skep cluster upgrade root@10.90.0.2 root@10.90.0.3";
     m1.spawn("upgrade", &format!("env -u SKEP_DATA_DIR setsid {upgrade}"));
     m2.until("[ -e /run/stopped ]");
-    says(&sh(m1, upgrade), 4, &["another upgrade runs on this machine"]);
+    says(&sh(m1, upgrade), 4, &["another upgrade or reboot runs on this machine"]);
     says(&sh(m3, "skep cluster upgrade"), 4, &["begun on m1"]);
 
     // As Ctrl-C does, this ends ssh too.
@@ -78,6 +78,77 @@ fn an_interrupted_cluster_upgrade_leaves_its_manager_unlocked_and_admits_no_seco
     says(&sh(m1, inspect), 3, &["passphrase"]);
     sh(m1, &format!("{inspect} --passphrase-file key")).ok();
 }
+
+#[test]
+#[ignore = "slow: it watches the services after each reboot"]
+fn a_cluster_reboot_waits_for_each_machine_stops_at_a_failure_and_takes_its_own_last() {
+    let Some(lan) = Lan::start().filter(|_| needs::tool("sshd")) else { return };
+    let hosts = swarm(&lan, ["m1", "m2", "w"]);
+    let [m1, m2, w] = &hosts;
+    sh(m1, "skep cluster upgrade root@10.90.0.2 root@10.90.0.3; skep cluster update --autolock >key").ok();
+    for host in &hosts {
+        host.write("/usr/local/sbin/systemctl", REBOOTING_SYSTEMCTL);
+        host.sh("chmod 755 /usr/local/sbin/systemctl").ok();
+    }
+    let boots = || hosts.each_ref().map(|host| host.sh("cat /run/boots 2>/dev/null | wc -l").ok());
+    w.sh("touch /run/reboot-required").ok();
+    let doctor = sh(m1, "skep --json doctor --all || :").json();
+    let is_named = |row: &serde_json::Value| row["check"] == "reboot" && row["node"] == "w";
+    assert!(doctor.as_array().unwrap().iter().any(is_named), "{doctor}");
+
+    let all = "self root@10.90.0.2 root@10.90.0.3";
+    says(&sh(m1, &format!("skep cluster reboot --dry-run {all}")), 0, &["two managers have no majority", "dry run"]);
+    program(w, "systemd-inhibit", "echo 'APT 0 root 7 apt-get shutdown APT is installing or removing packages block'");
+    says(&sh(m1, &format!("skep cluster reboot --timeout 3s {all}")), 4, &["apt blocks its shutdown"]);
+    w.sh("rm /usr/local/bin/systemd-inhibit; touch /run/stays-off").ok();
+    let stopped = sh(m1, &format!("skep cluster reboot --timeout 8s {all}"));
+    says(&stopped, 4, &["the reboot has stopped at w", "`skep cluster reboot root@10.90.0.2 self`"]);
+    assert_eq!(boots(), ["0", "0", "1"]);
+
+    sh(w, "rm /run/stays-off; systemctl start skep.service").ok();
+    m1.until("env -u SKEP_DATA_DIR skep service wait -q idle");
+    says(&sh(m1, &format!("skep cluster reboot {all}")), 0, &["this machine reboots now", "skep unlock"]);
+    m1.until_eq(["1", "1", "2"], boots);
+    assert_eq!([m2, w].map(|host| host.processes("sleep 1000")), [1, 1]);
+    m1.until("env -u SKEP_DATA_DIR skep unlock <key");
+    assert_eq!(m2.until("env -u SKEP_DATA_DIR skep config ls -q"), "");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_cluster_upgrade_takes_a_node_with_the_package_and_passes_a_crash_loop() {
+    let Some(lan) = Lan::start().filter(|_| needs::tool("sshd")) else { return };
+    let [m, w] = &swarm(&lan, ["m", "w"]);
+    let as_packaged = "systemctl stop skep.service; skep shim --stop; mv /usr/local/bin/skep /usr/bin
+        sed -i s,/usr/local/bin/skep,/usr/bin/skep, /etc/systemd/system/skep*.service /usr/local/bin/systemctl
+        mkdir -p /var/lib/dpkg/info; touch /var/lib/dpkg/info/skep.list; systemctl start skep.service >/dev/null 2>&1";
+    sh(w, as_packaged).ok();
+    sh(m, "./old service create -d --name crashing --mode global --restart-delay 1ms host sh -c 'sleep 2; false'").ok();
+    m.until("[ $(env -u SKEP_DATA_DIR skep service ps crashing | grep -ci failed) -ge 4 ]");
+    says(&sh(m, "skep cluster upgrade root@10.90.0.2"), 0, &["the Debian package on w", "upgraded to skep"]);
+    assert!(runs_new_binary(w));
+    w.sh("cmp /usr/bin/skep bin/skep && [ ! -e /usr/local/bin/skep ]").ok();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_purge_right_after_a_demotion_leaves_the_swarm() {
+    let Some(lan) = Lan::start().filter(|_| needs::tool("sshd")) else { return };
+    let [m1, m2, m3] = &swarm(&lan, ["m1", "m2", "m3"]);
+    sh(m3, "skep node demote self; skep uninstall --purge --yes").ok();
+    sh(m1, "skep node demote self; skep uninstall --purge --yes").ok();
+    assert_eq!(sh(m2, "skep node ls --format '{{.Hostname}}'").ok(), "m2");
+}
+
+/// A reboot ends the tasks and the daemon, and changes the boot id. sshd stays.
+const REBOOTING_SYSTEMCTL: &str = r#"#!/bin/sh
+[ "$1" = reboot ] || exec /usr/local/bin/systemctl "$@"
+setsid sh -c '
+    unset SKEP_DATA_DIR; socket=$(grep -o -e "--socket [^ ]*" /etc/skep/options)
+    /usr/local/bin/skep $socket shutdown; /usr/local/bin/systemctl stop skep.service; /usr/local/bin/skep shim --stop
+    cd /proc/sys/kernel/random; id=$(mktemp -p /run); chmod 644 $id; cat uuid >$id; mount --bind $id boot_id; echo >>/run/boots
+    [ -e /run/stays-off ] || /usr/local/bin/systemctl start skep.service' </dev/null >/dev/null 2>&1 &
+"#;
 
 /// A name with `m` is a manager. The first leads, and reaches the others with ssh. Each runs one task.
 fn swarm<const N: usize>(lan: &Lan, names: [&str; N]) -> [Host; N] {

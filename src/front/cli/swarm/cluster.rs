@@ -1,4 +1,4 @@
-//! `skep cluster`: the swarm's settings, and its upgrade.
+//! `skep cluster`: the swarm's settings, its upgrade and its reboot.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use clap::Subcommand;
 
 use super::encryption::{self, EncryptionArgs};
 use super::unlock;
+use super::upgrade::reboot::{self, RebootArgs};
 use super::upgrade::{self, UpgradeArgs};
 use crate::base::types::ObjectId;
 use crate::base::types::api::{Autolock, Write};
@@ -84,12 +85,18 @@ pub enum ClusterCommand {
     /// It checks all machines, saves a backup, and upgrades the workers, the followers and then the leader. Tasks keep
     /// running. It stops at the first failure, and can be run again. --timeout limits each wait [default: 5m].
     Upgrade(UpgradeArgs),
+    /// Reboot the named machines, one at a time
+    ///
+    /// It checks all machines, and reboots the workers, the followers and then the leader. It goes on when the node is back and
+    /// the services run as before, and stops at the first failure. The machine that runs the command comes last.
+    Reboot(RebootArgs),
 }
 
 /// `skep cluster`.
 pub fn cluster(context: &mut CommandContext, command: &ClusterCommand) -> Ended {
     match command {
         ClusterCommand::Upgrade(args) => upgrade::upgrade(context, args),
+        ClusterCommand::Reboot(args) => reboot::reboot(context, args),
         ClusterCommand::Inspect => {
             let id = context.client.hello().cluster_id.to_string();
             several::show(context, &[id], |context, id| {

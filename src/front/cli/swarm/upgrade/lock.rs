@@ -1,12 +1,13 @@
-//! One run at a time, or two could each take a manager down.
+//! One upgrade or reboot at a time, or two could each take a manager down.
 //!
-//! The swarm's lock is a config, because version 0.3.0 can create one and its name is unique. It names the manager of the run.
-//! A run also holds a lock of its machine, which ends with its process. So a run that finds the name of its own manager knows
-//! that the holder has died, and no clock or renewal is needed.
+//! The swarm's lock is a config, because version 0.3.0 can create one and its name is unique. It names the holder: the manager
+//! on which root runs the command, or else an account and its machine. A run also holds a lock of that machine, which ends with
+//! its process. So a run that finds its own name knows that the holder has died, and no clock or renewal is needed.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
 
 use rustix::fs::{FlockOperation, flock};
 
@@ -18,61 +19,81 @@ use crate::front::command::exit::Failure;
 use crate::front::command::nodes::member_reports;
 use crate::front::command::output::warn;
 
-/// Held until the result is dropped.
-pub fn lock_machine() -> Result<File, Failure> {
-    let file = File::options().append(true).create(true).mode(0o600).open(LOCK_FILE);
-    let file = file.map_err(|error| Failure::internal(format!("cannot open {LOCK_FILE}: {error}")))?;
-    flock(&file, FlockOperation::NonBlockingLockExclusive)
-        .map_err(|_| activity("another upgrade runs on this machine".to_owned(), "wait until it has ended"))?;
-    Ok(file)
+pub struct Lock {
+    holder: String,
+    _file: File,
 }
 
-/// Fails if another manager has the lock. Otherwise returns whether this one has it.
-pub fn check(context: &mut CommandContext) -> Result<bool, Failure> {
-    let Some(config) = find(context)? else { return Ok(false) };
-    if is_own(context, &config) {
-        return Ok(true);
+impl Lock {
+    /// Takes the lock of this machine, until the result is dropped.
+    pub fn of_machine(context: &CommandContext) -> Result<Self, Failure> {
+        let uid = rustix::process::geteuid();
+        let holder = match uid.is_root() && !context.is_remote() {
+            true => context.client.hello().node_id.to_string(),
+            false => format!("uid {}@{}", uid.as_raw(), rustix::system::uname().nodename().to_string_lossy()),
+        };
+        let path = PathBuf::from(match uid.is_root() {
+            true => LOCK_FILE.to_owned(),
+            false => format!("/tmp/skep-reboot-{}.lock", uid.as_raw()),
+        });
+        let file = File::options().append(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW).open(&path);
+        let file = file.map_err(|error| Failure::internal(format!("cannot open {}: {error}", path.display())))?;
+        flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
+            activity("another upgrade or reboot runs on this machine".to_owned(), "wait until it has ended")
+        })?;
+        Ok(Self { holder, _file: file })
     }
-    let managers = member_reports(context)?;
-    let holder = managers.iter().find(|it| config.labels().get(HOLDER) == Some(&it.node_id.to_string()));
-    let place = holder.map_or("a former manager", |manager| manager.name.as_str());
-    let hint = format!("if it does not run any more, repeat it there, or run `skep config rm {NAME}`");
-    Err(activity(format!("an upgrade that was begun on {place} has not ended"), &hint))
-}
 
-/// Takes the lock, unless this manager has it.
-pub fn hold(context: &mut CommandContext) -> Result<(), Failure> {
-    if check(context)? {
-        return Ok(());
+    /// Fails if another holder has the swarm's lock. Otherwise returns whether this one has it.
+    pub fn check(&self, context: &mut CommandContext) -> Result<bool, Failure> {
+        let Some(config) = find(context)? else { return Ok(false) };
+        if self.is_own(&config) {
+            return Ok(true);
+        }
+        let holder = config.labels().get(HOLDER).map_or("", String::as_str);
+        let managers = member_reports(context)?;
+        let place = match managers.iter().find(|manager| manager.node_id.to_string() == holder) {
+            Some(manager) => manager.name.as_str(),
+            None => holder.split_once('@').map_or("a former manager", |(_, machine)| machine),
+        };
+        let hint = format!("if it does not run any more, repeat it there, or run `skep config rm {NAME}`");
+        Err(activity(format!("an upgrade or a reboot that was begun on {place} has not ended"), &hint))
     }
-    let labels = BTreeMap::from([(HOLDER.to_owned(), context.client.hello().node_id.to_string())]);
-    let create = Write::CreateConfig { name: NAME.to_owned(), labels, data: b"skep cluster upgrade runs\n".to_vec() };
-    match context.client.write(create, context.timeout) {
-        Ok(_) => Ok(()),
-        Err(error) if error.status().code == Code::AlreadyExists => check(context).and(Err(error.into())),
-        Err(error) => Err(error.into()),
-    }
-}
 
-/// Leaves the lock of another manager alone.
-pub fn release(context: &mut CommandContext) {
-    let removed = find(context).and_then(|config| {
-        let Some(config) = config.filter(|config| is_own(context, config)) else { return Ok(()) };
-        let remove = Write::Remove { kind: Kind::Config, object: config.id().to_string(), if_version: None };
-        Ok(context.client.write(remove, context.timeout).map(drop)?)
-    });
-    if let Err(failure) = removed {
-        warn(context.out.json, &format!("the config {NAME} stays until the next run here: {}", failure.message));
+    /// Takes the swarm's lock, unless this holder has it.
+    pub fn hold(&self, context: &mut CommandContext) -> Result<(), Failure> {
+        if self.check(context)? {
+            return Ok(());
+        }
+        let labels = BTreeMap::from([(HOLDER.to_owned(), self.holder.clone())]);
+        let data = b"skep cluster upgrade or reboot runs\n".to_vec();
+        match context.client.write(Write::CreateConfig { name: NAME.to_owned(), labels, data }, context.timeout) {
+            Ok(_) => Ok(()),
+            Err(error) if error.status().code == Code::AlreadyExists => self.check(context).and(Err(error.into())),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Leaves the lock of another holder alone.
+    pub fn release(&self, context: &mut CommandContext) {
+        let removed = find(context).and_then(|config| {
+            let Some(config) = config.filter(|config| self.is_own(config)) else { return Ok(()) };
+            let remove = Write::Remove { kind: Kind::Config, object: config.id().to_string(), if_version: None };
+            Ok(context.client.write(remove, context.timeout).map(drop)?)
+        });
+        if let Err(failure) = removed {
+            warn(context.out.json, &format!("the config {NAME} stays until the next run here: {}", failure.message));
+        }
+    }
+
+    fn is_own(&self, config: &Object) -> bool {
+        config.labels().get(HOLDER) == Some(&self.holder)
     }
 }
 
 fn find(context: &mut CommandContext) -> Result<Option<Object>, Failure> {
     let filter = Filter { names: vec![NAME.to_owned()], ..Filter::default() };
     Ok(context.client.list(Kind::Config, &filter, false, context.timeout)?.pop())
-}
-
-fn is_own(context: &CommandContext, config: &Object) -> bool {
-    config.labels().get(HOLDER) == Some(&context.client.hello().node_id.to_string())
 }
 
 const NAME: &str = "skep-cluster-upgrade";

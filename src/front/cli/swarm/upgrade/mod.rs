@@ -1,4 +1,5 @@
 //! `skep cluster upgrade`: runs `skep install` on each node in turn, and waits for the node before it takes the next.
+//! `skep cluster reboot` uses the same loop.
 //!
 //! The new binary runs this on a manager that still has the last release. It therefore asks daemons and installed binaries only
 //! what version 0.3.0 answers. It keeps no state: a second run finds what is done by looking at the processes of each machine.
@@ -11,7 +12,9 @@
 //! | `target` | a machine: what runs there, and the script that installs |
 //! | `plan` | all decisions, without I/O |
 //! | `lock` | one run at a time in a swarm |
-//! | `run` | the steps of each node |
+//! | `run` | the loop over the nodes, and its waits |
+//! | `install` | the steps of one node's upgrade |
+//! | `reboot` | `skep cluster reboot` |
 //!
 //! Invariants: nothing changes before all checks have passed and the backup is saved. An installation that has begun runs to its
 //! end without this process. The last manager is the last node, so the feature level rises only at the end.
@@ -19,10 +22,13 @@
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
 
+use self::install::Upgrade;
+use self::lock::Lock;
 use self::plan::{Candidate, Plan, Progress};
 use self::run::Run;
 use self::target::Target;
@@ -36,10 +42,13 @@ use crate::front::cli::recovery::backup::save_verified;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::output::{table, warn};
+use crate::front::command::several::refuse;
 use crate::front::install::{BACKUP_DIR, VERSION, progress};
 
+mod install;
 mod lock;
 mod plan;
+pub mod reboot;
 mod run;
 mod target;
 mod view;
@@ -67,9 +76,9 @@ fn check_and_run(context: &mut CommandContext, args: &UpgradeArgs) -> Ended {
         return Err(Failure::refused(Code::PermissionDenied, "it needs root").with_hint("run the command with sudo"));
     }
     let (json, binary) = (context.out.json, Binary::read(args.binary.as_deref())?);
-    let _only_run_here = lock::lock_machine()?;
+    let lock = Lock::of_machine(context)?;
     Swarm::read(context)?;
-    lock::check(context)?;
+    lock.check(context)?;
     let digest = Digest::of(&binary.bytes);
     let (targets, candidates, mut problems) = look_at_machines(args, &binary, &digest, json);
     let version = match targets.first().filter(|_| args.binary.is_some()) {
@@ -86,16 +95,17 @@ fn check_and_run(context: &mut CommandContext, args: &UpgradeArgs) -> Ended {
         }
     };
     plan.warnings.iter().for_each(|warning| warn(json, warning));
-    let mut report = json!({ "version": version, "backup": null, "feature_level": swarm.level, "nodes": rows(&plan) });
+    let mut report =
+        json!({ "version": version, "backup": null, "feature_level": swarm.level, "nodes": rows(&plan, DONE_STATE) });
     if !json {
-        context.out.text(&table(&COLUMNS, &rows(&plan)))?;
+        context.out.text(&table(&COLUMNS, &rows(&plan, DONE_STATE)))?;
         context.out.flush()?;
     }
     if args.dry_run {
         return conclude(context, &report, "dry run: all checks have passed; nothing was changed");
     }
     if plan.pending().is_empty() {
-        lock::release(context);
+        lock.release(context);
         let level = swarm.level;
         return conclude(context, &report, &format!("nothing to upgrade; the swarm has feature level {level}"));
     }
@@ -104,19 +114,22 @@ fn check_and_run(context: &mut CommandContext, args: &UpgradeArgs) -> Ended {
     let key = key.as_ref().map(|text| text.as_str());
     let backup = save_backup(context, &swarm, &version, key);
     let backup = backup.map_err(|it| it.while_attempting(|| format!("cannot save a backup in {BACKUP_DIR}")))?;
-    let mut run = Run::new(context, &targets, &binary, &version, key);
-    let outcome = run.upgrade(&mut plan);
+    let upgrade = Upgrade { binary: &binary, version: &version, unlock_key: key };
+    let mut run = Run::new(context, &lock, PATIENCE);
+    let outcome =
+        run.each("upgrade", &mut plan, &targets, |run, target, id, progress| upgrade.node(run, target, id, progress));
     let level = run.last_look(&mut plan, outcome.is_ok());
-    report = json!({ "version": version, "backup": backup, "feature_level": level, "nodes": rows(&plan) });
+    report = json!({ "version": version, "backup": backup, "feature_level": level, "nodes": rows(&plan, DONE_STATE) });
     if !json {
-        context.out.text(&table(&COLUMNS, &rows(&plan)))?;
+        context.out.text(&table(&COLUMNS, &rows(&plan, DONE_STATE)))?;
     }
     if let Err(failure) = outcome {
         if json {
             context.out.document(&report)?;
         }
         context.out.flush()?;
-        return Err(failure);
+        let hint = if failure.hint.is_empty() { String::new() } else { format!("{}; then ", failure.hint) };
+        return Err(failure.with_hint(format!("{hint}repeat this command, which skips the nodes that are done")));
     }
     let level = level.map_or("is not known".to_owned(), |level| format!("is {level}"));
     let text = format!("upgraded to skep {version}; the feature level {level}\ndocs/releases/ lists what has changed");
@@ -132,7 +145,7 @@ fn look_at_machines<'a>(
 ) -> (Vec<Target<'a>>, Vec<Candidate>, Vec<Failure>) {
     let (mut targets, mut candidates, mut problems) = (Vec::new(), Vec::new(), Vec::new());
     for destination in [None].into_iter().chain(args.hosts.iter().map(|host| Some(host.as_str()))) {
-        let opened = Target::open(destination, binary.processor, digest, json);
+        let opened = Target::open(destination, Some((binary.processor, digest)), json);
         match (opened.and_then(|target| Ok((target.look()?, target))), destination) {
             (Ok((found, target)), _) => {
                 let host = target.host.destination.to_owned();
@@ -145,19 +158,6 @@ fn look_at_machines<'a>(
         }
     }
     (targets, candidates, problems)
-}
-
-/// Prints all problems but the last, which ends the command.
-fn refuse(mut problems: Vec<Failure>, json: bool) -> Failure {
-    let mut last = problems.pop().expect("a refusal has a reason");
-    for problem in problems {
-        match json {
-            true => warn(json, problem.json()["message"].as_str().unwrap_or_default()),
-            false => progress(json, problem.text().trim_end()),
-        }
-    }
-    last.message.push_str("; nothing was changed");
-    last
 }
 
 /// Each run saves a file of its own, so the first one keeps the state from before any change.
@@ -187,12 +187,14 @@ fn save_backup(context: &CommandContext, swarm: &Swarm, version: &str, key: Opti
     Ok(file)
 }
 
-fn rows(plan: &Plan) -> Vec<Value> {
+/// `done` is the state of a node that has had its turn.
+fn rows(plan: &Plan, done: &str) -> Vec<Value> {
     let row = |step: &plan::Step| {
         let state = match step.progress {
             Progress::Pending => "pending",
             Progress::Current => "current",
-            Progress::Upgraded => "upgraded",
+            Progress::Done => done,
+            Progress::Begun => "rebooting",
             Progress::Failed => "failed",
             Progress::LeftOut => "left-out",
         };
@@ -212,5 +214,7 @@ fn conclude(context: &mut CommandContext, report: &Value, text: &str) -> Ended {
     DONE
 }
 
+const DONE_STATE: &str = "upgraded";
+const PATIENCE: Duration = Duration::from_secs(300);
 const COLUMNS: [(&str, &str); 5] =
     [("NODE", "name"), ("HOST", "host"), ("ROLE", "role"), ("VERSION", "version"), ("STATE", "state")];

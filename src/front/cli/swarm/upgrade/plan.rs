@@ -1,8 +1,8 @@
-//! Decides whether an upgrade may begin, which node is next, and when a node is done.
+//! Decides whether an upgrade or a reboot may begin, which node is next, and when a node is done.
 
 use std::collections::BTreeMap;
 
-use super::target::{Found, Setup, not_installed};
+use super::target::{Found, Setup, Status, not_installed};
 use super::view::{Member, Seat, Swarm, activity};
 use crate::base::sys::order::Order as _;
 use crate::base::types::size::binary_size;
@@ -31,6 +31,8 @@ pub struct Step {
     /// The place of its machine among the candidates, and its name.
     pub host: Option<(usize, String)>,
     pub progress: Progress,
+    /// Its turn ends this command.
+    pub is_last: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,12 +40,14 @@ pub enum Progress {
     Pending,
     /// It ran the new binary before this run.
     Current,
-    Upgraded,
+    Done,
+    /// It is about to reboot, and takes this command along.
+    Begun,
     Failed,
     LeftOut,
 }
 
-/// The plan, or every reason against it.
+/// The plan of an upgrade, or every reason against it.
 pub fn plan(
     swarm: &Swarm,
     candidates: &[Candidate],
@@ -51,25 +55,13 @@ pub fn plan(
     binary_bytes: u64,
     has_hosts: bool,
 ) -> Result<Plan, Vec<Failure>> {
-    let (mut covered, mut problems, mut warnings) = (BTreeMap::<NodeId, usize>::new(), Vec::new(), Vec::new());
-    for (index, candidate) in candidates.iter().enumerate() {
-        if candidate.is_local && candidate.found.setup == Setup::Other {
-            warnings.push(format!("this machine is left out: {}", not_installed().message));
-            continue;
-        }
-        let named = |failure: Failure| failure.while_attempting(|| format!("cannot upgrade {}", candidate.host));
-        match check(swarm, &candidate.found, version, binary_bytes) {
-            Ok(id) => match covered.insert(id, index).map(|earlier| (earlier, &candidates[earlier])) {
-                // One list of all machines serves on every manager.
-                Some((earlier, first)) if first.is_local => drop(covered.insert(id, earlier)),
-                Some((_, first)) => {
-                    problems.push(named(refusal(format!("it is the same node as {}", first.host), "name it once")));
-                }
-                None => {}
-            },
-            Err(failure) => problems.push(named(failure)),
-        }
+    let mut warnings = Vec::new();
+    let is_no_node = |candidate: &Candidate| candidate.is_local && candidate.found.setup == Setup::Other;
+    if candidates.iter().any(is_no_node) {
+        warnings.push(format!("this machine is left out: {}", not_installed().message));
     }
+    let named = candidates.iter().enumerate().filter(|(_, candidate)| !is_no_node(candidate));
+    let (covered, mut problems) = cover(named, "upgrade", |found| check_upgrade(swarm, found, version, binary_bytes));
     let step = |member: &Member| {
         let index = covered.get(&member.id).copied();
         let progress = match index {
@@ -77,7 +69,8 @@ pub fn plan(
             Some(index) if runs_new_binary(member, &candidates[index].found) => Progress::Current,
             Some(_) => Progress::Pending,
         };
-        Step { member: member.clone(), host: index.map(|index| (index, candidates[index].host.clone())), progress }
+        let host = index.map(|index| (index, candidates[index].host.clone()));
+        Step { member: member.clone(), host, progress, is_last: false }
     };
     let mut plan = Plan { steps: swarm.members.iter().map(step).collect(), warnings };
     plan.steps.order_by_key(|step| (step.member.seat, step.member.name.clone()));
@@ -90,19 +83,91 @@ pub fn plan(
         problems.push(Failure::usage(why).with_hint("add USER@HOST for each; `skep install` upgrades one machine"));
     }
     let mut warnings = left_out_warnings(&workers, &managers, swarm.level);
-    let pending = plan.pending();
-    if let Some(manager) = swarm.managers().find(|manager| pending.contains(&manager.id)) {
-        problems.extend(check_majority(swarm, manager).err());
-        warnings.extend(small_swarm_warning(swarm.managers().count()).map(str::to_owned));
-    }
-    if !pending.is_empty() {
-        problems.extend(swarm.activities.iter().cloned());
+    let pending = plan.steps.iter().filter(|step| step.progress == Progress::Pending);
+    let has_package = |step: &&Step| candidates[covered[&step.member.id]].found.setup == Setup::Package;
+    let packaged: Vec<&Member> = pending.filter(has_package).map(|step| &step.member).collect();
+    if !packaged.is_empty() {
+        warnings.push(format!(
+            "this replaces the binary of the Debian package on {}; dpkg lists the former version until you install the new \
+             package there, and reinstalling the former one would bring its binary back",
+            names(packaged.into_iter())
+        ));
     }
     plan.warnings.append(&mut warnings);
-    if problems.is_empty() { Ok(plan) } else { Err(problems) }
+    plan.checked(swarm, problems, small_swarm_warning(swarm.managers().count()))
+}
+
+/// The plan of a reboot, or every reason against it. It has steps only for the named machines.
+pub fn plan_reboot(swarm: &Swarm, candidates: &[Candidate]) -> Result<Plan, Vec<Failure>> {
+    let (covered, problems) = cover(candidates.iter().enumerate(), "reboot", |found| {
+        let member = check_node(swarm, found)?;
+        match found.is_disabled {
+            true => Err(refusal("its daemon would not start after a boot", "run `systemctl enable skep` there")),
+            false => Ok(member.id),
+        }
+    });
+    let mut steps = Vec::new();
+    for member in &swarm.members {
+        let Some(&index) = covered.get(&member.id) else { continue };
+        let Candidate { host, is_local, .. } = &candidates[index];
+        let host = Some((index, host.clone()));
+        steps.push(Step { member: member.clone(), host, progress: Progress::Pending, is_last: *is_local });
+    }
+    steps.order_by_key(|step| (step.is_last, step.member.seat, step.member.name.clone()));
+    let warning = match swarm.managers().count() {
+        1 => Some("while the only manager reboots, commands fail and no task is replaced"),
+        2 => Some(
+            "two managers have no majority while either reboots: commands fail and no task is replaced until it is back; if it \
+             stays away, `skep recover` on the other makes that the only manager",
+        ),
+        _ => None,
+    };
+    Plan { steps, warnings: Vec::new() }.checked(swarm, problems, warning)
+}
+
+/// Returns the place of each node's machine among the candidates, and the machines that `check` refuses.
+fn cover<'a>(
+    candidates: impl Iterator<Item = (usize, &'a Candidate)>,
+    verb: &str,
+    check: impl Fn(&Found) -> Result<NodeId, Failure>,
+) -> (BTreeMap<NodeId, usize>, Vec<Failure>) {
+    let mut covered = BTreeMap::<NodeId, (usize, &Candidate)>::new();
+    let mut problems = Vec::new();
+    for (index, candidate) in candidates {
+        let named = |failure: Failure| failure.while_attempting(|| format!("cannot {verb} {}", candidate.host));
+        match check(&candidate.found) {
+            Ok(id) => {
+                let (earlier, first) = *covered.entry(id).or_insert((index, candidate));
+                // This machine may be named too, so that one list of all machines serves on every manager.
+                if earlier != index && !first.is_local {
+                    problems.push(named(refusal(format!("it is the same node as {}", first.host), "name it once")));
+                }
+            }
+            Err(failure) => problems.push(named(failure)),
+        }
+    }
+    (covered.into_iter().map(|(id, (index, _))| (id, index)).collect(), problems)
 }
 
 impl Plan {
+    /// Adds what the swarm has against the plan. `warning` applies if a manager has a turn.
+    fn checked(
+        mut self,
+        swarm: &Swarm,
+        mut problems: Vec<Failure>,
+        warning: Option<&str>,
+    ) -> Result<Self, Vec<Failure>> {
+        let pending = self.pending();
+        if let Some(manager) = swarm.managers().find(|manager| pending.contains(&manager.id)) {
+            problems.extend(check_majority(swarm, manager).err());
+            self.warnings.extend(warning.map(str::to_owned));
+        }
+        if !pending.is_empty() {
+            problems.extend(swarm.activities.iter().cloned());
+        }
+        if problems.is_empty() { Ok(self) } else { Err(problems) }
+    }
+
     pub fn pending(&self) -> Vec<NodeId> {
         self.steps.iter().filter(|step| step.progress == Progress::Pending).map(|step| step.member.id).collect()
     }
@@ -110,7 +175,8 @@ impl Plan {
     /// The place of the next step, by the roles that the nodes have now.
     pub fn next(&self, swarm: &Swarm) -> Option<usize> {
         let pending = self.steps.iter().enumerate().filter(|(_, step)| step.progress == Progress::Pending);
-        pending.min_by_key(|(_, step)| swarm.member(step.member.id).ok().map(|it| it.seat)).map(|(index, _)| index)
+        let seat = |step: &Step| swarm.member(step.member.id).ok().map(|member| member.seat);
+        pending.min_by_key(|(_, step)| (step.is_last, seat(step))).map(|(index, _)| index)
     }
 }
 
@@ -145,15 +211,29 @@ pub fn check_return(swarm: &Swarm, before: &Member, version: &str) -> Result<(),
 
 /// Whether the machine runs the new binary, and a manager has applied the log up to `commit`.
 pub fn check_machine(member: &Member, found: &Found, commit: Index) -> Result<(), Failure> {
+    if !found.is_daemon_new {
+        return Err(unready("its daemon does not run the new binary"));
+    }
+    if !runs_new_binary(member, found) {
+        return Err(unready("its shim has not executed the new binary"));
+    }
+    check_caught_up(member, found, commit)
+}
+
+/// Whether the daemon is ready, and a manager has applied the log up to `commit`.
+pub fn check_caught_up(member: &Member, found: &Found, commit: Index) -> Result<(), Failure> {
+    if check_daemon(found)?.applied < commit && member.seat != Seat::Worker {
+        return Err(unready("it has not caught up with the log"));
+    }
+    Ok(())
+}
+
+/// Returns the status of a daemon that is ready.
+pub fn check_daemon(found: &Found) -> Result<&Status, Failure> {
     match &found.status {
-        _ if !found.is_daemon_new => Err(unready("its daemon does not run the new binary")),
-        _ if !runs_new_binary(member, found) => Err(unready("its shim has not executed the new binary")),
         None => Err(unready("its daemon does not answer")),
         Some(status) if status.state != "ready" => Err(unready(&format!("its state is \"{}\"", status.state))),
-        Some(status) if member.seat != Seat::Worker && status.applied < commit => {
-            Err(unready("it has not caught up with the log"))
-        }
-        Some(_) => Ok(()),
+        Some(status) => Ok(status),
     }
 }
 
@@ -163,7 +243,7 @@ fn runs_new_binary(member: &Member, found: &Found) -> bool {
 }
 
 /// Returns the machine's node.
-fn check(swarm: &Swarm, found: &Found, version: &str, binary_bytes: u64) -> Result<NodeId, Failure> {
+fn check_node<'a>(swarm: &'a Swarm, found: &Found) -> Result<&'a Member, Failure> {
     if found.setup == Setup::Other {
         return Err(not_installed());
     }
@@ -179,21 +259,21 @@ fn check(swarm: &Swarm, found: &Found, version: &str, binary_bytes: u64) -> Resu
     }
     let member = swarm.member(status.node_id).ok().filter(|_| status.cluster_id == swarm.id);
     let member = member.ok_or_else(|| refusal("it is not a node of this swarm", "leave it out"))?;
-    if status.state != "ready" {
-        return Err(unready(&format!("its state is \"{}\"", status.state)));
-    }
+    check_daemon(found)?;
+    Ok(member)
+}
+
+/// Returns the machine's node.
+fn check_upgrade(swarm: &Swarm, found: &Found, version: &str, binary_bytes: u64) -> Result<NodeId, Failure> {
+    let member = check_node(swarm, found)?;
+    let status = check_daemon(found)?;
     if let Some(newer) = [&status.version, &found.file_version].into_iter().find(|it| is_newer(it, version)) {
         let why = format!("it has skep {newer}, and the binary is the older {version}");
         return Err(refusal(why, "a node cannot be downgraded; use the newer binary"));
     }
     // The copy and the installed file may be on one file system.
     let needed = 2 * binary_bytes + SPARE_BYTES;
-    if runs_new_binary(member, found) {
-        Ok(member.id)
-    } else if found.setup == Setup::Package {
-        let hint = "install the new package there, which upgrades the node; then repeat this command for the others";
-        Err(refusal("its binary belongs to the Debian package", hint))
-    } else if found.free_bytes < needed {
+    if !runs_new_binary(member, found) && found.free_bytes < needed {
         let why = format!("it has {} free, and needs {}", binary_size(found.free_bytes), binary_size(needed));
         Err(refusal(why, "make room in the user's home and in the directory of the installed skep"))
     } else {

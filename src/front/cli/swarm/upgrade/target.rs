@@ -1,4 +1,4 @@
-//! A machine of the upgrade: what runs there, and the script that installs. Both need root.
+//! A machine of an upgrade or a reboot: what runs there, and the scripts that change it. All need root.
 
 use serde::Deserialize;
 use zeroize::Zeroizing;
@@ -8,7 +8,7 @@ use crate::base::types::{ClusterId, Index, NodeId};
 use crate::front::cli::swarm::add::binary::{Binary, Copied, in_directory};
 use crate::front::cli::swarm::add::host::{Host, Logins, quote};
 use crate::front::cli::swarm::add::machine::{Access, Machine, PROBE, Processor};
-use crate::front::command::exit::Failure;
+use crate::front::command::exit::{Exit, Failure};
 use crate::front::command::unlock_key::read_unseen;
 use crate::front::install::{PACKAGED_BINARY, refusal};
 
@@ -17,8 +17,8 @@ pub struct Target<'a> {
     access: Access,
     /// For sudo, with a line break. It is asked for once, because the machine is looked at many times.
     password: Zeroizing<Vec<u8>>,
-    /// Of the new binary.
-    digest: Digest,
+    /// Of the new binary, if there is one.
+    digest: Option<Digest>,
 }
 
 /// A machine at one moment.
@@ -37,6 +37,25 @@ pub struct Found {
     pub free_bytes: u64,
     /// `None` if the daemon does not answer.
     pub status: Option<Status>,
+    /// systemd does not start the daemon at a boot.
+    pub is_disabled: bool,
+    /// A program such as apt has asked systemd not to shut down now. `systemctl reboot` ignores that for root.
+    pub is_inhibited: bool,
+    pub boot: Boot,
+}
+
+/// Tells one boot of one machine from all others. Containers share the id of their host, so the name belongs to it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Boot {
+    pub id: String,
+    pub hostname: String,
+}
+
+impl Boot {
+    pub fn of_this_machine() -> Self {
+        let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        Self { id: id.trim().to_owned(), hostname: rustix::system::uname().nodename().to_string_lossy().into_owned() }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,13 +77,9 @@ pub struct Status {
 }
 
 impl<'a> Target<'a> {
-    /// Logs in, and checks the processor and sudo. Without a destination it is this machine.
-    pub fn open(
-        destination: Option<&'a str>,
-        processor: Processor,
-        digest: &Digest,
-        json: bool,
-    ) -> Result<Self, Failure> {
+    /// Logs in, and checks sudo and the processor of the new binary. Without a destination it is this machine.
+    pub fn open(destination: Option<&'a str>, new: Option<(Processor, &Digest)>, json: bool) -> Result<Self, Failure> {
+        let processor = new.map_or(ANY_PROCESSOR, |(processor, _)| processor);
         let judge = |answer: &str| match answer.contains(" systemd ") {
             true => Machine::of(answer, processor),
             false => Err(not_installed()),
@@ -79,12 +94,14 @@ impl<'a> Target<'a> {
             password.retain(|byte| *byte != b'\n');
             password.push(b'\n');
         }
-        Ok(Self { host, access: machine.access, password, digest: digest.clone() })
+        Ok(Self { host, access: machine.access, password, digest: new.map(|(_, digest)| digest.clone()) })
     }
 
     pub fn look(&self) -> Result<Found, Failure> {
-        let answer = self.host.ask(&self.as_root(&format!("{LOCATE}; {LOOK}")), &self.password)?;
-        Found::of(&answer, &self.digest)
+        // Hashing takes seconds on a small machine, and serves only the comparison with a new binary.
+        let hashed = if self.digest.is_some() { "$binary" } else { "/dev/null" };
+        let answer = self.host.ask(&self.as_root(&format!("{LOCATE}; hashed={hashed}; {LOOK}")), &self.password)?;
+        Found::of(&answer, self.digest.as_ref())
             .ok_or_else(|| refusal("its answer cannot be read", "it needs the programs of coreutils and util-linux"))
     }
 
@@ -116,6 +133,22 @@ impl<'a> Target<'a> {
         self.host.run(&self.as_root(&script), &input, |line| self.host.say(line))
     }
 
+    /// Asks systemd for a clean reboot. That may end the connection before the answer, so only the boot id tells whether it has happened.
+    pub fn reboot(&self) -> Result<(), Failure> {
+        match self.host.run(&self.as_root("systemctl reboot </dev/null"), &self.password, |line| self.host.say(line)) {
+            Err(failure) if failure.exit != Exit::Unavailable => Err(failure),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn unlock(&self, key: &str) -> Result<(), Failure> {
+        let script = format!(
+            r#"read -r key || exit; {LOCATE}; printf %s "$key" | "$binary" --socket "$socket" unlock >/dev/null"#
+        );
+        let input = Zeroizing::new([self.password.as_slice(), key.as_bytes(), b"\n"].concat());
+        self.host.run(&self.as_root(&script), &input, |_| {})
+    }
+
     /// The script has the user's home in `$1`. Its input must begin with the password.
     fn as_root(&self, script: &str) -> String {
         let sudo = match self.access {
@@ -130,11 +163,12 @@ impl<'a> Target<'a> {
 
 impl Found {
     /// Reads the answer to [`LOOK`].
-    fn of(answer: &str, new: &Digest) -> Option<Self> {
+    fn of(answer: &str, new: Option<&Digest>) -> Option<Self> {
         let [binary, digest, version, free_kib, facts, status] = *Vec::from_iter(answer.splitn(6, '|')) else {
             return None;
         };
         let has = |fact: &str| facts.split(' ').any(|it| it == fact);
+        let value = |name: &str| facts.split(' ').find_map(|it| it.strip_prefix(name)).unwrap_or_default().to_owned();
         let setup = match binary {
             "" => return Some(Self::default()),
             PACKAGED_BINARY if has("packaged") => Setup::Package,
@@ -143,11 +177,14 @@ impl Found {
         Some(Self {
             setup,
             file_version: version.strip_prefix("skep ").unwrap_or_default().to_owned(),
-            is_daemon_new: Digest::from_hex(digest)? == *new && has("daemon-runs-file"),
+            is_daemon_new: Some(&Digest::from_hex(digest)?) == new && has("daemon-runs-file"),
             is_shim_behind: has("shim-behind"),
             is_installing: has("installing"),
             free_bytes: free_kib.parse::<u64>().ok()?.saturating_mul(1024),
             status: serde_json::from_str(status).ok(),
+            is_disabled: has("disabled"),
+            is_inhibited: has("inhibited"),
+            boot: Boot { id: value("boot="), hostname: value("host=") },
         })
     }
 }
@@ -155,7 +192,7 @@ impl Found {
 pub fn not_installed() -> Failure {
     refusal(
         "it has no node that `skep install` has set up",
-        "leave it out; under another service manager, replace the binary there and restart the daemon, but not the shim",
+        "leave it out; a node under another service manager is upgraded or rebooted by hand (docs/guides/upgrading.md)",
     )
 }
 
@@ -174,10 +211,15 @@ const LOOK: &str = "[ -x \"$binary\" ] || { echo 'skep-answer |||||'; exit; }; f
     shim=/proc/$(cat /var/lib/skep/shim/lock 2>/dev/null); \
     grep -qsxz shim $shim/cmdline && ! [ $shim/exe -ef \"$binary\" ] && facts=\"$facts shim-behind\"; \
     [ -e /var/lib/dpkg/info/skep.list ] && facts=\"$facts packaged\"; \
+    systemctl show --property=UnitFileState skep.service | grep -q '^UnitFileState=enabled$' || facts=\"$facts disabled\"; \
+    systemd-inhibit --list --no-legend 2>/dev/null | grep -q 'shutdown.* block[-a-z]* *$' && facts=\"$facts inhibited\"; \
+    facts=\"$facts boot=$(cat /proc/sys/kernel/random/boot_id) host=$(uname -n)\"; \
     free=$(df -Pk \"$1\" \"$binary\" | sed -n 's/.* \\([0-9][0-9]*\\)  *[0-9]*% .*/\\1/p' | sort -n | head -n 1); \
-    printf 'skep-answer %s|%s|%s|%s|%s|%s\\n' \"$binary\" \"$(sha256sum <\"$binary\" | cut -c-64)\" \
+    printf 'skep-answer %s|%s|%s|%s|%s|%s\\n' \"$binary\" \"$(sha256sum <\"$hashed\" | cut -c-64)\" \
     \"$(\"$binary\" --version)\" \"$free\" \"$facts\" \
     \"$(\"$binary\" --socket \"$socket\" --json status 2>/dev/null | tr -d '\\n')\"";
+/// Every name of a processor begins with this.
+const ANY_PROCESSOR: Processor = &[""];
 const MAX_PASSWORD_BYTES: usize = 1024;
 
 #[cfg(test)]
@@ -186,7 +228,7 @@ mod tests {
 
     fn check(binary: &str, contents: &[u8], facts: &str) -> Found {
         let answer = format!("{binary}|{}|skep 0.3.0|2|{facts}|", Digest::of(contents).hex());
-        Found::of(&answer, &Digest::of(b"new")).expect("the answer is whole")
+        Found::of(&answer, Some(&Digest::of(b"new"))).expect("the answer is whole")
     }
 
     #[test]
@@ -201,6 +243,6 @@ mod tests {
         assert_eq!(check("/usr/bin/skep", b"", " packaged").setup, Setup::Package);
         assert_eq!(check("/usr/local/bin/skep", b"", " packaged").setup, Setup::Install);
         assert_eq!(check("", b"", "").setup, Setup::Other);
-        assert_eq!(Found::of("Welcome", &Digest::of(b"")), None);
+        assert_eq!(Found::of("Welcome", None), None);
     }
 }

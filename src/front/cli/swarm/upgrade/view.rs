@@ -1,17 +1,20 @@
-//! The swarm, as the manager of this machine sees it.
+//! The swarm, as the manager that answers sees it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::sys::time::wall_ms;
 use crate::base::types::api::{Answer, DiskLevel, Filter, QueryKind, RaftState};
 use crate::base::types::object::{Cluster, Node, NodeState, TaskState};
 use crate::base::types::workload::revision::StackLease;
 use crate::base::types::workload::tunnel::{Encryption, TunnelSettings};
-use crate::base::types::workload::{Convergence, TaskFilter};
+use crate::base::types::workload::{Convergence, TaskFilter, TaskSummary};
 use crate::base::types::{ClusterId, Code, Index, Kind, MemberRole, NodeId, Object, ObjectId};
 use crate::front::command::context::{CommandContext, unexpected};
 use crate::front::command::exit::Failure;
 use crate::front::command::nodes::member_reports;
 use crate::front::install::refusal;
+use crate::manager::orchestrator::progress::CRASH_LOOP_MS;
+use crate::manager::orchestrator::record::Record;
 
 #[derive(Clone, Debug)]
 pub struct Swarm {
@@ -119,24 +122,45 @@ impl Member {
     }
 }
 
-/// The names of the node's tasks that run and are meant to, and the ids of those that have ended well. Jobs end by themselves,
-/// and are in neither.
-pub fn tasks_on(
-    context: &mut CommandContext,
-    node: NodeId,
-) -> Result<(BTreeMap<ObjectId, String>, BTreeSet<ObjectId>), Failure> {
+/// The tasks of one node. Jobs end by themselves, and are left out.
+#[derive(Clone, Debug, Default)]
+pub struct Tasks {
+    /// The names of those that run and are meant to.
+    pub running: BTreeMap<ObjectId, String>,
+    /// The running ones whose slot has crashed of late.
+    crash_looping: BTreeSet<ObjectId>,
+    /// Those that have ended well.
+    complete: BTreeSet<ObjectId>,
+}
+
+impl Tasks {
+    fn of(summaries: Vec<TaskSummary>, now_ms: u64) -> Self {
+        let mut tasks = Self::default();
+        for TaskSummary { task, name, .. } in summaries {
+            if task.status.state == TaskState::Complete {
+                tasks.complete.insert(task.id);
+            } else if task.desired_state == TaskState::Running && task.job_iteration.is_none() {
+                let is_young = now_ms.saturating_sub(task.meta.created_at.0) < CRASH_LOOP_MS;
+                if is_young && Record::of(&task).restarts.count > 0 {
+                    tasks.crash_looping.insert(task.id);
+                }
+                tasks.running.insert(task.id, name);
+            }
+        }
+        tasks
+    }
+
+    /// Returns the tasks that have failed or were stopped by `now`, apart from those that were crashing anyway.
+    pub fn lost_by(&self, now: &Self) -> Vec<(&ObjectId, &String)> {
+        let is_lost = |id: &ObjectId| !now.running.contains_key(id) && !now.complete.contains(id);
+        self.running.iter().filter(|(id, _)| is_lost(id) && !self.crash_looping.contains(*id)).collect()
+    }
+}
+
+pub fn tasks_on(context: &mut CommandContext, node: NodeId) -> Result<Tasks, Failure> {
     let states = vec![TaskState::Running, TaskState::Complete];
     let filter = TaskFilter { nodes: vec![node.to_string()], states, ..TaskFilter::default() };
-    let (mut running, mut complete) = (BTreeMap::new(), BTreeSet::new());
-    for summary in context.client.tasks(&filter, false, context.timeout)? {
-        let task = &summary.task;
-        if task.status.state == TaskState::Complete {
-            complete.insert(task.id);
-        } else if task.desired_state == TaskState::Running && task.job_iteration.is_none() {
-            running.insert(task.id, summary.name);
-        }
-    }
-    Ok((running, complete))
+    Ok(Tasks::of(context.client.tasks(&filter, false, context.timeout)?, wall_ms()))
 }
 
 fn activities(context: &mut CommandContext, cluster: &Cluster) -> Result<Vec<Failure>, Failure> {
@@ -180,3 +204,25 @@ fn list(context: &mut CommandContext, kind: Kind) -> Result<Vec<Object>, Failure
 }
 
 const WAIT: &str = "wait until that has ended";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::object::Task;
+
+    /// Returns whether the end of a task counts against the upgrade.
+    fn check(restarts: u64, age_ms: u64) -> bool {
+        let mut record = Record::default();
+        record.restarts.count = restarts;
+        let mut task = Task { desired_state: TaskState::Running, ..Task::default() };
+        task.status.state = TaskState::Running;
+        task.annotations.labels = record.labels();
+        let summary = TaskSummary { task, name: "web.1".to_owned(), node_name: String::new(), sequence: 0 };
+        !Tasks::of(vec![summary], age_ms).lost_by(&Tasks::default()).is_empty()
+    }
+
+    #[test]
+    fn a_task_that_ends_stops_the_upgrade_unless_its_slot_was_crashing_before() {
+        assert_eq!([check(0, 1000), check(2, 1000), check(2, CRASH_LOOP_MS)], [true, false, true]);
+    }
+}

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::base::types::ClusterId;
-use crate::front::cli::swarm::upgrade::target::Status;
 
 /// A name that begins with `l` is the leader, with `m` a follower, with `u` an unreachable manager, and else a worker.
 fn swarm(names: &str) -> Swarm {
@@ -66,7 +65,7 @@ fn workers_come_first_and_whoever_leads_by_then_comes_last() {
     (swarm.members[0].seat, swarm.members[1].seat) = (Seat::Follower, Seat::Leader);
     let mut order = Vec::new();
     while let Some(index) = plan.next(&swarm) {
-        plan.steps[index].progress = Progress::Upgraded;
+        plan.steps[index].progress = Progress::Done;
         order.push(plan.steps[index].member.name.clone());
     }
     assert_eq!(order, ["w1", "w2", "m2", "l", "m1"]);
@@ -84,7 +83,6 @@ fn a_node_is_skipped_only_if_its_daemon_and_its_shim_run_the_binary() {
 fn each_fault_of_a_machine_refuses_the_whole_upgrade() {
     for (said, expected) in [
         (check_worker(|it| it.setup = Setup::Other), "another service manager"),
-        (check_worker(|it| it.setup = Setup::Package), "install the new package"),
         (check_worker(|it| it.is_installing = true), "still installing"),
         (check_worker(|it| it.status = None), "does not answer"),
         (check_worker(|it| it.free_bytes = 50 << 20), "make room"),
@@ -98,6 +96,45 @@ fn each_fault_of_a_machine_refuses_the_whole_upgrade() {
     ] {
         assert!(said.starts_with("skep: cannot upgrade op@w: ") && said.contains(expected), "{expected} in {said}");
     }
+}
+
+#[test]
+fn a_node_with_the_package_is_upgraded_too() {
+    let said = check_worker(|it| it.setup = Setup::Package);
+    assert!(said.starts_with("w m1 m2 l this replaces the binary of the Debian package on w;"), "{said}");
+}
+
+/// Returns the nodes to reboot in their order, and the warnings; or the refusals.
+fn check_reboot(swarm: &Swarm, machines: &[Candidate]) -> String {
+    let mut plan = match plan_reboot(swarm, machines) {
+        Ok(plan) => plan,
+        Err(problems) => return problems.iter().map(Failure::text).collect(),
+    };
+    let mut words = Vec::new();
+    while let Some(index) = plan.next(swarm) {
+        plan.steps[index].progress = Progress::Done;
+        words.push(plan.steps[index].member.name.clone());
+    }
+    [words, plan.warnings].concat().join(" ")
+}
+
+#[test]
+fn only_named_machines_reboot_and_this_one_is_the_last() {
+    let swarm = swarm("m1 l m2 w");
+    assert_eq!(check_reboot(&swarm, &machines(&swarm)), "w m2 l m1");
+    assert_eq!(check_reboot(&swarm, &machines(&swarm)[1..3]), "m2 l");
+}
+
+#[test]
+fn a_reboot_needs_a_majority_to_spare_and_a_daemon_that_starts_by_itself() {
+    let of = |names: &str, named: usize| check_reboot(&swarm(names), &machines(&swarm(names))[named..=named]);
+    assert!(of("l m u", 1).contains("cannot spare a manager while it lacks u"));
+    assert_eq!(of("l m u w", 3), "w");
+    assert!(of("l m", 1).starts_with("m two managers have no majority while either reboots"));
+    let swarm = swarm("l w");
+    let mut machines = machines(&swarm);
+    machines[1].found.is_disabled = true;
+    assert!(check_reboot(&swarm, &machines).starts_with("skep: cannot reboot op@w: its daemon would not start"));
 }
 
 #[test]
