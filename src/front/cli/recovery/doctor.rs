@@ -14,6 +14,7 @@ mod host_ports;
 mod https;
 mod kernel;
 mod placement;
+mod reboot;
 mod runtimes;
 
 pub use checks::{Finding, Severity, examine};

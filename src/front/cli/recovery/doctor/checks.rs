@@ -78,7 +78,7 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in output order.
-const CHECKS: [(&str, Scope, Check); 45] = [
+const CHECKS: [(&str, Scope, Check); 46] = [
     ("daemon", Scope::Node, daemon::daemon),
     ("stopped", Scope::Node, daemon::stopped),
     ("version", Scope::Node, daemon::version),
@@ -93,6 +93,7 @@ const CHECKS: [(&str, Scope, Check); 45] = [
     ("forwarding", Scope::Node, paths::forwarding),
     ("neighbours", Scope::Node, kernel::neighbours),
     ("conntrack", Scope::Node, kernel::connections),
+    ("reboot", Scope::Node, kernel::reboot),
     ("tunnel", Scope::Node, tunnel::own),
     ("tunnel", Scope::Swarm, tunnel::others),
     ("ports", Scope::Node, ports::published),

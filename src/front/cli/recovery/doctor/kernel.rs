@@ -1,7 +1,8 @@
-//! Collects how full the kernel's tables are that a large swarm fills.
+//! Collects how full the kernel's tables are that a large swarm fills, and whether the machine needs a reboot.
 
 use std::path::Path;
 
+use super::reboot::RebootNeed;
 use crate::base::sys::netlink::{Netlink, array, value};
 use crate::worker::network::driver::NetworksClient;
 use crate::worker::network::state::NetworkState;
@@ -17,6 +18,7 @@ pub struct KernelFacts {
     pub neighbours_of_containers: u64,
     /// The host's tracked connections. `None` unless the kernel tracks any.
     pub connections: Option<Table>,
+    pub reboot: Option<RebootNeed>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +41,7 @@ impl KernelFacts {
             has_refused_neighbours: refusals > Some(0),
             neighbours_of_containers: neighbours_of(&NetworksClient::new(Layout::of(dir).network()).saved_state()),
             connections: connections.filter(|table| table.limit > 0),
+            reboot: RebootNeed::find(Path::new("/"), &rustix::system::uname().release().to_string_lossy()),
         }
     }
 }

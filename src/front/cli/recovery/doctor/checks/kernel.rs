@@ -1,7 +1,8 @@
-//! Checks of the kernel's tables, which drop packets without an error for the program when they are full.
+//! Checks of the kernel's tables, which drop packets without an error for the program when they are full, and of its version.
 
 use super::{Facts, Found, ok, warn};
 use crate::front::cli::recovery::doctor::kernel::Table;
+use crate::front::cli::recovery::doctor::reboot::RebootNeed;
 
 /// Warns at half of the limit, where by default the kernel begins to drop entries that are still in use.
 pub(super) fn neighbours(facts: &Facts) -> Vec<Found> {
@@ -36,6 +37,21 @@ pub(super) fn connections(facts: &Facts) -> Vec<Found> {
     warn(
         format!("{text}; beyond that, it drops new ones"),
         raise(&format!("net.netfilter.nf_conntrack_max={}", 4 * limit)),
+    )
+}
+
+pub(super) fn reboot(facts: &Facts) -> Vec<Found> {
+    let why = match &facts.kernel.reboot {
+        None => return Vec::new(),
+        Some(RebootNeed::Kernel { running, installed }) => {
+            format!("kernel {installed} is installed, and {running} runs")
+        }
+        Some(RebootNeed::Packages(names)) if names.is_empty() => "/run/reboot-required exists".to_owned(),
+        Some(RebootNeed::Packages(names)) => format!("updates of {} wait for it", names.join(", ")),
+    };
+    warn(
+        format!("the machine needs a reboot: {why}"),
+        "`skep cluster reboot USER@HOST...` reboots machines one at a time",
     )
 }
 
