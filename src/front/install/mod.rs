@@ -78,6 +78,9 @@ pub struct InstallArgs {
     /// Leave the firewall as it is
     #[arg(long, conflicts_with = "open_firewall")]
     no_firewall: bool,
+    /// Remove a flag that an earlier installation has stored, such as `--unset http`; may be repeated
+    #[arg(long, value_name = "FLAG", value_delimiter = ',', allow_hyphen_values = true)]
+    unset: Vec<String>,
     /// The file that `skep node add` has brought
     #[arg(long, value_name = "FILE", hide = true)]
     registry_settings: Option<PathBuf>,

@@ -8,6 +8,8 @@ use clap::{ArgMatches, Args as _, Command};
 
 use super::InstallArgs;
 use crate::front::command::args::Common;
+use crate::front::command::context::{SHARED_DOCKER_SOCKET, SHARED_SOCKET};
+use crate::front::command::exit::Failure;
 use crate::front::daemon::args::RunArgs;
 
 /// Flags by their long names. A flag without a value has an empty list.
@@ -61,6 +63,41 @@ impl Flags {
     pub fn without(mut self, names: &[&str]) -> Self {
         self.0.retain(|name, _| !names.contains(&name.as_str()));
         self
+    }
+
+    /// Removes the flags that `given` names with `--unset`. One that is not stored is no error, so the command can be repeated.
+    pub fn without_unset(mut self, given: &Self) -> Result<Self, Failure> {
+        let grammar = RunArgs::augment_args(Common::augment_args(Command::new("run")));
+        for typed in given.0.get("unset").into_iter().flatten() {
+            let typed = typed.trim_start_matches('-');
+            let name = if typed == "group" { "socket-group" } else { typed };
+            if !grammar.get_arguments().any(|arg| arg.get_long() == Some(name)) {
+                let stored: Vec<&str> = self.0.keys().map(String::as_str).filter(|name| *name != "existing").collect();
+                let hint = match stored.is_empty() {
+                    true => "no flag is stored".to_owned(),
+                    false => format!("the stored flags are {}", stored.join(", ")),
+                };
+                return Err(Failure::usage(format!("--unset: {typed:?} is no flag that is stored")).with_hint(hint));
+            }
+            if name == "existing" {
+                return Err(Failure::usage(
+                    "--existing stays, because it keeps an empty disk from beginning a second swarm",
+                )
+                .with_hint("`skep uninstall --purge` makes way for a new swarm"));
+            }
+            if given.has(name) {
+                return Err(Failure::usage(format!("--{typed} is both given and unset")));
+            }
+            if self.0.remove(name).is_some() && name == "socket-group" {
+                // Only the group has needed the sockets outside the data directory.
+                for (socket, shared) in [("socket", SHARED_SOCKET), ("docker-socket", SHARED_DOCKER_SOCKET)] {
+                    if self.get(socket) == Some(shared) {
+                        self.0.remove(socket);
+                    }
+                }
+            }
+        }
+        Ok(self)
     }
 
     /// Each flag of `newer` replaces all values of its name.
@@ -183,6 +220,20 @@ mod tests {
         ] {
             assert!(read(text).unwrap_err().contains(said), "{text}");
         }
+    }
+
+    #[test]
+    fn unset_removes_stored_flags_and_refuses_what_is_none() {
+        let check = |stored: &str, given: &str| {
+            let given = Flags::of_command_line(shlex::split(&format!("skep install {given}")).unwrap()).unwrap();
+            let left = read(&format!("SKEP_OPTIONS={stored}")).unwrap().without_unset(&given);
+            left.map_or_else(|failure| failure.text(), |flags| flags.render().unwrap())
+        };
+        assert_eq!(check("--http a:1 --ui --peer a --peer b", "--unset ui,--peer --unset --name"), "--http a:1");
+        assert_eq!(check("--socket-group ops --socket /run/skep/skep.sock --name n", "--unset group"), "--name n");
+        assert!(check("--http a:1", "--unset htpp").contains("the stored flags are http"));
+        assert!(check("--existing", "--unset existing").contains("second swarm"));
+        assert!(check("", "--unset name --name n").contains("both given and unset"));
     }
 
     #[test]

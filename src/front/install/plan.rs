@@ -11,13 +11,15 @@ use crate::node::Phase;
 /// The flags for the next start. `phase` is `None` for an empty directory. With `has_token`, [`TOKEN_FILE`] will exist.
 pub fn flags(stored: Flags, given: Flags, phase: Option<Phase>, has_token: bool) -> Result<Flags, Failure> {
     let given = for_daemon(given)?;
+    let stored = stored.without_unset(&given)?;
     let stored = if given.has("join") { stored.without(&["existing"]) } else { stored };
-    let mut flags = stored.overridden_by(given).without(&OF_UNIT);
+    let mut flags = stored.overridden_by(given.without(&["unset"])).without(&OF_UNIT);
     if flags.has("socket-group") && !flags.has("socket") {
         flags.set("socket", Some(SHARED_SOCKET));
     }
     if flags.has("ui") && !flags.has("http") {
-        return Err(Failure::usage("--ui needs --http").with_hint("add an address, such as `--http 127.0.0.1:9100`"));
+        return Err(Failure::usage("--ui needs --http")
+            .with_hint("add an address, such as `--http 127.0.0.1:9100`, or `--unset ui`"));
     }
     if is_member(phase) {
         return Ok(of_member(flags));
