@@ -17,7 +17,7 @@ use crate::base::sys::time::monotonic;
 use crate::base::sys::tree;
 use crate::base::types::api::{Admin, Answer, Filter, QueryKind, RaftState};
 use crate::base::types::workload::volumes::VolumeSummary;
-use crate::base::types::{Code, Kind, Role};
+use crate::base::types::{Code, Kind, Object, Role};
 use crate::front::command::args::{Common, WriteArgs};
 use crate::front::command::context::{CommandContext, SYSTEM_DATA_DIR, unexpected};
 use crate::front::command::escape::clean;
@@ -63,7 +63,7 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
         false => Err(Failure { hint: format!("{}; --force goes on all the same", failure.hint), ..failure }),
     };
     let record = Record::load().or_else(|it| unless_forced(it).map(|()| Record::default()))?;
-    let mut daemon = connect(common, &flags);
+    let mut daemon = connect_settled(common, &flags)?;
     if daemon.is_some() && UnitState::of(DAEMON)?.pid.is_none() {
         return Err(refusal(format!("a daemon that is not skep.service uses {SYSTEM_DATA_DIR}"), "stop it first"));
     }
@@ -79,15 +79,17 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
 
     // The question may have outlasted the connection.
     let mut has_left = false;
-    if let Some(daemon) = &mut connect(common, &flags) {
-        if standing == Standing::Manager {
+    if let Some(daemon) = &mut connect_settled(common, &flags)? {
+        if standing == Standing::Manager && !node::is_worker(dir) {
             progress(json, "leaving the managers");
             demote(daemon).or_else(unless_forced)?;
         }
         progress(json, "stopping the tasks");
         // What this misses is stopped below, without notice to the swarm.
         let _ = shutdown::stop_tasks(daemon);
-        has_left = args.purge && standing != Standing::Alone && daemon.admin(&Admin::Leave { force: false }).is_ok();
+        if args.purge && standing != Standing::Alone {
+            has_left = leave(daemon).inspect_err(|failure| warn(json, &failure.message)).is_ok();
+        }
     }
     stop(DAEMON)?;
     progress(json, "removing containers, networks and rules");
@@ -125,6 +127,54 @@ fn connect(common: &Common, flags: &Flags) -> Option<CommandContext> {
         ..common.clone()
     };
     CommandContext::open(&common, Output::new(Box::new(std::io::sink()), common.json)).ok()
+}
+
+/// As [`connect`], after a change of the node's role has ended. Meanwhile the daemon has no socket, no manager or no log, and would
+/// pass for stopped, cut off or alone. A node that stays that way is returned as it is.
+fn connect_settled(common: &Common, flags: &Flags) -> Result<Option<CommandContext>, Failure> {
+    let deadline = monotonic() + SETTLING_PATIENCE;
+    loop {
+        let mut daemon = connect(common, flags);
+        if daemon.as_mut().is_some_and(is_settled) || UnitState::of(DAEMON)?.pid.is_none() || monotonic() >= deadline {
+            return Ok(daemon);
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+fn is_settled(daemon: &mut CommandContext) -> bool {
+    let dir = Path::new(SYSTEM_DATA_DIR);
+    let Ok(Answer::Status(status)) = daemon.client.query(QueryKind::Status, true, ASK_TIMEOUT) else { return false };
+    if status.state == "locked" || !node::is_member(dir) {
+        return true;
+    }
+    if status.role == RaftState::Worker {
+        return status.manager.is_some() && node::is_worker(dir);
+    }
+    let own = daemon.client.query(
+        QueryKind::Inspect(Kind::Node, status.node_id.to_string()),
+        status.leader.is_none(),
+        ASK_TIMEOUT,
+    );
+    let Ok(Answer::Object(own)) = own else { return false };
+    matches!(&*own, Object::Node(node) if node.spec.desired_role == Role::Manager)
+}
+
+/// Takes this worker out of the swarm. The message of a failure says how to do that afterwards.
+fn leave(daemon: &mut CommandContext) -> Result<(), Failure> {
+    let id = daemon.client.hello().node_id;
+    let deadline = monotonic() + SETTLING_PATIENCE;
+    loop {
+        let Err(error) = daemon.admin(&Admin::Leave { force: false }) else { return Ok(()) };
+        // The leader refuses a node that it still counts as a manager.
+        if monotonic() >= deadline {
+            let why = error.into_status().message;
+            let text =
+                format!("the node could not leave the swarm: {why}; run `skep node rm --force {id}` on a manager");
+            return Err(Failure::refused(Code::Unavailable, text));
+        }
+        std::thread::sleep(POLL);
+    }
 }
 
 /// Refuses if the other nodes would have no manager, or if that cannot be ruled out.
@@ -273,6 +323,8 @@ fn report(out: &mut Output, is_changed: bool, summary: &str) -> Ended {
 }
 
 const PATIENCE: Duration = Duration::from_secs(30);
+const SETTLING_PATIENCE: Duration = Duration::from_secs(15);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
