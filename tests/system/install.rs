@@ -83,8 +83,23 @@ fn uninstall_and_a_failed_install_remove_all_that_install_adds() {
     let units = m.sh(&format!("perl -e '{spared}' dbus.service skep.service skep-shim.service")).ok();
     assert_eq!(units.trim(), "dbus.service skep-shim.service");
     says(&sh(&m, ": >/run/calls; skep install; ! grep reload /run/calls"), 0, &["nothing was changed"]);
+    sh(&m, "skep install --http 127.0.0.1:9100 && skep install --unset http && ! grep http /etc/skep/options").ok();
     sh(&m, "skep uninstall --purge --yes").ok();
     assert_eq!(files(&m), before);
+}
+
+#[test]
+fn under_sudo_the_author_and_the_owner_of_a_saved_file_are_the_user() {
+    let Some(lan) = Lan::start() else { return };
+    let m = lan.host("m");
+    m.sh("echo op:x:4321:4321::/run/op:/bin/sh >>/etc/passwd; install -d -o 4321 -g 4321 /run/op").ok();
+    m.start_node("--executor none");
+    let sudo = |line: &str| m.sh(&format!("echo 4321 >/proc/self/loginuid; SUDO_UID=4321 skep {line}")).ok();
+    sudo("backup save /run/op/swarm.skep");
+    sudo("backup save /run/swarm.skep");
+    assert_eq!(m.sh("stat -c '%u %a' /run/op/swarm.skep /run/swarm.skep").ok(), "4321 600\n0 600");
+    sudo("config create motd /etc/passwd");
+    m.until_says("events --user op", "op@m");
 }
 
 #[test]

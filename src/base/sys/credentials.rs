@@ -16,6 +16,22 @@ pub struct Credentials {
     pub pid: Option<NonZeroI32>,
 }
 
+impl Credentials {
+    /// Returns the uid of the person behind the process. For root that is the user who has logged in and called sudo or su, which
+    /// the kernel keeps as the login uid (pam_loginuid(8)). Only root can change that, so nobody else can pass for another.
+    pub fn person(self) -> u32 {
+        if self.uid.is_root()
+            && let Some(pid) = self.pid
+            && let Ok(text) = std::fs::read_to_string(format!("/proc/{pid}/loginuid"))
+            && let Ok(login_uid) = text.trim().parse::<u32>()
+            && login_uid != NO_LOGIN
+        {
+            return login_uid;
+        }
+        self.uid.as_raw()
+    }
+}
+
 /// Reads `SO_PEERCRED`. rustix's version cannot represent pid 0, which the kernel reports for a peer outside our PID
 /// namespace.
 pub fn of_peer(socket: impl AsFd) -> io::Result<Credentials> {
@@ -32,3 +48,6 @@ pub fn of_peer(socket: impl AsFd) -> io::Result<Credentials> {
     }
     Ok(Credentials { uid: Uid::from_raw(peer.uid), pid: NonZeroI32::new(peer.pid) })
 }
+
+/// The login uid of a service.
+const NO_LOGIN: u32 = u32::MAX;

@@ -17,6 +17,7 @@
 //! | `context` | the connection to a node |
 //! | `terminal` | the size and the raw mode of the user's terminal |
 //! | `text` | text files as people save them |
+//! | `sudo` | files for the person who has called sudo |
 //! | `advertise` | a node's address, if none is given |
 //! | `address` | addresses as people type them |
 //! | `question` | confirmations |
@@ -52,6 +53,7 @@ pub mod question;
 pub mod remote;
 pub mod several;
 pub mod steps;
+pub mod sudo;
 pub mod terminal;
 pub mod text;
 pub mod unlock_key;

@@ -57,7 +57,7 @@ pub fn peer_of(socket: impl AsFd) -> LocalCaller {
     let is_own = |pid| rustix::process::getpid().as_raw_nonzero() == pid;
     match credentials::of_peer(socket) {
         Ok(peer) if peer.pid.is_some_and(is_own) && peer.uid == rustix::process::geteuid() => LocalCaller::Daemon,
-        peer => LocalCaller::Account { uid: peer.ok().map(|peer| peer.uid.as_raw()) },
+        peer => LocalCaller::Account { uid: peer.ok().map(credentials::Credentials::person) },
     }
 }
 

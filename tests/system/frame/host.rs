@@ -224,7 +224,7 @@ impl Host {
         let dir = self.path().display().to_string();
         let mut command = Command::new("nsenter");
         command.args(["--target", &self.init.to_string(), "--net", "--mount", "--uts", "--ipc", "--pid", "sh", "-ec"]);
-        command.arg(format!("cd {}\n{script}", quote(&dir))).env_clear();
+        command.arg(format!("{FORGET_LOGIN}\ncd {}\n{script}", quote(&dir))).env_clear();
         command.env("PATH", format!("{dir}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"));
         // The machine's own engine, if it has one, is not the host's.
         command.env("SKEP_DATA_DIR", format!("{dir}/data")).env("SKEP_ENGINE_SOCKET", "none").env("HOME", dir);
@@ -323,6 +323,8 @@ fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 const PAUSE: Duration = Duration::from_millis(100);
+/// Otherwise the author of each change would be the person who has started the tests with sudo.
+const FORGET_LOGIN: &str = "echo 4294967295 2>/dev/null >/proc/self/loginuid || :";
 const LOG_LINES: usize = 30;
 /// crun refuses a mix of both versions of cgroups. It still writes below that directory.
 const HIDE_CGROUP2: &str = "! mountpoint -q /sys/fs/cgroup/unified || mount -t tmpfs tmpfs /sys/fs/cgroup/unified";

@@ -23,7 +23,7 @@ use crate::front::command::escape::clean;
 use crate::front::command::exit::{Ended, Exit, Failure};
 use crate::front::command::output::{Output, tell, warn};
 use crate::front::command::passphrase::{Passphrase, PassphraseArgs};
-use crate::front::command::{address, question};
+use crate::front::command::{address, question, sudo};
 use crate::manager::images::names;
 use crate::node::restore;
 use crate::transport::client;
@@ -223,6 +223,7 @@ impl Target {
 
     fn finish(mut self, replace: bool) -> Result<(), Failure> {
         let failed = |error: io::Error| Failure::internal(format!("cannot sync the file to disk: {error}"));
+        sudo::give_to_caller(&self.file, &self.path);
         self.file.sync_all().map_err(failed)?;
         if !self.named {
             let path = self.path.clone();

@@ -21,8 +21,8 @@ use crate::base::types::api::{Answer, QueryKind};
 use crate::base::types::{Code, Kind};
 use crate::front::command::args::Common;
 use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::command::objects;
 use crate::front::command::output::Output;
+use crate::front::command::{objects, sudo};
 use crate::transport::client::Client;
 
 const README: &str = "\
@@ -64,6 +64,7 @@ pub fn run(common: &Common, args: &BundleArgs, out: &mut Output) -> Ended {
         let _ = std::fs::remove_file(&args.file);
         return Err(failure.while_attempting(attempted));
     }
+    sudo::give_to_caller(&file, &args.file);
     let size = file.metadata().map_or(0, |metadata| metadata.len());
     match out.json {
         true => out.document(&json!({ "file": args.file, "bytes": size }))?,

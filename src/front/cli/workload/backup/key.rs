@@ -17,6 +17,7 @@ use crate::front::command::context::CommandContext;
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::output::{tell, warn};
+use crate::front::command::sudo;
 
 pub struct KeyFile {
     pub path: PathBuf,
@@ -50,6 +51,7 @@ impl KeyFile {
     pub fn create(&self) -> Result<(), Failure> {
         let failure = |error| Failure::internal(format!("cannot create {}: {}", self.path.display(), describe(&error)));
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&self.path).map_err(failure)?;
+        sudo::give_to_caller(&file, &self.path);
         let written = file.write_all(&self.key.0.0).and_then(|()| file.write_all(b"\n")).and_then(|()| file.sync_all());
         let written = written.and_then(|()| File::open(self.directory()?)?.sync_all());
         written.inspect_err(|_| drop(fs::remove_file(&self.path))).map_err(failure)
