@@ -232,7 +232,7 @@ fn warnings(state: &State, context: &Context) -> Vec<String> {
 /// Warns about an even number of managers, which tolerates no more failures than the odd number below it.
 pub fn even_managers(managers: usize) -> Option<String> {
     match managers {
-        2 => Some("2 managers tolerate no failure: losing either stops the swarm; add a third".to_owned()),
+        2 => Some("2 managers tolerate no failure: losing either stops the swarm, so two are less available than one; add a third".to_owned()),
         0 => None,
         even if even.is_multiple_of(2) => {
             let fewer = even - 1;

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `status` | `skep status` |
 //! | `watch` | `skep watch` |
+//! | `managers` | the hints about the number of managers |
 //! | `tokens` | `skep token` |
 //! | `users` | `skep user` |
 //! | `alerts` | `skep alert` |
@@ -29,6 +30,7 @@ pub mod ca;
 pub mod cluster;
 pub mod contexts;
 mod encryption;
+mod managers;
 pub mod nodes;
 pub mod raft;
 pub mod resources;

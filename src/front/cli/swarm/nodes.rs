@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
+use super::managers;
 use crate::base::sys::order::Order as _;
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::{Answer, MemberReport, QueryKind, RaftState, Write};
@@ -19,7 +20,7 @@ use crate::front::command::escape::clean;
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::format::{FormatArg, pretty, rows};
 use crate::front::command::nodes::{member_reports, resolve_all, resolve_self, role_of};
-use crate::front::command::output::{tell, word};
+use crate::front::command::output::word;
 use crate::front::command::parse::{self, FilterTerm};
 use crate::front::command::steps::{ids, inspect, list, pairs, write_and_show};
 use crate::front::command::{labels, live_data, objects, several};
@@ -248,8 +249,12 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
                 remove: labels::keys_to_remove(context, Kind::Node, &node, label_rm, write),
                 if_version: version.if_version,
             };
+            let before = role.and_then(|_| managers::before_change(context));
             write_and_show(context, write, request, || format!("cannot update node {}", clean(&object.object)))?;
             context.out.flush()?;
+            if role.is_some() {
+                managers::tell_if_even(before, managers::after_change(context));
+            }
             if drains {
                 let is_there = |it: &VolumeSummary| {
                     it.claim.hostname.eq_ignore_ascii_case(&node) || it.claim.node.to_string().starts_with(&node)
@@ -355,7 +360,8 @@ fn each_node(context: &mut CommandContext, args: &NodesArgs, verb: &str, request
         return Err(Failure::usage("--change-id repeats one change, so give only one node"));
     }
     let mut rows = Vec::new();
-    let before = managers(context, args);
+    let before = managers::before_change(context);
+    let mut after = None;
     let mut each = |node: &String| {
         let target = resolve_self(context, node)?;
         let written = context.write(&args.write, request(target))?;
@@ -365,6 +371,10 @@ fn each_node(context: &mut CommandContext, args: &NodesArgs, verb: &str, request
         rows.push(json!({ "id": id, "version": written.revision }));
         if !context.out.json {
             context.out.line(&id)?;
+        }
+        // The manager that answers may be a worker after the wait.
+        if args.nodes.last() == Some(node) {
+            after = managers::after_change(context);
         }
         if args.wait { wait_for_role(context, &id) } else { Ok(()) }
     };
@@ -383,18 +393,8 @@ fn each_node(context: &mut CommandContext, args: &NodesArgs, verb: &str, request
         context.out.flush()?;
     }
     done?;
-    let after = managers(context, args).filter(|after| before != Some(*after));
-    if let Some(why) = after.and_then(even_managers) {
-        tell(&format!("hint: {why}"));
-    }
+    managers::tell_if_even(before, after);
     DONE
-}
-
-/// How many managers there are, learners too: they are about to vote. `None` if nobody reads it, or if it cannot be told:
-/// nothing fails because of that. Without --wait others may be on their way, and to find them would take all nodes.
-fn managers(context: &mut CommandContext, args: &NodesArgs) -> Option<usize> {
-    let is_told = args.wait && !context.out.json;
-    is_told.then(|| member_reports(context).ok()).flatten().map(|members| members.len())
 }
 
 /// Waits until a node is what was asked of it, or gone.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
+use super::managers;
 use crate::base::pki::JoinToken;
 use crate::base::sys::entropy::OsEntropy;
 use crate::base::sys::time::wall_ms;
@@ -74,6 +75,9 @@ pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {
     match command {
         TokenCommand::Show { role } => {
             show(context, role.map(Role::from))?;
+            if role.map(Role::from) == Some(Role::Manager) {
+                managers::tell_before_join(context);
+            }
         }
         TokenCommand::Rotate { role, write: args } => {
             let role = role.map(Role::from);
@@ -141,6 +145,9 @@ pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {
                     .document(&json!({ "id": written.id, "role": role, "token": text, "version": written.revision }))?,
                 false => context.out.line(&text)?,
             };
+            if role == Role::Manager {
+                managers::tell_before_join(context);
+            }
         }
         TokenCommand::Ls(args) => {
             let objects = list(context, Kind::Token, args)?;
