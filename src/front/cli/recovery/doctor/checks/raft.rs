@@ -3,6 +3,7 @@
 use super::{Found, damage, fail, manager, ok, recent_events, status, warn};
 use crate::base::types::MemberRole;
 use crate::base::types::api::MemberReport;
+use crate::base::types::finding::SiteState;
 use crate::base::types::workload::backup::repository::Part;
 use crate::front::cli::recovery::doctor::facts::Facts;
 use crate::manager::control::OUTLIVED;
@@ -20,7 +21,10 @@ pub(super) fn voters(facts: &Facts) -> Vec<Found> {
         0 => Vec::new(),
         1 if is_swarm_saved(facts) => ok("one manager; if its disk is lost, the backups bring the swarm back"),
         1 => warn("one manager: losing its disk loses the swarm", format!("run `skep backup enable`, or {add}")),
-        2 => warn("2 managers tolerate no failure: losing either stops the swarm", add),
+        2 => warn(
+            "2 managers tolerate no failure: losing either stops the swarm, so two are less available than one",
+            add,
+        ),
         _ if voters.is_multiple_of(2) => {
             warn(format!("{voters} managers tolerate no more failures than {}", voters - 1), "add one or remove one")
         }
@@ -64,13 +68,32 @@ pub(super) fn quorum(facts: &Facts) -> Vec<Found> {
                 facts.dir.path.display()
             )
         };
-        return fail(format!("{said}: without {gone} nothing can be written"), hint);
+        let mut found = fail(format!("{said}: without {gone} nothing can be written"), hint.clone());
+        if let Some(sites) = sites_that_are_down(facts) {
+            let text = format!("not served, and after a boot no task starts without a majority: {sites}");
+            found.extend(fail(text, hint));
+        }
+        return found;
     }
     if reachable == majority && reachable < voters {
         return warn(format!("{said}: one more loss stops the swarm"), format!("bring {gone} back"));
     }
     ok(said)
 }
+
+/// Lists the sites that this manager knows to be down, if there are any.
+fn sites_that_are_down(facts: &Facts) -> Option<String> {
+    let sites = facts.alerts.iter().flat_map(|judgement| &judgement.sites);
+    let down: Vec<&str> =
+        sites.filter(|site| site.state == SiteState::Down).map(|site| site.address.as_str()).collect();
+    match down.len() {
+        0 => None,
+        1..=NAMED_SITES => Some(down.join(", ")),
+        count => Some(format!("{} and {} more", down[..NAMED_SITES].join(", "), count - NAMED_SITES)),
+    }
+}
+
+const NAMED_SITES: usize = 10;
 
 pub(super) fn members(facts: &Facts) -> Vec<Found> {
     let Some(manager) = manager(facts).filter(|manager| !manager.members.is_empty()) else { return Vec::new() };

@@ -333,6 +333,19 @@ fn a_lost_quorum_names_who_is_gone_and_the_next_commands() {
 }
 
 #[test]
+fn a_lost_quorum_names_the_sites_that_are_down() {
+    use crate::base::types::finding::{Judgement, Site, SiteState};
+    let lose = |facts: &mut Facts| {
+        status_mut(facts).reachable = 1;
+        let site = |address: &str, state| Site { address: address.to_owned(), state, ..Site::default() };
+        let sites = vec![site("shop.test", SiteState::Down), site("blog.test", SiteState::Up)];
+        facts.alerts = Some(Judgement { sites, ..Judgement::default() });
+    };
+    let findings = check(lose, "quorum", Severity::Fail, &["shop.test", "`skep recover --data-dir /d`"]);
+    assert!(findings.iter().all(|finding| !finding.text.contains("blog.test")), "{findings:#?}");
+}
+
+#[test]
 fn a_manager_rejected_by_a_newer_lineage_is_not_advised_to_recover() {
     let outlived = |facts: &mut Facts| {
         for member in &mut manager_mut(facts).members[1..] {
