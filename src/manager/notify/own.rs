@@ -32,7 +32,9 @@ impl OwnFacts {
         let mut operations = Vec::new();
         for task in state.tasks(Selector::Node(self.node.into())) {
             let Some(own) = self.statuses.get(&task.id).cloned().map(DetailedStatus::bounded) else { continue };
-            if own.status.state != task.status.state || own.status.error != task.status.error {
+            // A restart in place changes only the process.
+            let has_other_process = own.status.container != task.status.container;
+            if own.status.state != task.status.state || own.status.error != task.status.error || has_other_process {
                 let edited = own.into_edit(task, state.feature_level()).applied_to(task, now);
                 operations.extend(edited.map(|task| Operation::Update(task.into())));
             }

@@ -39,6 +39,11 @@ impl OwnView {
         self.tasks.own_facts().applied_to(state, Timestamp(wall_ms()))
     }
 
+    /// Returns the state in which to read tasks. Without a leader it has this node's present reports.
+    pub fn for_reading(&self, state: State) -> State {
+        if self.raft.report().leader.is_none() { self.corrected(state) } else { state }
+    }
+
     /// Returns what is wrong now. Scans every task.
     pub fn judgement(&self, state: &State) -> Judgement {
         let now = Timestamp(wall_ms());

@@ -55,6 +55,9 @@ pub fn spawn(
 }
 
 fn answer(state: &State, own_view: &OwnView, by: Principal, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
+    if shows_tasks(what) {
+        return read(&own_view.for_reading(state.clone()), by, what);
+    }
     if !matches!(what, WorkloadRead::Findings) {
         return read(state, by, what);
     }
@@ -63,6 +66,22 @@ fn answer(state: &State, own_view: &OwnView, by: Principal, what: &WorkloadRead)
         None => own_view.judgement(state),
     };
     Ok(WorkloadAnswer::Findings(findings::encode(judgement)))
+}
+
+/// Whether the answer says which tasks run.
+const fn shows_tasks(what: &WorkloadRead) -> bool {
+    matches!(
+        what,
+        WorkloadRead::Services { .. }
+            | WorkloadRead::Service(_)
+            | WorkloadRead::Tasks { .. }
+            | WorkloadRead::Task(_)
+            | WorkloadRead::ExplainService(_)
+            | WorkloadRead::ExplainTask(_)
+            | WorkloadRead::Reasons(_)
+            | WorkloadRead::RunningTasks { .. }
+            | WorkloadRead::Overview
+    )
 }
 
 pub(super) fn read(state: &State, by: Principal, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {

@@ -10,6 +10,7 @@ pub mod drain;
 mod error;
 pub mod events;
 mod failures;
+mod leaderless;
 pub mod logs;
 pub mod past;
 pub mod pinned;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::args::{TaskFilterTerm, TaskListArgs};
-use super::{cannot, rows};
+use super::{cannot, leaderless, rows};
 use crate::base::sys::order::Order as _;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::api::Filter;
@@ -35,7 +35,9 @@ pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failu
     } else {
         service_table(context, &services)?;
     }
-    context.out.flush().map(drop)
+    context.out.flush()?;
+    leaderless::warn_of_counts(context);
+    Ok(())
 }
 
 pub fn service_table(context: &mut CommandContext, services: &[ServiceSummary]) -> Result<(), Failure> {
@@ -107,9 +109,12 @@ pub fn tasks_except(
     } else {
         let nodes = tasks.iter().filter_map(|(_, _, live_on, _)| Some(live_on.as_ref()?.0)).collect();
         let nodes = read_nodes(context, &nodes).map_err(cannot("list", "tasks"))?;
+        let lone_manager = leaderless::lone_manager(context);
         for (_, _, live_on, row) in &mut tasks {
             let Some((node, executor, state)) = live_on else { continue };
-            if let Some(doubt) = nodes.get(node).and_then(|node| doubt(node, executor, *state)) {
+            let is_out_of_sight = lone_manager.is_some_and(|manager| manager != *node);
+            let doubt = nodes.get(node).and_then(|node| doubt(node, executor, *state));
+            if let Some(doubt) = doubt.or(is_out_of_sight.then_some("this manager has no leader")) {
                 mark_unconfirmed(row, doubt, json);
             }
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{cannot, events, logs};
+use super::{cannot, events, leaderless, logs};
 use crate::base::sys::order::Order as _;
 use crate::base::types::ObjectId;
 use crate::base::types::api::{Answer, QueryKind};
@@ -37,7 +37,9 @@ pub fn service(context: &mut CommandContext, service: &str) -> Result<(), Failur
         slots.take(MAX_SLOTS).filter_map(|slot| output_of_slot(context, service, slot)).take(MAX_OUTPUTS).collect();
     let last = events::last_of(context, service);
     let findings = findings_of(context, service).unwrap_or_default();
-    show(context, &explanation, &findings, outputs, Some(&last))
+    show(context, &explanation, &findings, outputs, Some(&last))?;
+    leaderless::warn_of_counts(context);
+    Ok(())
 }
 
 fn findings_of(context: &mut CommandContext, service: &str) -> Option<Vec<Finding>> {
@@ -58,7 +60,9 @@ pub fn task(context: &mut CommandContext, task: &str) -> Result<(), Failure> {
             Some(service) => output_of_slot(context, &service.to_string(), &found.name),
             None => output_of(context, found),
         });
-    show(context, &explanation, &[], output.into_iter().collect(), None)
+    show(context, &explanation, &[], output.into_iter().collect(), None)?;
+    leaderless::warn_of_counts(context);
+    Ok(())
 }
 
 /// A reason with the tasks that it applies to.
