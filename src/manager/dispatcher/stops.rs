@@ -16,6 +16,7 @@ use crate::base::types::{NodeId, ObjectId, Revision};
 use crate::consensus::store::State;
 use crate::manager::controller::Changed;
 use crate::manager::records;
+use crate::manager::scheduler::awaited::is_awaited;
 
 /// The longest hold without another backend. The routes fail until a successor runs, and waiting lengthens that.
 const LAST_BACKEND_LIMIT_MS: u64 = 2000;
@@ -45,6 +46,10 @@ struct Hold {
 impl Stops {
     /// Whether the task's node must not learn yet that it is to stop.
     pub fn holds(&mut self, sites: &Sites, state: &State, task: &Task) -> bool {
+        // The stop of such a task has not been decided yet.
+        if is_awaited(task) {
+            return false;
+        }
         let Some(node) = task.node_id.filter(|_| sites.is_leaving(task)) else {
             self.tasks.entry(task.id).and_modify(|hold| hold.is_over = true);
             return false;

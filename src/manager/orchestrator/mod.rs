@@ -11,6 +11,7 @@
 //! | `replicated`, `global`, `jobs` | which slots a service has |
 //! | `slot` | the next step in one slot of a service that runs for ever |
 //! | `restart` | whether and when a task that ended is replaced |
+//! | `returns` | whether the task of a node that was down is taken back |
 //! | `update` | which slots are replaced next in an update, a drain or a rebalance; pause and rollback |
 //! | `probes` | whether the entry nodes reach a new task, so that it can take over |
 //! | `first_start` | which slow starts and early exits a Compose project's deploy bears with |
@@ -68,6 +69,7 @@ mod reaper;
 pub mod record;
 mod replicated;
 mod restart;
+mod returns;
 pub mod schedule;
 mod slot;
 mod stopped;

@@ -5,6 +5,7 @@ use super::first_start;
 use super::isolation;
 use super::record::Record;
 use super::restart;
+use super::returns;
 use super::view::{Entry, Slot, SlotKey, View};
 use crate::base::types::labels;
 use crate::base::types::object::{
@@ -148,12 +149,27 @@ impl<'p, 'a> Plan<'p, 'a> {
         let ended_ms = task.status.state.is_terminal().then(|| restart::ended_ms(view, entry));
         let ended_ms = ended_ms.filter(|at_ms| Some(Timestamp(*at_ms)) != task.status.applied_at);
         let has_exited_early = first_start::has_exited_early(view, entry);
-        let record = Record { ended_ms, has_exited_early, is_lost: self.has_waited_for(task), ..entry.record.clone() };
+        let is_lost = self.has_waited_for(task);
+        let is_awaited = returns::may_await(view, task);
+        let record = Record { ended_ms, has_exited_early, is_lost, is_awaited, ..entry.record.clone() };
         self.retire(task);
         if record != entry.record {
             self.set_record(task, &record);
         }
         record
+    }
+
+    /// Makes a retired task the slot's newest and only wanted one. The change fails if a successor has been assigned meanwhile.
+    pub fn take_back(&mut self, slot: &Slot<'_>, task: &Task, record: Record) {
+        self.guard();
+        for Entry { task: successor, .. } in slot.wanted() {
+            let version = Some(successor.meta.version);
+            self.batch.push(Operation::Remove { kind: Kind::Task, id: successor.id, version });
+        }
+        let record = Record { sequence: slot.next_sequence(), is_lost: false, ..record };
+        // An edit cannot lower the desired state.
+        let task = Task { desired_state: TaskState::Running, ..task.with_labels(record.labels()) };
+        self.batch.push(Operation::Update(task.into()));
     }
 
     /// Stops and deletes all tasks of a slot.

@@ -12,7 +12,7 @@ use super::isolation;
 use crate::base::types::object::Task;
 use crate::base::types::workload::{GLOBAL_JOB_LABEL, pull};
 use crate::base::types::{NodeId, Revision};
-use crate::manager::scheduler::{PREFERRED_NODE_LABEL, preferred_node};
+use crate::manager::scheduler::{PREFERRED_NODE_LABEL, awaited, preferred_node};
 use crate::manager::volumes::{DATA_NODE_LABEL, data_node, hostnames};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,6 +34,8 @@ pub struct Record {
     pub ended_ms: Option<u64>,
     /// The wait for the task's node has ended, and does not begin again under a new leader.
     pub is_lost: bool,
+    /// The task was retired because its node was lost, and may be taken back.
+    pub is_awaited: bool,
     /// A rebalance wants the task replaced.
     pub must_move: bool,
     /// It was its slot's newest task when the service was stopped, a hold of its volume or a change of its isolation has
@@ -104,6 +106,7 @@ impl Record {
             had_no_node: number(HAD_NO_NODE).map(Revision),
             ended_ms: number(ENDED),
             is_lost: labels.contains_key(LOST),
+            is_awaited: labels.contains_key(awaited::LABEL),
             must_move: labels.contains_key(MUST_MOVE),
             was_stopped: labels.contains_key(WAS_STOPPED),
             is_global_job: labels.contains_key(GLOBAL_JOB_LABEL),
@@ -135,6 +138,8 @@ impl Record {
             (HAD_NO_NODE, self.had_no_node.map(|version| version.0)),
             (ENDED, self.ended_ms),
             (LOST, positive(self.is_lost.into())),
+            // A restore has replaced the data of such a task.
+            (awaited::LABEL, positive((self.is_awaited && !self.was_stopped).into())),
             (EXITED_EARLY, positive(self.has_exited_early.into())),
             (isolation::LABEL, positive(self.is_isolated.into())),
             (BOOT_WAIT, self.boot_wait.map(|wait| wait as u64)),
@@ -165,6 +170,7 @@ impl Record {
 /// The task with the mark that gives its slot another one, whatever the restart policy says.
 pub fn to_be_replaced(task: &Task) -> Task {
     let mut task = task.clone();
+    task.annotations.labels.remove(awaited::LABEL);
     task.annotations.labels.insert(WAS_STOPPED.to_owned(), "1".to_owned());
     task
 }

@@ -3,7 +3,7 @@
 use super::plan::Plan;
 use super::record::{Cause, Record};
 use super::view::{Entry, Slot, View};
-use super::{first_start, global, isolation, probes, restart, update};
+use super::{first_start, global, isolation, probes, restart, returns, update};
 use crate::base::types::object::{Task, TaskState};
 use crate::base::types::workload::https::entry::ProbeResult;
 use crate::base::types::{Kind, Object};
@@ -29,6 +29,9 @@ pub(super) enum Deadline {
 }
 
 pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, deadline: Deadline) -> Step {
+    if returns::step(plan, slot) {
+        return Step::Taken;
+    }
     let retired = slot.wanted().map(|entry| retire_if_over(plan, slot, entry)).max().unwrap_or(Step::Nothing);
     if retired != Step::Nothing {
         return retired;

@@ -15,6 +15,9 @@ pub(super) fn reconcile(plan: &mut Plan<'_, '_>) {
             return;
         }
         slot.wanted().for_each(|entry| plan.retire(entry.task));
+        for entry in slot.entries.iter().filter(|entry| entry.record.is_awaited) {
+            plan.set_record(entry.task, &Record { is_awaited: false, ..entry.record.clone() });
+        }
         if let Some(newest) = unmarked(plan.view, slot) {
             plan.set_record(newest.task, &Record { was_stopped: true, ..newest.record.clone() });
         }

@@ -27,6 +27,7 @@ use crate::manager::volumes::presence::{self, MountPoints};
 use crate::manager::volumes::search::Search;
 use crate::manager::volumes::{self, Inquiries, Surveys, Ties, affinity};
 
+pub mod awaited;
 mod filter;
 mod held;
 mod load;
@@ -182,6 +183,7 @@ impl Scheduler {
         if let Some(old) = old {
             self.loads.count(old, -1);
             let keeps_all = new.is_some_and(|new| holds_resources(new) && new.is_wanted() == old.is_wanted());
+            self.retry_all |= awaited::is_awaited(old) && !new.is_some_and(awaited::is_awaited);
             // A pending task that did not take what was set aside for it in a batch frees it too.
             self.retry_all |= holds_resources(old) && !keeps_all || is_due(old) && !new.is_some_and(Task::is_wanted);
             if is_due(old) && !new.is_some_and(is_due) {
@@ -268,6 +270,16 @@ impl<'a> Round<'a, '_> {
                     None,
                     "waiting for the task before it",
                     "the task before it may have completed",
+                    batch,
+                );
+                continue;
+            }
+            if awaited::has_returned_predecessor(self.state, task) {
+                self.explain(
+                    task,
+                    None,
+                    "waiting for the task before it",
+                    "the task before it may be taken back",
                     batch,
                 );
                 continue;

@@ -1,0 +1,69 @@
+//! Takes a task back when its node returns from `down` and nothing has replaced it.
+//!
+//! The orchestrator retires the task of a lost node as any other, and marks it as *awaited*. While the mark stands, the
+//! dispatcher does not tell the node to stop the task. When the node is back, the scheduler also leaves the successor alone, so
+//! that the orchestrator decides first: it either wants the task again and deletes the successor, or removes the mark.
+//!
+//! The task has kept its addresses and its ports, because a task holds them until it has ended.
+
+use super::global;
+use super::plan::Plan;
+use super::record::Record;
+use super::view::{Entry, Slot, View};
+use crate::base::types::object::{Task, TaskState};
+use crate::manager::scheduler::awaited::is_awaited;
+use crate::manager::volumes::{self, Ties};
+
+/// Whether a task that is about to be retired gets the mark.
+pub(super) fn may_await(view: &View<'_>, task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Starting | TaskState::Running)
+        && task.job_iteration.is_none()
+        && view.is_unreachable(task)
+        && view.state.feature_level() >= LEVEL
+}
+
+/// Takes an awaited task of the slot back, or stops waiting for it. Returns whether it did either.
+pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> bool {
+    let view = plan.view;
+    for entry in &slot.entries {
+        if !entry.record.is_awaited || !is_awaited(entry.task) {
+            continue;
+        }
+        let is_replaced = has_successor(slot, entry) || is_held(view, entry.task);
+        if !is_replaced && view.is_unreachable(entry.task) {
+            continue;
+        }
+        let record = Record { is_awaited: false, ..entry.record.clone() };
+        if !is_replaced && may_stay(view, slot, entry.task) {
+            plan.take_back(slot, entry.task, record);
+        } else {
+            plan.set_record(entry.task, &record);
+        }
+        return true;
+    }
+    false
+}
+
+/// Whether another task has been given a node since, or serves the slot.
+fn has_successor(slot: &Slot<'_>, awaited: &Entry<'_>) -> bool {
+    slot.entries.iter().any(|other| {
+        let is_rival = other.record.sequence > awaited.record.sequence || other.task.is_wanted();
+        is_rival && other.task.was_assigned()
+    })
+}
+
+/// Whether a restore, a move or a backup holds one of the task's volumes on its node.
+fn is_held(view: &View<'_>, task: &Task) -> bool {
+    volumes::claims(view.state, task).iter().any(|claim| claim.hold.is_some() && Some(claim.node) == task.node_id)
+}
+
+/// Whether the service still wants this task on this node, and its pinned volumes are still claimed there.
+fn may_stay(view: &View<'_>, slot: &Slot<'_>, task: &Task) -> bool {
+    let ties = Ties::of(view.state, task);
+    let has_its_data = ties.unclaimed.is_empty() && ties.claims.iter().all(|claim| Some(claim.node) == task.node_id);
+    let must_leave = view.is_drained(task) || view.is_misplaced(task) || global::is_evicted(view, slot, task);
+    view.is_current(task) && has_its_data && !must_leave
+}
+
+/// An older leader would neither take the task back nor remove the mark, and the task would never be stopped.
+const LEVEL: u32 = 6;
