@@ -37,6 +37,7 @@ pub(crate) mod process;
 pub(crate) mod pull;
 pub(crate) mod pushed;
 pub(crate) mod readiness;
+pub(crate) mod restart;
 pub(crate) mod revision;
 pub(crate) mod status;
 pub(crate) mod stream;

@@ -3,7 +3,8 @@
 //!
 //! Any manager serves a stream from its own store, after a linearizable read. Store events only mark what is dirty for each
 //! stream. The records are made from the present state when the receiver has credit, so a slow node costs one set of ids
-//! and gets the newest facts. A node gets only the secrets and configs of its own tasks that have yet to start.
+//! and gets the newest facts. A node gets only the secrets and configs of its own tasks that have yet to start, or
+//! that it may restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,12 +26,13 @@ use super::tunnels::Tunnels;
 use crate::base::sys::time::Instant;
 use crate::base::types::labels::DEVICES;
 use crate::base::types::object::{PublishMode, Service, TaskState};
+use crate::base::types::workload::volumes::Claim;
 use crate::base::types::workload::wire::Assignment;
 use crate::base::types::workload::{Route, devices};
 use crate::base::types::{NodeId, ObjectId, Selector};
 use crate::consensus::store::{Cursor, State, Store};
 use crate::manager::controller::Changed;
-use crate::manager::records;
+use crate::manager::{records, settings};
 
 /// All assignment streams of one manager. `K` names a stream; a later stream has no particular key.
 #[derive(Debug)]
@@ -139,6 +141,7 @@ impl<K: Copy + Ord> Assignments<K> {
                 Ok(batches) => {
                     for change in batches.iter().flat_map(|batch| &*batch.events).filter_map(Changed::of) {
                         self.route(change, &mut services);
+                        self.mark_grants(change, store);
                         self.overlays.concerned(change, &mut networks);
                         urgency = urgency.max(overlays::urgency(change));
                         self.sites.mark(change);
@@ -288,6 +291,37 @@ impl<K: Copy + Ord> Assignments<K> {
         }
     }
 
+    /// Marks the tasks whose grants depend on something else that has changed: their node, a claim or a restart policy.
+    fn mark_grants(&mut self, change: Changed<'_>, store: &Store) {
+        match change {
+            Changed::Node { new: Some(node), .. } => self.change_streams(node.id, |stream| stream.describe(node)),
+            Changed::Record { old, new } => {
+                for record in old.into_iter().chain(new).filter(|record| record.is::<Claim>()) {
+                    if let Some(claim) = record.decode::<Claim>() {
+                        self.change_streams(claim.node, Stream::mark_grants);
+                    }
+                }
+            }
+            Changed::Service { old: Some(old), new: Some(new) }
+                if settings::restart_policy(&old.spec) != settings::restart_policy(&new.spec) =>
+            {
+                let state = store.snapshot();
+                for task in state.tasks(Selector::Service(new.id)) {
+                    let Some(node) = task.node_id else { continue };
+                    self.change_streams(node, |stream| stream.dirty_tasks.extend([task.id]));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn change_streams(&mut self, node: NodeId, change: impl Fn(&mut Stream)) {
+        for key in self.by_node.get(&node).into_iter().flatten() {
+            self.streams.entry(*key).and_modify(&change);
+            self.woken.insert(*key);
+        }
+    }
+
     /// The watch ring has moved past the cursor.
     fn mark_everything(&mut self, store: &Store) {
         let (state, cursor) = store.view_and_watch();
@@ -301,6 +335,9 @@ impl<K: Copy + Ord> Assignments<K> {
             stream.peers.mark_all(&state);
             stream.node_list.mark();
             stream.route_ports.mark_all(&state);
+            if let Some(node) = state.node(stream.node) {
+                stream.describe(node);
+            }
             self.woken.insert(*key);
         }
         self.route_ports = RoutePortIndex::default();

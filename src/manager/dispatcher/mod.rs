@@ -44,6 +44,7 @@ mod address;
 pub(crate) mod assignments;
 pub(crate) mod attendance;
 mod gathering;
+mod grants;
 pub(crate) mod node_list;
 mod overlays;
 mod pacer;

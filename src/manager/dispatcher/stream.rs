@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
+use super::grants;
 use super::node_list::{NodeListFeed, SharedList};
 use super::overlays::Overlays;
 use super::peers::PeerFeed;
@@ -14,8 +15,9 @@ use super::sites::{SiteFeed, Sites};
 use super::stops::Stops;
 use super::tunnels::{TunnelFeed, Tunnels};
 use crate::base::codec::envelope;
-use crate::base::types::object::{ContainerSpec, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
+use crate::base::types::object::{ContainerSpec, Node, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
 use crate::base::types::workload::network::{Overlay, overlays_of};
+use crate::base::types::workload::restart::{self, Grant};
 use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
 use crate::base::types::workload::{Route, devices, docker_socket, pull};
@@ -24,6 +26,7 @@ use crate::consensus::store::State;
 use crate::manager::allocator::networks::lacks_addresses;
 use crate::manager::images::names;
 use crate::manager::orchestrator::isolation;
+use crate::manager::scheduler::awaited::is_awaited;
 use crate::manager::{records, volumes};
 
 #[derive(Debug)]
@@ -49,6 +52,8 @@ pub struct Stream {
     pub records: records::Feed,
     pub sites: SiteFeed,
     heartbeat_ms: Option<u64>,
+    /// The node understands a [`Grant`].
+    takes_grants: bool,
     pub is_synced: bool,
     /// The node's request for [`Assignment::Confirmed`], until nothing is dirty.
     pub to_confirm: Option<u64>,
@@ -59,7 +64,10 @@ pub struct Stream {
 #[derive(Debug)]
 pub struct Sent {
     progress: (TaskState, TaskState, Timestamp),
-    files: Box<[ObjectId]>,
+    /// `None` if the task needs none of its files.
+    files: Option<Box<[ObjectId]>>,
+    /// The fingerprint of its grant.
+    grant: Option<u64>,
     networks: Box<[ObjectId]>,
     /// The version of the spec whose image the node was asked to pull.
     pull: Option<Revision>,
@@ -86,10 +94,23 @@ impl Stream {
             records: records::Feed::default(),
             sites: SiteFeed::default(),
             heartbeat_ms: None,
+            takes_grants: state.node(node).is_some_and(takes_grants),
             is_synced: false,
             to_confirm: None,
             outbox: BytesMut::new(),
         }
+    }
+
+    /// Takes a new description of the node, which may have been upgraded.
+    pub fn describe(&mut self, node: &Node) {
+        if std::mem::replace(&mut self.takes_grants, takes_grants(node)) != self.takes_grants {
+            self.mark_grants();
+        }
+    }
+
+    /// The terms on which the node may restart its tasks may have changed.
+    pub fn mark_grants(&mut self) {
+        self.dirty_tasks.extend(self.sent.keys());
     }
 
     /// False if the node does not read what it is sent.
@@ -225,33 +246,50 @@ impl Stream {
         let Some(task) = task else {
             if let Some(before) = before {
                 self.push(&Assignment::TaskRemoved(id));
-                self.release(before.files.into());
+                self.release(before.files.unwrap_or_default().into());
             }
             return;
         };
-        let desired_state = if is_stop_held { TaskState::Running } else { task.desired_state };
+        let desired_state = if is_stop_held || is_awaited(task) { TaskState::Running } else { task.desired_state };
         let progress = (desired_state, task.status.state, task.status.timestamp);
         let may_start = task.is_wanted() && task.status.state < TaskState::Starting;
-        let (is_new, is_changed) = (before.is_none(), before.as_ref().is_none_or(|before| before.progress != progress));
+        let sends_whole = before.is_none() && may_start;
+        let is_changed = before.as_ref().is_none_or(|before| before.progress != progress);
         let pull_before = before.as_ref().and_then(|before| before.pull);
-        let mut files = before
-            .map_or_else(|| if may_start { self.send_files(state, task) } else { Vec::new() }, |it| it.files.into());
-        if is_changed {
-            let whole = (is_new && may_start).then(|| names::labelled(state, docker_socket::guarded(task.clone())));
-            let whole = whole.map(|task| isolation::applied(volumes::labelled(state, task)));
-            let (desired_state, state, timestamp) = progress;
-            let (executor, task) = (task.spec.executor().to_owned(), whole.map(Box::new));
-            self.push(&Assignment::Task(AssignedTask { id, executor, desired_state, state, timestamp, task }));
+        let grant_before = before.as_ref().and_then(|before| before.grant);
+        let terms = if self.takes_grants { grants::terms(state, task) } else { None };
+        let needs_files = may_start || terms.is_some();
+        let mut files = before.and_then(|before| before.files);
+        if needs_files && files.is_none() {
+            files = Some(self.send_files(state, task).into());
         }
-        if !may_start {
-            self.release(std::mem::take(&mut files));
+        if is_changed {
+            let (desired_state, task_state, timestamp) = progress;
+            let executor = task.spec.executor().to_owned();
+            let task = sends_whole.then(|| whole(state, task));
+            self.push(&Assignment::Task(AssignedTask {
+                id,
+                executor,
+                desired_state,
+                state: task_state,
+                timestamp,
+                task,
+            }));
+        }
+        let grant = terms.map(|terms| grants::fingerprint(state, task, &terms));
+        if grant != grant_before && self.takes_grants {
+            let grant = terms.map(|terms| Grant { task: (!sends_whole).then(|| whole(state, task)), terms });
+            self.push(&Assignment::Restartable { task: id, grant });
+        }
+        if !needs_files {
+            self.release(files.take().unwrap_or_default().into());
         }
         let next = task.service_id.and_then(|id| state.service(id)).filter(|service| pull::is_asked(task, service));
         let pull = next.and_then(|service| service.spec_version);
         if pull != pull_before {
             self.push(&Assignment::Pull { task: id, next: next.map(|service| image_of(state, service).into()) });
         }
-        self.sent.insert(id, Sent { progress, files: files.into(), networks: networks.into(), pull });
+        self.sent.insert(id, Sent { progress, files, grant, networks: networks.into(), pull });
     }
 
     /// Sends those that the node does not hold yet. One that was removed is left out, and the node rejects the task.
@@ -293,6 +331,16 @@ impl Stream {
         );
         self.outbox.put_slice(&bytes);
     }
+}
+
+/// Returns the task as its node needs it for a start.
+fn whole(state: &State, task: &Task) -> Box<Task> {
+    let task = names::labelled(state, docker_socket::guarded(task.clone()));
+    Box::new(isolation::applied(volumes::labelled(state, task)))
+}
+
+fn takes_grants(node: &Node) -> bool {
+    node.description.feature_level() >= Some(restart::LEVEL)
 }
 
 /// A task of the service with only what a pull needs.

@@ -218,6 +218,7 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
             None => "waits for its restart delay".to_owned(),
         },
         _ if task.is_left_unhealthy() => format!("runs, and gets no traffic while it is {}", status.error),
+        _ if task.cause() == Some(TaskCause::Restarting) => format!("is {}", status.error),
         _ if status.state == TaskState::Running => format!("is stopping: {}", status.error),
         _ if status.state == TaskState::Pending && scheduler::may_be_needless(view.state, task) => {
             "waits for the outcome of the task before it".to_owned()

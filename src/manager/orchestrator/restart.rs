@@ -76,7 +76,7 @@ pub(super) fn retry(view: &View<'_>, last: &Entry<'_>) -> Record {
     let replacement = replacement.filter(|(cause, _)| *cause == Cause::Move || monitored.is_some());
     let began_ms = |stored_ms: u64| if is_lost { view.now_ms } else { stored_ms.saturating_add_signed(step_ms) };
     Record {
-        restarts: Restarts { quick_failures, times_ms, count: restarts.count },
+        restarts: Restarts { quick_failures, times_ms, count: restarts.count + last.task.details().restarts },
         delay_ms: policy_delay_ms.max(backoff_ms(quick_failures)),
         replacement: replacement.map(|(cause, stored_ms)| (cause, began_ms(stored_ms))),
         monitored,

@@ -70,11 +70,7 @@ impl Executor for ContainerExecutor {
 
     fn start(&self, launch: Launch) {
         if let Some(shared) = self.shared.get() {
-            shared
-                .table()
-                .entries
-                .entry(launch.task.id)
-                .or_insert_with(|| Entry::new(Stage::Fetching(Arc::new(launch), None)));
+            shared.table().add(launch);
             shared.wake_tasks.wake();
         }
     }

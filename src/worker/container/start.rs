@@ -145,6 +145,7 @@ fn prepare(
         is_job: task.job_iteration.is_some(),
         notes: Some(notes),
         warnings,
+        is_restart: launch.restart.is_some(),
     })
 }
 
@@ -214,6 +215,7 @@ fn reserve(shared: &Shared, launch: &Launch, spec: &ContainerSpec, is_on_host: b
             .filter(|port| !is_on_host && !container::is_fixed(port))
             .cloned()
             .collect(),
+        former_ports: launch.former_ports(),
         files: files.map(FileSpec::of).collect(),
         api: spec.mounts.iter().any(container::is_docker_socket).then(api),
         firewalled: firewalled.clone(),

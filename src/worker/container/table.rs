@@ -12,9 +12,9 @@ use super::networks::Networks;
 use crate::base::sys::mutex::lock;
 use crate::base::sys::time::wall_ms;
 use crate::base::sys::wake::Wake;
-use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
 use crate::base::types::workload::details::Why;
+use crate::base::types::{ObjectId, Timestamp};
 use crate::worker::executor::choice::{self, BUILTIN};
 use crate::worker::executor::status::{Status, next_timestamp};
 use crate::worker::executor::{Launch, NodeInfo, Reporter};
@@ -61,6 +61,8 @@ pub struct Entry {
     pub must_stop: bool,
     /// The task manager has forgotten the task, which is deleted once it has ended.
     pub is_removed: bool,
+    /// The time of the last end that the shim has reported. Until the shim has restarted the task, it still reports that end.
+    shim_end_ms: Option<u64>,
 }
 
 pub enum Stage {
@@ -76,7 +78,29 @@ pub enum Stage {
 impl Entry {
     pub fn new(stage: Stage) -> Self {
         let status = Status::new(TaskState::Accepted, "accepted", "");
-        Self { stage, status, plan: None, must_stop: false, is_removed: false }
+        Self { stage, status, plan: None, must_stop: false, is_removed: false, shim_end_ms: None }
+    }
+}
+
+impl Table {
+    /// Adds a task unless it is known, or begins the restart of one that has ended.
+    pub fn add(&mut self, launch: Launch) {
+        let id = launch.task.id;
+        let is_restart = |former: &Entry| {
+            let status = &former.status;
+            launch.restart.as_ref().is_some_and(|restart| restart.follows(status.state, Timestamp(status.time_ms)))
+        };
+        let former = self.entries.get(&id);
+        if former.is_some_and(|former| former.is_removed || !is_restart(former)) {
+            return;
+        }
+        let mut entry = Entry::new(Stage::Fetching(Arc::new(launch), None));
+        if let Some(former) = former {
+            // The plan keeps the image from being deleted.
+            entry.plan.clone_from(&former.plan);
+            entry.shim_end_ms = former.shim_end_ms;
+        }
+        self.entries.insert(id, entry);
     }
 }
 
@@ -146,6 +170,22 @@ impl Shared {
         if table.is_connected && table.missing.is_some() && table.missing != runtime::check_requirements().err() {
             self.report_readiness(&mut table);
         }
+    }
+
+    /// Takes a status from the shim, which may still be that of the run before a restart.
+    fn set_shim_status(&self, table: &mut Table, id: ObjectId, status: Status) {
+        let Some(entry) = table.entries.get_mut(&id) else { return };
+        if status.state.is_terminal() && entry.shim_end_ms.replace(status.time_ms) == Some(status.time_ms) {
+            if matches!(entry.stage, Stage::Sent) {
+                let rejection =
+                    (!entry.must_stop).then(|| "the node's shim has not restarted the container".to_owned());
+                // Withdraws the order to start, if it is still in the mailbox.
+                self.shim.stop(id);
+                self.end(table, id, rejection);
+            }
+            return;
+        }
+        self.set_status(table, id, status);
     }
 
     fn set_status(&self, table: &mut Table, id: ObjectId, status: Status) {
@@ -221,7 +261,7 @@ impl ContainerObserver for Shared {
             if table.entries.entry(id).or_insert_with(new).must_stop {
                 self.shim.stop(id);
             }
-            self.set_status(&mut table, id, status);
+            self.set_shim_status(&mut table, id, status);
         }
         let live = table.entries.iter().filter(|(_, entry)| !matches!(entry.stage, Stage::Ended));
         let live: BTreeSet<ObjectId> = live.map(|(id, _)| *id).collect();
@@ -236,7 +276,7 @@ impl ContainerObserver for Shared {
     }
 
     fn on_status(&self, task: ObjectId, status: Status) {
-        self.set_status(&mut self.table(), task, status);
+        self.set_shim_status(&mut self.table(), task, status);
     }
 
     fn on_unavailable(&self, reason: String, inventory: Option<BTreeSet<ObjectId>>) {

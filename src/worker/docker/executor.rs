@@ -126,7 +126,10 @@ impl Executor for DockerExecutor {
 
     fn start(&self, launch: Launch) {
         if let Some(shared) = self.shared.get() {
-            shared.update(|table| table.insert(Task::new(launch)));
+            shared.update(|table| match table.entries.get_mut(&launch.task.id) {
+                Some(entry) if launch.restart.is_some() => entry.restart(launch),
+                _ => table.insert(Task::new(launch)),
+            });
         }
     }
 

@@ -42,6 +42,7 @@ mod networks;
 mod probe;
 mod pull;
 mod record;
+mod restart;
 mod spec;
 mod start;
 mod table;

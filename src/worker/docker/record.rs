@@ -36,6 +36,9 @@ pub struct Record {
     pub engine: PathBuf,
     /// The container's id; its name while it is being created; empty before.
     pub container: String,
+    /// The container of the task's first run, if the task was restarted in place. It keeps its log and its anonymous volumes.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub first_container: String,
     /// The container is not skep's own, and is never stopped or removed.
     pub is_attachment: bool,
     pub member: Member,

@@ -236,6 +236,7 @@ impl Task {
         let firewalled = container::firewalled_bindings(&launch.task, plan.mode == HOST_NETWORK, &step.shared.node);
         let needs = Needs {
             ports: ports.cloned().collect(),
+            former_ports: launch.former_ports(),
             files: files
                 .map(|file| FileSpec { target: on_node(&file.target, &step.engine), ..FileSpec::of(file) })
                 .collect(),

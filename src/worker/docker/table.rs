@@ -19,7 +19,7 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
 use crate::worker::executor::pool::{Limits, Pool};
-use crate::worker::executor::{NodeInfo, Reporter};
+use crate::worker::executor::{Launch, NodeInfo, Reporter};
 use crate::worker::shim::ShimHandle;
 
 /// What the executor's threads share.
@@ -67,6 +67,8 @@ pub struct Entry {
     /// An event has said that the container was asked to stop.
     pub was_signalled: bool,
     due: Option<Instant>,
+    /// A request to restart the task, until the next step takes it.
+    next_run: Option<Box<Launch>>,
 }
 
 impl Shared {
@@ -162,7 +164,7 @@ impl Shared {
 
     fn run_step(self: &Arc<Self>, mut task: Box<Task>) {
         let id = task.id;
-        let Some((step, is_stale)) = self.begin_step(id) else { return };
+        let Some((step, is_stale)) = self.begin_step(&mut task) else { return };
         task.is_stale |= is_stale;
         let next = task.advance(&step).unwrap_or_else(|error| {
             match error {
@@ -184,12 +186,17 @@ impl Shared {
     }
 
     /// `None` if the executor is detached.
-    fn begin_step(self: &Arc<Self>, id: ObjectId) -> Option<(Step<'_>, bool)> {
+    fn begin_step(self: &Arc<Self>, task: &mut Task) -> Option<(Step<'_>, bool)> {
         let mut table = self.table();
         let engine = table.engine.clone().filter(|_| !table.is_detached)?;
         let (outage, is_hurried) = (table.outage.clone(), table.is_hurried);
-        let entry = table.entries.get_mut(&id)?;
+        let entry = table.entries.get_mut(&task.id)?;
         entry.due = None;
+        if let Some(launch) = entry.next_run.take()
+            && task.plan_restart(launch)
+        {
+            entry.was_signalled = false;
+        }
         Some((
             Step { shared: self, engine, outage, is_hurried, order: entry.order, was_signalled: entry.was_signalled },
             std::mem::take(&mut entry.is_stale),
@@ -207,6 +214,7 @@ impl Table {
             is_stale: false,
             was_signalled: false,
             due: Some(Instant::default()),
+            next_run: None,
         });
     }
 }
@@ -215,6 +223,11 @@ impl Entry {
     /// An order never goes back.
     pub fn command(&mut self, order: Order) {
         self.order = self.order.max(order);
+        self.wake();
+    }
+
+    pub fn restart(&mut self, launch: Launch) {
+        self.next_run = Some(Box::new(launch));
         self.wake();
     }
 

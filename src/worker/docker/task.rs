@@ -41,6 +41,8 @@ pub struct Task {
     lacks_permit: bool,
     /// Until the container is created.
     pub(super) launch: Option<Arc<Launch>>,
+    /// The restart in place that follows the end of this run.
+    pub(super) next_run: Option<Box<Launch>>,
     pub(super) pull: Option<Arc<Pull>>,
     pub(super) reservation: Option<Reservation>,
     /// As last inspected.
@@ -120,6 +122,7 @@ impl Task {
             was_unobserved: true,
             lacks_permit: false,
             launch: None,
+            next_run: None,
             pull: None,
             reservation: None,
             container: Container::default(),
@@ -158,6 +161,7 @@ impl Task {
 
     /// Does what is due. After an error the step is repeated.
     pub fn advance(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {
+        self.restart_if_planned(step)?;
         if self.record.status.state < TaskState::Starting {
             if let Some(next) = self.prepare(step)? {
                 return Ok(next);
@@ -562,6 +566,9 @@ impl Task {
     fn delete(&self, shared: &Shared, engine: &Engine) -> Result<(), EngineError> {
         if !self.record.is_attachment && !self.record.container.is_empty() {
             engine.remove(&self.record.container)?;
+        }
+        if !self.record.first_container.is_empty() {
+            engine.remove(&self.record.first_container)?;
         }
         shared.records.delete(self.id);
         Ok(())

@@ -7,7 +7,7 @@
 //! Not here: when a task starts or stops (`tasks`), and the process that is the parent of tasks (`shim`).
 //!
 //! Invariants: no method but [`Executor::logs`] and [`Executor::detach`] blocks; an executor starts a task at most once,
-//! however often it is asked; it keeps the status and the log of a task that ended until it is told to remove the task.
+//! however often it is asked, and skep's own once more for each `Restart`; it keeps the status and the log of a task that ended until it is told to remove the task.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,13 +15,15 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::sys::time::Instant;
 use crate::base::sys::wake::Wake;
-use crate::base::types::object::{FileTarget, Sensitive, Task, TaskStatus};
+use crate::base::types::object::{FileTarget, PortConfig, Sensitive, Task, TaskState, TaskStatus};
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::status::DetailedStatus;
 use crate::base::types::workload::{LogPage, LogPosition, ProxyCounts, Route};
-use crate::base::types::{NodeId, ObjectId};
+use crate::base::types::{NodeId, ObjectId, Timestamp};
 
 pub(crate) mod access;
 pub(crate) mod choice;
@@ -30,6 +32,7 @@ pub(crate) mod events;
 mod exposure;
 pub(crate) mod health;
 pub(crate) mod ignored;
+pub(crate) mod memos;
 pub(crate) mod permits;
 pub(crate) mod pool;
 pub(crate) mod read_only_socket;
@@ -154,6 +157,31 @@ pub struct Launch {
     pub secrets: Vec<TaskFile>,
     /// Its configs, in the order of the spec. They may contain secrets.
     pub configs: Vec<TaskFile>,
+    /// Set if the task has crashed, and is to run again in place. Only skep's own executors get such a request.
+    pub(crate) restart: Option<Restart>,
+}
+
+/// The request to run an ended task again. It names the end that it follows, so repeating it starts nothing twice.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Restart {
+    /// The timestamp of the task's terminal status.
+    pub ended_at: Timestamp,
+    /// The ports that the task had. It gets them again, because no manager can tell the proxies of others.
+    pub ports: Vec<PortConfig>,
+}
+
+impl Restart {
+    /// Whether the request is for a task with this status.
+    pub fn follows(&self, state: TaskState, timestamp: Timestamp) -> bool {
+        state.is_terminal() && timestamp == self.ended_at
+    }
+}
+
+impl Launch {
+    /// Returns the ports of the task's former run, and none for its first.
+    pub(crate) fn former_ports(&self) -> Vec<PortConfig> {
+        self.restart.as_ref().map(|restart| restart.ports.clone()).unwrap_or_default()
+    }
 }
 
 /// A secret or config of a task.
@@ -173,6 +201,7 @@ pub struct TaskFile {
 pub struct Reporter {
     reports: Arc<Mutex<Reports>>,
     permits: Arc<permits::Permits>,
+    pub(crate) memo: Arc<memos::MemoSlot>,
     wake: Wake,
     /// Passes on nothing but [`Self::port_errors`].
     is_for_ports: bool,
@@ -195,11 +224,13 @@ pub(crate) struct Reports {
     pub engine_labels: Option<BTreeMap<String, String>>,
     pub engine_version: Option<String>,
     pub needs_init_program: bool,
+    /// What the shim has kept for the task manager.
+    pub memo: Option<Sensitive>,
 }
 
 impl Reporter {
     pub(crate) fn new(wake: Wake) -> Self {
-        Self { reports: Arc::default(), permits: Arc::default(), wake, is_for_ports: false }
+        Self { reports: Arc::default(), permits: Arc::default(), memo: Arc::default(), wake, is_for_ports: false }
     }
 
     /// For an executor that serves the published ports on behalf of this one.
@@ -280,6 +311,11 @@ impl Reporter {
 
     pub(crate) fn proxy_counts(&self, counts: ProxyCounts) {
         self.lock().proxy = Some(counts);
+        self.wake.wake();
+    }
+
+    pub(crate) fn recalled(&self, memo: Sensitive) {
+        self.lock().memo = Some(memo);
         self.wake.wake();
     }
 

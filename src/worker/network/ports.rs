@@ -19,9 +19,12 @@ pub struct TaskPorts {
 impl TaskPorts {
     /// Returns `wanted` with the port that the task must listen on as each `published_port`. A target has one port for all
     /// its protocols and modes, because one variable names it.
+    ///
+    /// A task that is restarted in place gets its `former` ports again, unless another task has them.
     pub fn assign(
         &mut self,
         wanted: &[PortConfig],
+        former: &[PortConfig],
         range: &RangeInclusive<u16>,
         now: Instant,
     ) -> Result<Vec<PortConfig>, String> {
@@ -35,6 +38,12 @@ impl TaskPorts {
                 return Err(format!("a process cannot publish target port {} on two host ports", port.target_port));
             }
         }
+        for port in former {
+            let is_drawn = wanted.iter().any(|it| is_same_mapping(it, port));
+            if is_drawn && self.used.get(&port.published_port) != Some(&None) {
+                by_target.entry(port.target_port).or_insert(port.published_port);
+            }
+        }
         let mut assigned: Vec<PortConfig> = Vec::new();
         for port in wanted {
             let published_port = match by_target.get(&port.target_port) {
@@ -43,8 +52,7 @@ impl TaskPorts {
             };
             by_target.insert(port.target_port, published_port);
             let port = PortConfig { published_port, ..port.clone() };
-            let key = |port: &PortConfig| (port.protocol, port.target_port, port.publish_mode);
-            if assigned.iter().all(|other| key(other) != key(&port)) {
+            if !assigned.iter().any(|other| is_same_mapping(other, &port)) {
                 assigned.push(port);
             }
         }
@@ -81,6 +89,10 @@ impl TaskPorts {
     }
 }
 
+fn is_same_mapping(one: &PortConfig, other: &PortConfig) -> bool {
+    (one.protocol, one.target_port, one.publish_mode) == (other.protocol, other.target_port, other.publish_mode)
+}
+
 fn can_bind(port: u16) -> bool {
     let address = (Ipv4Addr::UNSPECIFIED, port);
     TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
@@ -107,7 +119,7 @@ mod tests {
             port(Protocol::Tcp, 80, PublishMode::Host, 8080),
             port(Protocol::Tcp, 81, PublishMode::Host, 0),
         ];
-        let assigned = TaskPorts::default().assign(&wanted, &DEFAULT_TASK_PORTS, Instant::default()).unwrap();
+        let assigned = TaskPorts::default().assign(&wanted, &[], &DEFAULT_TASK_PORTS, Instant::default()).unwrap();
         let numbers: Vec<u16> = assigned.iter().map(|port| port.published_port as u16).collect();
         let [tcp, udp, fixed, free] = numbers[..] else { panic!("{assigned:?}") };
         assert_eq!((udp, fixed), (tcp, 8080));
@@ -115,13 +127,24 @@ mod tests {
     }
 
     #[test]
+    fn a_restarted_task_gets_its_port_again_unless_another_has_it() {
+        let mut ports = TaskPorts::default();
+        let now = Instant::default();
+        let wanted = [port(Protocol::Tcp, 80, PublishMode::Ingress, 80)];
+        let former = ports.assign(&wanted, &[], &DEFAULT_TASK_PORTS, now).unwrap();
+        assert_ne!(ports.assign(&wanted, &former, &DEFAULT_TASK_PORTS, now).unwrap(), former);
+        ports.release(&former, now);
+        assert_eq!(ports.assign(&wanted, &former, &DEFAULT_TASK_PORTS, now).unwrap(), former);
+    }
+
+    #[test]
     fn a_released_port_is_reused_only_when_no_other_is_free() {
         let (mut ports, now, range) = (TaskPorts::default(), Instant::default(), 19_000..=19_007);
         let wanted = [port(Protocol::Tcp, 80, PublishMode::Ingress, 80)];
-        let first = ports.assign(&wanted, &range, now).unwrap();
+        let first = ports.assign(&wanted, &[], &range, now).unwrap();
         ports.release(&first, now);
-        let later: Vec<_> = std::iter::from_fn(|| ports.assign(&wanted, &range, now).ok()).collect();
+        let later: Vec<_> = std::iter::from_fn(|| ports.assign(&wanted, &[], &range, now).ok()).collect();
         assert_eq!(later.iter().position(|assigned| *assigned == first), Some(later.len() - 1));
-        assert_eq!(ports.assign(&wanted, &range, now).unwrap_err(), "no free port in --task-ports 19000-19007");
+        assert_eq!(ports.assign(&wanted, &[], &range, now).unwrap_err(), "no free port in --task-ports 19000-19007");
     }
 }

@@ -46,6 +46,9 @@ pub enum Answer {
 pub struct Needs {
     /// Each gets a port of `--task-ports`.
     pub ports: Vec<PortConfig>,
+    /// The ports that a task had before its restart in place.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_ports: Vec<PortConfig>,
     pub files: Vec<FileSpec>,
     pub api: Option<ApiTarget>,
     /// The ports in host mode that the host's firewall must apply to.

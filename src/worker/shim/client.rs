@@ -30,6 +30,7 @@ use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::monotonic;
 use crate::base::sys::wake::Wake;
 use crate::base::types::ObjectId;
+use crate::base::types::object::Sensitive;
 use crate::base::types::workload::{LogPage, LogPosition, Route};
 use crate::transport::client::connect_unix;
 use crate::worker::executor::access::Helpers;
@@ -109,6 +110,7 @@ impl ShimHandle {
         }
         let layout = Layout::of(&node.data_dir);
         let mailbox = Arc::new(Mailbox { pending: Mutex::default(), wake: Wake::new()? });
+        reporter.memo.subscribe(&mailbox.wake);
         let link = Link {
             containers: self.containers.get().and_then(Weak::upgrade),
             node: node.clone(),
@@ -122,6 +124,7 @@ impl ShimHandle {
                 peers: Peers::Unchanged,
                 route_ports: None,
                 grants_permits: true,
+                memo: None,
             },
             mailbox: mailbox.clone(),
             reporter,
@@ -129,6 +132,7 @@ impl ShimHandle {
             is_shim_absent: false,
             children: Vec::new(),
             prepared: BTreeSet::new(),
+            sent_memo: None,
         };
         let thread = Mutex::new(Some(thread::spawn("shim", move || link.run())?));
         self.attached.get_or_init(|| Attached { layout, mailbox, thread });
@@ -304,6 +308,8 @@ struct Link {
     children: Vec<Child>,
     /// The processes for which the shim has asked for a permit.
     prepared: BTreeSet<ObjectId>,
+    /// The task manager's memo that this connection has carried last.
+    sent_memo: Option<Arc<Sensitive>>,
 }
 
 /// What the task manager was last told.
@@ -404,6 +410,7 @@ impl Link {
         let lost = |error: io::Error| format!("lost the shim: {}; see {}", describe(&error), log.display());
         let mut liveness = Liveness::new(monotonic());
         self.prepared.clear();
+        self.sent_memo = None;
         let (mut is_ready, mut is_stopping) = (false, false);
         loop {
             while let Some(event) = connection.receive().map_err(lost)? {
@@ -447,7 +454,12 @@ impl Link {
 
     fn on_event(&mut self, event: Event) -> Result<(), String> {
         match event {
-            Event::Hello { version: VERSION, unavailable } => return unavailable.map_or(Ok(()), Err),
+            Event::Hello { version: VERSION, unavailable, memo } => {
+                if let Some(memo) = memo {
+                    self.reporter.recalled(memo);
+                }
+                return unavailable.map_or(Ok(()), Err);
+            }
             Event::Hello { version, .. } => {
                 return Err(format!("the shim speaks protocol version {version}, and this daemon version {VERSION}"));
             }
@@ -488,6 +500,11 @@ impl Link {
                 && let Some(routes) = &pending.routes
             {
                 return Some(Request::Publish(routes.clone()));
+            }
+            if let Some(latest) = self.reporter.memo.after(self.sent_memo.as_ref()) {
+                let memo = Some(Sensitive::clone(&latest));
+                self.sent_memo = Some(latest);
+                return Some(Request::Configure(ShimSettings { memo, ..self.settings.clone() }));
             }
             if let Some((number, call)) = pending.calls.next_unsent() {
                 return Some(Request::Call(number, call));

@@ -138,7 +138,7 @@ impl Containers {
         ports: &mut TaskPorts,
     ) -> Result<Reservation, String> {
         let files = (!needs.files.is_empty()).then(directories::choose_on_tmpfs).transpose()?;
-        let ports = ports.assign(&needs.ports, &settings.task_ports, monotonic())?;
+        let ports = ports.assign(&needs.ports, &needs.former_ports, &settings.task_ports, monotonic())?;
         let reservation = Reservation { ports, files, api: needs.api.clone(), firewalled: needs.firewalled.clone() };
         self.reservations.insert(id, reservation.clone());
         // First, so that no secret is ever without a record.

@@ -219,6 +219,11 @@ impl<'a> RecordEnds<'a> {
     }
 }
 
+/// Whether a file of a task's directory is a part of its log.
+pub fn is_log_file(name: &str) -> bool {
+    name.starts_with("log.")
+}
+
 fn starts(dir: &Path) -> io::Result<Vec<u64>> {
     let entries = if_found(fs::read_dir(dir))?.into_iter().flatten().flatten();
     let mut starts: Vec<u64> =

@@ -58,6 +58,7 @@
 //! | `pending` | finds the user and the volumes of a process, off the loop |
 //! | `prepare` | **starts the process of a task** |
 //! | `probe` | one run of a health check |
+//! | `restart` | clears a task's directory for another run |
 //! | `task` | the life of one task |
 //! | `supervisor` | all tasks: timers, exits, leftover processes |
 //! | `api_socket` | the Docker socket that containers mount |
@@ -89,6 +90,7 @@ mod prepare;
 mod probe;
 mod protocol;
 mod record;
+mod restart;
 mod server;
 mod spec;
 mod supervisor;

@@ -44,7 +44,8 @@ pub fn start(
     let spec = &ready.spec;
     record.directories =
         Directories::choose(spec.has_files(), spec.volumes.iter().map(|it| it.source.clone()).collect())?;
-    record.status.ports = ports.assign(&spec.ports, &settings.task_ports, monotonic())?;
+    let former_ports = spec.restart.as_ref().map_or(&[][..], |restart| &restart.ports);
+    record.status.ports = ports.assign(&spec.ports, former_ports, &settings.task_ports, monotonic())?;
     let (cgroup, mut notes) = Cgroup::create(spec.id, &spec.limits);
     spec.warnings.iter().for_each(|warning| notes.warn(warning));
     record.cgroup = cgroup;

@@ -16,6 +16,7 @@ use zeroize::Zeroize as _;
 
 use super::calls::{Answer, Call};
 use super::spec::{ContainerSpec, ProcessSpec};
+use crate::base::types::object::Sensitive;
 use crate::base::types::workload::{ProxyCounts, Route};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::status::Status;
@@ -64,6 +65,9 @@ pub struct ShimSettings {
     /// The daemon understands [`Event::Prepared`].
     #[serde(default)]
     pub grants_permits: bool,
+    /// Replaces what the shim keeps in memory for the next daemon. If it is empty, the shim keeps nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memo: Option<Sensitive>,
 }
 
 /// From the shim to the daemon.
@@ -74,6 +78,9 @@ pub enum Event {
     Hello {
         version: u32,
         unavailable: Option<String>,
+        /// The last [`ShimSettings::memo`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        memo: Option<Sensitive>,
     },
     /// All tasks. Follows `Hello`.
     Tasks(BTreeMap<ObjectId, Status>),
@@ -177,7 +184,6 @@ const MAX_MESSAGE_BYTES: usize = 1 << 30;
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::object::Sensitive;
 
     fn pair() -> (Connection, Connection) {
         let (left, right) = UnixStream::pair().unwrap();

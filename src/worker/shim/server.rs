@@ -27,6 +27,7 @@ use super::record::StopCause;
 use super::supervisor::Supervisor;
 use crate::base::sys::limits::{allow_open_files, forbid_core_dumps};
 use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::object::Sensitive;
 use crate::base::types::workload::ProxyCounts;
 use crate::worker::https::Https;
 use crate::worker::linux::budget::{Budget, Claim, Pool};
@@ -136,6 +137,8 @@ struct Server {
     networks: Networks,
     https: Https,
     peers: Report,
+    /// What a daemon has left for the next one. It may hold secrets.
+    memo: Option<Sensitive>,
     /// The path that this shim was started from.
     program: PathBuf,
     stays: bool,
@@ -193,6 +196,7 @@ impl Server {
             containers,
             guards: BTreeMap::new(),
             peers: Report::new(layout.unreachable()),
+            memo: None,
             descriptors,
             supervisor,
             layout,
@@ -390,7 +394,8 @@ impl Server {
             Ok(connection) => connection,
             Err(error) => return warn!("cannot take the daemon's connection: {error}"),
         };
-        connection.queue(&Event::Hello { version: VERSION, unavailable: user::check_privileges().err() });
+        let unavailable = user::check_privileges().err();
+        connection.queue(&Event::Hello { version: VERSION, unavailable, memo: self.memo.clone() });
         self.supervisor.forget_pending();
         connection.queue(&Event::Tasks(self.supervisor.take_all()));
         if self.is_stopping {
@@ -429,9 +434,23 @@ impl Server {
             }
         }
         let Some(Daemon { connection, port_errors, held_answers, .. }) = &mut self.daemon else { return Ok(()) };
-        let is_due =
-            |(since, _): &mut (Instant, Event)| self.firewall.is_current() || now.since(*since) > FIREWALL_PATIENCE;
-        held_answers.extract_if(.., is_due).for_each(|(_, answer)| connection.queue(&answer));
+        let is_due = |(since, answer): &mut (Instant, Event)| {
+            let patience = if has_firewalled_ports(answer) { HOST_PORTS_PATIENCE } else { FIREWALL_PATIENCE };
+            self.firewall.is_current() || now.since(*since) > patience
+        };
+        for (_, mut answer) in held_answers.extract_if(.., is_due) {
+            // The container would be open to everybody, while the deploy says that its port is closed.
+            if has_firewalled_ports(&answer)
+                && let Some(error) = self.firewall.host_ports_error()
+                && let Event::Answer(_, result) = &mut answer
+            {
+                *result = Err(format!(
+                    "cannot put its ports behind the node's firewall: {error}; that needs nftables, and the service label \
+                     skep.firewall=none leaves them open"
+                ));
+            }
+            connection.queue(&answer);
+        }
         let sent = connection.flush().and_then(|()| {
             if connection.is_flushed() {
                 for (id, status) in self.supervisor.take_changed() {
@@ -453,7 +472,10 @@ impl Server {
     fn on_request(&mut self, request: Request) -> io::Result<()> {
         let Some(daemon) = &mut self.daemon else { return Ok(()) };
         match (request, &daemon.settings) {
-            (Request::Configure(settings), _) => {
+            (Request::Configure(mut settings), _) => {
+                if let Some(memo) = settings.memo.take() {
+                    self.memo = Some(memo).filter(|memo| !memo.0.is_empty());
+                }
                 self.proxy.set_node(settings.node);
                 self.proxy.configure(settings.listen_ip, &settings.exposure);
                 self.firewall.configure(settings.node, &settings.exposure, &settings.peers);
@@ -499,6 +521,7 @@ impl Server {
                 }
             }
             (Request::Clear, _) => {
+                self.memo = None;
                 self.containers.retain(&BTreeSet::new(), self.supervisor.ports());
                 self.proxy.clear();
                 self.supervisor.remove_all();
@@ -509,6 +532,10 @@ impl Server {
         }
         Ok(())
     }
+}
+
+fn has_firewalled_ports(answer: &Event) -> bool {
+    matches!(answer, Event::Answer(_, Ok(Answer::Reserved(reservation))) if !reservation.firewalled.is_empty())
 }
 
 /// The log is this process's standard error, so it is copied and truncated. A failure has no other place to be logged.
@@ -534,6 +561,8 @@ const TICK: Duration = Duration::from_secs(1);
 const HANG: Duration = Duration::from_millis(2500);
 /// An `nft` that hangs holds up no container for longer.
 const FIREWALL_PATIENCE: Duration = Duration::from_secs(2);
+/// It is less than the daemon waits for an answer.
+const HOST_PORTS_PATIENCE: Duration = Duration::from_secs(10);
 const MAX_LOG_BYTES: u64 = 1 << 20;
 /// Enough for the largest [`Budget`].
 const OPEN_FILES: u64 = 1 << 18;

@@ -14,7 +14,7 @@ use crate::worker::executor::health::HealthCheck;
 use crate::worker::executor::spec::{DEFAULT_PATH, FileSpec, Limits, resource_variables};
 use crate::worker::executor::stop::DEFAULT_STOP_GRACE_MS;
 use crate::worker::executor::stores::{check_other_store, docker_roots, podman_root};
-use crate::worker::executor::{Launch, NodeInfo, TaskFile};
+use crate::worker::executor::{Launch, NodeInfo, Restart, TaskFile};
 use crate::worker::linux::procfs::TASK_ID_VARIABLE;
 use crate::worker::oci::bundle::{Plan, helper_command};
 use crate::worker::oci::volumes::Volumes;
@@ -56,6 +56,8 @@ pub struct ProcessSpec {
     /// For its notes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart: Option<Restart>,
 }
 
 /// A built-in container. Its ports and files are reserved, and its network namespace exists.
@@ -81,6 +83,9 @@ pub struct ContainerSpec {
     pub notes: Option<Notes>,
     /// The notes as parts of a message, which is how 0.3.0 sends and reads them.
     pub warnings: Vec<String>,
+    /// The task has ended, and is to run again. The daemon sends no request for a container twice.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restart: bool,
 }
 
 impl ProcessSpec {
@@ -130,6 +135,7 @@ impl ProcessSpec {
             configs: files(&launch.configs),
             volumes: container.mounts.clone(),
             warnings,
+            restart: launch.restart.clone(),
         })
     }
 

@@ -12,10 +12,11 @@ use super::layout::Layout;
 use super::pending::Pending;
 use super::protocol::ShimSettings;
 use super::record::{Exit, Origin, StopCause};
+use super::restart;
 use super::spec::{ContainerSpec, ProcessSpec};
 use super::task::{Context, Task};
 use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::ObjectId;
+use crate::base::types::{ObjectId, Timestamp};
 use crate::worker::executor::status::Status;
 use crate::worker::https::child;
 use crate::worker::linux::budget::Pool;
@@ -105,7 +106,11 @@ impl Supervisor {
     }
 
     pub fn start(&mut self, spec: ProcessSpec, settings: &ShimSettings) {
-        if self.tasks.contains_key(&spec.id) {
+        let is_restart = |entry: &Entry| {
+            let status = &entry.task.record.status;
+            spec.restart.as_ref().is_some_and(|restart| restart.follows(status.state, Timestamp(status.time_ms)))
+        };
+        if self.tasks.get(&spec.id).is_some_and(|entry| !is_restart(entry)) {
             // The daemon may repeat a request, and waits for an answer.
             self.changed.insert(spec.id);
         } else {
@@ -117,6 +122,8 @@ impl Supervisor {
     /// Starts one of the processes that no longer wait.
     pub fn start_ready(&mut self, settings: &ShimSettings) {
         if let Some((id, outcome)) = self.pending.take_outcome() {
+            // A task that is known and pending is one that restarts.
+            self.forget_ended(id);
             self.insert(id, |token, context| Task::start(id, outcome, token, settings, context));
         }
     }
@@ -131,12 +138,17 @@ impl Supervisor {
     }
 
     pub fn start_container(&mut self, spec: &ContainerSpec) {
+        if spec.is_restart {
+            self.forget_ended(spec.plan.task);
+        }
         self.changed.insert(spec.plan.task);
         self.insert(spec.plan.task, |token, context| Task::start_container(spec, token, context));
     }
 
     pub fn stop(&mut self, id: ObjectId, cause: StopCause) {
         self.pending.forget(id);
+        // If the stop has withdrawn a restart, the daemon waits for a status.
+        self.changed.insert(id);
         self.insert(id, |token, context| Task::never_started(id, &cause, token, context));
         self.update(id, |task, now, context| task.stop(cause, now, context));
     }
@@ -276,6 +288,15 @@ impl Supervisor {
 
     pub fn kept_descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.tasks.values().flat_map(|entry| entry.task.kept_descriptors())
+    }
+
+    /// Makes room for another run of a task that has ended.
+    fn forget_ended(&mut self, id: ObjectId) {
+        if let Some(entry) = self.tasks.get(&id).filter(|entry| entry.task.has_ended()) {
+            self.tokens.remove(&entry.task.token);
+            self.tasks.remove(&id);
+            restart::clear_run(&self.context.layout.task(id));
+        }
     }
 
     /// Adds a task unless it is known.

@@ -45,7 +45,7 @@ pub(super) fn prepare(mut task: Task, node: &NodeFields, files: &BTreeMap<Object
             secrets = join_archives(secrets);
         }
     }
-    Ok(Launch { task, secrets, configs })
+    Ok(Launch { task, secrets, configs, restart: None })
 }
 
 /// Replaces the parts of each archive by one file. The shim refuses an archive that lacks a part.

@@ -17,6 +17,7 @@ use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
 use crate::base::template::NodeFields;
 use crate::base::types::object::{RestartCondition, Task, TaskState, TaskStatus};
+use crate::base::types::session::LEASE;
 use crate::base::types::workload::details::{TaskCause, TaskDetails, Why};
 use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::network::{Overlay, overlays_of};
@@ -28,6 +29,12 @@ use crate::base::types::workload::{PROCESS_EXECUTOR, Route};
 use crate::base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
 use crate::worker::executor::{Launch, Reports, RoutePorts};
 use crate::worker::network::state::TunnelState;
+
+mod memo;
+mod restarts;
+
+use memo::Memo;
+use restarts::{Outage, Restarts};
 
 /// Executors are named by their place in the list that the machine was made with.
 #[derive(Debug)]
@@ -48,9 +55,11 @@ pub struct Machine {
     https: HttpsView,
     /// Tasks that cannot start before their networks list them.
     awaiting_overlays: BTreeSet<ObjectId>,
-    /// Tasks that can start once the assignments are confirmed.
+    /// Tasks that can start once the assignments are confirmed, and those whose end waits for the answer of a leader.
     awaiting_lease: BTreeSet<ObjectId>,
     lease: Lease,
+    outage: Outage,
+    memo: Memo,
     announced_changed: bool,
     /// The records of a new stream, until it says that they are complete.
     incoming: Option<Vec<Assignment>>,
@@ -108,6 +117,8 @@ struct ExecutorState {
     readiness: Option<Result<(), String>>,
     /// The tasks that it may have besides those that it is the holder of. `None` if it may have any.
     inventory: Option<BTreeSet<ObjectId>>,
+    /// It understands a request to restart a task in place.
+    can_restart: bool,
 }
 
 impl ExecutorState {
@@ -142,6 +153,7 @@ struct Entry {
     next: Option<(PullKey, Box<Task>)>,
     /// The state of that pull for the status, and when either has last changed.
     note: Option<(Revision, PullState, Timestamp)>,
+    restarts: Option<Box<Restarts>>,
 }
 
 impl Entry {
@@ -176,6 +188,7 @@ impl Entry {
             (status.message, status.timestamp) = (sentences::with_pull(&status.message, *version, state), *timestamp);
             details.pull = Some((*version, state.clone()));
         }
+        details.restarts = self.restart_count();
         Some(DetailedStatus { status, details }.bounded())
     }
 }
@@ -186,7 +199,7 @@ impl Machine {
             node,
             executors: executors
                 .into_iter()
-                .map(|name| ExecutorState { name, readiness: None, inventory: None })
+                .map(|name| ExecutorState { name, readiness: None, inventory: None, can_restart: false })
                 .collect(),
             tasks: BTreeMap::new(),
             files: BTreeMap::new(),
@@ -203,6 +216,8 @@ impl Machine {
             awaiting_overlays: BTreeSet::new(),
             awaiting_lease: BTreeSet::new(),
             lease: Lease::default(),
+            outage: Outage::default(),
+            memo: Memo::default(),
             announced_changed: false,
             incoming: None,
             synced: None,
@@ -236,6 +251,11 @@ impl Machine {
     }
 
     pub fn assignment(&mut self, record: Assignment) -> Result<(), OutdatedSet> {
+        if let Assignment::Task(task) = &record
+            && task.desired_state >= TaskState::Shutdown
+        {
+            self.withdraw_grant(task.id);
+        }
         match (record, &mut self.incoming) {
             (Assignment::Synced { lineage, revision }, _) => return self.replace_set(lineage, revision),
             (record, Some(incoming)) => incoming.push(record),
@@ -259,7 +279,8 @@ impl Machine {
             }
             self.executors[executor].inventory = Some(inventory);
         }
-        if reports.readiness == Some(Ok(())) {
+        let is_listing = reports.readiness == Some(Ok(()));
+        if is_listing {
             // Requests may have been lost: it holds what it names, and nothing else.
             for entry in self.tasks.values_mut().filter(|entry| entry.holder == Some(executor)) {
                 (entry.holder, entry.is_told_to_stop) = (None, false);
@@ -269,7 +290,7 @@ impl Machine {
         }
         for (id, status) in reports.statuses {
             self.tasks.entry(id).or_default().holder = Some(executor);
-            self.observe(id, status);
+            self.observe_run(id, status, is_listing);
         }
         for id in reports.prepared {
             self.tasks.entry(id).and_modify(|entry| entry.is_prepared = true);
@@ -286,6 +307,7 @@ impl Machine {
     pub fn shut_down(&mut self, now: Instant, is_announced: bool, spared: BTreeSet<ObjectId>) {
         self.spared = spared;
         self.shutdown.begin(now);
+        self.release_ends();
         if is_announced {
             self.shutdown.announced();
         }
@@ -300,6 +322,7 @@ impl Machine {
         let mut effects = self.advance_shutdown(now);
         self.dirty.extend(self.followers.take_due(now));
         if self.synced.is_none() {
+            self.follow_memo(now, now_ms, &mut effects);
             return effects;
         }
         let encryption = self.tunnel.encryption();
@@ -333,8 +356,10 @@ impl Machine {
         if may_start {
             self.dirty.append(&mut self.awaiting_lease);
         }
+        self.mark_due_restarts(now);
         while let Some(id) = self.dirty.pop_first() {
             self.awaiting_lease.remove(&id);
+            effects.extend(self.follow_restart(id, now, now_ms));
             effects.extend(self.reconcile(id, now, now_ms, may_start));
             self.update_report(id);
         }
@@ -354,6 +379,9 @@ impl Machine {
     /// The leader has answered [`LeaseRequest::Grant`].
     pub fn lease_answered(&mut self, request: u64, is_granted: bool) {
         self.lease.answered(request, is_granted);
+        if is_granted {
+            self.leader_answered();
+        }
     }
 
     /// The statuses to send now, as many as fit into one call.
@@ -449,6 +477,8 @@ impl Machine {
         }
         self.synced = Some((lineage, revision));
         self.lease.synced();
+        // A manager opens a stream after a linearizable read.
+        self.leader_answered();
         self.records.reset();
         self.files.clear();
         self.routes.clear();
@@ -462,6 +492,7 @@ impl Machine {
         self.unconfirmed.clear();
         for (id, entry) in &mut self.tasks {
             (entry.assigned, entry.report_at, entry.next) = (None, None, None);
+            entry.set_grant(None);
             self.dirty.insert(*id);
         }
         self.incoming.take().into_iter().flatten().for_each(|record| self.apply(record));
@@ -538,7 +569,14 @@ impl Machine {
             }
             Assignment::HttpRoutesAsOf(revision) => self.https.set_revision(revision),
             Assignment::Record(record) => self.records.apply(record),
-            Assignment::Confirmed { request } => self.lease.confirmed(request),
+            Assignment::Confirmed { request } => {
+                self.lease.confirmed(request);
+                self.leader_answered();
+            }
+            Assignment::Restartable { task, grant } => {
+                self.dirty.insert(task);
+                self.tasks.entry(task).and_modify(|entry| entry.set_grant(grant));
+            }
             Assignment::Synced { .. }
             | Assignment::HeartbeatPeriod { .. }
             | Assignment::ReadLogs { .. }
@@ -578,6 +616,9 @@ impl Machine {
             if entry.is_prepared && !must_stop && self.shutdown == Shutdown::NotBegun {
                 if must_announce {
                     self.announce(id, now_ms);
+                } else if entry.was_restarted() {
+                    entry.is_prepared = false;
+                    return Some(Effect::Permit(holder, id, now + LEASE));
                 } else if may_start {
                     entry.is_prepared = false;
                     return Some(Effect::Permit(holder, id, self.lease.end()));
@@ -677,7 +718,8 @@ impl Machine {
             !stored.state.is_terminal()
                 && (stored.state < own.state || stored.state == own.state && stored.timestamp != entry.reported_at(own))
         });
-        self.schedule_report(id, is_unconfirmed.then_some(entry.report_at.unwrap_or_default()));
+        let is_due = is_unconfirmed && !entry.withholds_end();
+        self.schedule_report(id, is_due.then_some(entry.report_at.unwrap_or_default()));
     }
 
     fn schedule_report(&mut self, id: ObjectId, at: Option<Instant>) {

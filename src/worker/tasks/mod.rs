@@ -12,14 +12,17 @@
 //!   down; see `lease`. A container needs the same again when it is prepared, and so does a process that has waited.
 //! - A job's task with the restart condition `none` starts only once the store shows it as ready. Its executor's record may not
 //!   outlive a loss of power, so after a boot such a task counts as started; see `announced`.
+//! - Without a leader, a task that crashes is restarted in place, unless its end has been sent; see `machine::restarts`.
 //! - A status is repeated until the assignments show it.
 //! - An ended task that the swarm has removed keeps its log until its followers have read it; see `followers`.
-//! - Secrets are in memory only, and only until their tasks have started. The `records` for this node are in memory only too.
+//! - Secrets are in memory only, and only while their tasks may be started or restarted. The `records` for this node are in
+//!   memory only too.
 //!
 //! Not here: how a task runs (`executor`, `shim`), and the node's identity and session (`agent`).
 
 mod admission;
 mod announced;
+mod attempts;
 mod devices;
 mod doctor;
 mod entry;

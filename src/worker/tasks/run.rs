@@ -39,7 +39,9 @@ use crate::transport::client::{AssignmentStream, Client, ClientError};
 use crate::worker::executor::access::Helpers;
 use crate::worker::executor::permits::uptime;
 use crate::worker::executor::{Detach, Executor, NodeInfo, Reporter};
+use crate::worker::linux::freezer::Freezer;
 use crate::worker::oci::runtime;
+use crate::worker::shim::layout::Layout;
 
 /// The way to the manager that serves this node now.
 pub trait Connector: Send {
@@ -116,11 +118,15 @@ impl TaskManager {
         let (log_reads, log_answers) = spawn_log_reader(shared.wake.clone(), metrics)?;
         let streams = Streams::new(streams, node, shared.wake.clone(), metrics);
         let announced = Announced::of(&node.data_dir);
+        // Only skep's own executors have helpers.
+        let can_restart = executors.iter().map(|executor| executor.helpers().is_some());
+        let machine = Machine::new(fields, names).with_announced(announced.load()).with_restarts(can_restart);
         let runner = Runner {
             streams,
             pulls: Pulls::default(),
             admission: Admission::new(node),
-            machine: Machine::new(fields, names).with_announced(announced.load()),
+            machine,
+            freezer: Layout::of(&node.data_dir).freezer(),
             announced,
             executors: executors.into_iter().map(attach).collect(),
             connector,
@@ -221,6 +227,7 @@ impl Shared {
 
 struct Runner {
     machine: Machine,
+    freezer: Freezer,
     announced: Announced,
     streams: Streams,
     pulls: Pulls,
@@ -277,15 +284,22 @@ impl Runner {
             if let Some(certificates) = self.machine.records.take_changed() {
                 lock(&self.shared.entry).set_certificates(certificates);
             }
+            self.machine.note_paused(|task| self.freezer.is_paused(task));
             self.machine.decide(uptime(), wall_ms()).into_iter().for_each(|effect| self.carry_out(effect));
             self.machine.take_announced().into_iter().for_each(|tasks| self.announced.save(&tasks));
             if let Err(status) = received.and_then(|()| self.send()) {
                 self.disconnect(&status);
             }
             self.connect_if_due();
+            if let Some(memo) = self.machine.take_memo().map(Arc::new) {
+                for (_, reporter) in &self.executors {
+                    reporter.memo.set(&memo);
+                }
+            }
             self.meters.count_tasks(monotonic(), self.machine.states());
             let deadline = self.meters.deadline().into_iter().fold(self.next_deadline(), Instant::min);
             let timeout = self.machine_timeout().into_iter().fold(deadline.since(monotonic()), Duration::min);
+            let timeout = self.machine.next_restart().map_or(timeout, |at| timeout.min(at.since(uptime())));
             is_readable =
                 self.shared.wake.wait(self.link.as_ref().map(|link| (link.stream.socket(), PollFlags::IN)), timeout);
         }
@@ -357,11 +371,25 @@ impl Runner {
                 }
             }
             reports.proxy.take().into_iter().for_each(|counts| self.meters.set_proxy(counts));
+            if let Some(memo) = reports.memo.take() {
+                self.machine.recall(&memo);
+            }
             let names_all = reports.readiness == Some(Ok(()));
+            let reported: Vec<ObjectId> = reports.statuses.keys().copied().collect();
             self.machine.reports(index, reports);
+            for id in reported {
+                self.show_restart(id);
+            }
             if names_all {
                 self.shared.lock().statuses.retain(|id, _| self.machine.holder(*id).is_some());
             }
+        }
+    }
+
+    /// Replaces what an executor has said of a new run, whose early states no copy of the store would take.
+    fn show_restart(&self, task: ObjectId) {
+        if let Some(status) = self.machine.status_after_restart(task) {
+            self.shared.lock().statuses.insert(task, status);
         }
     }
 
@@ -369,6 +397,10 @@ impl Runner {
         match effect {
             Effect::Start(executor, launch) => {
                 self.meters.starts.add(1);
+                if launch.restart.is_some() {
+                    warn!("restarting task {} in place: it has ended, and no leader answers", launch.task.full_name());
+                    self.show_restart(launch.task.id);
+                }
                 self.executors[executor].0.start(*launch);
             }
             Effect::Permit(executor, task, until) => self.executors[executor].1.permit(task, until),
@@ -501,6 +533,7 @@ impl Runner {
             return;
         }
         let Some(target) = self.connector.target() else {
+            self.machine.disconnected(uptime());
             self.connect_at = monotonic() + FIRST_PAUSE;
             return;
         };
@@ -523,6 +556,7 @@ impl Runner {
     fn disconnect(&mut self, why: &Status) {
         debug!("no stream of assignments: {why}");
         self.link = None;
+        self.machine.disconnected(uptime());
         self.pause = (2 * self.pause).max(FIRST_PAUSE).min(self.period / 2);
         self.connect_at = monotonic() + self.pause.mul_f64(0.5 + OsEntropy.next_u64() as f64 / u64::MAX as f64 / 2.0);
     }

@@ -19,6 +19,9 @@ pub struct TaskDetails {
     /// Counts the processes that the kernel has killed for memory while the task lived on.
     #[serde(skip_serializing_if = "is_zero")]
     pub memory_kills: u64,
+    /// Counts how often the node has restarted the task in place, while it had no leader.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub restarts: u64,
 }
 
 /// Why a task is in its state. The names of the variants are stored.
@@ -50,6 +53,8 @@ pub enum TaskCause {
     Unobserved,
     /// It attaches a standalone container, which is stopped.
     ContainerStopped,
+    /// It has crashed, and its node is restarting it in place. It counts as running, and does not serve yet.
+    Restarting,
     /// A cause that only a newer release knows.
     #[serde(other)]
     Unknown,

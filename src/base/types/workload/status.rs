@@ -295,8 +295,12 @@ mod tests {
     fn the_texts_of_details_are_short_and_printable() {
         let text = "\x1b[2Jx".repeat(1000);
         let notes = Notes { digests: vec![text.clone(); 200], warnings: text.clone(), ..notes() };
-        let details =
-            TaskDetails { cause: None, notes, pull: Some((Revision(3), PullState::Failed(text))), memory_kills: 0 };
+        let details = TaskDetails {
+            cause: None,
+            notes,
+            pull: Some((Revision(3), PullState::Failed(text))),
+            ..TaskDetails::default()
+        };
         let task = stored(&Task::default(), DetailedStatus { status: status(TaskState::Running, "up", ""), details });
         let json = &task.annotations.labels[LABEL];
         assert!(json.len() < 2000 && !json.contains("u001b"), "{json}");

@@ -382,7 +382,7 @@ pub(crate) enum Assignment {
     TaskRemoved(ObjectId),
     /// A secret or config. It precedes the first task that needs it.
     File(AssignedFile),
-    /// No task that has yet to start needs this secret or config.
+    /// No task that has yet to start, or may be restarted, needs this secret or config.
     FileReleased(ObjectId),
     /// The records so far name all tasks and routes of the node at this revision. Sent once in a stream.
     Synced {
@@ -464,6 +464,12 @@ pub(crate) enum Assignment {
     RoutePorts {
         node: NodeId,
         ports: BTreeSet<u16>,
+    },
+    /// Allows the node to restart a task while it has no leader, or with `None` no longer. It follows the task and its files.
+    /// Sent only to nodes of feature level 6.
+    Restartable {
+        task: ObjectId,
+        grant: Option<super::restart::Grant>,
     },
 }
 

@@ -125,6 +125,7 @@ fn of_tasks(state: &State, now_ms: u64, service: &Service) -> Vec<Cause> {
             _ if node.is_some_and(|node| node.status.state == NodeState::Down) => Cause::NodeDown,
             _ if task.status.state.is_terminal() => restarted(task),
             _ if task.cause() == Some(TaskCause::Unhealthy) => Cause::Unhealthy,
+            _ if task.cause() == Some(TaskCause::Restarting) => restarted(task),
             _ if task.status.state == TaskState::Running || !task.is_wanted() => Cause::Leaving,
             _ if task.desired_state == TaskState::Ready && Record::of(task).restarts.count > 0 => restarted(task),
             _ => Cause::InState(task.status.state),

@@ -180,7 +180,7 @@ pub(crate) fn running(state: &State, task: &Task) -> Option<RunningTask> {
         node_id: node.id,
         node: node.description.hostname.clone(),
         memory_limit_bytes: limit.filter(|bytes| *bytes > 0 && !task.details().notes.is_memory_unlimited),
-        restarts: Record::of(task).restarts.count,
+        restarts: Record::of(task).restarts.count + task.details().restarts,
     })
 }
 

@@ -46,6 +46,9 @@ impl Tasks {
             report.record(Level::Warning, of_task(Kind::Task, state, new, line.clone()));
             report.log(log::Level::Warn, line);
         }
+        if let Some(old) = old {
+            note_outage(state, old, new, report);
+        }
         if new.was_out_of_memory() && !old.is_some_and(|old| old.was_out_of_memory()) {
             if self.kills.named.len() < NAMED_KILLS && self.kills.named.insert(new.service_id) {
                 report.log(log::Level::Warn, format!("{} was {}", describe(state, new), new.status.error));
@@ -97,6 +100,27 @@ impl Tasks {
             self.kills.until_ms.get_or_insert(now_ms + KILL_INTERVAL_MS);
         }
     }
+}
+
+/// Records what became of a task while its node had no leader.
+fn note_outage(state: &State, old: &Task, new: &Task, report: &mut Report) {
+    // A task without labels has no stored details.
+    if new.annotations.labels.is_empty() {
+        return;
+    }
+    if !old.is_wanted() && new.is_wanted() {
+        let line = format!("{} was taken back, because its node has returned", describe(state, new));
+        report.record(Level::Info, Event { outcome: "taken back".to_owned(), ..of_task(Kind::Task, state, new, line) });
+    }
+    let times = match new.details().restarts.saturating_sub(old.details().restarts) {
+        0 => return,
+        1 => "once".to_owned(),
+        count => format!("{count} times"),
+    };
+    let line = format!("{} was restarted in place {times} while its node had no leader", describe(state, new));
+    let event = Event { outcome: "restarted in place".to_owned(), ..of_task(Kind::Task, state, new, line.clone()) };
+    report.record(Level::Warning, event);
+    report.log(log::Level::Warn, line);
 }
 
 impl Failure {

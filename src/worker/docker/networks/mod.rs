@@ -108,6 +108,11 @@ impl Networks {
         self.shared.set(overlays);
     }
 
+    /// Before a restart in place, for which a new daemon may have heard from no manager.
+    pub fn resume(&self) {
+        self.shared.resume();
+    }
+
     /// Whenever the engine has been connected, before tasks advance: all tasks that have not been released.
     pub fn adopt(&self, engine: &Engine, members: &[Member]) -> Result<(), EngineError> {
         if engine.is_podman { Ok(()) } else { self.shared.adopt(engine, members) }

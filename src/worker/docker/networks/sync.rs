@@ -94,6 +94,14 @@ impl Shared {
         self.update(|state| state.overlays = Some(own));
     }
 
+    /// Goes on with the overlays that the shim has, unless the managers have sent any.
+    pub fn resume(&self) {
+        if lock(&self.state).overlays.is_none() {
+            let saved = self.client.saved_state();
+            self.update(|state| _ = state.overlays.get_or_insert(saved.overlays));
+        }
+    }
+
     pub fn adopt(self: &Arc<Self>, engine: &Engine, members: &[Member]) -> Result<(), EngineError> {
         self.settings.expire();
         let _turn = lock(&self.engine_turn);

@@ -154,7 +154,7 @@ fn launch(number: u128, spec: ContainerSpec) -> Launch {
     let mut task = Task { id: ObjectId(number), slot: 1, ..Task::default() };
     task.service_annotations.name = "app".to_owned();
     task.spec.runtime = Runtime::Container(Box::new(ContainerSpec { image: "box".to_owned(), ..spec }));
-    Launch { task, secrets: Vec::new(), configs: Vec::new() }
+    Launch { task, secrets: Vec::new(), configs: Vec::new(), restart: None }
 }
 
 fn name(number: u128) -> String {

@@ -1,7 +1,7 @@
 use super::*;
 use crate::base::types::object::Task;
-use crate::base::types::session::LEASE;
 use crate::base::types::workload::LogPosition;
+use crate::base::types::workload::restart::{Grant, Terms};
 
 const TASK: ObjectId = ObjectId(1);
 
@@ -256,4 +256,76 @@ fn a_job_that_awaited_its_permit_outlives_its_daemon_but_not_a_boot() {
     assert_eq!(reported(&mut first), Some(TaskState::Ready));
     start(daemon(TaskState::Ready, first.take_announced().unwrap_or_default()));
     assert_eq!(reported(&mut daemon(TaskState::Ready, Vec::new())), Some(TaskState::Failed));
+}
+
+/// Returns a machine without a leader that has just asked for the restart of a task, which crashed at the time 1000.
+fn restarting() -> Machine {
+    let mut machine = ready_machine().with_restarts([true]);
+    let terms = Terms { policy: Default::default(), used_attempts: 0, restarts: 0 };
+    let grant = Some(Grant { task: None, terms });
+    assert_eq!(machine.assignment(Assignment::Restartable { task: TASK, grant }), Ok(()));
+    report(&mut machine, TaskState::Running, 0, false);
+    assert_eq!(reported(&mut machine), Some(TaskState::Running));
+    report(&mut machine, TaskState::Failed, 1000, false);
+    assert!(!starts(&mut machine, 1000));
+    assert!(!starts(&mut machine, 10_999));
+    assert_eq!(machine.take_report(at(10_999)), None);
+    assert!(starts(&mut machine, 11_000));
+    machine
+}
+
+fn report(machine: &mut Machine, state: TaskState, ms: u64, is_listing: bool) {
+    let statuses = [(TASK, TaskStatus { state, timestamp: Timestamp(ms), ..TaskStatus::default() }.into())].into();
+    machine.reports(0, Reports { statuses, readiness: is_listing.then_some(Ok(())), ..Reports::default() });
+}
+
+fn state_sent_at(machine: &mut Machine, ms: u64) -> Option<TaskState> {
+    machine.take_report(at(ms)).map(|batch| batch.0[0].1.state)
+}
+
+#[test]
+fn a_restart_that_may_be_lost_is_repeated_and_the_former_end_is_not_sent() {
+    let mut machine = restarting();
+    report(&mut machine, TaskState::Failed, 1000, true);
+    assert!(starts(&mut machine, 11_001));
+    assert!(!starts(&mut machine, 11_002));
+    assert_eq!(state_sent_at(&mut machine, 11_002), Some(TaskState::Running));
+}
+
+#[test]
+fn a_task_that_is_stopped_during_its_restart_ends_only_when_its_executor_says_so() {
+    let mut machine = restarting();
+    report(&mut machine, TaskState::Failed, 1000, true);
+    assign(&mut machine, TaskState::Shutdown);
+    let effects = machine.decide(at(11_001), 1);
+    assert!(effects.iter().any(|effect| matches!(effect, Effect::Stop(0, TASK))));
+    assert!(!effects.iter().any(|effect| matches!(effect, Effect::Start(..))));
+    assert_eq!(state_sent_at(&mut machine, 11_001), Some(TaskState::Running));
+    report(&mut machine, TaskState::Failed, 1000, false);
+    assert!(!starts(&mut machine, 60_000));
+    assert_eq!(state_sent_at(&mut machine, 60_000), Some(TaskState::Failed));
+}
+
+#[test]
+fn a_restart_that_is_rejected_is_tried_again_and_counts_as_a_failure() {
+    let mut machine = restarting();
+    report(&mut machine, TaskState::Rejected, 11_001, false);
+    assert!(!starts(&mut machine, 11_001));
+    assert!(starts(&mut machine, 21_001));
+    report(&mut machine, TaskState::Rejected, 21_002, false);
+    let request = ask(&mut machine, 21_002);
+    machine.lease_answered(request, true);
+    assert!(!starts(&mut machine, 60_000));
+    assert_eq!(state_sent_at(&mut machine, 60_000), Some(TaskState::Failed));
+}
+
+#[test]
+fn a_task_that_a_backup_has_paused_is_restarted_after_the_backup() {
+    let mut machine = restarting();
+    report(&mut machine, TaskState::Failed, 12_000, false);
+    assert!(!starts(&mut machine, 12_000));
+    machine.note_paused(|_| true);
+    assert!(!starts(&mut machine, 30_000));
+    machine.note_paused(|_| false);
+    assert!(starts(&mut machine, 31_000));
 }

@@ -86,7 +86,7 @@ pub fn read(status: &TaskStatus) -> TaskDetails {
     if (status.state, step) != (TaskState::Running, STARTED) {
         notes.warnings.clear();
     }
-    TaskDetails { cause, notes, pull: read_pull(pull), memory_kills: 0 }
+    TaskDetails { cause, notes, pull: read_pull(pull), ..TaskDetails::default() }
 }
 
 /// Allocates nothing.
@@ -194,7 +194,12 @@ mod tests {
             let found = check(TaskState::Running, &with_pull(&message, Revision(7), &state));
             assert_eq!(
                 found,
-                TaskDetails { cause: None, notes: notes.clone(), pull: Some((Revision(7), state)), memory_kills: 0 }
+                TaskDetails {
+                    cause: None,
+                    notes: notes.clone(),
+                    pull: Some((Revision(7), state)),
+                    ..TaskDetails::default()
+                }
             );
         }
     }

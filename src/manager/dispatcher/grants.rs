@@ -1,0 +1,47 @@
+//! Decides which tasks their node may restart in place while it has no leader, and on which terms.
+
+use crate::base::codec::{digest128, envelope};
+use crate::base::types::object::{RestartCondition, Task};
+use crate::base::types::workload::restart::Terms;
+use crate::consensus::store::State;
+use crate::manager::orchestrator::isolation;
+use crate::manager::orchestrator::record::Record;
+use crate::manager::scheduler::awaited::is_awaited;
+use crate::manager::{settings, volumes};
+
+/// Returns the terms of a task's grant, or `None` if it gets none.
+///
+/// A job gets none, because only the leader knows whether its slot has completed. Neither does a task without a service.
+pub fn terms(state: &State, task: &Task) -> Option<Terms> {
+    let is_wanted = task.is_wanted() || is_awaited(task);
+    if !is_wanted || task.status.state.is_terminal() || task.job_iteration.is_some() {
+        return None;
+    }
+    let service = state.service(task.service_id?)?;
+    let policy = settings::restart_policy(&service.spec);
+    if policy.condition == RestartCondition::None {
+        return None;
+    }
+    if volumes::claims(state, task).iter().any(|claim| claim.hold.is_some() || Some(claim.node) != task.node_id) {
+        return None;
+    }
+    // A restore is still loading its dump.
+    if isolation::is_isolated(task) {
+        return None;
+    }
+    let earlier = Record::of(task).restarts;
+    let used_attempts = if policy.window_ms > 0 { earlier.times_ms.len() as u64 } else { earlier.count };
+    Some(Terms { policy, used_attempts, restarts: task.details().restarts })
+}
+
+/// Returns a number that changes whenever the grant must be sent again.
+///
+/// It covers what the claims say of the task's data. With the labels of its first start, a restart would not notice that a
+/// volume has vanished or that a disk is no longer mounted.
+pub fn fingerprint(state: &State, task: &Task, terms: &Terms) -> u64 {
+    let mut data = Vec::new();
+    for claim in volumes::claims(state, task) {
+        data.push((claim.name, claim.exists, claim.mount_point));
+    }
+    digest128(&[&envelope::encode_v2(terms), &envelope::encode_v2(&data)]) as u64
+}
