@@ -13,8 +13,10 @@ use crate::base::types::{NodeId, Object, ObjectId, Selector};
 use crate::consensus::store::State;
 use crate::manager::allocator::networks::NODE_ADDRESS_OPTION;
 use crate::manager::control::workload;
+use crate::manager::orchestrator::record::Record;
 
 mod endings;
+mod outages;
 mod routes;
 mod specs;
 mod timers;
@@ -33,6 +35,7 @@ pub struct Checker {
     /// With the successors that the slot had by then. The start of one may be under way.
     completed: BTreeMap<(SlotId, u64), BTreeSet<ObjectId>>,
     pub endings: endings::Endings,
+    pub outages: outages::Outages,
     routes: routes::Routes,
     pub specs: specs::Specs,
     pub timers: timers::Timers,
@@ -86,10 +89,10 @@ impl Checker {
         let mut wanted = BTreeMap::new();
         for task in state.all_tasks().filter(|task| task.service_id.is_some()) {
             if let Some(old) = before.task(task.id) {
-                assert!(
-                    old.status.state <= task.status.state && old.desired_state <= task.desired_state,
-                    "{old:?} to {task:?}"
-                );
+                assert!(old.status.state <= task.status.state, "{old:?} to {task:?}");
+                if old.desired_state > task.desired_state {
+                    may_be_taken_back(before, old);
+                }
                 assert!(old.node_id.is_none() || old.node_id == task.node_id, "{} has changed its node", task.id);
             }
             let count = wanted.entry(slot(task)).or_insert(0);
@@ -126,6 +129,22 @@ impl Checker {
         let successors = task.job_iteration.and_then(|iteration| self.completed.get(&(slot(task), iteration)));
         let is_done = successors.is_some_and(|successors| !successors.contains(&task.id));
         assert!(!is_done, "promise 7: {} runs after its slot has completed", task.full_name());
+        self.runs_alone(task, state, nodes);
+    }
+
+    /// An executor was told to run a task again in place.
+    pub fn restarted(&mut self, now_ms: u64, task: &Task, state: &State, nodes: &[SimNode]) {
+        if !task.service_id.is_some_and(|id| self.may_overlap.contains(&id)) {
+            volumes::restarted(state, task, nodes);
+        }
+        self.outages.restarted(now_ms, task, self.endings.was_rebooted(task));
+        self.specs.started(task);
+        if !nodes.iter().filter_map(|node| node.processes.get(&task.id)).any(|process| process.was_given_up) {
+            self.runs_alone(task, state, nodes);
+        }
+    }
+
+    fn runs_alone(&self, task: &Task, state: &State, nodes: &[SimNode]) {
         let others =
             nodes.iter().flat_map(SimNode::live).filter(|other| other.task.id != task.id && !other.was_given_up);
         let others = others.filter(|other| {
@@ -142,13 +161,15 @@ impl Checker {
         );
     }
 
-    /// A node has taken a step.
-    pub fn ran(&mut self, now_ms: u64, state: &State, node: &SimNode) {
+    /// A node has taken a step. `is_led`: it and a leader hear each other.
+    pub fn ran(&mut self, now_ms: u64, state: &State, node: &SimNode, is_led: bool) {
+        self.outages.ran(now_ms, state, node, is_led);
         self.endings.ran(node);
         self.routes.ran(now_ms, state, node);
     }
 
-    pub fn sent(&self, node: NodeId, record: &Assignment) {
+    pub fn sent(&mut self, now_ms: u64, node: NodeId, record: &Assignment) {
+        self.outages.received(now_ms, node, record);
         if let Assignment::File(file) = record {
             assert!(
                 self.entitled.contains(&(node, file.id)),
@@ -211,6 +232,14 @@ impl Checker {
             }
         }
     }
+}
+
+/// A retired task is wanted again only if it has not ended, is no job's, and no later task of its slot has had a node.
+fn may_be_taken_back(before: &State, task: &Task) {
+    let is_successor = |other: &Task| Record::of(other).sequence > Record::of(task).sequence && other.was_assigned();
+    let is_free = !siblings(before, task).any(is_successor);
+    let may_run = !task.status.state.is_terminal() && task.desired_state == TaskState::Shutdown;
+    assert!(is_free && may_run && task.job_iteration.is_none(), "promise 2: {} is wanted again", task.full_name());
 }
 
 /// The addresses of live tasks: network, address, and the address of the task's node.
@@ -462,6 +491,6 @@ mod tests {
     #[should_panic(expected = "promise 9: node")]
     fn a_secret_for_another_node() {
         let file = AssignedFile { id: ObjectId(1), data: Sensitive::default(), is_template: false };
-        Checker::default().sent(NodeId(1), &Assignment::File(file));
+        Checker::default().sent(0, NodeId(1), &Assignment::File(file));
     }
 }

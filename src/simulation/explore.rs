@@ -127,7 +127,7 @@ fn random_fault(world: &mut World) {
         pick(world, &[Availability::Active, Availability::Active, Availability::Pause, Availability::Drain]);
     let (outage_ms, disk) = (pick(world, &[0, 50, 5000]), pick(world, &["ssd", "hdd"]));
     let step_ms = pick(world, &CLOCK_STEPS_MS);
-    match world.random.below(23) {
+    match world.random.below(25) {
         0 | 1 => world.change_leader(outage_ms),
         2 => world.cut(number),
         3 | 4 | 12 | 13 => world.reconnect(number),
@@ -154,8 +154,24 @@ fn random_fault(world: &mut World) {
             world.run(DOWN_AFTER_MS + 5000);
             world.reconnect(number);
         }
+        22 | 23 => crash_without_leader(world, number),
         _ => NETWORKS.into_iter().for_each(|name| renew_network(world, name)),
     }
+}
+
+/// Kills the tasks of a node that has just lost its leader, and lets about as much time pass as a restart in place needs.
+fn crash_without_leader(world: &mut World, number: usize) {
+    let span_ms = pick(world, &[9000, 10_010, 12_000, 25_000]);
+    if world.random.below(2) == 0 {
+        world.change_leader(span_ms);
+    } else {
+        partition(world, number);
+    }
+    let victims: Vec<_> = world.node(number).live().map(|process| process.task.id).collect();
+    for task in victims {
+        world.node(number).kill(task);
+    }
+    world.run(span_ms);
 }
 
 /// Separates a node from the managers, in one direction or in both.
@@ -184,7 +200,8 @@ fn passing_troubles(world: &mut World) {
     }
 }
 
-fn explore(seed: u64) {
+/// Returns how many tasks were restarted in place.
+fn explore(seed: u64) -> u64 {
     let mut world = World::new(seed, NODES.into());
     let history = WorkloadWrite::UpdateCluster {
         heartbeat_period_ms: None,
@@ -249,12 +266,24 @@ fn explore(seed: u64) {
     }
     let reordered = |spec: &Spec| spec.clone().container(|container| container.env.reverse()).label("team", "a");
     replaces_nothing(&mut world, 5, |world| healed.iter().for_each(|spec| world.update(&reordered(spec))));
+    world.checker.outages.restarts
 }
 
 #[test]
 fn random_runs_keep_every_promise() {
     let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
     let seeds = number("SKEP_SIM_SEED").map_or(0..number("SKEP_SIM_SEEDS").unwrap_or(20), |seed| seed..seed + 1);
-    let failed: Vec<u64> = seeds.filter(|seed| std::panic::catch_unwind(|| explore(*seed)).is_err()).take(5).collect();
+    let mut failed = Vec::new();
+    let mut restarts = 0;
+    for seed in seeds.clone() {
+        match std::panic::catch_unwind(|| explore(seed)) {
+            Ok(count) => restarts += count,
+            Err(_) => failed.push(seed),
+        }
+        if failed.len() == 5 {
+            break;
+        }
+    }
     assert!(failed.is_empty(), "these seeds failed: {failed:?}; run one with SKEP_SIM_SEED");
+    assert!(restarts > 0 || seeds.count() < 10, "no run has restarted a task in place");
 }

@@ -7,7 +7,7 @@ use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
 use crate::base::template::NodeFields;
 use crate::base::types::labels::KEEPS_UNHEALTHY;
-use crate::base::types::object::{ContainerStatus, PortConfig, Task, TaskState, TaskStatus};
+use crate::base::types::object::{ContainerStatus, PortConfig, Sensitive, Task, TaskState, TaskStatus};
 use crate::base::types::workload::details::{TaskCause, TaskDetails, Why};
 use crate::base::types::workload::legacy::sentences;
 use crate::base::types::workload::network::Overlay;
@@ -52,6 +52,12 @@ pub struct SimNode {
     pub dialect: Dialect,
     /// The volumes that it had before any task ran.
     pub volumes: BTreeMap<String, Found>,
+    /// Whether the executors of its next daemon restart tasks in place.
+    pub can_restart: bool,
+    /// What its shim keeps for the next daemon.
+    memo: Option<Sensitive>,
+    /// The tasks that it has restarted in place, until the checker takes them.
+    pub restarted: Vec<Task>,
 }
 
 /// How a node reports statuses.
@@ -76,6 +82,8 @@ pub struct Process {
     pub has_finished: bool,
     /// The swarm gave its node up while it ran.
     pub was_given_up: bool,
+    /// How often it was restarted in place.
+    pub restarts: u64,
 }
 
 impl SimNode {
@@ -100,6 +108,9 @@ impl SimNode {
             clock_error_ms: 0,
             dialect: Dialect::Present,
             volumes: BTreeMap::new(),
+            can_restart: true,
+            memo: None,
+            restarted: Vec::new(),
         };
         node.restart_daemon();
         node
@@ -121,7 +132,10 @@ impl SimNode {
 
     pub fn restart_daemon(&mut self) {
         self.is_frozen = false;
-        self.machine = machine(self.id);
+        self.machine = machine(self.id).with_restarts([self.can_restart; 2]);
+        if let Some(memo) = &self.memo {
+            self.machine.recall(memo);
+        }
         self.pulls.clear();
         let all = self.processes.keys().copied().collect::<Vec<_>>();
         self.report(&all, Some(Ok(())));
@@ -170,6 +184,7 @@ impl SimNode {
 
     /// Returns the tasks that ran.
     pub fn end_by_reboot(&mut self, now_ms: u64) -> Vec<ObjectId> {
+        self.memo = None;
         self.fail_all(now_ms, &sentences::ended_by_reboot())
     }
 
@@ -235,6 +250,13 @@ impl SimNode {
         let mut started = Vec::new();
         for effect in self.machine.decide(Instant::from_nanos(now_ms * 1_000_000), wall_ms) {
             match effect {
+                Effect::Start(_, launch) if launch.restart.is_some() => {
+                    let process = self.processes.get_mut(&launch.task.id).unwrap();
+                    assert!(launch.restart.as_ref().unwrap().follows(process.status.state, process.status.timestamp));
+                    self.restarted.push(launch.task.clone());
+                    let run = Process::start(now_ms, launch.task);
+                    *process = Process { was_given_up: process.was_given_up, restarts: process.restarts + 1, ..run };
+                }
                 Effect::Start(_, launch) => {
                     for attachment in crate::base::types::workload::network::overlays_of(&launch.task) {
                         let overlay = self.overlays.iter().find(|it| it.id == attachment.network_id).unwrap();
@@ -262,6 +284,9 @@ impl SimNode {
                 }
                 Effect::CancelPull(key) => drop(self.pulls.remove(&key)),
             }
+        }
+        if let Some(memo) = self.machine.take_memo() {
+            self.memo = Some(memo).filter(|memo| !memo.0.is_empty());
         }
         started
     }
@@ -294,6 +319,7 @@ impl Process {
             is_stopping: false,
             has_finished: false,
             was_given_up: false,
+            restarts: 0,
         }
     }
 

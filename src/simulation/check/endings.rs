@@ -49,7 +49,8 @@ impl Endings {
             );
             let last = old.is_none().then(|| newest(before, task)).flatten();
             if let Some(last) = last.filter(|last| self.was_rebooted(last)) {
-                let has_used_one = Record::of(task).restarts.count > Record::of(last).restarts.count;
+                let has_used_one =
+                    Record::of(task).restarts.count > Record::of(last).restarts.count + last.details().restarts;
                 assert!(!has_used_one, "the reboot that ended {} has used an attempt", last.full_name());
             }
         }

@@ -46,3 +46,13 @@ pub fn assigned(state: &State, task: &Task, nodes: &[SimNode]) {
         assert!(writers.next().is_none(), "promise 15: {} is a second writer of {}", task.full_name(), claim.name);
     }
 }
+
+/// `task` runs again in place, and its service has never started first.
+pub fn restarted(state: &State, task: &Task, nodes: &[SimNode]) {
+    let neighbours = nodes.iter().filter(|node| Some(node.id) == task.node_id).flat_map(SimNode::live);
+    for other in neighbours.map(|process| &process.task) {
+        let is_of_slot = other.id != task.id && other.service_id == task.service_id && other.slot == task.slot;
+        let shares_claim = claims(state, task).iter().any(|claim| names(other).contains(&claim.name));
+        assert!(!(is_of_slot && shares_claim), "promise 15: {} restarts beside another writer", task.full_name());
+    }
+}

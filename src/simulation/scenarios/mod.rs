@@ -27,6 +27,7 @@ mod moves;
 mod networks;
 mod nodes;
 mod one_off;
+mod outages;
 mod overview;
 mod own_facts;
 mod placement;

@@ -42,6 +42,7 @@ impl World {
     pub fn restart_daemon(&mut self, number: usize) {
         self.close_stream(number - 1);
         self.node(number).restart_daemon();
+        self.checker.outages.excuse(NodeId(number as u128));
     }
 
     /// The executors keep their records, and report what the reboot has ended.
@@ -55,6 +56,7 @@ impl World {
     /// The node announces a shutdown and stops its tasks. Its daemon stays connected.
     pub fn shut_down(&mut self, number: usize) {
         self.describe_executors(number, true);
+        self.checker.outages.excuse(NodeId(number as u128));
         let now = Instant::from_nanos(self.now_ms * 1_000_000);
         self.node(number).machine.shut_down(now, true, Default::default());
     }
@@ -119,17 +121,26 @@ impl World {
         if self.nodes[index].is_frozen {
             return is_busy;
         }
+        let now = Instant::from_nanos(self.now_ms * 1_000_000);
+        if self.nodes[index].stream.is_none() {
+            self.nodes[index].machine.disconnected(now);
+        }
         for task in self.nodes[index].run(self.now_ms) {
             self.checker.started(&task, &self.state(), &self.nodes);
             is_busy = true;
         }
-        self.checker.ran(self.now_ms, &self.state(), &self.nodes[index]);
+        for task in std::mem::take(&mut self.nodes[index].restarted) {
+            self.checker.restarted(self.now_ms, &task, &self.state(), &self.nodes);
+            is_busy = true;
+        }
+        let is_led = has_leader && self.nodes[index].is_connected();
+        self.checker.ran(self.now_ms, &self.state(), &self.nodes[index], is_led);
         let is_heard = has_leader && self.nodes[index].cut_since_ms.is_none();
-        let now = Instant::from_nanos(self.now_ms * 1_000_000);
         is_busy |= is_heard && self.serve_lease(index, now);
         while self.nodes[index].stream.is_some()
             && let Some(report) = self.nodes[index].take_report(now)
         {
+            self.checker.outages.reported(&report);
             if is_heard && self.random.below(100) >= self.trouble {
                 self.statuses.accept(&self.state(), NodeId(1), id, report).unwrap();
                 is_busy = true;
@@ -186,7 +197,7 @@ impl World {
         }
         let part: Vec<u8> = node.unread.drain(..room.min(node.unread.len())).collect();
         for record in node.receive(&part) {
-            self.checker.sent(node.id, &record);
+            self.checker.sent(self.now_ms, node.id, &record);
             node.machine.assignment(record).unwrap();
         }
         node.is_woken || !node.unread.is_empty()
