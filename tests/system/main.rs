@@ -42,6 +42,7 @@ mod https;
 mod install;
 mod isolation;
 mod jobs;
+mod leaderless;
 mod life;
 mod mounted_files;
 mod moves;

@@ -1,0 +1,174 @@
+//! Guarantee 27: a running node keeps its tasks alive without the managers.
+
+use crate::frame::{Containers, Host, IMAGE, Runtime, Swarm};
+use crate::needs;
+
+/// `h1` is a manager and the entry node, `h2` the other manager, and `h3` a worker with an engine.
+struct Site {
+    swarm: Swarm,
+}
+
+#[test]
+#[ignore = "slow: three outages of more than 10 s"]
+fn crashed_tasks_of_every_executor_serve_again_without_a_majority() {
+    if !needs::tool("haproxy") {
+        return;
+    }
+    let Some(mut site) = Site::start() else { return };
+    let tasks = site.running_tasks();
+    site.lose_the_majority();
+    site.crash_all();
+    site.stale_reads_show_the_crash();
+    site.serves();
+    site.restart_the_daemons();
+    site.crash_all();
+    site.serves();
+    site.the_returning_manager_learns_of_the_restarts(&tasks);
+    site.a_node_that_was_down_keeps_its_task(&tasks);
+    site.doctor_names_the_sites_after_a_boot();
+}
+
+impl Site {
+    fn start() -> Option<Self> {
+        let builtin = Containers::Builtin(Runtime::Crun);
+        let swarm = Swarm::prepare([builtin, builtin, Containers::Engine])?;
+        swarm.start_engines();
+        let [h1, h2, h3] = &swarm.hosts;
+        h1.start_node(h1.container_flags());
+        assert!(h1.skep("token show --role manager").stderr.contains("less available than one"));
+        h2.join(h1, "worker", h2.container_flags());
+        h3.join(h1, "worker", h3.container_flags());
+        assert!(h1.skep("node promote --wait h2").stderr.contains("less available than one"));
+        h1.skep("https enable --constraint node.hostname==h1; skep network create back").ok();
+        h1.sh("printf hush | skep secret create word -").ok();
+        for (name, host) in SERVICES {
+            let program = match name {
+                "process" => {
+                    "host sh -c 'cp $SKEP_SECRETS_DIR/word index.html; exec busybox httpd -f -p $PORT -r process'"
+                        .to_owned()
+                }
+                _ => format!(
+                    "--network back {IMAGE} sh -c 'cp /run/secrets/word /www/index.html; exec httpd -f -h /www -r {name}'"
+                ),
+            };
+            let flags = format!(
+                "--constraint node.hostname==h{} --secret word --restart-delay 1s --stop-signal KILL",
+                host + 1
+            );
+            let port = published_port(name);
+            h1.skep(&format!("service create -q --name {name} --route {name}.lan:80 -p {port}:80 {flags} {program}"))
+                .ok();
+        }
+        let site = Self { swarm };
+        site.serves();
+        Some(site)
+    }
+
+    fn manager(&self) -> &Host {
+        &self.swarm.hosts[0]
+    }
+
+    fn running_tasks(&self) -> Vec<String> {
+        let rows = self.manager().rows("task ls -f state=running");
+        let mut tasks: Vec<String> = rows.iter().map(|task| task["id"].to_string()).collect();
+        tasks.sort();
+        tasks
+    }
+
+    /// Each service answers with its secret through the entry node, at its published port, and on the overlay.
+    fn serves(&self) {
+        let address = self.manager().address;
+        for (name, _) in SERVICES {
+            let outside = &self.swarm.lan.outside;
+            outside.until(&format!("curl -fsk -m 2 --resolve {name}.lan:443:{address} https://{name}.lan | grep hush"));
+            outside.until(&format!("curl -fs -m 2 {address}:{} | grep hush", published_port(name)));
+        }
+        for (host, from, to) in [(0, "builtin", "engine"), (2, "engine", "builtin")] {
+            let enter = format!("nsenter --net --mount --target {}", pid_of(from));
+            self.swarm.hosts[host].until(&format!("{enter} /bin/timeout 2 /bin/wget -qO- {to} | grep hush"));
+        }
+    }
+
+    fn lose_the_majority(&self) {
+        self.swarm.hosts[1].kill("node", "KILL");
+    }
+
+    fn crash_all(&self) {
+        for (name, host) in SERVICES {
+            let host = &self.swarm.hosts[host];
+            let pid = host.sh(&format!("echo {}", pid_of(name))).ok();
+            host.sh(&format!("kill -9 {pid}")).ok();
+            host.until(&format!("[ ! -e /proc/{pid} ]"));
+        }
+    }
+
+    fn stale_reads_show_the_crash(&self) {
+        self.manager().until_says("service ps --stale builtin", "failed");
+        self.manager().until_says("service why --stale builtin", "0 of 1 tasks running");
+        self.manager().until_says("service ps --stale engine", "running?");
+        self.manager().until_says("service why --stale engine", "last known state");
+    }
+
+    fn restart_the_daemons(&self) {
+        for host in [self.manager(), &self.swarm.hosts[2]] {
+            host.kill("node", "KILL");
+            let recoveries = host.log("node").matches(RECOVERED).count();
+            host.spawn("node", &format!("skep run {}", host.container_flags()));
+            // A daemon restarts only the tasks that it has seen alive.
+            match host.has_engine() {
+                true => host.until_eq(recoveries + 1, || host.log("node").matches(RECOVERED).count()),
+                false => host.until_says("service why --stale builtin", "1 of 1 tasks running"),
+            }
+        }
+    }
+
+    fn the_returning_manager_learns_of_the_restarts(&self, tasks: &[String]) {
+        let h2 = &self.swarm.hosts[1];
+        h2.start_node(h2.container_flags());
+        for (name, _) in SERVICES {
+            self.manager().until(&format!("skep events | grep '{name}.*restarted in place 2 times'"));
+        }
+        assert_eq!(self.running_tasks(), tasks);
+        self.serves();
+    }
+
+    fn a_node_that_was_down_keeps_its_task(&self, tasks: &[String]) {
+        let [h1, _, h3] = &self.swarm.hosts;
+        let pid = || h3.sh(&format!("echo {}", pid_of("engine"))).ok();
+        let before = pid();
+        h1.skep("cluster update --heartbeat 1s").ok();
+        self.swarm.lan.set_link(h3, "down");
+        h1.until_says("service ps engine", "pending");
+        self.swarm.lan.set_link(h3, "up");
+        h1.until_says("events", "was taken back");
+        self.serves();
+        assert_eq!(self.running_tasks(), tasks);
+        assert_eq!(pid(), before);
+        h1.skep("service rm engine").ok();
+        h3.until_eq(0, || h3.containers("-a").len());
+    }
+
+    fn doctor_names_the_sites_after_a_boot(&mut self) {
+        self.lose_the_majority();
+        let Swarm { hosts: [h1, ..], lan, .. } = &mut self.swarm;
+        lan.reboot(h1);
+        h1.spawn("node", &format!("skep run {}", h1.container_flags()));
+        h1.until("skep doctor | grep 'after a boot.*builtin.lan.*skep recover'");
+        h1.until_says("service ls --stale", "0/1");
+        assert_eq!(h1.processes("(busybox )?httpd -f.*"), 0);
+    }
+}
+
+/// Returns a shell expression for the pid of a service's server, on its host. The realm tells the servers apart.
+fn pid_of(service: &str) -> String {
+    format!("$(pgrep -o -f '^(busybox )?httpd -f .* -r {service}$')")
+}
+
+fn published_port(service: &str) -> usize {
+    8000 + SERVICES.iter().position(|(name, _)| *name == service).unwrap()
+}
+
+/// Each service is named after its executor, and comes with the index of its host.
+const SERVICES: [(&str, usize); 3] = [("builtin", 0), ("process", 0), ("engine", 2)];
+/// What a daemon logs when it has taken over the containers of its engine.
+const RECOVERED: &str = "containers run on";
