@@ -1,5 +1,7 @@
 //! Certificates from Pebble, from the private root and from the user, as an entry node serves them.
 
+mod rotation;
+
 use std::time::Duration;
 
 use serde_json::Value;

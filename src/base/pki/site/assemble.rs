@@ -54,6 +54,7 @@ impl Parts {
             not_before: timestamp(site.x509.validity().not_before),
             not_after: site.not_after(),
             acme_url: None,
+            root_epoch: 0,
         };
         Ok(Assembled { certificate, absent_issuer })
     }

@@ -32,6 +32,38 @@ fn the_private_root_vouches_only_for_private_names() {
     }
 }
 
+#[allow(deprecated, reason = "ring is the provider that skep has")]
+fn is_trusted(certificate: &Certificate, root: &PrivateRoot, at_ms: u64) -> bool {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(pem::certificates(&root.certificate, "root").unwrap());
+    let chain = pem::certificates(&certificate.chain, "chain").unwrap();
+    let site = ParsedCertificate::try_from(&chain[0]).unwrap();
+    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    let at = UnixTime::since_unix_epoch(Duration::from_millis(at_ms));
+    verify_server_cert_signed_by_trust_anchor(&site, &roots, &chain[1..], at, algorithms).is_ok()
+}
+
+#[test]
+fn both_roots_vouch_during_an_overlap_and_no_earlier_key_counts_without_one() {
+    const DAY_MS: u64 = 86_400_000;
+    let entropy = &mut SeededEntropy::new(1);
+    let first = generate_root(NOW, entropy).unwrap();
+    let second = rotate_root(&first, DAY_MS, NOW, entropy).unwrap();
+    let third = rotate_root(&second, 0, NOW, entropy).unwrap();
+    let trust = |it: &Certificate, at_ms| [&first, &second, &third].map(|root| is_trusted(it, root, at_ms));
+
+    let during = sign(&second, "a.lan", NOW, entropy).unwrap();
+    assert_eq!(trust(&during, NOW_MS), [true, true, false]);
+    assert_eq!(trust(&during, NOW_MS + 7 * DAY_MS), [true, true, false]);
+    assert_eq!(trust(&during, NOW_MS + 9 * DAY_MS), [true, false, false]);
+    assert_eq!(trust(&sign(&second, "bank.example", NOW, entropy).unwrap(), NOW_MS), [false; 3]);
+
+    let ended = PrivateRoot { former: None, ..second.clone() };
+    assert_eq!(trust(&sign(&ended, "a.lan", NOW, entropy).unwrap(), NOW_MS), [false, true, false]);
+    assert_eq!(trust(&sign(&third, "a.lan", NOW, entropy).unwrap(), NOW_MS), [false, false, true]);
+    assert_eq!((third.former, third.epoch), (None, 2));
+}
+
 /// PEM of a root, its intermediate, a site's certificate and that one's key.
 fn issued(key: &KeyPair, hosts: &[&str]) -> [String; 4] {
     let params = |common_name: &str, hosts: &[&str]| {

@@ -1,5 +1,7 @@
 //! A client of ACME (RFC 8555) for one name and HTTP-01. Each call makes a few requests, and never sleeps.
 
+mod key_change;
+
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
@@ -24,15 +26,20 @@ use crate::base::sys::mutex::lock;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::Timestamp;
 use crate::base::types::workload::https::certificate::{
-    AcmeAccount, Certificate, OrderCause, PlacedOrder, Registration, Source,
+    AccountKey, AcmeAccount, Certificate, OrderCause, PlacedOrder, Registration, Source,
 };
 
 /// An account that no server knows yet.
 pub fn new_account() -> Result<AcmeAccount, Failure> {
+    let AccountKey { thumbprint, private_key } = new_key()?;
+    Ok(AcmeAccount { thumbprint, private_key, ..AcmeAccount::default() })
+}
+
+pub fn new_key() -> Result<AccountKey, Failure> {
     let private_key = site::generate_key();
     let jwk = jwk(&site::es256_signer(&private_key)?);
     let thumbprint = encode(ring::digest::digest(&ring::digest::SHA256, jwk.to_string().as_bytes()));
-    Ok(AcmeAccount { thumbprint, private_key, registration: None })
+    Ok(AccountKey { thumbprint, private_key })
 }
 
 pub struct Server {
@@ -163,10 +170,7 @@ impl Server {
                 Some(account_url) => header["kid"] = account_url.into(),
                 None => header["jwk"] = jwk(key),
             }
-            let protected = encode(header.to_string());
-            let signature = key.sign(&SystemRandom::new(), format!("{protected}.{payload}").as_bytes());
-            let signature = encode(signature.map_err(|_| other("the leader cannot sign a request"))?);
-            let body = json!({ "protected": protected, "payload": payload, "signature": signature });
+            let body = signed(key, &header, &payload)?;
             let answer = self.send(Method::POST, url, Some(&body.to_string()))?;
             (nonce, attempts) = (answer.header("Replay-Nonce").map(str::to_owned), attempts + 1);
             if answer.status == 400 && answer.problem().kind() == "badNonce" && attempts < NONCE_ATTEMPTS {
@@ -228,7 +232,16 @@ impl<'a> Session<'a> {
     }
 
     fn post(&self, url: &str, payload: Option<&Value>) -> Result<Answer, Failure> {
-        self.server.post(&self.key, Some(self.account_url), url, payload)
+        let failure = match self.server.post(&self.key, Some(self.account_url), url, payload) {
+            Ok(answer) => return Ok(answer),
+            Err(failure) => failure,
+        };
+        // A backup from before a rotation has a key that the account has lost. Authorities call its requests malformed.
+        let may_be_replaced = failure.cause == OrderCause::Other && failure.loss == Loss::Order;
+        if may_be_replaced && self.server.knows(&self.key) == Ok(false) {
+            return Err(failure.losing(Loss::Registration));
+        }
+        Err(failure)
     }
 
     /// Asks for the validation of a pending authorization. Returns how long the authority wants to be left alone.
@@ -303,6 +316,7 @@ struct Directory {
     new_nonce: String,
     new_account: String,
     new_order: String,
+    key_change: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -332,6 +346,14 @@ struct Challenge {
     url: String,
     status: String,
     error: Option<Problem>,
+}
+
+/// Makes a JWS in the flattened JSON form (RFC 7515 section 7.2.2). `payload` is encoded already.
+fn signed(key: &EcdsaKeyPair, header: &Value, payload: &str) -> Result<Value, Failure> {
+    let protected = encode(header.to_string());
+    let signature = key.sign(&SystemRandom::new(), format!("{protected}.{payload}").as_bytes());
+    let signature = encode(signature.map_err(|_| other("the leader cannot sign a request"))?);
+    Ok(json!({ "protected": protected, "payload": payload, "signature": signature }))
 }
 
 /// The members are in the order that a thumbprint needs (RFC 7638 section 3.2).

@@ -2,7 +2,7 @@
 
 use crate::base::codec::digest128;
 use crate::base::types::workload::https::certificate::{
-    AcmeAccount, Certificate, OrderCause, PlacedOrder, PrivateRoot,
+    AccountKey, AcmeAccount, Certificate, OrderCause, PlacedOrder, PrivateRoot,
 };
 use crate::base::types::workload::https::{HttpsSettings, LETS_ENCRYPT};
 
@@ -27,6 +27,10 @@ pub enum Subject {
 #[derive(Clone, Debug)]
 pub enum Job {
     CreateRoot,
+    RotateRoot {
+        root: PrivateRoot,
+        overlap_ms: u64,
+    },
     Sign {
         root: PrivateRoot,
         host: String,
@@ -36,6 +40,13 @@ pub enum Job {
     Register {
         authority: Authority,
         account: AcmeAccount,
+    },
+    CreateNextKey,
+    /// Gives the account the key `next`, unless the authority has it already.
+    ChangeKey {
+        authority: Authority,
+        account: AcmeAccount,
+        next: AccountKey,
     },
     /// Fetches a challenge as the authority would.
     Check {
@@ -61,6 +72,8 @@ pub enum Job {
 pub enum Outcome {
     Root(PrivateRoot),
     Account(AcmeAccount),
+    NextKey(AccountKey),
+    KeyChange(KeyChange),
     /// With what is wrong, if anything.
     Checked(Option<Failure>),
     Placed(PlacedOrder),
@@ -70,6 +83,17 @@ pub enum Outcome {
     },
     Issued(Certificate),
     Failed(Failure),
+}
+
+/// Which key the authority holds after [`Job::ChangeKey`]. The job fails if that is not known.
+#[derive(Clone, Debug)]
+pub enum KeyChange {
+    /// The account has the new key.
+    Done,
+    /// The authority knows neither key, so the new one needs an account of its own.
+    NoAccount,
+    /// The account keeps the old key.
+    Refused(Failure),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,15 +4,19 @@
 //! write's event causes the next look, so a job always starts from what is committed.
 
 mod host;
+mod rotation;
 
 use std::collections::BTreeMap;
 
 use self::host::{Look, Next, Progress};
+use self::rotation::Rotations;
 use super::jobs::{Authority, Failure, Job, Loss, Outcome, Runner, Subject};
 use crate::base::types::object::Service;
 use crate::base::types::record::{Record as _, StoredRecord};
 use crate::base::types::workload::backup::Standby;
-use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot, Source};
+use crate::base::types::workload::https::certificate::{
+    AcmeAccount, Certificate, Order, PrivateRoot, Source, is_private,
+};
 use crate::base::types::workload::https::{HttpsSettings, route};
 use crate::consensus::store::State;
 use crate::manager::controller::{Batch, Changed, Clock, Controller};
@@ -39,6 +43,7 @@ pub struct Issuer {
     is_contact_unchecked: bool,
     /// The settings of the last job of the account.
     registering_with: Option<Authority>,
+    rotations: Rotations,
     deadline_ms: Option<u64>,
     is_on_standby: bool,
 }
@@ -76,6 +81,7 @@ impl Issuer {
             is_registration_lost: false,
             is_contact_unchecked: false,
             registering_with: None,
+            rotations: Rotations::default(),
             deadline_ms: None,
             is_on_standby: false,
         }
@@ -117,6 +123,11 @@ impl Issuer {
         } else if record.kind() == HttpsSettings::KIND {
             (self.is_contact_unchecked, self.deadline_ms) = (true, Some(0));
             self.mark_where(|_, _| true);
+        } else if record.kind() == PrivateRoot::KIND {
+            self.deadline_ms = Some(0);
+            self.mark_where(|host, _| is_private(host));
+        } else if record.kind() == AcmeAccount::KIND {
+            self.deadline_ms = Some(0);
         }
     }
 
@@ -141,17 +152,23 @@ impl Issuer {
                 self.is_registration_lost = false;
                 // The entry nodes have yet to learn the thumbprint of a new key.
                 self.hosts.values_mut().filter(|_| account.registration.is_none()).for_each(|it| it.checked_ms = None);
-                look.put(&mut Writer::new(look.state), account).err()
+                // An admin may have asked for a new key while the job ran.
+                let rotation = look.account.as_ref().and_then(|it| it.rotation.clone());
+                look.put(&mut Writer::new(look.state), &AcmeAccount { rotation, ..account.clone() }).err()
             }
+            Outcome::NextKey(next) => rotation::store_next_key(next, look).err(),
+            Outcome::KeyChange(change) => rotation::store_key_change(change, look).err(),
             Outcome::Failed(failure) if subject == Subject::Root || self.registering_with == look.authority => {
                 Some(failure.clone().losing(Loss::Nothing))
             }
             _ => None,
         };
+        self.rotations.note_outcome(&subject, failure.as_ref(), look.now_ms);
         if let Some(failure) = &failure {
             let waiting = Vec::from_iter(self.hosts.iter().filter(|(_, it)| is_waiting(it)).map(|(host, _)| host));
             if waiting.is_empty() {
-                warn!("cannot update the ACME account: {}", failure.detail);
+                let what = if subject == Subject::Root { "private root" } else { "ACME account" };
+                warn!("cannot update the {what}: {}", failure.detail);
             }
             let failed = |host: &String| (Subject::Host(host.clone()), Outcome::Failed(failure.clone()));
             self.ended.extend(waiting.into_iter().map(failed));
@@ -163,7 +180,7 @@ impl Issuer {
     }
 
     fn start(&mut self, subject: Subject, lane: Lane, job: Job) {
-        if let Job::Register { authority, .. } = &job {
+        if let Job::Register { authority, .. } | Job::ChangeKey { authority, .. } = &job {
             self.registering_with = Some(authority.clone());
         }
         if self.running.insert(subject.clone(), lane).is_none() {
@@ -177,6 +194,7 @@ impl Issuer {
 
     fn update_contact(&mut self, look: &Look<'_>) {
         if !self.running.contains_key(&Subject::Account)
+            && look.account.as_ref().is_none_or(|it| it.rotation.is_none())
             && std::mem::take(&mut self.is_contact_unchecked)
             && let (Some(authority), Some(account)) = (look.authority.clone(), look.account.clone())
             && account
@@ -230,7 +248,7 @@ impl Controller for Issuer {
         (self.routed, self.own) = Default::default();
         self.mark_where(|_, _| true);
         state.services().for_each(|service| self.count_routes(Some(service), 1));
-        for kind in [Certificate::KIND, Order::KIND, HttpsSettings::KIND] {
+        for kind in [Certificate::KIND, Order::KIND, HttpsSettings::KIND, PrivateRoot::KIND, AcmeAccount::KIND] {
             records::of_kind(state, kind).for_each(|record| self.note(record, true));
         }
     }
@@ -258,6 +276,10 @@ impl Controller for Issuer {
         let mut look = Look::new(clock, state, https::settings(state).as_ref(), batch);
         self.settle(Subject::Root, &mut look);
         self.settle(Subject::Account, &mut look);
+        let mut rotations_due_ms = [None, None];
+        if look.batch.is_empty() {
+            rotations_due_ms = [self.rotate_root(&mut look), self.rotate_account(&mut look)];
+        }
         // The hosts must see the new root or account, or they would ask for another.
         if look.batch.is_empty() {
             self.update_contact(&look);
@@ -268,10 +290,11 @@ impl Controller for Issuer {
             Next::InLane(lane) => self.has_room(lane).then_some(0),
             Next::After(_) | Next::OnEvent => None,
         };
-        self.deadline_ms = self.hosts.values().filter_map(due_at).min();
+        self.deadline_ms = self.hosts.values().filter_map(due_at).chain(rotations_due_ms.into_iter().flatten()).min();
     }
 
     fn clock_stepped(&mut self, _: &State) {
+        self.deadline_ms = Some(0);
         self.mark_where(|_, _| true);
     }
 
@@ -299,9 +322,36 @@ fn log_change(old: Option<StoredRecord<'_>>, new: StoredRecord<'_>) {
         if old.failure.is_none_or(|old| old.cause != failure.cause) || old.failures == 0 && failures > 0 {
             warn!("cannot get a certificate for {host}: {}", failure.detail);
         }
-    } else if new.is::<PrivateRoot>() {
+    } else if let Some(root) = new.decode::<PrivateRoot>() {
+        log_root(old.and_then(StoredRecord::decode), &root);
+    } else if let Some(account) = new.decode::<AcmeAccount>() {
+        log_account(&old.and_then(StoredRecord::decode).unwrap_or_default(), &account);
+    }
+}
+
+fn log_root(old: Option<PrivateRoot>, new: &PrivateRoot) {
+    let Some(old) = old else {
         info!("the swarm has a root for private names; `skep cert root` prints it");
-    } else if let Some(AcmeAccount { registration: Some(it), .. }) = new.decode() {
+        return;
+    };
+    if old.certificate != new.certificate {
+        info!("the swarm has a new root for private names; `skep cert root` prints it");
+    }
+    if old.former.is_some() && new.former.is_none() {
+        info!("the overlap of the private roots has ended; clients that trust only the former root fail from now on");
+    }
+}
+
+fn log_account(old: &AcmeAccount, new: &AcmeAccount) {
+    if old.rotation.is_some() && new.rotation.is_none() {
+        match &new.rotation_failure {
+            Some(failure) => warn!("the ACME account keeps its key: {}", failure.detail),
+            None => info!("the ACME account has a new key, with the thumbprint {}", new.thumbprint),
+        }
+    }
+    if old.registration != new.registration
+        && let Some(it) = &new.registration
+    {
         info!("the swarm has the ACME account {}, with the contact {}", it.account_url, it.email);
     }
 }

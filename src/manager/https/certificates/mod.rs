@@ -9,6 +9,7 @@
 //! - Back-offs are stored. Without `skep cert retry`, the authority fails to validate a host at most four times an hour.
 //! - The leader's own check of a host delays an order by seconds, and never forbids it.
 //! - A certificate stays until its successor is committed, or until it has expired and no route needs it.
+//! - The private root and the account's key are replaced only at an admin's request, and a new leader continues that.
 //! - Keys leave the managers only in the [`Certificate`](crate::base::types::workload::https::certificate::Certificate)s
 //!   that entry nodes receive, and in backups.
 //!

@@ -27,6 +27,8 @@ impl Problem {
         use OrderCause::{AccountRefused, AuthorityUnreachable, NameRefused, Other, RateLimited};
         let (cause, loss) = match (self.kind(), status) {
             ("rateLimited", _) | (_, 429) => (RateLimited, Loss::Nothing),
+            // An authority that lacks a part of ACME will not have it at the next attempt either.
+            (_, 501) => (Other, Loss::Nothing),
             ("serverInternal" | "badNonce", _) | (_, 500..) => (AuthorityUnreachable, Loss::Nothing),
             ("rejectedIdentifier" | "unsupportedIdentifier" | "caa", _) => (NameRefused, Loss::Order),
             ("invalidContact" | "unsupportedContact" | "externalAccountRequired" | "userActionRequired", _) => {

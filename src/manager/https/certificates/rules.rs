@@ -4,15 +4,17 @@ use crate::base::pki::site;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::access::Permission;
 use crate::base::types::object::Sensitive;
-use crate::base::types::record::Record as _;
+use crate::base::types::record::{Record as _, UPGRADE_HINT};
+use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::https::certificate::{
-    AcmeAccount, Certificate, Order, PlacedOrder, PrivateRoot, Source,
+    AccountKey, AcmeAccount, Certificate, FormerRoot, KeyRotation, Order, PlacedOrder, PrivateRoot, ROTATION_LEVEL,
+    Source,
 };
 use crate::base::types::workload::https::{self, HttpsSettings};
 use crate::base::types::{Code, Status, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::https::{is_entry, settings};
-use crate::manager::records::{Limit, NodeFilter, Rules};
+use crate::manager::records::{self, Limit, NodeFilter, Rules};
 
 impl Rules for Certificate {
     const NOUN: &'static str = "certificate";
@@ -25,8 +27,20 @@ impl Rules for Certificate {
     const DEPENDS_ON: &'static [&'static str] = &[HttpsSettings::KIND];
 
     fn redacted(self) -> Self {
-        let Self { name, hosts, source, chain, private_key: _, issuer, not_before, not_after, acme_url } = self;
-        Self { name, hosts, source, chain, private_key: Sensitive::default(), issuer, not_before, not_after, acme_url }
+        let Self { name, hosts, source, chain, private_key: _, issuer, not_before, not_after, acme_url, root_epoch } =
+            self;
+        Self {
+            name,
+            hosts,
+            source,
+            chain,
+            private_key: Sensitive::default(),
+            issuer,
+            not_before,
+            not_after,
+            acme_url,
+            root_epoch,
+        }
     }
 
     /// Takes only the name, the chain and the key. The proxy would read text after a blank line of a PEM as commands.
@@ -92,8 +106,28 @@ impl Rules for AcmeAccount {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { thumbprint, private_key: _, registration } = self;
-        Self { thumbprint, private_key: Sensitive::default(), registration }
+        let Self { thumbprint, private_key: _, registration, rotation, rotation_failure, rotated_at } = self;
+        let hide = |AccountKey { thumbprint, private_key: _ }| AccountKey { thumbprint, ..AccountKey::default() };
+        let rotation = rotation.map(|KeyRotation { next }| KeyRotation { next: next.map(hide) });
+        Self { thumbprint, private_key: Sensitive::default(), registration, rotation, rotation_failure, rotated_at }
+    }
+
+    /// A client can only ask for a new key.
+    fn check_write(state: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        let mut requested = old.filter(|old| old.rotation.is_none()).cloned();
+        if let Some(account) = &mut requested {
+            account.request_rotation();
+        }
+        if new.is_none() || new != requested.as_ref() {
+            let status = invalid("only the leader changes the ACME account".to_owned());
+            return Err(status.with_hint("use `skep cert account --rotate`"));
+        }
+        check_rotation(state)?;
+        if settings(state).is_none_or(|it| it.email.is_none()) {
+            return Err(Status::new(Code::FailedPrecondition, "the swarm uses no ACME server now")
+                .with_hint("run `skep https enable --email ADDRESS` first"));
+        }
+        Ok(())
     }
 }
 
@@ -105,9 +139,57 @@ impl Rules for PrivateRoot {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { certificate, private_key: _ } = self;
-        Self { certificate, private_key: Sensitive::default() }
+        let Self { certificate, private_key: _, epoch, former, requested_overlap_ms } = self;
+        let former = former.map(|FormerRoot { certificate, private_key: _, cross_signed, until }| FormerRoot {
+            certificate,
+            private_key: Sensitive::default(),
+            cross_signed,
+            until,
+        });
+        Self { certificate, private_key: Sensitive::default(), epoch, former, requested_overlap_ms }
     }
+
+    /// A client can only ask for a new root.
+    fn check_write(state: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        let only_leader = || {
+            invalid("only the leader changes the private root".to_owned()).with_hint("use `skep cert root --rotate`")
+        };
+        let (old, new) = old.zip(new).ok_or_else(only_leader)?;
+        let overlap_ms = new.requested_overlap_ms.ok_or_else(only_leader)?;
+        if *new != (Self { requested_overlap_ms: Some(overlap_ms), ..old.clone() }) {
+            return Err(only_leader());
+        }
+        check_rotation(state)?;
+        if overlap_ms > Self::MAX_OVERLAP_MS {
+            return Err(invalid("an overlap is at most 3650d".to_owned()).with_hint("give a shorter --overlap"));
+        }
+        if old.requested_overlap_ms.is_some() {
+            return Err(Status::new(Code::FailedPrecondition, "another rotation is under way")
+                .with_hint("run the command again in a moment"));
+        }
+        match &old.former {
+            Some(former) if overlap_ms > 0 => {
+                let why = format!("clients may rely on the root before the last rotation until {}", former.until);
+                Err(Status::new(Code::FailedPrecondition, why)
+                    .with_hint("wait until then; if a key has leaked, `--overlap 0s` ends both roots now"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn check_rotation(state: &State) -> Result<(), Status> {
+    // An older leader would keep the new fields without acting on them.
+    if state.feature_level() < ROTATION_LEVEL {
+        return Err(Status::new(Code::FailedPrecondition, "a rotation needs this version of skep on every manager")
+            .with_hint(UPGRADE_HINT));
+    }
+    // A drill shares its ACME account with the real swarm.
+    if records::get::<Standby>(state, Standby::KEY).is_some() {
+        return Err(Status::new(Code::FailedPrecondition, "this swarm was restored from a backup, and is on standby")
+            .with_hint("`skep backup resume` ends that, unless it is a drill"));
+    }
+    Ok(())
 }
 
 fn invalid(message: String) -> Status {

@@ -66,10 +66,17 @@ impl Shared {
         let now = Timestamp(wall_ms());
         Ok(match job {
             Job::CreateRoot => Outcome::Root(site::generate_root(now, &mut OsEntropy).map_err(other)?),
+            Job::RotateRoot { root, overlap_ms } => {
+                Outcome::Root(site::rotate_root(&root, overlap_ms, now, &mut OsEntropy)?)
+            }
             Job::Sign { root, host } => {
                 Outcome::Issued(site::sign(&root, &host, now, &mut OsEntropy).map_err(|it| other(it.message))?)
             }
             Job::CreateAccount => Outcome::Account(acme::new_account()?),
+            Job::CreateNextKey => Outcome::NextKey(acme::new_key()?),
+            Job::ChangeKey { authority, account, next } => {
+                Outcome::KeyChange(self.server(authority).change_key(&account, &next, now)?)
+            }
             Job::Check { host, thumbprint } => Outcome::Checked(check(&host, HTTP_PORT, &thumbprint).err()),
             Job::Register { authority, account } => Outcome::Account(self.server(authority).register(account)?),
             Job::Place { authority, account, host } => Outcome::Placed(self.server(authority).place(&account, &host)?),

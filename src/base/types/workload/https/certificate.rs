@@ -6,6 +6,9 @@ use crate::base::types::Timestamp;
 use crate::base::types::object::Sensitive;
 use crate::base::types::record::Record;
 
+/// The feature level from which the private root and the key of the ACME account can be replaced.
+pub const ROTATION_LEVEL: u32 = 6;
+
 /// Entry nodes receive these whole. Clients see no `private_key`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -24,6 +27,9 @@ pub struct Certificate {
     pub not_after: Timestamp,
     /// The directory of the ACME server that has issued it.
     pub acme_url: Option<String>,
+    /// The [`PrivateRoot::epoch`] in which the private root has signed it.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub root_epoch: u32,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -49,6 +55,11 @@ impl Certificate {
     /// Of the certificate that the leader gets for a host. No own certificate has a colon in its name.
     pub fn managed_name(host: &str) -> String {
         format!("auto:{host}")
+    }
+
+    /// Whether the private root has signed it, and has changed since then.
+    pub fn predates(&self, root: &PrivateRoot) -> bool {
+        self.source == Source::Private && self.root_epoch != root.epoch
     }
 
     pub fn is_valid(&self, now: Timestamp) -> bool {
@@ -87,6 +98,31 @@ pub struct AcmeAccount {
     pub private_key: Sensitive,
     /// `None` until a server knows the key.
     pub registration: Option<Registration>,
+    /// Present from an admin's request until the key is replaced, or the authority has refused that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<KeyRotation>,
+    /// Why the latest rotation is delayed or was given up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rotation_failure: Option<OrderFailure>,
+    /// When the key was last replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rotated_at: Option<Timestamp>,
+}
+
+/// The replacement of an account's key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeyRotation {
+    /// The new key, once the orders in flight have ended. From then on the authority may hold either key.
+    pub next: Option<AccountKey>,
+}
+
+/// The fields mean the same as those of [`AcmeAccount`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AccountKey {
+    pub thumbprint: String,
+    pub private_key: Sensitive,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,6 +136,12 @@ pub struct Registration {
 
 impl AcmeAccount {
     pub const KEY: &'static str = "swarm";
+
+    /// Makes the only change that a client may make.
+    pub fn request_rotation(&mut self) {
+        self.rotation = Some(KeyRotation::default());
+        self.rotation_failure = None;
+    }
 }
 
 impl Record for AcmeAccount {
@@ -110,7 +152,7 @@ impl Record for AcmeAccount {
     }
 }
 
-/// Signs the certificates of private names. It is never replaced, because clients have installed it.
+/// Signs the certificates of private names. Only an admin has it replaced, because clients have installed it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PrivateRoot {
@@ -118,10 +160,35 @@ pub struct PrivateRoot {
     pub certificate: String,
     /// PEM.
     pub private_key: Sensitive,
+    /// Grows when the root is replaced, and when an overlap ends. Every certificate is then signed again.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub epoch: u32,
+    /// Present during the overlap after a rotation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former: Option<FormerRoot>,
+    /// An admin's request for a new root, with the length of the overlap. The leader removes it with the rotation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requested_overlap_ms: Option<u64>,
+}
+
+/// A replaced root, which goes on signing until its clients have had time to install the new one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FormerRoot {
+    /// PEM.
+    pub certificate: String,
+    /// PEM.
+    pub private_key: Sensitive,
+    /// PEM: this root as the new one has signed it. It follows each site's certificate in its chain.
+    pub cross_signed: String,
+    /// The end of the overlap.
+    pub until: Timestamp,
 }
 
 impl PrivateRoot {
     pub const KEY: &'static str = "swarm";
+    /// The longest overlap, ten years, is half of a root's life.
+    pub const MAX_OVERLAP_MS: u64 = 3650 * 86_400_000;
 }
 
 impl Record for PrivateRoot {
@@ -201,6 +268,11 @@ pub enum OrderCause {
 }
 
 impl OrderCause {
+    /// Whether the authority has not judged the request, and may well accept it later.
+    pub const fn is_outage(self) -> bool {
+        matches!(self, Self::AuthorityUnreachable | Self::RateLimited)
+    }
+
     /// Whether the challenge does not get from the name to an entry node, which the leader can test itself.
     pub const fn concerns_reach(self) -> bool {
         matches!(self, Self::NoAddress | Self::PointsElsewhere | Self::PortClosed)
@@ -212,6 +284,10 @@ pub fn is_private(host: &str) -> bool {
     PRIVATE_DOMAINS
         .iter()
         .any(|domain| host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.')))
+}
+
+const fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 pub const PRIVATE_DOMAINS: [&str; 5] = ["internal", "lan", "local", "home.arpa", "localhost"];

@@ -1,7 +1,9 @@
 //! `skep cert`: the certificates of sites.
 
+mod account;
 mod add;
 mod list;
+mod root;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,10 +12,10 @@ use clap::Subcommand;
 use serde_json::json;
 
 use super::service::cannot;
-use crate::base::sys::time::monotonic;
+use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::Code;
 use crate::base::types::record::Versioned;
-use crate::base::types::workload::https::certificate::{Certificate, Order, PrivateRoot};
+use crate::base::types::workload::https::certificate::{Certificate, Order};
 use crate::base::types::workload::https::route;
 use crate::front::command::args::Common;
 use crate::front::command::context::CommandContext;
@@ -21,6 +23,7 @@ use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::format::FormatArg;
 use crate::front::command::output::Output;
 use crate::front::command::several::at_name;
+use crate::transport::client::ClientError;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum CertCommand {
@@ -50,7 +53,13 @@ pub enum CertCommand {
         names: Vec<String>,
     },
     /// Print the root that signs private names such as shop.internal, for clients to trust
-    Root,
+    Root(root::RootArgs),
+    /// Show the swarm's account with the ACME server
+    Account {
+        /// Replace the account's key; the account and the certificates stay
+        #[arg(long)]
+        rotate: bool,
+    },
     /// Repeat a host's failed order now, and wait for the result
     Retry {
         /// The host of a route
@@ -67,7 +76,8 @@ pub fn cert(common: &Common, command: &CertCommand, out: Output) -> Ended {
             added.map_err(cannot("add", "the certificate"))
         }
         CertCommand::Rm { names } => remove(&mut open()?, names),
-        CertCommand::Root => root(&mut open()?),
+        CertCommand::Root(args) => root::run(&mut open()?, args),
+        CertCommand::Account { rotate } => account::run(&mut open()?, *rotate),
         CertCommand::Retry { host } => retry(&mut open()?, host).map_err(cannot("get a certificate for", host)),
     }
 }
@@ -92,18 +102,6 @@ fn remove(context: &mut CommandContext, names: &[String]) -> Ended {
     done.and(DONE)
 }
 
-fn root(context: &mut CommandContext) -> Ended {
-    let Some(root) = context.client.record::<PrivateRoot>(PrivateRoot::KEY, context.stale, context.timeout)? else {
-        let hint = "it is made when HTTPS is on and a route has a private name, such as shop.internal";
-        return Err(not_found("the swarm has no root for private names yet", hint));
-    };
-    match context.out.json {
-        true => context.out.document(&json!({ "certificate": root.value.certificate }))?,
-        false => context.out.text(&root.value.certificate)?,
-    };
-    context.out.flush().and(DONE)
-}
-
 fn retry(context: &mut CommandContext, host: &str) -> Ended {
     let host = route::syntax::host(host.strip_prefix("auto:").unwrap_or(host)).map_err(Failure::usage)?;
     let read = |context: &mut CommandContext| context.client.record::<Order>(&host, false, context.timeout);
@@ -113,7 +111,7 @@ fn retry(context: &mut CommandContext, host: &str) -> Ended {
     if order.value.retry_at.is_some() {
         context.client.update_record(order, |order| order.retry_at = None, context.timeout)?;
     }
-    let deadline = monotonic() + if context.is_limited { context.timeout } else { RETRY_WAIT };
+    let deadline = wait_ends(context);
     while let Some(Versioned { value: order, .. }) = read(context)? {
         if let Some(failure) = order.failure.filter(|_| order.failures > failures) {
             let hint = "`skep https status` says what to do; the leader goes on trying";
@@ -141,9 +139,25 @@ fn show(context: &mut CommandContext, certificate: &Certificate, is_changed: boo
     context.out.flush().and(DONE)
 }
 
+/// When a command stops waiting for the leader's work.
+fn wait_ends(context: &CommandContext) -> Instant {
+    monotonic() + if context.is_limited { context.timeout } else { WAIT }
+}
+
+/// For the write that asks for a rotation. These commands take no `--change-id`.
+fn request_failed(error: ClientError, hint: &str) -> Failure {
+    match error {
+        ClientError::OutcomeUnknown { status, .. } => {
+            let why = format!("the request may or may not have been stored: {}", status.message);
+            Failure::refused(Code::Unknown, why).with_hint(hint)
+        }
+        error => error.into(),
+    }
+}
+
 fn not_found(message: &str, hint: &str) -> Failure {
     Failure::refused(Code::NotFound, message).with_hint(hint)
 }
 
-const RETRY_WAIT: Duration = Duration::from_secs(90);
+const WAIT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(200);

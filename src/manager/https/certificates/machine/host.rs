@@ -48,7 +48,8 @@ pub(super) struct Look<'a> {
     pub now_ms: u64,
     pub authority: Option<Authority>,
     pub account: Option<AcmeAccount>,
-    wall: Timestamp,
+    pub root: Option<PrivateRoot>,
+    pub wall: Timestamp,
     is_on: bool,
     settings_digest: String,
     orders: Writer<'a, Order>,
@@ -63,6 +64,7 @@ impl<'a> Look<'a> {
             batch,
             now_ms: clock.now_ms(),
             account: records::get(state, AcmeAccount::KEY),
+            root: records::get(state, PrivateRoot::KEY),
             wall: Timestamp(clock.wall_ms()),
             is_on: settings.is_some(),
             settings_digest: authority.as_ref().map(Authority::digest).unwrap_or_default(),
@@ -74,6 +76,10 @@ impl<'a> Look<'a> {
 
     pub fn put<R: Rules>(&mut self, writer: &mut Writer<'_, R>, record: &R) -> Result<(), Failure> {
         self.push(writer.put(record))
+    }
+
+    fn is_outdated(&self, certificate: &Certificate) -> bool {
+        self.root.as_ref().is_some_and(|root| certificate.predates(root))
     }
 
     fn push(&mut self, operations: Result<Vec<Operation>, crate::base::types::Status>) -> Result<(), Failure> {
@@ -94,7 +100,7 @@ impl<'a> Look<'a> {
         Next::OnEvent
     }
 
-    fn steady(&self, time: Timestamp) -> u64 {
+    pub fn steady(&self, time: Timestamp) -> u64 {
         self.now_ms.saturating_add(time.0.saturating_sub(self.wall.0))
     }
 
@@ -146,6 +152,10 @@ impl Issuer {
             return match (stored, expires_at) {
                 (Some(_), _) => Some(look.remove::<Order>(host)),
                 (None, _) if is_wanted => Some(Next::At(look.steady(due_at))),
+                // A route that returns must not begin with a certificate that its clients refuse.
+                (None, _) if certificate.as_ref().is_some_and(|it| look.is_outdated(it)) => {
+                    Some(look.remove::<Certificate>(&name))
+                }
                 // A route that cannot get another certificate keeps this one, which tells its visitors what is wrong.
                 (None, Some(at)) if at <= wall && !(is_routed && own_changes_at.is_none()) => {
                     Some(look.remove::<Certificate>(&name))
@@ -176,8 +186,12 @@ impl Issuer {
         if now_ms < retry_ms && !(is_watched && check_ms <= now_ms) {
             return Next::At(if is_watched { retry_ms.min(check_ms) } else { retry_ms });
         }
+        if let Some(next) = self.hold_for_account_key(&order, look) {
+            progress.checked_ms = None;
+            return next;
+        }
         let (lane, job) = match (look.authority.clone().filter(|_| !is_private(&host)), look.account.clone()) {
-            (None, _) => match records::get(look.state, PrivateRoot::KEY) {
+            (None, _) => match look.root.clone() {
                 Some(root) => (Lane::Signing, Job::Sign { root, host }),
                 None => return self.wait_for(Subject::Root, Lane::Signing, Job::CreateRoot),
             },
@@ -217,8 +231,8 @@ impl Issuer {
 fn due_at(certificate: &Certificate, look: &Look<'_>) -> Timestamp {
     let is_unfit = match &certificate.acme_url {
         Some(url) => look.authority.as_ref().is_some_and(|authority| authority.url != *url),
-        // It was signed while the clock was ahead.
-        None => look.wall < certificate.not_before,
+        // It was signed while the clock was ahead, or the root has changed.
+        None => look.wall < certificate.not_before || look.is_outdated(certificate),
     };
     if is_unfit { look.wall } else { certificate.renew_at() }
 }
@@ -275,7 +289,7 @@ fn apply(
             progress.paused_until_ms = now_ms + pause_ms.clamp(SHORTEST_POLL_MS, PATIENCE_MS);
         }
         Outcome::Failed(failure) => backoff::fail(order, failure, expires_at, look.wall),
-        Outcome::Root(_) | Outcome::Account(_) | Outcome::Issued(_) => {}
+        Outcome::Root(_) | Outcome::Account(_) | Outcome::NextKey(_) | Outcome::KeyChange(_) | Outcome::Issued(_) => {}
     }
 }
 

@@ -1,6 +1,7 @@
 //! The machine on a virtual clock. `tests/system/certificates.rs` runs the client against Pebble.
 
 mod parts;
+mod rotation;
 mod swarm;
 
 use self::swarm::*;

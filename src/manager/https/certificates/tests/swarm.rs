@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raft::eraftpb::Entry;
 
 use super::super::Issuer;
-use super::super::jobs::{Failure, Job, Loss, Outcome, Runner, Subject};
+use super::super::jobs::{Failure, Job, KeyChange, Loss, Outcome, Runner, Subject};
 use crate::base::types::log::Command;
 use crate::base::types::object::{Cluster, Profile, RootCa, Sensitive, Service};
 use crate::base::types::workload::https::HttpsSettings;
@@ -50,6 +50,14 @@ pub struct Outside {
     /// The answer to each request.
     pub refusal: Option<Failure>,
     pub knows_account: bool,
+    /// The thumbprint of the key that the authority holds.
+    pub account_key: String,
+    pub key_changes: usize,
+    pub refuses_key_change: bool,
+    /// The requests that were signed with another key.
+    pub wrong_signatures: usize,
+    /// No validation ends.
+    pub is_validating_for_ever: bool,
     pub registrations: usize,
     pub orders: usize,
     pub failed_validations_ms: Vec<u64>,
@@ -59,6 +67,10 @@ pub struct Outside {
 impl Swarm {
     /// HTTPS is on.
     pub fn new() -> Self {
+        Self::at_level(api::FEATURE_LEVEL)
+    }
+
+    pub fn at_level(feature_level: u32) -> Self {
         let store = Store::new(State::bootstrap(Lineage(1), NodeId(1), "a:1"), 8 << 20);
         let outside = Outside { now_ms: 1_800_000_000_000, lifetime_ms: 90 * DAY, ..Outside::default() };
         let mut swarm = Self {
@@ -71,7 +83,8 @@ impl Swarm {
             term: Term(1),
         };
         swarm.change_leader();
-        swarm.commit(vec![Operation::Create(Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan).into())]);
+        let cluster = Cluster { feature_level, ..Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan) };
+        swarm.commit(vec![Operation::Create(cluster.into())]);
         swarm.put(&settings("op@shop.test", "https://ca.test"));
         swarm
     }
@@ -122,6 +135,18 @@ impl Swarm {
 
     pub fn put<R: Rules>(&mut self, record: &R) {
         self.commit(records::put(&self.state(), record).unwrap());
+    }
+
+    /// Changes a record as a client does, which has read it without its secrets.
+    pub fn update<R: Rules>(&mut self, key: &str, change: impl FnOnce(&mut R)) -> Result<(), Status> {
+        let mut read = records::get::<R>(&self.state(), key).unwrap().redacted();
+        let before = read.to_json();
+        change(&mut read);
+        let edit = record::Edit::Update { before, after: read.to_json() };
+        let write = record::RecordWrite { kind: R::KIND.to_owned(), key: key.to_owned(), expect: None, edit };
+        let operations = records::requests::write(&self.state(), &write)?;
+        self.commit(operations);
+        Ok(())
     }
 
     pub fn remove<R: Rules>(&mut self, key: &str) {
@@ -222,20 +247,53 @@ impl Outside {
     fn perform(&mut self, job: Job) -> Outcome {
         let now = Timestamp(self.now_ms);
         match job {
-            Job::CreateRoot => Outcome::Root(PrivateRoot { certificate: now.to_string(), private_key: key() }),
-            Job::Sign { host, .. } => Outcome::Issued(certificate(&host, Source::Private, now, 90 * DAY)),
+            Job::CreateRoot => {
+                Outcome::Root(PrivateRoot { certificate: now.to_string(), private_key: key(), ..Default::default() })
+            }
+            Job::RotateRoot { root, overlap_ms } => {
+                let until = Timestamp(now.0 + overlap_ms);
+                let former =
+                    FormerRoot { certificate: root.certificate, private_key: key(), until, ..Default::default() };
+                Outcome::Root(PrivateRoot {
+                    certificate: now.to_string(),
+                    private_key: key(),
+                    epoch: root.epoch + 1,
+                    former: (overlap_ms > 0).then_some(former),
+                    requested_overlap_ms: None,
+                })
+            }
+            Job::Sign { host, root } => Outcome::Issued(Certificate {
+                root_epoch: root.epoch,
+                ..certificate(&host, Source::Private, now, 90 * DAY)
+            }),
+            Job::CreateNextKey => Outcome::NextKey(AccountKey { thumbprint: now.to_string(), private_key: key() }),
             Job::CreateAccount => {
-                Outcome::Account(AcmeAccount { thumbprint: now.to_string(), private_key: key(), registration: None })
+                Outcome::Account(AcmeAccount { thumbprint: now.to_string(), private_key: key(), ..Default::default() })
             }
             Job::Check { host, .. } => Outcome::Checked(self.seen_by_leader.get(&host).map(|it| Failure::new(*it, ""))),
             _ if self.refusal.is_some() => Outcome::Failed(self.refusal.clone().unwrap()),
             Job::Register { authority, account } => {
                 (self.knows_account, self.registrations) = (true, self.registrations + 1);
+                self.account_key.clone_from(&account.thumbprint);
                 let registration =
                     Registration { acme_url: authority.url, email: authority.email, ..Default::default() };
                 Outcome::Account(AcmeAccount { registration: Some(registration), ..account })
             }
+            Job::ChangeKey { .. } if !self.knows_account => Outcome::KeyChange(KeyChange::NoAccount),
+            Job::ChangeKey { .. } if self.refuses_key_change => {
+                Outcome::KeyChange(KeyChange::Refused(Failure::new(OrderCause::Other, "not implemented")))
+            }
+            Job::ChangeKey { next, .. } => {
+                self.key_changes += usize::from(self.account_key != next.thumbprint);
+                self.account_key = next.thumbprint;
+                Outcome::KeyChange(KeyChange::Done)
+            }
             _ if !self.knows_account => Outcome::Failed(Failure::new(OrderCause::Other, "").losing(Loss::Registration)),
+            Job::Place { account, .. } | Job::Advance { account, .. } if account.thumbprint != self.account_key => {
+                self.wrong_signatures += 1;
+                Outcome::Failed(Failure::new(OrderCause::Other, "").losing(Loss::Registration))
+            }
+            Job::Advance { .. } if self.is_validating_for_ever => Outcome::Pending { retry_after_ms: Some(SECOND) },
             Job::Place { .. } => {
                 self.orders += 1;
                 Outcome::Placed(PlacedOrder { url: self.orders.to_string(), private_key: key(), doubts: 0 })
@@ -260,7 +318,7 @@ impl Runner for Arc<Mutex<Outside>> {
         let outside = &mut *self.lock().unwrap();
         assert!(outside.jobs.iter().all(|job| job.1 != subject));
         let takes_ms = match &job {
-            Job::CreateRoot | Job::Sign { .. } => 2,
+            Job::CreateRoot | Job::RotateRoot { .. } | Job::Sign { .. } => 2,
             Job::Check { host, .. } if outside.slow.contains(host) => 3 * SECOND,
             _ => 100,
         };

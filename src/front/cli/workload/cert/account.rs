@@ -1,0 +1,73 @@
+//! `skep cert account`.
+
+use serde_json::json;
+
+use super::{POLL, cannot, not_found, request_failed, wait_ends};
+use crate::base::sys::time::monotonic;
+use crate::base::types::Code;
+use crate::base::types::record::Versioned;
+use crate::base::types::workload::https::certificate::AcmeAccount;
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::tree;
+
+pub fn run(context: &mut CommandContext, is_rotating: bool) -> Ended {
+    let account = if is_rotating {
+        rotate(context).map_err(cannot("replace", "the key of the ACME account"))?
+    } else {
+        read(context)?.value
+    };
+    let registration = account.registration.as_ref();
+    let document = json!({
+        "url": registration.map(|it| &it.account_url),
+        "email": registration.map(|it| &it.email),
+        "thumbprint": account.thumbprint,
+        "rotating": account.rotation.is_some(),
+        "rotated_at": account.rotated_at,
+        "rotation_error": account.rotation_failure.as_ref().map(|it| &it.detail),
+    });
+    if context.out.json {
+        context.out.document(&document)?;
+    } else {
+        context.out.text(&tree(&document))?;
+    }
+    context.out.flush().and(DONE)
+}
+
+fn read(context: &mut CommandContext) -> Result<Versioned<AcmeAccount>, Failure> {
+    let found = context.client.record::<AcmeAccount>(AcmeAccount::KEY, context.stale, context.timeout)?;
+    let hint = "it is made when HTTPS is on with --email, and a route has a public name";
+    found.ok_or_else(|| not_found("the swarm has no ACME account yet", hint))
+}
+
+/// Asks for a new key, unless a rotation is under way, and waits for the result.
+fn rotate(context: &mut CommandContext) -> Result<AcmeAccount, Failure> {
+    context.stale = false;
+    let old = read(context)?;
+    let known_failure = old.value.rotation_failure.clone();
+    if old.value.rotation.is_none() {
+        let requested = context.client.update_record(old, AcmeAccount::request_rotation, context.timeout);
+        requested.map_err(|error| request_failed(error, "`skep cert account` shows whether the key has changed"))?;
+    }
+    let deadline = wait_ends(context);
+    loop {
+        let account = read(context)?.value;
+        match (&account.rotation, &account.rotation_failure) {
+            (None, None) => return Ok(account),
+            (None, Some(failure)) => {
+                return Err(Failure::refused(Code::FailedPrecondition, &failure.detail)
+                    .with_hint("the account keeps its old key, and orders go on; run the command again later"));
+            }
+            (Some(_), failure) => {
+                // After any other failure the leader decides within seconds.
+                let is_outage = failure.as_ref().is_some_and(|it| it.cause.is_outage());
+                if is_outage && *failure != known_failure || monotonic() >= deadline {
+                    let why = failure.as_ref().map_or("the rotation has not ended yet", |it| it.detail.as_str());
+                    return Err(Failure::refused(Code::DeadlineExceeded, why)
+                        .with_hint("the leader goes on, and orders wait; `skep cert account` shows the result"));
+                }
+            }
+        }
+        std::thread::sleep(POLL);
+    }
+}

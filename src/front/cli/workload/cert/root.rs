@@ -1,0 +1,88 @@
+//! `skep cert root`.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use super::{POLL, cannot, not_found, request_failed, wait_ends};
+use crate::base::sys::time::monotonic;
+use crate::base::types::Code;
+use crate::base::types::record::Versioned;
+use crate::base::types::workload::https::certificate::{Certificate, PrivateRoot};
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::tell;
+use crate::front::command::parse;
+use crate::front::command::steps::milliseconds;
+
+#[derive(Clone, Debug, Args)]
+pub struct RootArgs {
+    /// Replace the root, and print the new one; clients must install it within the overlap
+    #[arg(long)]
+    rotate: bool,
+    /// How long clients that trust only the old root keep working; 0s for a leaked key [default: 30d]
+    #[arg(long, value_name = "D", requires = "rotate", value_parser = parse::duration)]
+    overlap: Option<Duration>,
+}
+
+pub fn run(context: &mut CommandContext, args: &RootArgs) -> Ended {
+    let root = if args.rotate {
+        rotate(context, args.overlap.unwrap_or(OVERLAP)).map_err(cannot("replace", "the private root"))?
+    } else {
+        read(context)?.value
+    };
+    if context.out.json {
+        context.out.document(&json!({
+            "certificate": root.certificate,
+            "former_certificate": root.former.as_ref().map(|former| &former.certificate),
+            "overlap_ends_at": root.former.as_ref().map(|former| former.until),
+        }))?;
+        return context.out.flush().and(DONE);
+    }
+    context.out.text(&root.certificate)?;
+    context.out.flush()?;
+    match &root.former {
+        Some(former) => tell(&format!(
+            "this is the new root; clients that trust only the old one work until {}\n\
+             hint: install this root on every client before then, and remove the old one",
+            former.until
+        )),
+        None if args.rotate => tell(
+            "this is the new root; clients that trust only an earlier one fail from now on\n\
+             hint: install this root on every client, and remove the earlier ones, whose keys can still pose as a site",
+        ),
+        None => {}
+    }
+    DONE
+}
+
+fn read(context: &mut CommandContext) -> Result<Versioned<PrivateRoot>, Failure> {
+    let found = context.client.record::<PrivateRoot>(PrivateRoot::KEY, context.stale, context.timeout)?;
+    let hint = "it is made when HTTPS is on and a route has a private name, such as shop.internal";
+    found.ok_or_else(|| not_found("the swarm has no root for private names yet", hint))
+}
+
+/// Returns the new root once every certificate leads to it.
+fn rotate(context: &mut CommandContext, overlap: Duration) -> Result<PrivateRoot, Failure> {
+    context.stale = false;
+    let old = read(context)?;
+    let request = |root: &mut PrivateRoot| root.requested_overlap_ms = Some(milliseconds(overlap));
+    let requested = context.client.update_record(old, request, context.timeout);
+    requested.map_err(|error| request_failed(error, "`skep cert root` shows whether the root has changed"))?;
+    let deadline = wait_ends(context);
+    loop {
+        let root = read(context)?.value;
+        let certificates = context.client.records::<Certificate>("", false, context.timeout)?;
+        if root.requested_overlap_ms.is_none() && !certificates.iter().any(|it| it.value.predates(&root)) {
+            return Ok(root);
+        }
+        if monotonic() >= deadline {
+            return Err(Failure::refused(Code::DeadlineExceeded, "not every site has a new certificate yet")
+                .with_hint("the leader goes on; `skep cert ls` shows errors, and `skep cert root` prints the root"));
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+const OVERLAP: Duration = Duration::from_secs(30 * 86_400);

@@ -1,0 +1,91 @@
+//! Replaces the key of an account (RFC 8555 section 7.3.5).
+
+use ring::signature::EcdsaKeyPair;
+use serde_json::json;
+
+use super::{Server, encode, jwk, other, signed};
+use crate::base::pki::site;
+use crate::base::types::Timestamp;
+use crate::base::types::workload::https::certificate::{AccountKey, AcmeAccount};
+use crate::manager::https::certificates::jobs::{Failure, KeyChange, Loss};
+
+impl Server {
+    /// Gives the account the key `next`. It may be repeated after any failure, also by another leader.
+    pub fn change_key(&self, account: &AcmeAccount, next: &AccountKey, now: Timestamp) -> Result<KeyChange, Failure> {
+        let Some(registration) = account.registration.as_ref().filter(|it| it.acme_url == self.authority.url) else {
+            return Ok(KeyChange::NoAccount);
+        };
+        let old = site::es256_signer(&account.private_key)?;
+        let new = site::es256_signer(&next.private_key)?;
+        let Err(failure) = self.request_change(&registration.account_url, &old, &new) else {
+            return Ok(KeyChange::Done);
+        };
+        // This request or that of a former leader may have taken effect, so only the authority knows which key counts.
+        if self.knows(&new)? {
+            return Ok(KeyChange::Done);
+        }
+        if self.knows(&old)? {
+            return if is_final(&failure, account, now) { Ok(KeyChange::Refused(failure)) } else { Err(failure) };
+        }
+        // A request that was still under way may have taken effect between the two questions.
+        if self.knows(&new)? { Ok(KeyChange::Done) } else { Ok(KeyChange::NoAccount) }
+    }
+
+    /// Asks whether an account that works has this key, and creates none (RFC 8555 section 7.3.1).
+    pub(super) fn knows(&self, key: &EcdsaKeyPair) -> Result<bool, Failure> {
+        let request = json!({ "onlyReturnExisting": true });
+        match self.post(key, None, &self.directory()?.new_account, Some(&request)) {
+            Ok(_) => Ok(true),
+            Err(failure) if failure.loss == Loss::Registration => Ok(false),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// The new key signs the request, and the old key signs the result.
+    fn request_change(&self, account_url: &str, old: &EcdsaKeyPair, new: &EcdsaKeyPair) -> Result<(), Failure> {
+        let Some(url) = &self.directory()?.key_change else {
+            return Err(other("the authority offers no change of an account's key"));
+        };
+        let header = json!({ "alg": "ES256", "url": url, "jwk": jwk(new) });
+        let request = json!({ "account": account_url, "oldKey": jwk(old) });
+        let inner = signed(new, &header, &encode(request.to_string()))?;
+        self.post(old, Some(account_url), url, Some(&inner))?;
+        Ok(())
+    }
+}
+
+/// Whether a failed change is given up, and the next key forgotten. The first failure never is: a request may take effect
+/// late, and Let's Encrypt looks keys up in replicas that lag. An outage gets longer, but must not hold renewals for ever.
+fn is_final(failure: &Failure, account: &AcmeAccount, now: Timestamp) -> bool {
+    let patience_ms = if failure.cause.is_outage() { OUTAGE_PATIENCE_MS } else { REFUSAL_PATIENCE_MS };
+    account.rotation_failure.as_ref().is_some_and(|first| first.at.0.abs_diff(now.0) >= patience_ms)
+}
+
+const REFUSAL_PATIENCE_MS: u64 = 8000;
+const OUTAGE_PATIENCE_MS: u64 = 3_600_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::workload::https::certificate::{OrderCause, OrderFailure};
+    use crate::manager::https::certificates::problem::Problem;
+
+    #[test]
+    fn the_next_key_is_kept_after_a_first_refusal_and_through_an_hour_of_outage() {
+        let first = OrderFailure { cause: OrderCause::Other, detail: String::new(), at: Timestamp(0) };
+        let failed = AcmeAccount { rotation_failure: Some(first), ..AcmeAccount::default() };
+        let refusal = Failure::new(OrderCause::Other, "malformed");
+        let answer = |status| Problem::default().of_request(status, None);
+        assert!(!is_final(&refusal, &AcmeAccount::default(), Timestamp(10_000)));
+        for (failure, after_ms, expected) in [
+            (refusal.clone(), 1000, false),
+            (refusal, 10_000, true),
+            (answer(501), 10_000, true),
+            (answer(503), 10_000, false),
+            (answer(429), 10_000, false),
+            (answer(503), 3_600_000, true),
+        ] {
+            assert_eq!(is_final(&failure, &failed, Timestamp(after_ms)), expected, "{failure:?} {after_ms}");
+        }
+    }
+}
