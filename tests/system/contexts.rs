@@ -83,6 +83,38 @@ fn a_context_with_a_key_goes_on_to_the_next_manager() {
     laptop.sh(&format!("{AWAY} skep node ls")).refused(3, &["alice"]);
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_saved_context_outlives_all_its_managers_and_a_line_warns_in_time() {
+    let Some(lan) = Lan::start() else { return };
+    let managers = ["m1", "m2", "m3"].map(|name| lan.host(name));
+    let laptop = lan.host("laptop");
+    let sh = |script: &str| laptop.sh(&format!("{AWAY} {script}"));
+    managers[0].start_node("--containers none");
+    managers[1].join(&managers[0], "manager", "--containers none");
+    laptop.write("line", managers[0].skep("user add alice --role viewer").ok());
+    sh("skep context add prod <line && skep context use prod").ok();
+    let remove = |old: &Host| {
+        managers[2].skep(&format!("node demote {}", old.name)).ok();
+        managers[2].until(&format!("skep --json members >members && ! grep -F {}: members", old.address));
+        old.kill("node", "KILL");
+    };
+
+    managers[2].join(&managers[0], "manager", "--containers none");
+    assert_eq!(sh("SKEP_CONTEXT=$(cat line) skep node ls").stderr, "");
+    remove(&managers[0]);
+    let stale = sh("SKEP_CONTEXT=$(cat line) skep node ls");
+    assert!(stale.stderr.contains("going stale") && stale.stderr.contains("skep user renew alice"), "{}", stale.stderr);
+    stale.ok();
+    let at_once = sh("for n in 1 2 3 4 5 6; do (skep node ls >/dev/null || echo failed >&2) & done; wait");
+    assert_eq!(at_once.stderr, "");
+
+    remove(&managers[1]);
+    sh("skep node ls").ok();
+    let only = serde_json::json!([format!("{}:4242", managers[2].address)]);
+    assert_eq!(sh("skep --json context ls").json()[1]["managers"], only);
+}
+
 fn three_managers(lan: &Lan) -> [Host; 3] {
     let managers = ["m1", "m2", "m3"].map(|name| lan.host(name));
     managers[0].start_node("--containers none");

@@ -79,6 +79,11 @@ impl Client {
         self.target.several().is_some()
     }
 
+    /// The place of the connected manager among the addresses that [`Self::any`] was given.
+    pub(crate) fn manager_in_use(&self) -> Option<usize> {
+        self.connection.as_ref().map(|connection| connection.manager)
+    }
+
     /// The record of the viewer or deployer with whose key the client connects. Such a user is shown no other record, and an
     /// admin is also shown its own.
     pub(crate) fn restricted_user(&mut self, timeout: Duration) -> Result<Option<User>, ClientError> {

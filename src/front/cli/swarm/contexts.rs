@@ -108,7 +108,7 @@ fn add(
         return Err(Failure::usage(format!("a context has at most {MAX_MANAGERS} managers")));
     }
     let context = if managers.iter().any(|manager| SshTarget::parse(Path::new(manager)).is_some()) {
-        let context = Context { swarm: ClusterId(0), managers: managers.to_vec(), user: None };
+        let context = Context { swarm: ClusterId(0), managers: managers.to_vec(), user: None, advertised: Vec::new() };
         Context { swarm: find_swarm(common, &context)?, ..context }
     } else {
         let complete = |it: &String| address::complete("the manager", it, Some(address::DEFAULT_PORT), common.json);
@@ -119,7 +119,7 @@ fn add(
                 .with_hint("give it the line of `skep user add`, or name the managers as ssh://[USER@]HOST"));
         }
         let given = Context::from_line(&String::from_utf8_lossy(&line))?;
-        if managers.is_empty() { given } else { Context { managers, ..given } }
+        if managers.is_empty() { given } else { Context { managers, advertised: Vec::new(), ..given } }
     };
     context.addresses()?;
     saved.write(name, &context)?;

@@ -230,7 +230,7 @@ impl NewKey {
         // It fails for an admin who has just ended the key in use, and must get the new one.
         let roots_pem = roots(context).unwrap_or(roots_before);
         let user_key = UserKey { name: name.clone(), certificate_pem, key_pem: key.to_pem(), roots_pem };
-        let line = Context { swarm: claim.cluster_id, managers, user: Some(user_key) }.to_line();
+        let line = Context { swarm: claim.cluster_id, managers, user: Some(user_key), advertised: Vec::new() }.to_line();
         let now = Timestamp(wall_ms());
         if context.out.json {
             let mut document = document(user, now);

@@ -26,6 +26,9 @@ pub struct Context {
     /// `HOST:PORT` with a user's key, and otherwise `ssh://` URLs.
     pub managers: Vec<String>,
     pub user: Option<UserKey>,
+    /// What the swarm's managers advertised when `managers` was last brought up to date. Empty if that is not known.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub advertised: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +76,14 @@ impl Context {
     }
 }
 
+/// Whether writing `context` in place of `line` would lose nothing, such as a field of a newer version.
+pub(super) fn is_all_of(context: &Context, line: &str) -> bool {
+    let word = Zeroizing::new(line.trim_start_matches('\u{feff}').split_whitespace().collect::<String>());
+    let json = word.split_once('_').and_then(|(_, text)| unpack(text));
+    let stored = json.and_then(|json| serde_json::from_slice::<serde_json::Value>(&json).ok());
+    stored.is_some() && stored == serde_json::to_value(context).ok()
+}
+
 /// Replaces each context's line in `text`, for a message that quotes what was typed.
 pub fn without_lines(text: &str) -> String {
     let mut parts = text.split(PREFIX);
@@ -82,12 +93,17 @@ pub fn without_lines(text: &str) -> String {
 }
 
 fn decode(text: &str) -> Option<Context> {
+    let context: Context = serde_json::from_slice(&unpack(text)?).ok()?;
+    (1..=MAX_MANAGERS).contains(&context.managers.len()).then_some(context)
+}
+
+/// Returns the JSON.
+fn unpack(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     let packed = Zeroizing::new(URL_SAFE_NO_PAD.decode(text).ok()?);
     let (mut decoder, mut json) = (ZlibDecoder::new(packed.as_slice()), Zeroizing::new(Vec::new()));
     decoder.by_ref().take(MAX_LINE_BYTES as u64).read_to_end(&mut json).ok()?;
-    let context: Context = serde_json::from_slice(&json).ok()?;
     let is_whole = decoder.total_in() == packed.len() as u64 && packed.ends_with(&adler32(&json).to_be_bytes());
-    (is_whole && (1..=MAX_MANAGERS).contains(&context.managers.len())).then_some(context)
+    is_whole.then_some(json)
 }
 
 /// RFC 1950, section 8.2. The decoder accepts a stream that ends inside its checksum.
@@ -127,7 +143,8 @@ pub(super) mod tests {
             key_pem: "PLANTED".to_owned().into(),
             roots_pem: "roots".to_owned(),
         };
-        Context { swarm: ClusterId(7), managers: vec!["m1:4242".to_owned(), "m2:4242".to_owned()], user: Some(user) }
+        let managers = vec!["m1:4242".to_owned(), "m2:4242".to_owned()];
+        Context { swarm: ClusterId(7), managers, user: Some(user), advertised: Vec::new() }
     }
 
     #[test]
@@ -138,6 +155,18 @@ pub(super) mod tests {
         assert_eq!(Context::from_line(&format!("\u{feff}{}\r\n", *line)), Ok(context()));
         assert!(!format!("{:?}", context()).contains("PLANTED"));
         assert_eq!(without_lines(&format!("unexpected '{}' found", *line)), "unexpected '(a context's line)' found");
+    }
+
+    #[test]
+    fn a_line_with_a_field_of_a_newer_version_is_read_and_known_to_hold_more() {
+        let mut json = serde_json::json!(context());
+        json["later"] = true.into();
+        let mut encoder = ZlibEncoder::new(Vec::new(), Compression::best());
+        encoder.write_all(json.to_string().as_bytes()).expect("it writes to memory");
+        let newer = format!("{PREFIX}1_{}", URL_SAFE_NO_PAD.encode(encoder.finish().expect("it writes to memory")));
+        assert_eq!(Context::from_line(&newer), Ok(context()));
+        assert!(!is_all_of(&context(), &newer));
+        assert!(is_all_of(&context(), &format!("\u{feff}{}\r\n", *context().to_line())));
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! | part | charter |
 //! |---|---|
 //! | `line` | a context as one word |
+//! | `members` | follows the swarm's managers as they are replaced |
 //! | `saved` | the files of saved contexts |
 
 use std::path::Path;
@@ -28,6 +29,7 @@ use crate::base::types::object::Sensitive;
 use crate::transport::client::{Client, ManagerAddress, SshTarget, TlsTarget};
 
 mod line;
+mod members;
 mod saved;
 
 pub use line::{Context, MAX_LINE_BYTES, MAX_MANAGERS, UserKey, without_lines};
@@ -116,7 +118,7 @@ fn follows_contexts(common: &Common) -> bool {
 
 impl Selected {
     pub fn connect(&self, timeout: Duration, json: bool) -> Result<Client, Failure> {
-        let Context { swarm, user, managers } = &self.context;
+        let Context { swarm, user, managers, .. } = &self.context;
         let claim = user.as_ref().and_then(|user| pki::user::Claim::of_pem(&user.certificate_pem).ok());
         if let Some(warning) = claim.and_then(|claim| claim.expiry_warning(wall_ms())) {
             // A command may connect several times.
@@ -132,7 +134,10 @@ impl Selected {
                 Notice::Text(clean(&format!("skep: changing swarm {swarm} {place}{user}")))
             }
         });
-        Ok(Client::any(*swarm, self.context.addresses()?, announce, timeout)?)
+        let mut client = Client::any(*swarm, self.context.addresses()?, announce, timeout)?;
+        static FOLLOWED: Once = Once::new();
+        FOLLOWED.call_once(|| members::follow(self, &mut client, timeout, json));
+        Ok(client)
     }
 }
 

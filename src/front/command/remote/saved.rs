@@ -1,14 +1,17 @@
 //! The contexts that a person has saved.
 //!
 //! In `$XDG_CONFIG_HOME/skep`, `contexts/NAME` holds a context's line, and `current-context` the name of the one in
-//! use. Files have mode 0600, and are replaced atomically.
+//! use. Files have mode 0600, and are replaced atomically. Writers lock the file's directory, and readers need no lock.
 
+use std::fs::File;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{FlockOperation, flock};
 use zeroize::Zeroizing;
 
-use super::line::{Context, PREFIX};
+use super::line::{Context, PREFIX, is_all_of};
 use crate::base::sys::error::describe;
 use crate::base::sys::files::{self, Disk as _, RealDisk};
 use crate::base::types::Code;
@@ -58,9 +61,37 @@ impl SavedContexts {
         replace(&self.path(name)?, &context.to_line())
     }
 
+    /// Replaces `old` with `new`. It does nothing if another command has changed or removed the context since `old` was read.
+    /// Fails for a file that somebody else maintains.
+    pub(super) fn update(&self, name: &str, old: &Context, new: &Context) -> Result<(), Failure> {
+        let path = self.path(name)?;
+        let _lock = lock_directory_of(&path);
+        let line = match std::fs::read_to_string(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            line => Zeroizing::new(line.map_err(cannot("read", &path))?),
+        };
+        if Context::from_line(&line).ok().as_ref() != Some(old) {
+            return Ok(());
+        }
+        let metadata = path.symlink_metadata().map_err(cannot("read", &path))?;
+        let why = if metadata.is_symlink() {
+            "is a link"
+        } else if metadata.uid() != rustix::process::geteuid().as_raw() {
+            "is another user's"
+        } else if metadata.permissions().readonly() {
+            "is read-only"
+        } else if !is_all_of(old, &line) {
+            "is from a newer version of skep"
+        } else {
+            return write_line(&path, &new.to_line());
+        };
+        Err(Failure::refused(Code::FailedPrecondition, format!("{} {why}", path.display())))
+    }
+
     /// A context that is in use stays the current one, so that no later command goes to this machine unasked.
     pub fn remove(&self, name: &str) -> Result<(), Failure> {
         let path = self.existing(name)?;
+        let _lock = lock_directory_of(&path);
         std::fs::remove_file(&path).map_err(cannot("remove", &path))
     }
 
@@ -116,9 +147,25 @@ pub(super) fn is_name(text: &str) -> bool {
 }
 
 fn replace(path: &Path, line: &str) -> Result<(), Failure> {
+    if let Some(dir) = path.parent() {
+        RealDisk.create_dir(dir).map_err(cannot("write", path))?;
+    }
+    let _lock = lock_directory_of(path);
+    write_line(path, line)
+}
+
+/// The caller holds the lock, because all writers of a file use the same temporary one.
+fn write_line(path: &Path, line: &str) -> Result<(), Failure> {
     let text = Zeroizing::new(format!("{line}\n"));
-    let created = path.parent().map_or(Ok(()), |dir| RealDisk.create_dir(dir));
-    created.and_then(|()| files::replace(&RealDisk, path, text.as_bytes())).map_err(cannot("write", path))
+    files::replace(&RealDisk, path, text.as_bytes()).map_err(cannot("write", path))
+}
+
+/// Waits for the lock, which lasts until the result is dropped. Some network file systems lock no directory, and contexts
+/// must be saved there too.
+fn lock_directory_of(path: &Path) -> Option<File> {
+    let dir = File::open(path.parent()?).ok()?;
+    rustix::io::retry_on_intr(|| flock(&dir, FlockOperation::LockExclusive)).ok()?;
+    Some(dir)
 }
 
 fn cannot<'a>(verb: &'a str, path: &'a Path) -> impl Fn(io::Error) -> Failure + 'a {
@@ -132,7 +179,7 @@ pub(super) const MAX_NAME_LENGTH: usize = 40;
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use std::os::unix::fs::MetadataExt as _;
+    use std::os::unix::fs::PermissionsExt as _;
 
     use super::super::line::tests::context;
     use super::*;
@@ -151,5 +198,48 @@ mod tests {
             assert!(!saved.write(name, &context()).unwrap_err().text().contains(PREFIX));
         }
         assert_eq!(saved.names().unwrap(), ["prod"]);
+    }
+
+    fn with_manager(address: &str) -> Context {
+        Context { managers: vec![address.to_owned()], ..context() }
+    }
+
+    #[test]
+    fn an_update_undoes_no_other_command_and_leaves_a_file_that_somebody_else_maintains() {
+        let dir = tempfile::tempdir().unwrap();
+        let saved = SavedContexts { dir: dir.path().to_owned() };
+        let update = |name| saved.update(name, &context(), &with_manager("learned:1"));
+        saved.write("prod", &with_manager("chosen:1")).unwrap();
+        update("prod").unwrap();
+        update("removed").unwrap();
+        assert_eq!(saved.read("prod").unwrap(), with_manager("chosen:1"));
+        assert_eq!(saved.names().unwrap(), ["prod"]);
+
+        saved.write("prod", &context()).unwrap();
+        let path = saved.path("prod").unwrap();
+        std::os::unix::fs::symlink(&path, saved.path("link").unwrap()).unwrap();
+        assert!(update("link").unwrap_err().message.ends_with("is a link"));
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o400)).unwrap();
+        assert!(update("prod").unwrap_err().message.ends_with("is read-only"));
+        assert_eq!(saved.read("prod").unwrap(), context());
+    }
+
+    #[test]
+    fn writers_at_the_same_time_leave_a_whole_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let saved = &SavedContexts { dir: dir.path().to_owned() };
+        saved.write("prod", &context()).unwrap();
+        std::thread::scope(|scope| {
+            for writer in 0..4 {
+                scope.spawn(move || {
+                    let own = with_manager(&format!("m{writer}:1"));
+                    for _ in 0..10 {
+                        saved.update("prod", &saved.read("prod").unwrap(), &own).unwrap();
+                        saved.write("prod", &own).unwrap();
+                    }
+                });
+            }
+        });
+        assert_eq!(saved.read("prod").unwrap().managers.len(), 1);
     }
 }
