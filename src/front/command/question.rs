@@ -2,6 +2,7 @@
 
 use std::io::BufRead;
 
+use super::context::CommandContext;
 use super::exit::Failure;
 use super::heartbeat::Pause;
 use super::output::tell;
@@ -27,6 +28,15 @@ pub fn ask(question: &str, assumed: bool, json: bool, mut input: impl BufRead) -
         _ => Err(Failure::refused(Code::FailedPrecondition, "the answer was not `yes`; nothing was changed")
             .with_hint("answer `yes`, or add --yes")),
     }
+}
+
+/// Asks before a change that only an admin may make. Another user is not asked: the manager refuses the change, and has the
+/// attempt in its audit log.
+pub fn ask_admin(context: &mut CommandContext, question: &str, assumed: bool) -> Result<(), Failure> {
+    if assumed || context.client.restricted_user(context.timeout)?.is_some() {
+        return Ok(());
+    }
+    ask(question, false, context.out.json, std::io::stdin().lock())
 }
 
 #[cfg(test)]

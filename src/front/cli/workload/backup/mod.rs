@@ -79,7 +79,7 @@ fn disable(context: &mut CommandContext, is_confirmed: bool) -> Ended {
     if let Some(stored) = &stored {
         let text = "This stops all backups, and the swarm forgets the key. Without your key file no copy can be read again.\n\
              If you have lost that file, run `skep backup key FILE` first.";
-        question::ask(text, is_confirmed, context.out.json, std::io::stdin().lock())?;
+        question::ask_admin(context, text, is_confirmed)?;
         context.client.remove_record::<BackupSettings>(BackupSettings::KEY, Some(stored.version), context.timeout)?;
     }
     match stored {

@@ -65,7 +65,7 @@ fn disable(context: &mut CommandContext, is_confirmed: bool) -> Ended {
         let mut lines = vec!["These sites go down:".to_owned()];
         lines.extend(routes.iter().take(NAMED_SITES).map(|it| clean(&format!("  {} ({})", it.url, it.service))));
         lines.extend((routes.len() > NAMED_SITES).then(|| format!("  and {} more", routes.len() - NAMED_SITES)));
-        question::ask(&lines.join("\n"), is_confirmed || routes.is_empty(), is_json, std::io::stdin().lock())?;
+        question::ask_admin(context, &lines.join("\n"), is_confirmed || routes.is_empty())?;
         context.client.remove_record::<HttpsSettings>(HttpsSettings::KEY, Some(stored.version), context.timeout)?;
     }
     match stored {

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
@@ -20,7 +20,7 @@ use crate::front::cli::workload::service::cannot;
 use crate::front::command::context::CommandContext;
 use crate::front::command::exit::{Ended, Exit, Failure};
 use crate::front::command::output::warn;
-use crate::transport::client::{Dialer, of_manager};
+use crate::transport::client::{ClientError, Dialer, of_manager};
 use crate::transport::stream::{join_socket, unexpected};
 
 #[derive(Clone, Debug, Args)]
@@ -32,7 +32,7 @@ pub struct ForwardArgs {
     ports: Vec<(u16, u16)>,
 }
 
-/// Runs until it is interrupted, or until its target cannot have a task any more.
+/// Runs until it is interrupted, until its target cannot have a task any more, or until the user may no longer reach it.
 pub fn run(context: &mut CommandContext, args: &ForwardArgs) -> Ended {
     let attempt = || cannot::<Failure>("forward to", &args.target);
     let mut target = Target::find(context, &args.target).map_err(attempt())?;
@@ -42,10 +42,14 @@ pub fn run(context: &mut CommandContext, args: &ForwardArgs) -> Ended {
     }
     announce(context, &listeners, &target)?;
     let (json, timeout, open) = (context.out.json, context.timeout, Arc::new(()));
+    let denial = Arc::new(OnceLock::<Status>::new());
     loop {
         let mut polled = Vec::from_iter(listeners.iter().map(|(listener, _)| PollFd::new(listener, PollFlags::IN)));
         // An interrupted wait only looks earlier.
         let _ = poll(&mut polled, Some(&CHECK_INTERVAL));
+        if let Some(status) = denial.get() {
+            return Err(attempt()(status.clone().into()));
+        }
         let next = follow(context, &args.target, &target);
         if let Some(next) = next.map_err(attempt())? {
             target = next;
@@ -59,10 +63,15 @@ pub fn run(context: &mut CommandContext, args: &ForwardArgs) -> Ended {
                 }
                 let (dialer, task, port, open) =
                     (context.client.dialer(), target.task.task.clone(), *port, open.clone());
+                let denial = denial.clone();
                 let forward = move || {
-                    forward(&dialer, &task, port, &socket, timeout).unwrap_or_else(|status| {
-                        warn(json, &format!("a connection to port {port} has failed: {status}"));
-                    });
+                    match forward(&dialer, &task, port, &socket, timeout) {
+                        Ok(()) => {}
+                        Err(status) if status.code == Code::PermissionDenied => {
+                            denial.get_or_init(|| status);
+                        }
+                        Err(status) => warn(json, &format!("a connection to port {port} has failed: {status}")),
+                    }
                     drop(open);
                 };
                 thread::spawn("forward", forward).map_or_else(|error| warn(json, &describe(&error)), drop);
@@ -76,6 +85,9 @@ fn follow(context: &mut CommandContext, word: &str, current: &Target) -> Result<
     let id = current.task.task.id;
     match context.client.task(&id.to_string(), true, READ_TIMEOUT).map(|it| it.task) {
         Ok(task) if task.is_wanted() && !task.status.state.is_terminal() => return Ok(None),
+        Err(ClientError::Refused(status)) if matches!(status.code, Code::Unauthenticated | Code::PermissionDenied) => {
+            return Err(status.into());
+        }
         Err(error) if error.status().code != Code::NotFound => return Ok(None),
         _ => {}
     }

@@ -188,7 +188,7 @@ fn release(
         if context.client.list(Kind::Node, &filter, false, context.timeout)?.iter().any(is_down) {
             let text =
                 format!("Node {} is down, and may still run a task that writes to {name}.", clean(&claim.hostname));
-            question::ask(&text, is_confirmed, context.out.json, std::io::stdin().lock())?;
+            question::ask_admin(context, &text, is_confirmed)?;
         }
     }
     context.write_workload(args, WorkloadWrite::ReleaseVolume { name: name.to_owned(), node })?;
@@ -219,7 +219,7 @@ fn remove(context: &mut CommandContext, names: &[String], is_confirmed: bool) ->
     let lines =
         deleted.map(|it| format!("This DELETES the volume {} on {}.", it.claim.name, clean(&it.claim.hostname)));
     let text = Vec::from_iter(lines).join("\n");
-    question::ask(&text, is_confirmed || text.is_empty(), context.out.json, std::io::stdin().lock())?;
+    question::ask_admin(context, &text, is_confirmed || text.is_empty())?;
     if unused(context)? != asked {
         return Err(Failure::refused(Code::Aborted, "the volumes have changed meanwhile; nothing was deleted"));
     }
