@@ -6,10 +6,12 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::record::Record;
-use super::{ObjectId, Timestamp};
+use super::{Code, ObjectId, Status, Timestamp};
 
 /// The feature level from which a swarm can have users.
 pub const LEVEL: u32 = 5;
+/// The feature level from which a user's role and stacks can be changed.
+pub const UPDATE_LEVEL: u32 = 6;
 pub const MAX_NAME_BYTES: usize = 32;
 
 /// What a user may do. Variants are append-only: the encoding stores their position.
@@ -56,6 +58,33 @@ pub struct User {
     /// The key before the last renewal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<FormerKey>,
+    /// The whole life of the newest key, which a renewal repeats. Managers of level 5 do not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_ms: Option<u64>,
+}
+
+/// What a user may do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rights {
+    pub role: UserRole,
+    pub stacks: BTreeSet<String>,
+}
+
+impl Rights {
+    /// Whether these rights allow everything that `other` does.
+    pub fn includes(&self, other: &Self) -> bool {
+        self.role == UserRole::Admin || self.role == other.role && self.stacks.is_superset(&other.stacks)
+    }
+}
+
+impl fmt::Display for Rights {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.role)?;
+        for (place, stack) in self.stacks.iter().enumerate() {
+            write!(f, "{}{}", if place == 0 { " of " } else { ", " }, stack.escape_debug())?;
+        }
+        Ok(())
+    }
 }
 
 /// A replaced key, which works until its holder has had time to install the new one.
@@ -100,6 +129,10 @@ impl User {
         UserRef { id: self.id, role: self.role, generation: self.generation, name }
     }
 
+    pub fn rights(&self) -> Rights {
+        Rights { role: self.role, stacks: self.stacks.clone() }
+    }
+
     /// When the key of this generation stops working. `None` if the record no longer has it.
     pub fn end_of(&self, generation: u32) -> Option<Timestamp> {
         match self.generation.checked_sub(generation)? {
@@ -120,6 +153,7 @@ impl User {
             expires: Timestamp(4_000_000_000_000),
             generation: 0,
             former: None,
+            ttl_ms: None,
         }
     }
 }
@@ -141,6 +175,12 @@ impl UserRef {
     pub fn name(&self) -> &str {
         let name = str::from_utf8(&self.name).unwrap_or_default().trim_end_matches('\0');
         if is_name(name) { name } else { "" }
+    }
+
+    /// The end of a connection that was made with other rights. A client answers this code by connecting again.
+    pub fn rights_changed(&self) -> Status {
+        Status::new(Code::Unavailable, format!("the rights of user {} have changed", self.name()))
+            .with_hint("run the command again")
     }
 }
 

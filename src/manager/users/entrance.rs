@@ -2,7 +2,7 @@
 
 use super::keys::unknown;
 use crate::base::pki::user::Claim;
-use crate::base::types::user::{User, UserRef};
+use crate::base::types::user::{Rights, User, UserRef};
 use crate::base::types::{Code, Status, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::backup::standby;
@@ -21,13 +21,18 @@ pub fn identify(state: &State, claim: &Claim) -> Result<UserRef, Status> {
     Ok(reference)
 }
 
-/// Whether the key works at `now_ms`.
+/// Whether the key works at `now_ms`, and the user still has the role with which it has connected.
 pub fn check(state: &State, user: &UserRef, now_ms: u64) -> Result<(), Status> {
+    if rights(state, user, now_ms)?.role == user.role { Ok(()) } else { Err(user.rights_changed()) }
+}
+
+/// What the holder of the key may do at `now_ms`. Fails if the key does not work.
+pub fn rights(state: &State, user: &UserRef, now_ms: u64) -> Result<Rights, Status> {
     check_standby(state)?;
     let (record, name) = (super::get(state, user)?, user.name());
-    let end = record.end_of(user.generation).filter(|_| record.role == user.role).ok_or_else(|| unknown(name))?;
+    let end = record.end_of(user.generation).ok_or_else(|| unknown(name))?;
     let (message, hint) = match end {
-        end if Timestamp(now_ms) < end => return Ok(()),
+        end if Timestamp(now_ms) < end => return Ok(Rights { role: record.role, stacks: record.stacks }),
         end if user.generation == record.generation => (
             format!("the key of user {name} expired at {end}"),
             format!("an admin makes a new one with `skep user renew {name}`"),
@@ -127,6 +132,31 @@ mod tests {
         assert_eq!(enter(&swarm, "a", 49), Ok(open));
         refused(check(&swarm.state, &open, 50), Code::Unauthenticated, "was replaced");
         assert_eq!(enter(&swarm, "b", 150), Ok(renewed.reference()));
+    }
+
+    #[test]
+    fn a_key_outlasts_a_new_role_and_a_connection_with_the_former_role_is_made_again() {
+        let mut swarm = swarm();
+        let open = enter(&swarm, "a", 0).unwrap();
+        let viewer = User { role: UserRole::Viewer, stacks: [].into(), ..ci() };
+        User::check_write(&swarm.state, Some(&ci()), Some(&viewer)).unwrap();
+        let prolonged = User { expires: Timestamp(200), ..viewer.clone() };
+        assert!(User::check_write(&swarm.state, Some(&ci()), Some(&prolonged)).is_err());
+        put(&mut swarm, &viewer);
+        refused(check(&swarm.state, &open, 0), Code::Unavailable, "have changed");
+        assert_eq!(rights(&swarm.state, &open, 0), Ok(viewer.rights()));
+        assert_eq!(enter(&swarm, "a", 0), Ok(viewer.reference()));
+    }
+
+    #[test]
+    fn rights_are_not_changed_while_a_manager_is_older() {
+        let mut swarm = Swarm::with(State::bootstrap(Lineage(7), NodeId(1), "10.0.0.1:4242"), 0);
+        let mut cluster = Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan);
+        cluster.spec.annotations.name = "default".to_owned();
+        cluster.feature_level = 5;
+        swarm.write(vec![Operation::Create(cluster.into())]);
+        let moved = User { stacks: ["crm".to_owned()].into(), ..ci() };
+        refused(User::check_write(&swarm.state, Some(&ci()), Some(&moved)), Code::FailedPrecondition, "every manager");
     }
 
     #[test]

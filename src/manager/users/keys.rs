@@ -1,6 +1,7 @@
 //! Whether a user's key works, and the rules of the record that pins it.
 
 use crate::base::types::access::Permission;
+use crate::base::types::record::UPGRADE_HINT;
 use crate::base::types::user::{self, User, UserRole};
 use crate::base::types::{Code, Status};
 use crate::consensus::store::State;
@@ -21,11 +22,12 @@ impl Rules for User {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { name: _, id: _, role: _, stacks: _, key: _, expires: _, generation: _, former: _ } = &self;
+        let Self { name: _, id: _, role: _, stacks: _, key: _, expires: _, generation: _, former: _, ttl_ms: _ } =
+            &self;
         self
     }
 
-    fn check_write(_: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+    fn check_write(state: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         let Some(new) = new else { return Ok(()) };
         let invalid = |message: &str| Err(Status::new(Code::InvalidArgument, message));
         if !user::is_name(&new.name) {
@@ -37,14 +39,20 @@ impl Rules for User {
         if !new.stacks.iter().all(|stack| user::is_stack(stack)) {
             return invalid(user::STACK_RULE);
         }
-        // What is open was admitted with the old role and stacks, and ends only with its key.
-        let is_renewal = |old: &Self| {
-            (old.id, old.role, &old.stacks) == (new.id, new.role, &new.stacks)
-                && old.generation.checked_add(1) == Some(new.generation)
-                && new.former.as_ref().is_none_or(|former| former.key == old.key && former.expires <= old.expires)
-        };
-        if old.is_some_and(|old| !is_renewal(old)) {
-            return invalid("only the key of a user can be replaced; remove the user to change anything else");
+        let Some(old) = old else { return Ok(()) };
+        let is_renewal = (old.id, old.rights()) == (new.id, new.rights())
+            && old.generation.checked_add(1) == Some(new.generation)
+            && new.former.as_ref().is_none_or(|former| former.key == old.key && former.expires <= old.expires);
+        if is_renewal {
+            return Ok(());
+        }
+        if *new != (Self { role: new.role, stacks: new.stacks.clone(), ..old.clone() }) {
+            return invalid("a change of a user replaces either its key, or its role and stacks");
+        }
+        // An older manager would keep open what it has admitted with the former stacks.
+        if state.feature_level() < user::UPDATE_LEVEL {
+            let why = "changing a user's role or stacks needs this version of skep on every manager";
+            return Err(Status::new(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
         }
         Ok(())
     }

@@ -2,6 +2,8 @@
 //!
 //! A user's certificate says nothing that counts. The record ([`User`]) pins the key, and has the role and the expiry.
 //! Every entrance of a manager asks the store for each request, and ends what is open when the key stops working.
+//! When a user's rights change, its connections are closed, so that its client connects again with the new ones. A stream
+//! cannot be opened again, and ends only if the new rights do not allow it.
 //!
 //! Not here: certificates (`pki::user`), the permissions of each role (`transport::access`), and whose an object is
 //! (`control::scope`).

@@ -30,7 +30,7 @@ use crate::base::types::api::{
     Admin, Answer, Call, DiskLevel, FEATURE_LEVEL, Hello, LinkReport, PROTOCOL, Query, ResolveAddress,
     SetAddressRequest, SnapshotRequest,
 };
-use crate::base::types::user::UserRef;
+use crate::base::types::user::{Rights, UserRef};
 use crate::base::types::{
     Caller, ClusterId, Code, Index, Lineage, Member, NodeId, Position, RaftId, Revision, Role, Standing, Status,
 };
@@ -433,6 +433,10 @@ impl Handler for NodeHandler {
 
     fn check_user(&self, user: &UserRef) -> Result<(), Status> {
         self.member.as_ref().ok_or_else(serves_no_user)?.users.check(user)
+    }
+
+    fn rights_of(&self, user: &UserRef) -> Option<Rights> {
+        self.member.as_ref()?.users.rights(user).ok()
     }
 
     fn successions(&self) -> Option<pki::user::Successions> {

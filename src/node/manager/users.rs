@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::base::pki::user::{Claim, Successions};
 use crate::base::sys::time::{monotonic, wall_ms};
 use crate::base::types::Status;
-use crate::base::types::user::UserRef;
+use crate::base::types::user::{Rights, UserRef};
 use crate::consensus::store::Store;
 use crate::manager::dispatcher::presence::SessionTable;
 use crate::manager::users::{entrance, roots};
@@ -26,6 +26,12 @@ impl Users {
     pub fn check(&self, user: &UserRef) -> Result<(), Status> {
         self.store.view(|state| entrance::check(state, user, wall_ms()))?;
         self.attendance.refusal(monotonic()).map_or(Ok(()), Err)
+    }
+
+    /// As [`Self::check`], whatever the role was when the user connected.
+    pub fn rights(&self, user: &UserRef) -> Result<Rights, Status> {
+        let rights = self.store.view(|state| entrance::rights(state, user, wall_ms()))?;
+        self.attendance.refusal(monotonic()).map_or(Ok(rights), Err)
     }
 
     pub fn successions(&self) -> Successions {

@@ -9,7 +9,7 @@ use crate::base::pki::user::{Claim, Successions};
 use crate::base::sys::time::Instant;
 use crate::base::types::access::Principal;
 use crate::base::types::api::{Call, Forwarded, Hello};
-use crate::base::types::user::UserRef;
+use crate::base::types::user::{Rights, UserRef};
 use crate::base::types::{Caller, Code, NodeId, RaftId, Standing, Status};
 
 /// The evidence with which a node claims to be a manager.
@@ -150,6 +150,12 @@ pub trait Handler: Send {
     #[allow(private_interfaces, reason = "only this crate calls or overrides it")]
     fn check_user(&self, _user: &UserRef) -> Result<(), Status> {
         Err(serves_no_user())
+    }
+    /// What a user may do now. Its connections are closed when that changes.
+    #[doc(hidden)]
+    #[allow(private_interfaces, reason = "only this crate calls or overrides it")]
+    fn rights_of(&self, _user: &UserRef) -> Option<Rights> {
+        None
     }
     /// The certificates with which a user's client follows the rotations of the root.
     #[doc(hidden)]

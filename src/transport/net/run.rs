@@ -28,7 +28,7 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::api::Call;
 use crate::base::types::error::Status;
 use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::user::UserRef;
+use crate::base::types::user::{Rights, UserRef};
 use crate::base::types::{ClusterId, NodeId};
 use crate::transport::access::{Operation, audit};
 
@@ -400,8 +400,8 @@ pub(super) struct Net<H: Handler> {
     pub trusted: Option<LinkSettings>,
     /// Connections whose certificates must be verified again.
     pub unchecked: VecDeque<ConnectionId>,
-    /// The connections of users. Those that have closed stay until the next check.
-    pub users: BTreeMap<ConnectionId, UserRef>,
+    /// The connections of users, with the rights that they began with. Those that have closed stay until the next check.
+    pub users: BTreeMap<ConnectionId, (UserRef, Option<Rights>)>,
     pub is_user_check_due: bool,
     /// The deadline for the shutdown, once it has begun.
     pub stopping: Option<Instant>,

@@ -2,6 +2,8 @@
 //!
 //! The key and its certificate are made here. The swarm gets only a digest of the public key.
 
+mod update;
+
 use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -50,6 +52,8 @@ pub enum UserCommand {
         #[arg(long, value_name = "D", value_parser = parse::duration)]
         overlap: Option<Duration>,
     },
+    /// Change a user's role or stacks; its key stays
+    Update(update::UpdateArgs),
     /// List the users, and when their keys expire
     #[command(alias = "list")]
     Ls {
@@ -71,9 +75,9 @@ pub struct KeyArgs {
     /// The user's name
     #[arg(value_name = "NAME", value_parser = name)]
     name: String,
-    /// The key expires after this time
-    #[arg(long, value_name = "D", default_value = "365d", value_parser = ttl)]
-    ttl: Duration,
+    /// The key expires after this time [default: 365d, or for `renew` the life of the old key]
+    #[arg(long, value_name = "D", value_parser = ttl)]
+    ttl: Option<Duration>,
     /// Where the user reaches a manager; may be repeated [default: the addresses that the managers advertise]
     #[arg(long, value_name = "HOST[:PORT]")]
     manager: Vec<String>,
@@ -85,6 +89,7 @@ pub fn user(context: &mut CommandContext, command: &UserCommand) -> Ended {
             .map_err(|failure| failure.while_attempting(|| format!("cannot add user {}", key.name))),
         UserCommand::Renew { key, overlap } => renew(context, key, *overlap)
             .map_err(|failure| failure.while_attempting(|| format!("cannot renew the key of user {}", key.name))),
+        UserCommand::Update(args) => update::run(context, args),
         UserCommand::Ls { quiet } => list(context, *quiet),
         UserCommand::Rm { names } => {
             several::write_each(context, names, &WriteArgs { change_id: None }, "remove user", |context, name| {
@@ -96,19 +101,22 @@ pub fn user(context: &mut CommandContext, command: &UserCommand) -> Ended {
     }
 }
 
-fn add(context: &mut CommandContext, args: &KeyArgs, role: UserRole, stacks: &[String]) -> Ended {
-    match (role, stacks) {
-        (UserRole::Deployer, []) => {
-            return Err(
-                Failure::usage("a deployer needs a stack").with_hint("add --stack STACK; it need not exist yet")
-            );
+fn check_stacks(role: UserRole, has_stacks: bool) -> Result<(), Failure> {
+    match (role, has_stacks) {
+        (UserRole::Deployer, false) => {
+            Err(Failure::usage("a deployer needs a stack").with_hint("add --stack STACK; it need not exist yet"))
         }
-        (UserRole::Viewer | UserRole::Admin, [_, ..]) => {
-            return Err(Failure::usage(format!("--stack is for deployers; the role {role} covers all stacks")));
+        (UserRole::Viewer | UserRole::Admin, true) => {
+            Err(Failure::usage(format!("--stack is for deployers; the role {role} covers all stacks")))
         }
-        _ => {}
+        _ => Ok(()),
     }
-    let key = NewKey::make(context, args)?;
+}
+
+fn add(context: &mut CommandContext, args: &KeyArgs, role: UserRole, stacks: &[String]) -> Ended {
+    check_stacks(role, !stacks.is_empty())?;
+    let ttl = args.ttl.unwrap_or(TTL);
+    let key = NewKey::make(context, args, ttl)?;
     let user = User {
         name: args.name.clone(),
         id: ObjectId(OsEntropy.next_u128()),
@@ -118,6 +126,7 @@ fn add(context: &mut CommandContext, args: &KeyArgs, role: UserRole, stacks: &[S
         expires: key.claim.expires,
         generation: 0,
         former: None,
+        ttl_ms: Some(milliseconds(ttl)),
     };
     warn_of_access_to_nodes(context, &user)?;
     key.store_and_print(context, &user, Expect::Absent)
@@ -130,13 +139,15 @@ fn renew(context: &mut CommandContext, args: &KeyArgs, overlap: Option<Duration>
         let why = format!("the key before the last renewal works until {}, and this would end it now", former.expires);
         return Err(Failure::refused(Code::FailedPrecondition, why).with_hint("to go on, add --overlap 7d"));
     }
-    let key = NewKey::make(context, args)?;
+    let ttl = args.ttl.or(old.ttl_ms.map(Duration::from_millis)).unwrap_or(TTL);
+    let key = NewKey::make(context, args, ttl)?;
     let until = old.expires.min(Timestamp(now.0.saturating_add(milliseconds(overlap.unwrap_or(OVERLAP)))));
     let user = User {
         former: (until > now).then(|| FormerKey { key: old.key.clone(), expires: until }),
         key: key.claim.key.clone(),
         expires: key.claim.expires,
         generation: old.generation.saturating_add(1),
+        ttl_ms: Some(milliseconds(ttl)),
         ..old
     };
     key.store_and_print(context, &user, Expect::Version(version))
@@ -207,30 +218,33 @@ struct NewKey {
     certificate_pem: String,
     claim: Claim,
     managers: Vec<String>,
+    advertised: Vec<String>,
 }
 
 impl NewKey {
-    fn make(context: &mut CommandContext, args: &KeyArgs) -> Result<Self, Failure> {
-        let managers = managers(context, &args.manager)?;
+    fn make(context: &mut CommandContext, args: &KeyArgs, ttl: Duration) -> Result<Self, Failure> {
+        let chosen = chosen_addresses(&args.manager, context.out.json)?;
+        let Answer::Members(members) = context.query(QueryKind::Members)? else { return Err(unexpected()) };
+        let advertised: Vec<String> = members.into_iter().map(|member| member.addr).take(MAX_MANAGERS).collect();
+        let managers = if chosen.is_empty() { advertised.clone() } else { chosen };
         let (key, swarm) = (pki::generate_key(&mut OsEntropy), context.client.hello().cluster_id);
         let internal = |error: pki::PkiError| Failure::internal(error.to_string());
-        let certificate_pem =
-            certify(&key, &args.name, swarm, wall_ms(), args.ttl, &mut OsEntropy).map_err(internal)?;
+        let certificate_pem = certify(&key, &args.name, swarm, wall_ms(), ttl, &mut OsEntropy).map_err(internal)?;
         let claim = Claim::of_pem(&certificate_pem).map_err(internal)?;
-        Ok(Self { key, certificate_pem, claim, managers })
+        Ok(Self { key, certificate_pem, claim, managers, advertised })
     }
 
     fn store_and_print(self, context: &mut CommandContext, user: &User, expect: Expect) -> Ended {
-        let Self { key, certificate_pem, claim, managers } = self;
+        let Self { key, certificate_pem, claim, managers, advertised } = self;
         let name = &user.name;
         let again = format!("`skep user ls` lists the users, and `skep user renew {name}` makes a new key");
         let roots_before = roots(context)?;
-        context.client.put_record(user, Some(expect), context.timeout).map_err(|error| failed(error, &again))?;
+        store(context, user, expect).map_err(|error| failed(error, &again))?;
         // The swarm records its rotations only from now on. This read also tells the followers that the write is committed.
         // It fails for an admin who has just ended the key in use, and must get the new one.
         let roots_pem = roots(context).unwrap_or(roots_before);
         let user_key = UserKey { name: name.clone(), certificate_pem, key_pem: key.to_pem(), roots_pem };
-        let line = Context { swarm: claim.cluster_id, managers, user: Some(user_key), advertised: Vec::new() }.to_line();
+        let line = Context { swarm: claim.cluster_id, managers, user: Some(user_key), advertised }.to_line();
         let now = Timestamp(wall_ms());
         if context.out.json {
             let mut document = document(user, now);
@@ -250,16 +264,21 @@ impl NewKey {
     }
 }
 
-fn managers(context: &mut CommandContext, given: &[String]) -> Result<Vec<String>, Failure> {
+fn store(context: &mut CommandContext, user: &User, expect: Expect) -> Result<Written, ClientError> {
+    match context.client.put_record(user, Some(expect), context.timeout) {
+        // A leader of level 5 refuses a field that it does not know.
+        Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => {
+            context.client.put_record(&User { ttl_ms: None, ..user.clone() }, Some(expect), context.timeout)
+        }
+        result => result,
+    }
+}
+
+fn chosen_addresses(given: &[String], json: bool) -> Result<Vec<String>, Failure> {
     if given.len() > MAX_MANAGERS {
         return Err(Failure::usage(format!("a context has at most {MAX_MANAGERS} managers")));
     }
-    if !given.is_empty() {
-        let complete = |it: &String| address::complete("--manager", it, Some(address::DEFAULT_PORT), context.out.json);
-        return given.iter().map(complete).collect();
-    }
-    let Answer::Members(members) = context.query(QueryKind::Members)? else { return Err(unexpected()) };
-    Ok(members.into_iter().map(|member| member.addr).take(MAX_MANAGERS).collect())
+    given.iter().map(|it| address::complete("--manager", it, Some(address::DEFAULT_PORT), json)).collect()
 }
 
 /// The present root, and the next one during a rotation.
@@ -306,5 +325,6 @@ fn ttl(text: &str) -> Result<Duration, String> {
 }
 
 const LIST_HINT: &str = "`skep user ls` lists the users";
+const TTL: Duration = Duration::from_secs(365 * 86_400);
 const MAX_TTL: Duration = Duration::from_secs(3650 * 86_400);
 const OVERLAP: Duration = Duration::from_secs(7 * 86_400);

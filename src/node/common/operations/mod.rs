@@ -26,7 +26,7 @@ use crate::base::types::user::User;
 use crate::base::types::workload::backup::order::{self, Job};
 use crate::base::types::workload::backup::{BackupRequest, BackupSettings, Standby};
 use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::certificate::{Certificate, Order};
+use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot};
 use crate::base::types::workload::one_off;
 use crate::base::types::workload::revision::{DeniedDeploy, DeployStep, LeaseAction};
 use crate::base::types::workload::stream::{EntryAction, Request, TaskAction, VolumeAction};
@@ -51,7 +51,34 @@ pub fn of_call(call: Call, body: &[u8]) -> Result<Operation, Status> {
             .with_hint("use the same version of skep as the manager")
     })?;
     let action = action.map(|action| action.about(subjects::of_call(call)));
-    Ok(Operation { name: routes::name(call).into(), permission, action })
+    // Every user may make some queries, so the denial of another one names it.
+    let is_restricted_query = call == Call::Query && !matches!(permission, View | Observe);
+    let name = is_restricted_query.then(|| name_of_query(body)).flatten().unwrap_or(routes::name(call));
+    Ok(Operation { name: name.into(), permission, action })
+}
+
+fn name_of_query(body: &[u8]) -> Option<&'static str> {
+    if !envelope::is_v2(body) {
+        return match decode::<Query>(body).ok()?.what {
+            QueryKind::Token(_) => Some("reading a join token"),
+            QueryKind::UnlockKey => Some("reading the unlock key"),
+            QueryKind::Change(..) => Some("reading the outcome of a change"),
+            _ => None,
+        };
+    }
+    let what = match envelope::decode_v2(body).ok()? {
+        WorkloadQuery::Read { what, .. } => what,
+        WorkloadQuery::Logs { .. } => return Some("reading logs"),
+        WorkloadQuery::Raft { .. } => return None,
+    };
+    match what {
+        WorkloadRead::PlanTransfer(_) => Some("copying a volume"),
+        WorkloadRead::BackupStatus { .. } => Some("reading the state of backups"),
+        WorkloadRead::RecoveryKey => Some("reading the recovery key"),
+        WorkloadRead::SecretEquals { .. } => Some("comparing a secret"),
+        WorkloadRead::Records(_) => Some("reading this part of the swarm's state"),
+        _ => None,
+    }
 }
 
 /// The action does not name the task and the node, whose names are in the store.
@@ -261,6 +288,12 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::Record(RecordWrite { kind, key, edit: Edit::Update { .. }, .. }) if kind == Order::KIND => {
             named(write_permission(&kind), "retries", "the order for", key)
         }
+        WorkloadWrite::Record(RecordWrite { kind, edit: Edit::Update { .. }, .. }) if kind == PrivateRoot::KIND => {
+            does(write_permission(&kind), "rotates", "the private root")
+        }
+        WorkloadWrite::Record(RecordWrite { kind, edit: Edit::Update { .. }, .. }) if kind == AcmeAccount::KIND => {
+            does(write_permission(&kind), "rotates", "the key of the ACME account")
+        }
         WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == Receiver::KIND => {
             let verb = match edit {
                 Edit::Put(_) => "adds",
@@ -293,8 +326,14 @@ fn workload_write(write: WorkloadWrite) -> Rule {
 }
 
 fn user_action(name: String, edit: &Edit) -> Action {
-    let user = if let Edit::Put(json) = edit { User::from_json(&json.0) } else { None };
+    let user = match edit {
+        Edit::Put(json) | Edit::Update { after: json, .. } => User::from_json(&json.0),
+        Edit::Remove => None,
+    };
     match (user, edit) {
+        (Some(user), Edit::Update { .. }) => {
+            Action::new("updates", "user").named(name).with(format_args!("to {:.300}", user.rights().to_string()))
+        }
         (Some(user), _) if user.generation == 0 => {
             Action::new("adds", "user").named(name).with(format_args!("as {}", user.role))
         }

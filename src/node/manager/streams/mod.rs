@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `rendezvous` | the threads that wait for a node's answer |
 //! | `tasks` | finds the way to a node, and gathers usage |
-//! | `users` | limits the streams of users, and ends them with their keys |
+//! | `users` | limits the streams of users, and ends them with their keys and rights |
 //! | `surveys` | asks nodes for the scheduler which volumes they have |
 //! | `backups` | carries the leader's jobs on backups to the nodes |
 //! | `events` | reads the history of events, and copies it between managers |
@@ -96,6 +96,7 @@ struct Server {
     threads: Mutex<BTreeMap<NodeId, usize>>,
     users: Users,
     user_threads: Mutex<UserThreads>,
+    refusals: Pool,
     sessions: Pool,
     transfers: Pool,
     long_reads: Pool,
@@ -181,6 +182,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         threads: Mutex::default(),
         users,
         user_threads: Mutex::default(),
+        refusals: Pool::new(users::MAX_REFUSALS),
         // A session has two descriptors, so all of them take at most a quarter of the limit.
         sessions: Pool::new(MAX_SESSIONS.min(allow_open_files(0) as usize / 8)),
         transfers: Pool::new(MAX_TRANSFERS),
@@ -223,11 +225,18 @@ impl Server {
             Principal::User(user) => Counted::of_user(self.clone(), user.id),
             _ => Counted::new(self.clone(), node, requester),
         };
-        let counted = counted.filter(|_| !is_kept_back(&socket));
-        let counted = counted.ok_or_else(|| io::Error::other(format!("{principal} has too many")))?;
+        if is_kept_back(&socket) {
+            return Err(io::Error::other("too many files are open"));
+        }
         socket.set_nonblocking(false)?;
         let stream = Stream::new(socket, tls, early);
-        thread::spawn("stream", move || counted.serve(&stream, requester, principal)).map(drop)
+        match (counted, principal) {
+            (Some(counted), _) => {
+                thread::spawn("stream", move || counted.serve(&stream, requester, principal)).map(drop)
+            }
+            (None, Principal::User(user)) => self.refuse_user(stream, &user),
+            (None, _) => Err(io::Error::other(format!("{principal} has too many"))),
+        }
     }
 
     fn serve(&self, stream: &Stream, requester: Requester, sender: Principal) {
@@ -260,8 +269,11 @@ impl Server {
     /// `from` is the node at the other end.
     fn answer(&self, stream: &Stream, mut request: Request, from: NodeId, by: Admitted) -> Result<(), Status> {
         // Another manager has done this already, and its store may be ahead.
-        if by.relays() && Scope::limits(by.principal) {
+        if let Principal::User(user) = by.principal
+            && by.relays()
+        {
             let state = self.store.snapshot();
+            let asked = request.clone();
             scope::narrow(&state, by.principal, |scope| scope.narrow_stream(&state, &mut request)).inspect_err(
                 |status| {
                     if status.code == Code::PermissionDenied {
@@ -269,6 +281,7 @@ impl Server {
                     }
                 },
             )?;
+            self.follow_rights(stream, &state, user, asked, request.clone())?;
         }
         match request {
             Request::DialBack { .. } => Err(by.deny("the ticket is not this node's, was used, or has expired")),

@@ -1,4 +1,4 @@
-//! Admits users, and closes their connections when their keys stop working.
+//! Admits users, and closes their connections when their keys stop working or their rights change.
 
 use super::*;
 use crate::base::pki::user::Claim;
@@ -29,7 +29,7 @@ impl<H: Handler> Net<H> {
             return;
         }
         self.users.retain(|id, _| self.connections.get(*id).is_some_and(|it| it.stage == Stage::Open));
-        let own = Vec::from_iter(self.users.iter().filter(|(_, it)| it.id == user.id).map(|(id, _)| *id));
+        let own: Vec<_> = self.users.iter().filter(|(_, (it, _))| it.id == user.id).map(|(id, _)| *id).collect();
         if own.len() >= CONNECTIONS_PER_USER {
             self.meters.evicted.add(1);
             self.close(own[0]);
@@ -43,16 +43,25 @@ impl<H: Handler> Net<H> {
         connection.stage = Stage::Open;
         self.authenticated(id, Class::User);
         self.send_hello(id);
-        self.users.insert(id, user);
+        let rights = self.handler.rights_of(&user);
+        self.users.insert(id, (user, rights));
         self.schedule_user_check();
     }
 
-    /// Ends the connections, and so the watches, of keys that were removed or have expired.
+    /// Ends the connections, and so the watches, of keys that were removed or have expired, and of users whose rights
+    /// have changed. A watch keeps the stacks that it began with.
     pub(in crate::transport::net) fn check_users(&mut self) {
         self.is_user_check_due = false;
         self.users.retain(|id, _| self.connections.get(*id).is_some_and(|it| it.stage == Stage::Open));
-        let verdict = |(id, user): (&ConnectionId, &UserRef)| Some((*id, self.handler.check_user(user).err()?));
-        for (id, status) in Vec::from_iter(self.users.iter().filter_map(verdict)) {
+        let mut ended = Vec::new();
+        for (id, (user, rights)) in &self.users {
+            if let Err(status) = self.handler.check_user(user) {
+                ended.push((*id, status));
+            } else if self.handler.rights_of(user) != *rights {
+                ended.push((*id, user.rights_changed()));
+            }
+        }
+        for (id, status) in ended {
             self.refuse(id, &status);
         }
         self.schedule_user_check();

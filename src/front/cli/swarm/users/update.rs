@@ -1,0 +1,120 @@
+//! `skep user update`.
+
+use clap::{ArgGroup, Args};
+
+use super::{LIST_HINT, check_stacks, document, failed, find, name, role, stack, warn_of_access_to_nodes};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::record::UPGRADE_HINT;
+use crate::base::types::user::{UPDATE_LEVEL, User, UserRole};
+use crate::base::types::{Code, Timestamp};
+use crate::front::command::context::CommandContext;
+use crate::front::command::exit::{DONE, Ended, Failure};
+use crate::front::command::output::tell;
+
+#[derive(Clone, Debug, Args)]
+#[command(group(ArgGroup::new("change").required(true).multiple(true)))]
+pub struct UpdateArgs {
+    /// The user's name
+    #[arg(value_name = "NAME", value_parser = name)]
+    name: String,
+    /// The new role
+    #[arg(long, value_name = "ROLE", group = "change", ignore_case = true, value_parser = role())]
+    role: Option<UserRole>,
+    /// Replace a deployer's stacks with this one; may be repeated
+    #[arg(long, value_name = "STACK", group = "change", conflicts_with_all = ["stack_add", "stack_rm"], value_parser = stack)]
+    stack: Vec<String>,
+    /// Give a deployer another stack; may be repeated
+    #[arg(long, value_name = "STACK", group = "change", value_parser = stack)]
+    stack_add: Vec<String>,
+    /// Take a stack from a deployer; may be repeated
+    #[arg(long, value_name = "STACK", group = "change", value_parser = stack)]
+    stack_rm: Vec<String>,
+}
+
+pub fn run(context: &mut CommandContext, args: &UpdateArgs) -> Ended {
+    update(context, args).map_err(|failure| failure.while_attempting(|| format!("cannot update user {}", args.name)))
+}
+
+fn update(context: &mut CommandContext, args: &UpdateArgs) -> Ended {
+    if context.client.hello().feature_level < UPDATE_LEVEL {
+        let why = "this needs a newer version of skep on every manager";
+        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
+    }
+    let old = find(context, &args.name)?;
+    let user = changed(&old.value, args)?;
+    let gained = user.stacks.difference(&old.value.stacks).cloned().collect();
+    warn_of_access_to_nodes(context, &User { stacks: gained, ..user.clone() })?;
+    let written = context.client.update_record(old, |it| it.clone_from(&user), context.timeout);
+    written.map_err(|error| failed(error, LIST_HINT))?;
+    if context.out.json {
+        context.out.document(&document(&user, Timestamp(wall_ms())))?;
+        return DONE;
+    }
+    context.out.line(&user.name)?;
+    context.out.flush()?;
+    tell(&format!("user {} is now {}, with the same key", user.name, user.rights()));
+    DONE
+}
+
+fn changed(old: &User, args: &UpdateArgs) -> Result<User, Failure> {
+    let mut user = old.clone();
+    user.role = args.role.unwrap_or(old.role);
+    for stack in &args.stack_rm {
+        // A misspelt name would leave the user a stack that the admin believes to have taken.
+        if !old.stacks.contains(stack) {
+            return Err(Failure::refused(Code::NotFound, format!("it has no stack {stack}")).with_hint(LIST_HINT));
+        }
+        user.stacks.remove(stack);
+    }
+    if user.role != UserRole::Deployer || !args.stack.is_empty() {
+        user.stacks.clear();
+    }
+    user.stacks.extend(args.stack.iter().chain(&args.stack_add).cloned());
+    if user.role == UserRole::Deployer && user.stacks.is_empty() && !args.stack_rm.is_empty() {
+        let hint = format!("give it another with --stack-add, or remove it with `skep user rm {}`", user.name);
+        return Err(Failure::usage("a deployer needs a stack").with_hint(hint));
+    }
+    check_stacks(user.role, !user.stacks.is_empty())?;
+    Ok(user)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: UpdateArgs,
+    }
+
+    /// Returns the new rights of a deployer of `crm` and `shop`, or the error.
+    fn check(flags: &str) -> String {
+        let Ok(line) = Line::try_parse_from(["update", "ci"].into_iter().chain(flags.split_whitespace())) else {
+            return "usage".to_owned();
+        };
+        match changed(&User::for_test("ci", UserRole::Deployer, &["crm", "shop"]), &line.args) {
+            Ok(user) => user.rights().to_string(),
+            Err(failure) => failure.message,
+        }
+    }
+
+    #[test]
+    fn the_flags_change_the_role_and_the_stacks_and_nothing_is_ignored() {
+        for (flags, expected) in [
+            ("--role VIEWER", "viewer"),
+            ("--role deployer", "deployer of crm, shop"),
+            ("--stack blog --stack shop", "deployer of blog, shop"),
+            ("--stack-add blog --stack-rm crm", "deployer of blog, shop"),
+            ("--stack-rm crn", "it has no stack crn"),
+            ("--stack-rm crm --stack-rm shop", "a deployer needs a stack"),
+            ("--role admin --stack-add blog", "--stack is for deployers; the role admin covers all stacks"),
+            ("--stack blog --stack-rm crm", "usage"),
+            ("", "usage"),
+        ] {
+            assert_eq!(check(flags), expected, "{flags}");
+        }
+    }
+}
