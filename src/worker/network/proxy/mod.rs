@@ -58,6 +58,7 @@ mod udp;
 use dialer::Dialer;
 use inlet::{Backends, Inlet};
 use overload::Overloads;
+pub use pktinfo::turn_on;
 pub use probes::{is_local, withhold_handshake};
 use run::{Handle, Meters, Target};
 

@@ -30,17 +30,19 @@ pub struct Received {
 
 /// Makes a UDP socket tell the local address of each datagram.
 pub fn enable(socket: &Socket, is_ipv6: bool) -> io::Result<()> {
-    let set = |level, name| {
-        let on: c_int = 1;
-        // SAFETY: the pointer and the length describe `on`, which outlives the call.
-        let result = unsafe {
-            libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const on).cast(), size_of::<c_int>() as _)
-        };
-        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
-    };
+    let set = |level, name| turn_on(socket, level, name);
     // Also for the IPv4 clients of an IPv6 socket: only this message has the address that answers a broadcast.
     set(libc::IPPROTO_IP, libc::IP_PKTINFO)?;
     if is_ipv6 { set(libc::IPPROTO_IPV6, libc::IPV6_RECVPKTINFO) } else { Ok(()) }
+}
+
+/// Sets an option that neither rustix nor socket2 knows to 1.
+pub fn turn_on(socket: &Socket, level: c_int, name: c_int) -> io::Result<()> {
+    let on: c_int = 1;
+    // SAFETY: the pointer and the length describe `on`, which outlives the call.
+    let result =
+        unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const on).cast(), size_of::<c_int>() as _) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 pub fn receive(socket: &Socket, buffer: &mut [u8]) -> io::Result<Received> {
