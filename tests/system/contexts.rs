@@ -53,6 +53,11 @@ fn a_context_by_ssh_goes_on_to_the_next_manager() {
         laptop.sh("cat /etc/ssh/ssh_known_hosts >>/run/root/.ssh/known_hosts").ok();
         urls += &format!(" ssh://root@{}{}", manager.address, socket.trim());
     }
+    // The context learns of the last manager.
+    let first_two = urls.rsplit_once(' ').unwrap().0;
+    laptop.sh(&format!("{AWAY} skep context add two {first_two} && skep --context two node ls")).ok();
+    let listed = laptop.sh(&format!("{AWAY} skep context ls")).ok();
+    assert!(listed.contains(&format!("ssh://root@{}/", managers[2].address)), "{listed}");
     laptop.sh(&format!("{AWAY} skep context add prod {urls} && skep context use prod")).ok();
     outlives_each_manager(&lan, &managers, &laptop);
 }

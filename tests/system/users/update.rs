@@ -1,7 +1,7 @@
 //! A user whose rights change, and the refusals that a user gets.
 
 use super::{FLAGS, begin, run};
-use crate::frame::{Host, Lan};
+use crate::frame::{Host, Image, Lan, Runtime};
 
 fn create(m: &Host, stack: &str, command: &str) {
     m.skep(&format!("service create -q --name {stack}_web --label com.docker.stack.namespace={stack} host {command}"))
@@ -70,6 +70,27 @@ fn new_rights_hold_for_the_same_key_and_end_only_what_they_do_not_allow() {
     let refused = run(client, &ci, "https disable </dev/null");
     assert!(!refused.stderr.contains("`yes`"), "{}", refused.stderr);
     refused.refused_with_hint(3, &["not allowed for user ci"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_session_in_a_stack_that_the_user_keeps_outlasts_narrower_rights() {
+    let Some(lan) = Lan::start() else { return };
+    let Some(image) = Image::busybox().map(|image| image.push(&lan, "busybox:latest")) else { return };
+    let (m, client) = (lan.host_with("m", Runtime::Crun), &lan.outside);
+    m.start_node("--containers builtin");
+    let ann = m.skep("user add ann --role admin").ok();
+    for stack in ["shop", "crm"] {
+        let label = format!("--label com.docker.stack.namespace={stack}");
+        m.skep(&format!("service create -q --name {stack}_web {label} {image} sleep 1000")).ok();
+        begin(client, stack, &ann, &format!(r#"exec {stack}_web sh -c "while sleep 0.1; do echo tick; done""#));
+        client.until(&format!("grep tick {stack}.log"));
+    }
+    m.skep("user update ann --role deployer --stack shop").ok();
+    expect_end(client, "crm", "the rights of user ann have changed to deployer of shop");
+    expect_progress(client, "shop");
+    m.skep("user update ann --stack blog").ok();
+    expect_end(client, "shop", "outside the stacks");
 }
 
 #[test]
