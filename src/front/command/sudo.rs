@@ -7,7 +7,9 @@ use std::path::Path;
 /// Gives a new private file to the user who has called sudo, if it lies in a directory of that user. Root's directories keep root's files.
 pub fn give_to_caller(file: &File, path: &Path) {
     let caller = std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok());
-    if let Some(uid) = caller.filter(|_| rustix::process::geteuid().is_root()) {
+    if let Some(uid) = caller
+        && rustix::process::geteuid().is_root()
+    {
         give_to(uid, file, path);
     }
 }

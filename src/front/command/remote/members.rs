@@ -193,7 +193,7 @@ mod tests {
 
     /// The context's last address has answered, and is that of the first member.
     fn situation(managers: &str, known: &str, members: &str) -> (Context, View) {
-        let user = context().user.filter(|_| !managers.starts_with("ssh"));
+        let user = if managers.starts_with("ssh") { None } else { context().user };
         let context = Context { managers: words(managers), advertised: words(known), user, ..context() };
         let mut advertised = words(members);
         let own = advertised[0].clone();

@@ -60,7 +60,10 @@ impl Backups {
     }
 
     pub fn problem(&self, view: &View) -> Option<Failure> {
-        let directory = self.directory.as_ref().filter(|_| self.may_be_here && self.holders.is_empty())?;
+        if !self.may_be_here || !self.holders.is_empty() {
+            return None;
+        }
+        let directory = self.directory.as_ref()?;
         Some(refusal(
             format!("the backups are in {directory} on {}, and no other node can open them", view.name()),
             format!("copy that directory to a node with restic (`skep install --backup`); or {SHARE_DIRECTORY}"),

@@ -34,7 +34,7 @@ impl Upgrade<'_> {
         })??;
         let before = run.await_clearance(target, id, self.version).inspect_err(|_| copied.remove(&target.host))?;
         *progress = Progress::Failed;
-        let unlock_key = self.unlock_key.filter(|_| before.member.seat != Seat::Worker);
+        let unlock_key = if before.member.seat == Seat::Worker { None } else { self.unlock_key };
         if let Err(failure) = target.install(&copied, found.is_daemon_new, unlock_key) {
             await_end_of_install(run, target, failure).inspect_err(|_| copied.remove(&target.host))?;
         }
