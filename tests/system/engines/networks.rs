@@ -93,6 +93,7 @@ fn dropped(host: &Host, chain: &str) -> Option<u64> {
     let rules = ruleset["nftables"].as_array().unwrap().iter().map(|item| &item["rule"]);
     rules
         .filter(|rule| rule["chain"] == chain && rule["table"].as_str().unwrap().starts_with("skep-"))
+        .filter(|rule| rule["expr"].to_string().contains("4789"))
         .flat_map(|rule| rule["expr"].as_array().unwrap())
         .filter_map(|expression| expression["counter"]["packets"].as_u64())
         .reduce(|sum, packets| sum + packets)
