@@ -38,7 +38,8 @@ impl Machine {
         if !names.iter().any(|start| machine.starts_with(start)) {
             return Err(refusal(
                 format!("its processor is {machine}, and the binary is for {}", processor[0]),
-                "build skep for it with `scripts/dist`, and give that file with --binary",
+                "add it in a command of its own, with --binary: the skep of a release for that processor, or that of \
+                 `TARGET=RUST-TARGET scripts/dist`",
             ));
         }
         let access = match access {
