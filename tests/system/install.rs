@@ -84,7 +84,8 @@ fn uninstall_and_a_failed_install_remove_all_that_install_adds() {
     assert_eq!(units.trim(), "dbus.service skep-shim.service");
     says(&sh(&m, ": >/run/calls; skep install; ! grep reload /run/calls"), 0, &["nothing was changed"]);
     sh(&m, "skep install --http 127.0.0.1:9100 && skep install --unset http && ! grep http /etc/skep/options").ok();
-    sh(&m, "skep uninstall --purge --yes").ok();
+    m.write("/srv/skep/shop/uploads/photo", "");
+    says(&sh(&m, "skep uninstall --purge --yes"), 0, &["the files of projects in /srv/skep stay"]);
     assert_eq!(files(&m), before);
 }
 

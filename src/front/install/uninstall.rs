@@ -17,6 +17,7 @@ use crate::base::sys::time::monotonic;
 use crate::base::sys::tree;
 use crate::base::types::api::{Admin, Answer, Filter, QueryKind, RaftState};
 use crate::base::types::workload::volumes::VolumeSummary;
+use crate::base::types::workload::volumes::paths::MANAGED_ROOT;
 use crate::base::types::{Code, Kind, Object, Role};
 use crate::front::command::args::{Common, WriteArgs};
 use crate::front::command::context::{CommandContext, SYSTEM_DATA_DIR, unexpected};
@@ -109,8 +110,13 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
         true => "skep is uninstalled, and its data is deleted".to_owned(),
         false => format!("skep is uninstalled; `skep install` brings the node back from {SYSTEM_DATA_DIR}"),
     };
-    if args.purge && Path::new(super::BACKUP_DIR).read_dir().is_ok_and(|mut backups| backups.next().is_some()) {
+    let has_files = |dir: &str| Path::new(dir).read_dir().is_ok_and(|mut files| files.next().is_some());
+    if args.purge && has_files(super::BACKUP_DIR) {
         summary += &format!("\nthe backups in {} stay, and hold the swarm's secrets", super::BACKUP_DIR);
+    }
+    if args.purge && has_files(MANAGED_ROOT) {
+        summary +=
+            &format!("\nthe files of projects in {MANAGED_ROOT} stay; delete them before you give the machine away");
     }
     if standing != Standing::Alone && !has_left {
         summary.push_str("\nif `skep node ls` on a manager still lists this node, `skep node rm NODE` removes it");
