@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::needs;
 use super::swarm::{eventually, skep, skipped};
-use super::workloads::{Cluster, is_alive, pids, shim_pid, signal};
+use super::workloads::{Cluster, copy_binary, is_alive, pids, shim_pid, signal};
 
 /// Creates a service of one task that runs a shell script and is not restarted. `$D` is the shared directory.
 pub fn create(cluster: &Cluster, name: &str, flags: &str, script: &str) {
@@ -40,7 +40,7 @@ pub fn await_lines(cluster: &Cluster, name: &str, count: usize) -> Vec<String> {
 /// The first call changes the path, and stops all tasks.
 pub fn upgrade(cluster: &mut Cluster) {
     let (path, staged) = (cluster.swarm.path().join("upgraded"), cluster.swarm.path().join("staged"));
-    fs::copy(env!("CARGO_BIN_EXE_skep"), &staged).unwrap();
+    copy_binary(&staged);
     fs::rename(&staged, &path).unwrap();
     let node = cluster.node_mut("m1");
     node.stop();
@@ -308,7 +308,7 @@ fn a_node_whose_external_shim_stops_gives_up_its_slots() {
 fn a_task_is_rejected_if_no_shim_can_be_started_for_it() {
     let mut cluster = Cluster::start(1, 0);
     let (program, moved) = (cluster.swarm.path().join("program"), cluster.swarm.path().join("moved"));
-    fs::copy(env!("CARGO_BIN_EXE_skep"), &program).unwrap();
+    copy_binary(&program);
     let node = cluster.node_mut("m1");
     node.stop();
     stop_shim(&node.dir);

@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, chown};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde_json::Value;
@@ -45,7 +46,7 @@ impl Cluster {
         if user.is_some() {
             chown(&root, user, user).unwrap();
             // The target directory may be out of that user's reach.
-            fs::copy(env!("CARGO_BIN_EXE_skep"), root.join("skep")).unwrap();
+            copy_binary(&root.join("skep"));
         }
         for number in 1..=managers {
             cluster.swarm.join(|manager| configure(manager, &format!("127.0.30.{number}"), user));
@@ -238,3 +239,11 @@ fn state_and_parent(pid: u64) -> Option<(String, u64)> {
 
 /// `nobody`.
 const UNPRIVILEGED_USER: u32 = 65_534;
+
+/// Copies the binary under test in a child process.
+///
+/// If this process wrote the file, a fork of another test could hold it open, and executing it would fail with `ETXTBSY`.
+pub fn copy_binary(to: &Path) {
+    let copied = Command::new("install").arg(env!("CARGO_BIN_EXE_skep")).arg(to).status().unwrap();
+    assert!(copied.success(), "cannot copy the binary to {}", to.display());
+}
