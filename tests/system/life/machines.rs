@@ -94,6 +94,9 @@ impl Life<'_> {
             }
         }
         let saved = self.back_up("")?;
+        // The removal of old copies follows the backup. The lock of a restic that died with its machine would stop the backups of
+        // its volume for 30 minutes, which is longer than a life.
+        self.world.nodes[index].until(HAS_NO_RESTIC);
         self.avoid(index);
         self.world.wipe(index);
         self.await_state(&self.world.nodes[0], &name, "down")?;
@@ -147,5 +150,7 @@ impl Life<'_> {
     }
 }
 
+/// Succeeds if no restic has run for 3 seconds.
+const HAS_NO_RESTIC: &str = "for _ in $(seq 15); do if pgrep -x restic; then exit 1; fi; sleep 0.2; done";
 /// A new leader grants a silent node 45 s at most. The rest is for the election, on processors that ten lives share.
 const VERDICT: Duration = Duration::from_secs(120);
