@@ -57,6 +57,10 @@ pub fn of_call(call: Call, body: &[u8]) -> Result<Operation, Status> {
     Ok(Operation { name: name.into(), permission, action })
 }
 
+#[allow(
+    clippy::wildcard_enum_match_arm,
+    reason = "a name decides no permission, and a new query keeps the name of its call"
+)]
 fn name_of_query(body: &[u8]) -> Option<&'static str> {
     if !envelope::is_v2(body) {
         return match decode::<Query>(body).ok()?.what {
