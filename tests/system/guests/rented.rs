@@ -45,7 +45,7 @@ fn the_readme_leads_to_a_site_across_two_firewalls_that_show_a_stranger_nothing_
     let boot_id = || two.root("cat /proc/sys/kernel/random/boot_id").ok();
     let before = boot_id();
     run(&one, &format!("skep node demote --wait {}", two.name));
-    run(&one, &format!("skep cluster reboot --yes {second}"));
+    run(&one, &format!("skep cluster reboot {second}"));
     assert_ne!(boot_id(), before);
     await_site(&stranger, &[&one]);
     assert_eq!(open_ports(&stranger, &two), [22, 5432], "after the reboot of a worker");
