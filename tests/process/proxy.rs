@@ -168,7 +168,7 @@ impl Drop for Network {
 
 /// An address of a manager that nothing listens on.
 pub fn free_addr() -> String {
-    TcpListener::bind(LISTEN).unwrap().local_addr().unwrap().to_string()
+    super::tools::unused_addr(LISTEN)
 }
 
 impl State {

@@ -1,9 +1,11 @@
 //! The rest of the command line, and the scripts beside it.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use super::swarm::{Swarm, eventually, skep};
@@ -23,7 +25,18 @@ pub fn get(addr: &str, path: &str) -> (u16, String) {
 
 /// A port that was free a moment ago.
 pub fn free_addr() -> String {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    unused_addr("127.0.0.1:0")
+}
+
+/// Has the kernel choose a port for `listen`. It may choose one again that nobody has bound yet, so those are passed over.
+pub fn unused_addr(listen: &str) -> String {
+    static GIVEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    loop {
+        let addr = std::net::TcpListener::bind(listen).unwrap().local_addr().unwrap().to_string();
+        if GIVEN.lock().unwrap().insert(addr.clone()) {
+            return addr;
+        }
+    }
 }
 
 #[test]
