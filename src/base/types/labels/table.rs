@@ -35,7 +35,7 @@ table! {
         syntax: "HOST:PORT|host=HOST,port=PORT[,path=PATH][,OPTION=VALUE]...",
         example: "shop.example.com:80",
         default: "no route",
-        help: "Entry nodes pass HTTPS requests for the host to this port of the tasks.",
+        help: "Entry nodes forward HTTPS requests for `HOST` to `PORT` on the service's tasks.",
         set_by: Some("`--route`"),
         page: Some("reference/https.md#routes"),
     };
@@ -49,7 +49,7 @@ table! {
         syntax: "PATH|off",
         example: "/healthz",
         default: "the path of each route",
-        help: "Entry nodes request this path regularly, to learn whether the routes work. With `off` they only connect.",
+        help: "Entry nodes request this path regularly to check the service's routes. With `off`, they only test the connection.",
         set_by: None,
         page: Some("reference/https.md#how-sites-are-watched"),
     };
@@ -63,7 +63,7 @@ table! {
         syntax: "HOST[,chain=FILE][,key=FILE][,uid=UID][,gid=GID]",
         example: "mail.example.com",
         default: "no certificate",
-        help: "The tasks get the host's certificate as the secrets `tls.crt` and `tls.key`, and are replaced when it renews.",
+        help: "The tasks get the certificate for `HOST` as the secrets `tls.crt` and `tls.key`. Each renewal replaces the tasks.",
         set_by: None,
         page: Some("reference/mounted-certificates.md"),
     };
@@ -77,7 +77,7 @@ table! {
         syntax: "DURATION|never",
         example: "10m",
         default: "0s",
-        help: "How long a node may be down before its tasks are replaced.",
+        help: "How long a node may be down before the service's tasks on that node are replaced.",
         set_by: None,
         page: Some("reference/services.md#nodes"),
     };
@@ -91,7 +91,7 @@ table! {
         syntax: "DURATION|never",
         example: "30m",
         default: "10m",
-        help: "A new task of an update fails its slot if it does not run within this time.",
+        help: "During an update, a new task counts as failed if it is not running within this time.",
         set_by: None,
         page: Some("reference/updates.md"),
     };
@@ -105,7 +105,7 @@ table! {
         syntax: "MINUTE HOUR DAY MONTH WEEKDAY",
         example: "30 3 * * *",
         default: "no schedule",
-        help: "Runs a job at these times. The five fields are those of a crontab.",
+        help: "Runs a job on a schedule, written as the five fields of a crontab entry.",
         set_by: None,
         page: Some("reference/updates.md#schedules"),
     };
@@ -119,7 +119,7 @@ table! {
         syntax: "ZONE",
         example: "Europe/Berlin",
         default: "UTC",
-        help: "The time zone of the schedule.",
+        help: "The time zone for `skep.schedule`.",
         set_by: None,
         page: Some("reference/updates.md#schedules"),
     };
@@ -147,7 +147,7 @@ table! {
         syntax: "pin",
         example: "pin",
         default: "not pinned",
-        help: "Pins each local named volume to one node. A task runs on that node, or waits for it.",
+        help: "Pins each local named volume to one node. A task that uses the volume runs only there, and waits if the node is down.",
         set_by: Some("`stack deploy --compose`"),
         page: Some("reference/volumes.md#pinned-volumes"),
     };
@@ -161,7 +161,7 @@ table! {
         syntax: "PATH,...",
         example: "/mnt/media",
         default: "bind mounts tie a Compose service to one node",
-        help: "Bind mounts that every node has, by their sources or targets. They tie the service to no node.",
+        help: "Lists bind mounts that exist on every node, by source or target path. These mounts do not tie the service to one node.",
         set_by: None,
         page: Some("reference/compose.md#where-a-service-runs"),
     };
@@ -174,8 +174,8 @@ table! {
         on_change: OnChange::Keeps,
         syntax: "freeze|stop|live|dump|none",
         example: "stop",
-        default: "freeze, or dump if the service has its commands",
-        help: "How the volumes that the service writes to are kept consistent while they are saved.",
+        default: "freeze, or dump if the service has dump and load commands",
+        help: "How skep keeps the service's writable volumes consistent during a backup.",
         set_by: None,
         page: Some("reference/backups.md"),
     };
@@ -189,7 +189,7 @@ table! {
         syntax: "COMMAND",
         example: "pg_dump -U postgres -Fc shop",
         default: "the files are saved",
-        help: "Runs in the task with `sh -c`. Only its output is saved, and none of the volume's files.",
+        help: "The dump command, which runs in the task with `sh -c`. skep backs up the command's output instead of the volume's files.",
         set_by: None,
         page: Some("reference/backups.md"),
     };
@@ -202,8 +202,8 @@ table! {
         on_change: OnChange::Keeps,
         syntax: "COMMAND",
         example: "pg_restore -h 127.0.0.1 -U postgres -d shop --clean --if-exists --single-transaction",
-        default: "none; a dump needs it",
-        help: "Runs in the task with `sh -c` after a restore has emptied the volume. Its input is the dump.",
+        default: "none; required with `skep.backup.dump`",
+        help: "The command that loads a dump from standard input. A restore empties the volume, and then runs this command in the task with `sh -c`.",
         set_by: None,
         page: Some("reference/backups.md"),
     };
@@ -217,7 +217,7 @@ table! {
         syntax: "NAME|TARGET",
         example: "/var/lib/postgresql/data",
         default: "the only volume that the service writes to",
-        help: "The volume that the dump stands for. The service's other volumes are frozen.",
+        help: "The volume whose data the dump contains. The service's other volumes are backed up with the method `freeze`.",
         set_by: None,
         page: Some("reference/backups.md"),
     };
@@ -231,7 +231,7 @@ table! {
         syntax: "MINUTE HOUR DAY MONTH WEEKDAY",
         example: "0 * * * *",
         default: "the swarm's schedule",
-        help: "When the service's volumes are saved, in the time zone of the swarm's backups.",
+        help: "When to back up the service's volumes. The times are in the time zone of the swarm's backup schedule.",
         set_by: None,
         page: Some("reference/backups.md"),
     };
@@ -245,7 +245,7 @@ table! {
         syntax: "last|hourly|daily|weekly|monthly|yearly=COUNT,...",
         example: "daily=7,weekly=4",
         default: "the swarm's retention",
-        help: "How many good copies of the service's volumes stay.",
+        help: "How many successful backups of the service's volumes to keep.",
         set_by: None,
         page: Some("reference/backups.md"),
     };
@@ -259,7 +259,7 @@ table! {
         syntax: "DURATION",
         example: "2m",
         default: "15s, and 5m with `stop`",
-        help: "A backup fails if the service would be frozen or stopped for longer.",
+        help: "The longest time that a backup may freeze or stop the service. A backup that needs more time fails.",
         set_by: None,
         page: Some("reference/backups.md"),
     };
@@ -273,7 +273,7 @@ table! {
         syntax: "PATH,...",
         example: "/srv/uploads",
         default: "only paths below the project's directory",
-        help: "Claimed bind mounts that are saved too, by their sources or targets.",
+        help: "Lists additional pinned bind mounts to back up, by source or target path.",
         set_by: None,
         page: Some("reference/backups.md"),
     };
@@ -287,7 +287,7 @@ table! {
         syntax: "NAME|PATH,...",
         example: "/var/cache/app",
         default: "nothing is left out",
-        help: "Volumes and bind mounts that get no backup, by their sources or targets.",
+        help: "Lists volumes and bind mounts to leave out of backups, by source or target.",
         set_by: None,
         page: Some("reference/backups.md"),
     };
@@ -301,7 +301,7 @@ table! {
         syntax: "true|false",
         example: "true",
         default: "false",
-        help: "The secrets with the targets `PATH/.skep-archive-N` hold a directory, which a container gets at `PATH`.",
+        help: "Treats secrets with the target `PATH/.skep-archive-N` as an archive of a directory. The container sees the directory at `PATH`.",
         set_by: Some("`stack deploy --compose`"),
         page: Some("reference/compose.md#mounted-files"),
     };
@@ -315,7 +315,7 @@ table! {
         syntax: "UID:GID",
         example: "0:0",
         default: "the owners in the checkout",
-        help: "The owner of the mounted files that travel with a Compose service, so that every checkout deploys the same files.",
+        help: "Sets the owner of the mounted files that a deploy copies from a Compose project. The owner is then the same from every checkout.",
         set_by: None,
         page: Some("reference/compose.md#mounted-files"),
     };
@@ -328,8 +328,8 @@ table! {
         on_change: OnChange::Keeps,
         syntax: "NAME|TARGET,...",
         example: "/app/uploads",
-        default: "pinned data has one writer in each slot",
-        help: "Pinned volumes and paths that an old and a new task may write to at once, so that updates can start first.",
+        default: "an old and a new task never write to pinned data at the same time",
+        help: "Lists pinned volumes and paths that two tasks may write to at the same time. An update can then start the new task before it stops the old task.",
         set_by: None,
         page: Some("reference/gaps.md#starting-first-with-a-volume"),
     };
@@ -343,7 +343,7 @@ table! {
         syntax: "NAME|TARGET,...",
         example: "/var/cache/nginx",
         default: "no volume is disposable",
-        help: "Volumes that may be empty in each new task. They are not pinned.",
+        help: "Lists volumes whose data may be lost when a task is replaced. These volumes are not pinned.",
         set_by: None,
         page: Some("reference/compose.md#where-a-service-runs"),
     };
@@ -357,7 +357,7 @@ table! {
         syntax: "true|false",
         example: "true",
         default: "false",
-        help: "The replicas copy their data from each other. A lost one starts empty on request, and a restore takes all together.",
+        help: "The replicas copy their data from each other, so skep restores all their volumes together. A lost replica starts empty after `volume release`.",
         set_by: None,
         page: Some("guides/replication.md"),
     };
@@ -371,7 +371,7 @@ table! {
         syntax: "read-only",
         example: "read-only",
         default: "full access",
-        help: "A task that mounts the Docker socket can only read through it.",
+        help: "Limits a task that mounts the Docker socket to read-only API requests.",
         set_by: None,
         page: Some("reference/security.md#a-read-only-docker-socket"),
     };
@@ -385,7 +385,7 @@ table! {
         syntax: "PATH[:TARGET][:rwm],...",
         example: "/dev/dri,/dev/ttyUSB0",
         default: "no devices",
-        help: "Gives a container these devices. Its task goes only to a node that has them all.",
+        help: "Gives the containers access to these devices. Tasks run only on nodes that have all the listed devices.",
         set_by: Some("`--device`; `devices` with `--compose`"),
         page: Some("reference/volumes.md#devices-and-privileges"),
     };
@@ -399,7 +399,7 @@ table! {
         syntax: "true|false",
         example: "true",
         default: "false",
-        help: "Makes a container privileged, which gives it root on its node.",
+        help: "Makes a container privileged, which gives it root access to its node.",
         set_by: Some("`--privileged`; `privileged` with `--compose`"),
         page: Some("reference/volumes.md#devices-and-privileges"),
     };
@@ -412,7 +412,7 @@ table! {
         on_change: OnChange::Replaces,
         syntax: "SIZE",
         example: "256m",
-        default: "that of the node's executor",
+        default: "the default of the node's container runtime",
         help: "The size of a container's `/dev/shm`.",
         set_by: Some("`--shm-size`; `shm_size` with `--compose`"),
         page: Some("reference/volumes.md#devices-and-privileges"),
@@ -427,7 +427,7 @@ table! {
         syntax: "IP:PUBLISHED:TARGET[/udp],...",
         example: "127.0.0.1:8080:80",
         default: "the node's addresses for published ports",
-        help: "A container's port in host mode listens only at this address.",
+        help: "Binds a port that is published in host mode to one IP address.",
         set_by: Some("an address in `ports` with `--compose`"),
         page: Some("reference/compose.md"),
     };
@@ -440,8 +440,8 @@ table! {
         on_change: OnChange::Replaces,
         syntax: "PORT[-PORT][/udp],...|none",
         example: "5432,53/udp",
-        default: "a container's ports in host mode pass the firewall",
-        help: "The firewall of the node applies to these published ports in host mode. Tasks still see the client's address.",
+        default: "a container's ports in host mode bypass the firewall",
+        help: "Applies the node's firewall rules to the listed host-mode ports. Tasks still see the client's address.",
         set_by: Some("`ports` without a `mode` with `--compose`"),
         page: Some("reference/networking.md#ports-in-host-mode"),
     };
@@ -455,7 +455,7 @@ table! {
         syntax: "DURATION",
         example: "30s",
         default: "the node's limit of 2s",
-        help: "How long a stopping task may keep its open TCP connections, at most 1h.",
+        help: "How long skep waits for a task's open TCP connections to close before it stops the task. The maximum is 1h.",
         set_by: None,
         page: Some("reference/updates.md#open-connections"),
     };
@@ -469,7 +469,7 @@ table! {
         syntax: "v1|v2",
         example: "v2",
         default: "no header",
-        help: "Ingress ports pass the client's address to the task in a PROXY header.",
+        help: "Ingress ports pass the client's address to the task in a PROXY protocol header.",
         set_by: None,
         page: Some("reference/updates.md#published-ports"),
     };
@@ -497,7 +497,7 @@ table! {
         syntax: "true|false",
         example: "true",
         default: "false",
-        help: "Whether a container resolves the names of its own service to its own address.",
+        help: "Whether a container that looks up its own service in DNS gets the container's own address.",
         set_by: Some("`stack deploy --compose`"),
         page: Some("reference/networking.md#names"),
     };
@@ -511,7 +511,7 @@ table! {
         syntax: "IP,...",
         example: "172.20.0.53",
         default: "any free address",
-        help: "The service's virtual address on each network whose subnet has one of these.",
+        help: "Sets fixed virtual IP addresses for the service. Each address is used on the network whose subnet contains it.",
         set_by: Some("`ipv4_address` with `--compose`"),
         page: Some("reference/compose.md#fixed-addresses"),
     };
@@ -525,7 +525,7 @@ table! {
         syntax: "replace|keep",
         example: "keep",
         default: "replace",
-        help: "With `keep`, an unhealthy task goes on running, and gets no traffic until it is healthy.",
+        help: "With `keep`, an unhealthy task is not replaced. The task gets no traffic until it is healthy again.",
         set_by: Some("`stack deploy --compose`"),
         page: Some("reference/compose.md#health"),
     };
@@ -539,7 +539,7 @@ table! {
         syntax: "ask|allow",
         example: "ask",
         default: "ask, unless `skep up` has built the image",
-        help: "Whether a stack's rollback asks before it puts an older image on the service's data.",
+        help: "Whether a stack rollback asks for confirmation before it runs an older image with the service's current data.",
         set_by: None,
         page: Some("reference/revisions.md#what-a-rollback-asks"),
     };
@@ -553,7 +553,7 @@ table! {
         syntax: "true|false",
         example: "true",
         default: "false",
-        help: "A stopped service keeps its spec, but runs no task and follows no schedule.",
+        help: "Stops the service without removing it. A stopped service runs no tasks, not even scheduled jobs.",
         set_by: Some("`stack stop`"),
         page: Some("reference/stacks.md#stopping-and-starting"),
     };
@@ -567,7 +567,7 @@ table! {
         syntax: "SERVICE[:ready],...",
         example: "shop_db:ready",
         default: "no order",
-        help: "`stack start` and a start after a boot wait for these services first, and `stack stop` stops them later.",
+        help: "After `stack start` or a reboot, this service waits for the listed services. `stack stop` stops this service before the listed services.",
         set_by: Some("`depends_on` with `--compose`"),
         page: Some("reference/stacks.md#stopping-and-starting"),
     };
@@ -581,7 +581,7 @@ table! {
         syntax: "true|false",
         example: "true",
         default: "false",
-        help: "The service has the defaults of `skep up`. A task that is lost with its node is replaced under any restart condition, unless it is of a job and may have run.",
+        help: "Applies the defaults of `skep up`. Tasks on a lost node are replaced under any restart policy. A job's task is not replaced if it may already have run.",
         set_by: Some("`skep up`"),
         page: Some("reference/deploying.md#defaults"),
     };
@@ -595,7 +595,7 @@ table! {
         syntax: "true|false",
         example: "true",
         default: "false",
-        help: "The service was created under the name that Compose gives its project, so no other project keeps that name.",
+        help: "Records that the stack was named by Compose's rules. A deploy then never mistakes this stack for one that skep 0.3.0 created for another project.",
         set_by: Some("`stack deploy --compose`"),
         page: Some("releases/0.4.0.md#names-from-030"),
     };
@@ -609,7 +609,7 @@ table! {
         syntax: "true|false",
         example: "true",
         default: "false",
-        help: "The swarm has added `skep.volumes=pin`. An update that has neither label keeps both.",
+        help: "Records that the swarm added `skep.volumes=pin` automatically. If a service update omits both labels, skep keeps them.",
         set_by: Some("the swarm's setting `--pin-volumes`"),
         page: Some("reference/volumes.md#pinned-volumes"),
     };
