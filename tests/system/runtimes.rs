@@ -84,6 +84,28 @@ fn mounts_and_the_user_are_as_with_docker() {
     });
 }
 
+/// Only the seccomp filter keeps a container from creating a user namespace.
+#[test]
+fn a_later_container_is_confined_as_the_first_one_with_its_capabilities() {
+    on_both(|_, host| {
+        let state = r#"unshare -U true 2>/dev/null && echo allowed || echo denied
+            grep -e ^Cap -e ^NoNewPrivs -e ^Seccomp /proc/self/status; cut -d ' ' -f 5,6 /proc/self/mountinfo"#;
+        let start = |name: &str, flags: &str| {
+            let script = format!("({state}) >/tmp/new; mv /tmp/new /tmp/task; exec sleep 1000");
+            create(host, &format!("-d --name {name} {flags}"), IMAGE, &script);
+            let own = host.until(&format!("skep exec {name}.1 cat /tmp/task"));
+            assert_eq!(host.skep(&format!("exec {name}.1 sh -c {}", quote(state))).ok(), own);
+            own
+        };
+        let first = start("first", "");
+        assert!(first.starts_with("denied"), "{first}");
+        assert!(start("admin", "--cap-add SYS_ADMIN").starts_with("allowed"));
+        assert_eq!(start("later", ""), first, "with {}", host.name);
+        let reused = host.sh("grep -l seccomp_bpf_data data/shim/tasks/*/config.json | wc -l").ok();
+        assert_eq!(reused, if host.name == "crun" { "1" } else { "0" });
+    });
+}
+
 #[test]
 fn an_exec_and_a_health_check_start_as_the_task_does() {
     on_both(|lan, host| {

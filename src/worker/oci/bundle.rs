@@ -9,6 +9,7 @@
 //! rootfs, mounts/N         mount points, empty on the host
 //! pid, relay               the first process, and the one that reads its terminal
 //! attach.sock              where the client of a one-off task offers its streams
+//! filter-key               names the seccomp filter that crun compiles, if none was kept
 //! waiting                  what the launcher waits for
 //! runtime.log, error       why the runtime or the launcher has failed
 //! ```

@@ -18,6 +18,8 @@ pub struct Config {
     pub process: Process,
     pub mounts: Vec<Mount>,
     pub linux: Linux,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Serialize)]

@@ -1,6 +1,6 @@
 //! The launcher: builds the bundle in its working directory from the plan there, and executes the runtime.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io;
@@ -16,7 +16,7 @@ use super::bundle::{Bundle, CONFIG, PID, PROBE, Plan, ROOTFS, RUNTIME_LOG, RUNTI
 use super::config::{self, Capabilities, Config, Linux, Mount, Process, Rlimit, Root, User};
 use super::paths::{cannot, read_below};
 use super::seccomp::Profile;
-use super::{apparmor, attach, capabilities, devices, mounts, runtime, targets, terminal};
+use super::{apparmor, attach, capabilities, devices, filters, mounts, runtime, targets, terminal};
 use crate::base::types::object::{Apparmor, Privileges, Seccomp, Ulimit};
 use crate::base::types::workload::devices::HostAccess;
 use crate::worker::executor::container::Description;
@@ -35,6 +35,12 @@ pub fn run(cgroup: &Path) -> Result<Infallible, String> {
     }
     for stream in &[io::stdout().as_fd(), io::stderr().as_fd()] {
         give_stream(stream, &config.process.user);
+    }
+    if runtime::is_crun(&plan.runtime)
+        && let Some(profile) = &config.linux.seccomp
+        && let Some(filter) = filters::find(Bundle(Path::new(".")), &plan.runtime, profile)
+    {
+        config.annotations.insert(filters::ANNOTATION.to_owned(), filter);
     }
     let write = || {
         if let Some(check) = &plan.health_check {
@@ -158,6 +164,7 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
         process,
         mounts,
         linux,
+        annotations: BTreeMap::new(),
     })
 }
 

@@ -18,6 +18,7 @@
 //! | `capabilities` | the capabilities of a container |
 //! | `syscalls` | the allowed system calls |
 //! | `seccomp` | the default filter, and Docker's format of profiles |
+//! | `filters` | keeps the seccomp filters that crun has compiled |
 //! | `apparmor` | the default profile |
 //! | `config` | the runtime's `config.json` |
 //! | `devices` | the node's devices that a container gets |
@@ -41,6 +42,7 @@ mod config;
 pub mod copy_up;
 pub mod devices;
 pub mod exec;
+pub mod filters;
 mod fstab;
 pub mod job;
 pub mod launch;

@@ -1,5 +1,6 @@
 //! Chooses the OCI runtime: crun if it can start a container on this machine, else runc.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,6 +18,10 @@ use crate::worker::linux::spawn;
 /// The runtime that is tried first.
 pub fn installed() -> Option<PathBuf> {
     find_program("crun").or_else(|_| find_program("runc")).ok()
+}
+
+pub fn is_crun(runtime: &Path) -> bool {
+    runtime.ends_with("crun")
 }
 
 /// Says what this machine lacks to run containers, and which package has it.
@@ -88,6 +93,7 @@ fn try_start(runtime: &Path) -> io::Result<()> {
         // `/proc` and `/dev`. A second sysfs cannot be mounted on top of the host's.
         mounts: Mount::standard(&Default::default()).into_iter().take(3).collect(),
         linux: Linux::new(&Path::new("/").join(&name), None),
+        annotations: BTreeMap::new(),
     };
     fs::write(CONFIG, serde_json::to_vec(&config)?)?;
     let state = std::path::absolute("state")?;

@@ -20,6 +20,7 @@
 //!                   paused        what the last backup has frozen, and until when (`linux::freezer`)
 //!                   tasks/ID/     record, environment, pids, a job's exit, the FIFOs stdout and stderr, log.OFFSET, a container's bundle (`oci`)
 //!                   runtime/      the OCI runtime's state of the built-in containers
+//!                   filters/      the seccomp filters that crun has compiled (`oci::filters`)
 //!                   trash/        files of containers that are being deleted
 //!                   jobs.socket   privileged work for the daemon (`jobs`)
 //!                   https.socket  what an entry node serves (`https`); `entry` exists while the daemon may have sent any

@@ -10,6 +10,7 @@ use std::time::Duration;
 use mio::Token;
 
 use super::{ADOPTION_POLL, Adoption, Context, Phase, Task, descriptors};
+use crate::base::sys::error::describe;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::object::TaskState;
 use crate::base::types::workload::LogPosition;
@@ -23,6 +24,7 @@ use crate::worker::linux::procfs::{self, ProcessId};
 use crate::worker::linux::{budget, directories, spawn};
 use crate::worker::network::connections::ConnectionScanner;
 use crate::worker::oci::bundle::{Bundle, PID, PROBE, RELAY, RUNTIME_STATE, WRITABLE, helper_command};
+use crate::worker::oci::filters;
 use crate::worker::oci::job::DISK_FULL;
 use crate::worker::shim::layout::cannot_write;
 use crate::worker::shim::output::Output;
@@ -138,6 +140,11 @@ impl Task {
             self.adoption = Some(Adoption::default());
             return;
         };
+        if exit == Exit::Code(0)
+            && let Err(error) = filters::keep(bundle, self.id)
+        {
+            debug!("cannot keep the seccomp filter of task {}: {}", self.id, describe(&error));
+        }
         let is_own = |pid: &i32| exit != Exit::Unknown || procfs::task_of(*pid) == Some(self.id);
         container.relay = bundle.pid(RELAY).filter(is_own).and_then(procfs::stat).map(|stat| stat.id);
         // While no shim ran, the number may have gone to another process.
