@@ -84,6 +84,17 @@ fn mounts_and_the_user_are_as_with_docker() {
     });
 }
 
+#[test]
+fn neither_the_host_nor_a_container_sees_a_mount_on_the_runtime() {
+    on_both(|_, host| {
+        let count = "grep -c bin/crun /proc/self/mountinfo || true";
+        let before = host.sh(count).ok();
+        assert_eq!(output_of(host, "", IMAGE, count), "0");
+        assert_eq!(output_of(host, "--mount type=bind,src=/usr,dst=/host", IMAGE, count), before);
+        assert_eq!(host.sh(count).ok(), before);
+    });
+}
+
 /// Only the seccomp filter keeps a container from creating a user namespace.
 #[test]
 fn a_later_container_is_confined_as_the_first_one_with_its_capabilities() {

@@ -36,11 +36,14 @@ pub fn run(cgroup: &Path) -> Result<Infallible, String> {
     for stream in &[io::stdout().as_fd(), io::stderr().as_fd()] {
         give_stream(stream, &config.process.user);
     }
-    if runtime::is_crun(&plan.runtime)
-        && let Some(profile) = &config.linux.seccomp
-        && let Some(filter) = filters::find(Bundle(Path::new(".")), &plan.runtime, profile)
-    {
-        config.annotations.insert(filters::ANNOTATION.to_owned(), filter);
+    if runtime::is_crun(&plan.runtime) {
+        if let Some(profile) = &config.linux.seccomp
+            && let Some(filter) = filters::find(Bundle(Path::new(".")), &plan.runtime, profile)
+        {
+            config.annotations.insert(filters::ANNOTATION.to_owned(), filter);
+        }
+        // If this fails, as before Linux 5.12, crun protects its binary by itself.
+        let _ = runtime::mount_read_only(&plan.runtime, &config.mounts);
     }
     let write = || {
         if let Some(check) = &plan.health_check {

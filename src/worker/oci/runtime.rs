@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
+use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use rustix::mount::{MountFlags, MountPropagationFlags};
+use rustix::fs::CWD;
+use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags};
 
 use super::bundle::{Bundle, CONFIG, ROOTFS, RUNTIME_STATE};
 use super::config::{self, Config, Linux, Mount, Process, Root};
@@ -22,6 +24,25 @@ pub fn installed() -> Option<PathBuf> {
 
 pub fn is_crun(runtime: &Path) -> bool {
     runtime.ends_with("crun")
+}
+
+/// Mounts crun's binary read-only on itself, in the mount namespace of a launcher whose container has these `mounts`.
+///
+/// A container must not be able to write to the runtime's binary (CVE-2019-5736). So crun makes such a mount and executes itself
+/// a second time, unless it finds that it runs from one (`is_self_cloned` in its `cloned_binary.c`, since 1.8). The path stays the
+/// same, because AppArmor chooses a profile by it.
+pub fn mount_read_only(crun: &Path, mounts: &[Mount]) -> io::Result<()> {
+    let binary = fs::canonicalize(crun)?;
+    for mount in mounts {
+        // A container that mounts the host's files would get this mount with them.
+        if mount.kind == "bind" && binary.starts_with(fs::canonicalize(&mount.source)?) {
+            return Ok(());
+        }
+    }
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+    let tree = rustix::mount::open_tree(CWD, &binary, flags)?;
+    spawn::make_tree_read_only(tree.as_fd())?;
+    Ok(rustix::mount::move_mount(tree, "", CWD, &binary, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?)
 }
 
 /// Says what this machine lacks to run containers, and which package has it.
