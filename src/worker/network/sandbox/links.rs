@@ -193,10 +193,11 @@ pub fn build(name: &str, links: &[Veth]) -> Result<(), String> {
                     link.create(name, &path).map_err(cannot("create", name))?;
                 }
                 net::set_sysctls(&[(&format!("ipv6/conf/{name}/disable_ipv6"), "1")])?;
-                link.set_up_host_end(name).map_err(cannot("set up", name))?;
+                // On a link that is up, a new queueing discipline waits for an RCU grace period (`qdisc_graft` in Linux).
                 if *is_filtered {
                     attach_filters(name, link.address)?;
                 }
+                link.set_up_host_end(name).map_err(cannot("set up", name))?;
                 for setting in HOST_END_SETTINGS {
                     net::set_sysctls(&[(&format!("ipv4/conf/{name}/{setting}"), "1")])?;
                 }
