@@ -45,6 +45,22 @@ fn a_worker_leaves_with_its_tasks_and_without_a_manager_only_by_force() {
 }
 
 #[test]
+fn a_manager_that_leaves_waits_for_its_tasks_unless_it_is_refused() {
+    let mut cluster = Cluster::start(2, 0);
+    let file = cluster.shared_dir().join("stopped");
+    let script = format!("trap \"sleep 1; touch {}; exit\" TERM; echo ready; sleep 1000 & wait", file.display());
+    cluster.run(&format!("service create --name db --mode global host sh -c '{script}'")).ok();
+    cluster.await_logs("db", "ready", 2);
+    run_on(cluster.node("m2"), "leave").ok();
+    assert!(file.exists());
+    assert_eq!(cluster.node_mut("m2").ended(), Some(3));
+
+    let tasks = pids(&cluster.rows("node ps m1 -f state=running"));
+    run_on(cluster.node("m1"), "leave").refused_with_hint(3, &["last"]);
+    assert!(tasks.len() == 1 && is_alive(tasks[0]));
+}
+
+#[test]
 fn the_routes_choose_the_address_and_bridges_and_dead_links_do_not_count() {
     if !engine::is_possible() {
         return;

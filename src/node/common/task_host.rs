@@ -194,6 +194,13 @@ impl TaskHost {
         self.manager.as_ref().map_or(without_tasks, |manager| manager.shutdown(begins))
     }
 
+    /// See [`TaskManager::stop_tasks`].
+    pub fn stop_tasks(&self, is_cancelled: &dyn Fn() -> bool) {
+        if let Some(manager) = &self.manager {
+            manager.stop_tasks(is_cancelled);
+        }
+    }
+
     /// Connects, as this node, to the manager that serves it.
     pub fn connect(&self) -> Result<Client, Status> {
         self.uplink.connect()

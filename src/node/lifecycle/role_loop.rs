@@ -135,7 +135,15 @@ struct RoleLoop {
 impl RoleLoop {
     fn run(mut self) {
         let reason = self.follow();
-        self.context.tasks.stop(if reason == Stopped::Removed { Detach::RemoveTasks } else { Detach::KeepTasks });
+        if reason == Stopped::Removed {
+            // Stop the tasks first, because the executors give them only seconds in a removal. That would kill a
+            // database in its shutdown.
+            self.context.tasks.unfollow();
+            self.context.tasks.stop_tasks(&|| self.shared.is_asked());
+            self.context.tasks.stop(Detach::RemoveTasks);
+        } else {
+            self.context.tasks.stop(Detach::KeepTasks);
+        }
         // Leave no role for a later `Node::stop` to act on.
         *self.shared.lock() = ActiveRole::Changing;
         let _ = std::fs::remove_file(&self.context.sockets.path);

@@ -202,6 +202,16 @@ impl TaskManager {
         state.shutdown
     }
 
+    /// Stops the tasks of a node that has left its swarm, each within its own grace period. Blocks until they have ended,
+    /// or until `is_cancelled` returns true.
+    pub fn stop_tasks(&self, is_cancelled: &dyn Fn() -> bool) {
+        // No manager listens to this node any more, so neither the announcement nor the last reports are waited for.
+        self.shared.lock().is_shutdown_announced = true;
+        while !self.live_tasks().is_empty() && self.shutdown(true) != ShutdownState::Done && !is_cancelled() {
+            std::thread::sleep(SHUTDOWN_TICK);
+        }
+    }
+
     /// Detaches the executors and ends the threads. The first call counts.
     pub fn stop(&self, detach: Detach) {
         self.shared.lock().stop.get_or_insert(detach);

@@ -30,3 +30,33 @@ fn a_key_is_written_again_and_a_move_and_a_departure_name_the_data_at_risk() {
     m.skep("volume move rows m").ok();
     w.skep("leave").ok();
 }
+
+#[test]
+#[ignore = "slow"]
+fn containers_get_their_grace_period_on_a_node_that_leaves_or_is_removed() {
+    let Some(lan) = ["docker", "dockerd"].into_iter().all(needs::tool).then(Lan::start).flatten() else { return };
+    let [first, engine, builtin, worker] = ["first", "engine", "builtin", "worker"].map(|name| lan.host(name));
+    first.start_node("--containers none");
+    engine.start_engine();
+    worker.start_engine();
+    engine.join(&first, "manager", "");
+    builtin.join(&first, "manager", "--containers builtin");
+    worker.join(&first, "worker", "");
+    // The program needs longer to stop than an executor waits when it removes a container.
+    let script = "trap \"sleep 9; touch /out/stopped; exit\" TERM; touch /out/ready; sleep 1000 & wait";
+    for host in [&engine, &builtin, &worker] {
+        let place = format!("--constraint node.hostname=={}", host.name);
+        let mount = format!("--mount type=bind,src={},dst=/out", host.path().display());
+        let flags = format!("--name on-{} {place} {mount} --stop-grace-period 1m", host.name);
+        first.skep(&format!("service create -q {flags} {IMAGE} sh -c '{script}'")).ok();
+        host.until("test -e ready");
+    }
+
+    first.skep("node rm --force worker").ok();
+    for host in [&engine, &builtin] {
+        host.sh("skep leave && test -e stopped").ok();
+    }
+    assert_eq!(engine.docker("ps -aq").ok(), "");
+    worker.until("test -e stopped");
+    worker.until_eq("", || worker.docker("ps -aq").ok());
+}

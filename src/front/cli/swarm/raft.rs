@@ -1,22 +1,24 @@
 //! `skep raft` and `skep leave`: the group of managers as Raft sees it, and orders to it.
 
 use std::fmt::Write as _;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use crate::base::sys::time::monotonic;
-use crate::base::types::MemberRole;
 use crate::base::types::api::{
     Admin, Answer, Call, QueryKind, RaftEvent, RaftReport, RaftState, ReportedState, StatusReport,
 };
 use crate::base::types::duration::short_duration;
+use crate::base::types::{Code, MemberRole};
 use crate::front::command::context::{CommandContext, unexpected};
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::nodes::{resolve_self, stop_tasks};
 use crate::front::command::output::{table, tell, warn, word};
 use crate::front::command::{live_data, question};
+use crate::transport::client::connect_unix;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum RaftCommand {
@@ -157,14 +159,38 @@ fn raft_text(report: &RaftReport) -> String {
     text
 }
 
-/// Whoever moves the directory away next must find that nobody writes to it any more. The node removes its socket last; only why it
-/// ended is written after it.
-fn wait_until_ended(context: &CommandContext) {
-    let until = monotonic() + context.timeout;
-    while context.socket.exists() && monotonic() < until {
+/// Waits until the daemon has stopped its tasks and ended, so that the user can move its directory away or turn the
+/// machine off. The daemon removes its socket last. Without `--timeout`, only the tasks' grace periods limit the wait.
+fn wait_until_ended(context: &CommandContext) -> Result<(), Failure> {
+    let deadline = monotonic() + context.timeout;
+    let mut probe_at = monotonic() + PROBE_INTERVAL;
+    let mut is_wait_explained = context.out.json;
+    while context.socket.exists() {
+        if context.is_limited && monotonic() >= deadline {
+            let why = "the node has left the swarm, but some of its tasks are still in their grace period";
+            let hint = "they go on stopping; keep the machine on until the daemon has exited";
+            return Err(Failure::refused(Code::DeadlineExceeded, why).with_hint(hint));
+        }
+        if monotonic() >= probe_at {
+            probe_at = monotonic() + PROBE_INTERVAL;
+            // A daemon that is killed leaves its socket behind.
+            let connected = connect_unix(&context.socket, PROBE_INTERVAL);
+            if connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) && context.socket.exists() {
+                let why = "the node has left the swarm, but its daemon has ended before its tasks";
+                let hint = "stop them with `skep shim --stop --data-dir DIR`";
+                return Err(Failure::refused(Code::Unavailable, why).with_hint(hint));
+            }
+            if !is_wait_explained {
+                tell("waiting for the node's tasks to stop");
+                is_wait_explained = true;
+            }
+        }
         std::thread::sleep(Duration::from_millis(10));
     }
+    Ok(())
 }
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// `skep leave`.
 pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
@@ -176,10 +202,10 @@ pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
     if !is_duplicate {
         confirm_leaving_data(context, args, &status).map_err(|failure| failure.while_attempting(attempted))?;
     }
-    // A manager may be refused, and must then still have its tasks. The removal stops what is left, in a hurry.
+    // A manager may be refused, and must then still have its tasks. Its daemon stops them once it has left.
     let has_stopped_tasks = !is_manager && (args.force || status.manager.is_some()) && stop_tasks(context).is_ok();
     match context.admin(&Admin::Leave { force: args.force }) {
-        Ok(Answer::Done) => wait_until_ended(context),
+        Ok(Answer::Done) => wait_until_ended(context)?,
         Ok(_) => return Err(unexpected()),
         Err(error) => {
             if has_stopped_tasks {
