@@ -34,10 +34,10 @@ use crate::base::sys::time::{monotonic, wall_ms};
 use crate::base::sys::{tree, walk};
 use crate::base::types::record;
 use crate::base::types::workload::volumes::path_of;
-use crate::base::types::workload::volumes::transfer::Replaced;
+use crate::base::types::workload::volumes::transfer::{COPIES_AS_VOLUME, Replaced};
 use crate::worker::oci::bundle::VOLUMES_DIR;
 use crate::worker::oci::copy_up::copy_volume;
-use crate::worker::oci::volumes::disk_usage;
+use crate::worker::oci::volumes::{DATA, disk_usage};
 
 /// Locked access to the copies of one name. No other process changes these copies while this value exists.
 pub struct Copies {
@@ -162,6 +162,7 @@ impl Copies {
         let record = CopyRecord { file, name: self.name.clone(), dir, at_ms: wall_ms(), installs: None };
         record.save()?;
         DirBuilder::new().recursive(true).mode(0o700).create(&record.dir)?;
+        protect_from_prune(&area.dir)?;
         // Staged files must not inherit an ACL from the parent directory. Usually there is none, and this call fails.
         let _ = rustix::fs::removexattr(&record.dir, "system.posix_acl_default");
         sync_two_parents(&record.dir)?;
@@ -313,6 +314,31 @@ pub fn replaced(data_dir: &Path, name: &str) -> Vec<PathBuf> {
         .collect()
 }
 
+/// Protects the copies that an earlier version of skep has made from `docker volume prune`.
+pub fn protect_all(data_dir: &Path) {
+    for record in records(&records_dir(data_dir)) {
+        if let Some(area) = record.dir.parent() {
+            // The copy's disk may be full or missing. That must not stop the work on other data.
+            let _ = protect_from_prune(area);
+        }
+    }
+}
+
+/// Keeps Docker from deleting an area that lies among its volumes. Does nothing for any other area.
+///
+/// Docker takes such an area for an unused volume. It resolves a volume's `_data` before it deletes anything, and gives
+/// up if that fails (`Root.Remove` in moby's `volume/local/local.go`). A link to itself can never be resolved.
+fn protect_from_prune(area: &Path) -> io::Result<()> {
+    if !area.ends_with(COPIES_AS_VOLUME) {
+        return Ok(());
+    }
+    match std::os::unix::fs::symlink(DATA, area.join(DATA)) {
+        Ok(()) => sync(area),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 /// Returns the directory of the records. It is also the [`Area`] for the copies of volumes in the node's own store.
 pub fn records_dir(data_dir: &Path) -> PathBuf {
     data_dir.join(VOLUMES_DIR).join(".copies")
@@ -398,6 +424,24 @@ const LOCK_PAUSE: Duration = Duration::from_millis(100);
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn copies_among_the_volumes_of_docker_get_a_link_that_it_cannot_resolve() {
+        let top = tempfile::tempdir().unwrap();
+        let copies = Copies::lock(top.path(), "v").unwrap();
+        for (name, expected) in [(COPIES_AS_VOLUME, Errno::LOOP), ("skep-copies", Errno::NOENT)] {
+            let area = Area { dir: top.path().join(name), prefix: String::new() };
+            let link = area.dir.join(DATA);
+            let resolve = || Errno::from_io_error(&link.canonicalize().unwrap_err());
+            let _staged = copies.stage(&area).unwrap();
+            assert_eq!(resolve(), Some(expected));
+
+            // Version 0.4.0 made no link.
+            let _ = fs::remove_file(&link);
+            protect_all(top.path());
+            assert_eq!(resolve(), Some(expected));
+        }
+    }
 
     #[test]
     fn replaced_data_is_kept_also_after_a_crash_and_staged_data_is_not() {

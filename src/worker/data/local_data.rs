@@ -45,6 +45,7 @@ pub struct LocalCopy<'a> {
 impl<'a> LocalData<'a> {
     /// Looks for the subject in all stores. Fails if its data is not in a local directory or file.
     pub fn find(stores: &'a Stores, subject: &'a Subject) -> Result<Self, String> {
+        copies::protect_all(&stores.data_dir);
         let mut found = Self { stores, subject, mounted: None, others: Vec::new() };
         let used = stores.of_tasks(subject.is_of_process);
         for store in &stores.all {

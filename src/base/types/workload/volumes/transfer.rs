@@ -34,7 +34,7 @@ pub const LEASE_MS: u64 = 15_000;
 pub const MAX_VOLUMES: usize = 64;
 
 /// The directory for staged and replaced copies inside an engine's `volumes`. It is used only if `volumes` is a file
-/// system of its own. The engine lists this directory as an unused volume.
+/// system of its own. Docker lists this directory as an unused volume, but cannot delete it.
 pub const COPIES_AS_VOLUME: &str = ".skep-copies";
 
 /// A lease on a claim, which keeps tasks off the volume while a transfer or a backup works on it.

@@ -18,7 +18,7 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::size::binary_size;
 use crate::base::types::workload::stream::Message;
 use crate::base::types::workload::volumes::transfer::{
-    COPIES_AS_VOLUME, CopyDetails, Inspection, Intent, LEASE_MS, Plan, Step, Subject, Summary,
+    CopyDetails, Inspection, Intent, LEASE_MS, Plan, Step, Subject, Summary,
 };
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::base::types::{Code, Status};
@@ -313,9 +313,6 @@ impl<'a> Session<'a> {
         self.note(&format!(
             "{hostname} keeps its former copy in {path}; `skep volume rm --replaced {name}` deletes all such copies"
         ));
-        if std::path::Path::new(path).iter().any(|part| part == COPIES_AS_VOLUME) {
-            self.warn("Docker takes that directory for an unused volume, so `docker volume prune` may delete the copy");
-        }
     }
 
     /// Tells the user which ports these services now publish in host mode on `peer`. Such a port moves with the data,
