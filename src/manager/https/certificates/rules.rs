@@ -117,6 +117,14 @@ impl Rules for FormerCertificates {
         let Self { host, certificates } = self;
         Self { host, certificates: certificates.into_iter().map(Certificate::redacted).collect() }
     }
+
+    /// Allows a client only to remove the certificates.
+    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        match new {
+            None => Ok(()),
+            Some(_) => Err(invalid("only the leader keeps former certificates".to_owned())),
+        }
+    }
 }
 
 impl Rules for RenewalAdvice {

@@ -17,6 +17,7 @@ use crate::base::types::Code;
 use crate::base::types::record::Versioned;
 use crate::base::types::workload::https::certificate::{Certificate, Order};
 use crate::base::types::workload::https::dns::wildcard_over;
+use crate::base::types::workload::https::renewal::FormerCertificates;
 use crate::base::types::workload::https::route;
 use crate::front::command::args::Common;
 use crate::front::command::context::CommandContext;
@@ -94,7 +95,7 @@ fn remove(context: &mut CommandContext, names: &[String]) -> Ended {
     let mut removed = Vec::new();
     let mut ended = DONE;
     for (index, name) in names.iter().enumerate() {
-        if let Err(error) = context.client.remove_record::<Certificate>(name, None, context.timeout) {
+        if let Err(error) = remove_one(context, name) {
             let failure = match error.status().code {
                 Code::NotFound => not_found("there is no such certificate", "`skep cert ls` lists their names"),
                 _ => error.into(),
@@ -116,6 +117,25 @@ fn remove(context: &mut CommandContext, names: &[String]) -> Ended {
     }
     context.out.flush()?;
     ended
+}
+
+/// Removes a certificate, and those that its host has from former authorities. A change of the authority would otherwise
+/// bring back a key that the user wants to be rid of. Either kind may be missing, but not both.
+fn remove_one(context: &mut CommandContext, name: &str) -> Result<(), ClientError> {
+    // The former certificates go first, because the leader may put one of them in the place of a missing certificate.
+    let mut had_former = false;
+    if let Some(host) = name.strip_prefix("auto:") {
+        match context.client.remove_record::<FormerCertificates>(host, None, context.timeout) {
+            Ok(_) => had_former = true,
+            // A manager that does not know the record has none.
+            Err(error) if matches!(error.status().code, Code::NotFound | Code::Unimplemented) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    match context.client.remove_record::<Certificate>(name, None, context.timeout) {
+        Err(error) if had_former && error.status().code == Code::NotFound => Ok(()),
+        removed => removed.map(drop),
+    }
 }
 
 /// Ends the back-off of a host's order, and waits until the order has succeeded or failed again.

@@ -92,3 +92,15 @@ fn former_certificates_are_read_without_their_keys_and_removed_when_they_expire(
     swarm.run(2 * DAY);
     assert_eq!(former(swarm), None);
 }
+
+#[test]
+fn a_client_may_remove_former_certificates_and_their_keys_then_never_return() {
+    let swarm = &mut served(90 * DAY);
+    let removed = swarm.certificate(SHOP).unwrap();
+    switch(swarm, "https://staging.test");
+    assert!(swarm.update::<FormerCertificates>(SHOP, |former| former.certificates.clear()).is_err());
+    assert_eq!(FormerCertificates::check_write(&swarm.state(), None, None), Ok(()));
+    swarm.remove::<FormerCertificates>(SHOP);
+    assert_ne!(switch(swarm, "https://ca.test"), removed);
+    assert_eq!(swarm.outside().orders, 3);
+}
