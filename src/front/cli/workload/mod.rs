@@ -9,6 +9,7 @@
 //! | `image` | `skep image` |
 //! | `volume` | `skep volume` |
 //! | `stack` | `skep stack`, and `up`, `down`, `ps`, `logs` and `restart` |
+//! | `credentials` | reads the credentials for restic and lego |
 //! | `backup` | `skep backup enable`, `disable`, `now`, `ls`, `check` and `key` |
 //! | `https` | `skep https` and `skep route` |
 //! | `cert` | `skep cert` |
@@ -16,6 +17,7 @@
 
 pub mod backup;
 pub mod cert;
+mod credentials;
 pub mod https;
 pub mod image;
 pub mod network;

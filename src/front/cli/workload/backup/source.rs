@@ -1,14 +1,12 @@
 //! The flags that say how a repository is reached and opened. No error message quotes a value, because a value may be a
 //! credential.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use zeroize::Zeroizing;
 
-use crate::base::sys::error::describe;
+use super::super::credentials::{Credentials, Meaning, Reader};
 use crate::base::types::Code;
 use crate::base::types::object::Sensitive;
 use crate::base::types::workload::backup::repository::{Location, RecoveryKey};
@@ -16,8 +14,6 @@ pub use crate::front::command::backup_jobs::local_path;
 use crate::front::command::context::read_data;
 use crate::front::command::exit::Failure;
 use crate::front::command::output::warn;
-use crate::front::command::text::TextFile;
-use crate::front::stack::{Source, Warnings, read_credentials};
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct SourceArgs {
@@ -46,18 +42,15 @@ impl SourceArgs {
 
     /// Returns a location with only the variables, files and options from the flags, and no address.
     pub fn credentials(&self, is_json: bool) -> Result<Location, Failure> {
-        let mut location = Location::default();
-        let mut warnings = Vec::new();
+        let mut credentials = Credentials::default();
         if let Some(path) = &self.env_file {
             if path == Path::new("-") && self.key_file == self.env_file {
                 return Err(Failure::usage("--key-file and --env-file cannot both be standard input"));
             }
-            location = read_variables(&TextFile::read(path, MAX_FILE_BYTES)?, &mut warnings)?;
+            credentials = Reader { limit_bytes: MAX_FILE_BYTES, meaning_of }.read(path, is_json)?;
         }
-        for warning in &warnings {
-            warn(is_json, warning);
-        }
-        Ok(Location { options: self.option.clone(), ..location })
+        let Credentials { environment, files } = credentials;
+        Ok(Location { environment, files, options: self.option.clone(), ..Location::default() })
     }
 
     pub fn key_path(&self) -> Result<&Path, Failure> {
@@ -161,75 +154,17 @@ fn login_warning(address: &str) -> String {
     format!("the login in the address shows in the shell's history and the list of processes; {instead} instead")
 }
 
-/// Parses an `--env-file` into a `Location` that has no address. If a variable is the path of a credential file, that
-/// file is read too.
-fn read_variables(file: &TextFile, warnings: &mut Vec<String>) -> Result<Location, Failure> {
-    let name = file.name();
-
-    // Parse the file, which can refer to the variables of this process.
-    let mut own_environment = Vec::new();
-    for (variable, value) in std::env::vars_os() {
-        if let (Ok(variable), Ok(value)) = (variable.into_string(), value.into_string()) {
-            own_environment.push((variable, value));
-        }
+/// Returns what a variable of `--env-file` means to restic.
+fn meaning_of(variable: &str) -> Meaning {
+    if variable.starts_with("RESTIC_PASSWORD") || variable.starts_with("RESTIC_REPOSITORY") {
+        return Meaning::Reserved("skep sets it from the address and the key file");
     }
-    let mut parser_warnings = Warnings::default();
-    let source = Source { name: name.to_owned(), text: file.text() };
-    let values = read_credentials(&source, own_environment.into_iter().collect(), &mut parser_warnings)?;
-    warnings.extend(parser_warnings.messages());
-    if values.is_empty() {
-        warnings.push(format!("{name} sets no variable"));
+    match variable {
+        // restic splits this variable at commas (restic's `internal/global/global.go`).
+        "RESTIC_CACERT" => Meaning::PemFiles,
+        "GOOGLE_APPLICATION_CREDENTIALS" | "AWS_SHARED_CREDENTIALS_FILE" | "RESTIC_TLS_CLIENT_CERT" => Meaning::File,
+        _ => Meaning::Value,
     }
-
-    let mut location = Location::default();
-    for (variable, value) in values {
-        if variable.starts_with("RESTIC_PASSWORD") || variable.starts_with("RESTIC_REPOSITORY") {
-            warnings.push(format!("{name}: {variable} is left out; skep sets it from the address and the key file"));
-        } else if value.is_empty() {
-            // An empty variable is dropped. The user is warned only if its name begins with a capital letter.
-            if variable.starts_with(char::is_uppercase) {
-                warnings.push(format!("{name}: {variable} is empty"));
-            }
-        } else if NAMING_FILES.contains(&variable.as_str()) {
-            let read_result = if variable == "RESTIC_CACERT" { read_roots(&value) } else { read_named(&value) };
-            let contents = read_result
-                .map_err(|why| invalid(format!("{name}: cannot read the file that {variable} names: {why}")))?;
-            location.files.insert(variable, contents);
-        } else {
-            location.environment.insert(variable, Sensitive(value.into_bytes()));
-        }
-    }
-    Ok(location)
-}
-
-/// Joins the files that `RESTIC_CACERT` names into one PEM file. restic splits the variable at commas (restic's
-/// `internal/global/global.go`).
-fn read_roots(paths: &str) -> Result<Sensitive, String> {
-    // Try the whole value as one path first. Earlier versions of skep accepted a file with a comma in its name.
-    if Path::new(paths).exists() {
-        return read_named(paths);
-    }
-    let mut joined = Sensitive::default();
-    for path in paths.split(',') {
-        joined.0.extend_from_slice(&read_named(path)?.0);
-        joined.0.push(b'\n');
-        if joined.0.len() >= MAX_FILE_BYTES {
-            return Err(format!("the files together must be smaller than {} KiB", MAX_FILE_BYTES >> 10));
-        }
-    }
-    Ok(joined)
-}
-
-/// Reads a file that a variable names. Fails if it is too large to store.
-fn read_named(path: &str) -> Result<Sensitive, String> {
-    let mut contents = Sensitive::default();
-    let file = File::open(path).map_err(|error| describe(&error))?;
-    let size_bytes = file.take(MAX_FILE_BYTES as u64).read_to_end(&mut contents.0).map_err(|error| describe(&error))?;
-    // Reading stops at the limit, so a file that reaches the limit may have been cut off.
-    if size_bytes == MAX_FILE_BYTES {
-        return Err(format!("it must be smaller than {} KiB", MAX_FILE_BYTES >> 10));
-    }
-    Ok(contents)
 }
 
 /// Parses the value of `--option`. Its key must have a dot, as in `s3.region`, and must not look like a flag.
@@ -245,50 +180,22 @@ fn invalid(why: impl Into<String>) -> Failure {
 const SCHEMES: [&str; 8] = ["s3", "sftp", "rest", "b2", "azure", "gs", "swift", "rclone"];
 const EXAMPLES: &str =
     "write it like s3:https://HOST/BUCKET, sftp:USER@HOST:/PATH, rest:https://HOST/PATH or /ABSOLUTE/PATH";
-/// The environment variables whose values are file paths. The files exist only on the client, so skep stores their
-/// contents.
-const NAMING_FILES: [&str; 4] =
-    ["GOOGLE_APPLICATION_CREDENTIALS", "RESTIC_CACERT", "AWS_SHARED_CREDENTIALS_FILE", "RESTIC_TLS_CLIENT_CERT"];
 const MAX_FILE_BYTES: usize = 48 << 10;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Parses an `--env-file`. Returns its variables and files as `NAME=VALUE`, and the warnings.
-    fn check(text: &str) -> Result<(Vec<String>, Vec<String>), String> {
-        let mut warnings = Vec::new();
-        let file = TextFile::decode("f".to_owned(), text.as_bytes()).map_err(|it| it.text())?;
-        let location = read_variables(&file, &mut warnings).map_err(|it| it.text())?;
-        let all = location.environment.iter().chain(&location.files);
-        Ok((all.map(|(name, value)| format!("{name}={}", String::from_utf8_lossy(&value.0))).collect(), warnings))
-    }
-
     #[test]
-    fn an_env_file_is_read_as_people_write_it() {
-        let text =
-            "\u{feff}# S3\r\nexport A = \"a/b+c=\" # id\r\n\r\nB='p$w#d'\r\nC=x#y \r\nRESTIC_PASSWORD=hunter2\r\n";
-        let (variables, warnings) = check(text).expect("variables");
-        assert_eq!(variables, ["A=a/b+c=", "B=p$w#d", "C=x#y"]);
-        assert_eq!(warnings, ["f: RESTIC_PASSWORD is left out; skep sets it from the address and the key file"]);
-    }
-
-    #[test]
-    fn a_bad_line_is_refused_without_its_value() {
-        for text in
-            ["A=p$hunter2", "A=\"${hunter2}\"", "A=hunter2$$", "A hunter2", "A='hunter2", "RESTIC_CACERT=/hunter2"]
-        {
-            let error = check(text).expect_err(text);
-            assert!(!error.contains("hunter2"), "{error}");
-        }
-    }
-
-    #[test]
-    fn a_file_that_a_variable_names_travels() -> std::io::Result<()> {
-        let file = tempfile::NamedTempFile::new()?;
-        std::fs::write(file.path(), "root")?;
-        let read = check(&format!("RESTIC_CACERT={}", file.path().display()));
-        assert_eq!(read, Ok((vec!["RESTIC_CACERT=root".to_owned()], Vec::new())));
+    fn the_roots_of_restic_travel_as_a_file_and_its_password_is_left_out() -> Result<(), Box<dyn std::error::Error>> {
+        let dir = tempfile::tempdir()?;
+        let env_file = dir.path().join("s3.env");
+        std::fs::write(&env_file, "A=b\nRESTIC_PASSWORD=hunter2\nRESTIC_CACERT=root.pem,root.pem\n")?;
+        std::fs::write(dir.path().join("root.pem"), "root")?;
+        let args = SourceArgs { env_file: Some(env_file), ..SourceArgs::default() };
+        let location = args.credentials(true).map_err(|failure| failure.message)?;
+        assert!(location.environment.keys().eq(["A"]));
+        assert_eq!(location.files["RESTIC_CACERT"].0, b"root\nroot\n");
         Ok(())
     }
 
@@ -316,23 +223,5 @@ mod tests {
         ] {
             assert!(check_address(address).is_err(), "{address}");
         }
-    }
-
-    #[test]
-    fn several_files_with_roots_travel_as_one() -> std::io::Result<()> {
-        let dir = tempfile::tempdir()?;
-        let large = "x".repeat(MAX_FILE_BYTES / 2);
-        for (name, text) in [("a", "one"), ("b", "two"), ("c,d", "three"), ("large", large.as_str())] {
-            std::fs::write(dir.path().join(name), text)?;
-        }
-        let read = |paths: &str| {
-            let paths = paths.replace("DIR", &dir.path().to_string_lossy());
-            check(&format!("RESTIC_CACERT={paths}")).map(|(variables, _)| variables.concat())
-        };
-        assert_eq!(read("DIR/a,DIR/b"), Ok("RESTIC_CACERT=one\ntwo\n".to_owned()));
-        assert_eq!(read("DIR/c,d"), Ok("RESTIC_CACERT=three".to_owned()));
-        assert!(read("DIR/a,DIR/missing").is_err());
-        assert!(read("DIR/large,DIR/large").is_err_and(|why| why.contains("together")));
-        Ok(())
     }
 }

@@ -1,16 +1,12 @@
 //! The flags of `skep https enable` for DNS-01. No message quotes a value of the credentials.
 
-use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 
-use crate::base::sys::error::describe;
+use super::super::credentials::{Credentials, Meaning, Reader};
 use crate::base::types::duration::short_duration;
-use crate::base::types::object::Sensitive;
 use crate::base::types::record::{UPGRADE_HINT, Versioned};
 use crate::base::types::workload::https::dns::{self, DnsSettings, DnsStatus};
 use crate::base::types::workload::https::status::{Cause, Problem, Severity};
@@ -20,8 +16,6 @@ use crate::front::command::exit::Failure;
 use crate::front::command::output::warn;
 use crate::front::command::parse;
 use crate::front::command::steps::milliseconds;
-use crate::front::command::text::TextFile;
-use crate::front::stack::{Source, Warnings, read_credentials};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub struct DnsArgs {
@@ -58,13 +52,6 @@ pub struct Change {
     new: Option<DnsSettings>,
 }
 
-/// The contents of `--dns-env-file`, as [`DnsSettings`] holds them.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Credentials {
-    environment: BTreeMap<String, Sensitive>,
-    files: BTreeMap<String, Sensitive>,
-}
-
 impl DnsArgs {
     /// Whether any of these flags is given.
     pub fn is_given(&self) -> bool {
@@ -82,12 +69,8 @@ impl DnsArgs {
         }
         let mut credentials = None;
         if let Some(path) = &self.dns_env_file {
-            let mut warnings = Vec::new();
-            let file = TextFile::read(path, DnsSettings::MAX_CREDENTIAL_BYTES)?;
-            credentials = Some(parse_credentials(&file, path.parent().unwrap_or(Path::new("")), &mut warnings)?);
-            for warning in &warnings {
-                warn(context.out.json, warning);
-            }
+            let reader = Reader { limit_bytes: DnsSettings::MAX_CREDENTIAL_BYTES, meaning_of };
+            credentials = Some(reader.read(path, context.out.json)?);
         }
         let stored = context.client.record::<DnsSettings>(DnsSettings::KEY, false, context.timeout)?;
         let new = self.apply(stored.as_ref().map(|stored| stored.value.clone()), unset, credentials)?;
@@ -219,60 +202,15 @@ pub fn document(settings: &DnsSettings) -> serde_json::Value {
     })
 }
 
-/// Parses `--dns-env-file`, which lies in `directory`. A file that a variable names is read too, because it exists
-/// only on this machine.
-fn parse_credentials(file: &TextFile, directory: &Path, warnings: &mut Vec<String>) -> Result<Credentials, Failure> {
-    let name = file.name();
-    let mut own_environment = Vec::new();
-    for (variable, value) in std::env::vars_os() {
-        if let (Ok(variable), Ok(value)) = (variable.into_string(), value.into_string()) {
-            own_environment.push((variable, value));
-        }
+/// Returns what a variable of `--dns-env-file` means to lego.
+fn meaning_of(variable: &str) -> Meaning {
+    if dns::is_reserved(variable) {
+        Meaning::Reserved("skep sets lego's own options")
+    } else if variable.ends_with("_FILE") || OTHER_FILE_VARIABLES.contains(&variable) {
+        Meaning::File
+    } else {
+        Meaning::Value
     }
-    let mut parser_warnings = Warnings::default();
-    let source = Source { name: name.to_owned(), text: file.text() };
-    let values = read_credentials(&source, own_environment.into_iter().collect(), &mut parser_warnings)?;
-    warnings.extend(parser_warnings.messages());
-
-    let mut credentials = Credentials::default();
-    for (variable, value) in values {
-        if dns::is_reserved(&variable) {
-            warnings.push(format!("{name}: {variable} is left out; skep sets lego's own options"));
-        } else if value.is_empty() {
-            // A token that stands alone and ends in `=` looks like a name, so only a name in capitals is shown.
-            let shown = if variable.contains(char::is_lowercase) { "a variable" } else { variable.as_str() };
-            warnings.push(format!("{name}: {shown} is empty, and is left out"));
-        } else if variable.ends_with("_FILE") || OTHER_FILE_VARIABLES.contains(&variable.as_str()) {
-            let contents = read_named(directory, &value).map_err(|why| {
-                let message = format!("{name}: cannot read the file that {variable} names: {why}");
-                Failure::refused(Code::InvalidArgument, message).with_hint("give the path of a file on this machine")
-            })?;
-            credentials.files.insert(variable, contents);
-        } else {
-            credentials.environment.insert(variable, Sensitive(value.into_bytes()));
-        }
-    }
-    if credentials == Credentials::default() {
-        warnings.push(format!("{name} sets no variable"));
-    }
-    Ok(credentials)
-}
-
-/// Reads a file that a variable names. A relative path is looked for in `directory`, and then in the working directory.
-fn read_named(directory: &Path, path: &str) -> Result<Sensitive, String> {
-    let file = File::open(directory.join(path)).or_else(|_| File::open(path)).map_err(|error| describe(&error))?;
-    let limit = DnsSettings::MAX_CREDENTIAL_BYTES;
-    let mut contents = Sensitive::default();
-    let size_bytes = file.take(limit as u64).read_to_end(&mut contents.0).map_err(|error| describe(&error))?;
-    if size_bytes == limit {
-        return Err(format!("it must be smaller than {} KiB", limit >> 10));
-    }
-    // lego would take a byte order mark or a carriage return as a part of the token. A keytab is no text, and is kept.
-    let text = match TextFile::decode(String::new(), &contents.0) {
-        Ok(file) => Sensitive(format!("{}\n", file.value().as_str()).into_bytes()),
-        Err(_) => return Ok(contents),
-    };
-    if text.0.trim_ascii().is_empty() { Err("it is empty".to_owned()) } else { Ok(text) }
 }
 
 /// lego takes each variable also as `NAME_FILE`. These variables name files too (lego's providers/dns/*/*.toml).
@@ -287,9 +225,12 @@ const OTHER_FILE_VARIABLES: [&str; 6] = [
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use clap::Parser;
 
     use super::*;
+    use crate::base::types::object::Sensitive;
 
     #[derive(Parser)]
     struct Line {
@@ -351,14 +292,12 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_read_as_people_save_it_with_the_files_that_it_names() {
+    fn the_files_of_lego_travel_and_its_own_options_are_left_out() {
         let directory = tempfile::tempdir().expect("a directory");
-        std::fs::write(directory.path().join("key"), "\u{feff}secret\r\n\r\n").expect("a write");
-        let text = "\u{feff}# ours\r\nexport TOKEN=\"a b\" # new\r\n\r\nKEY_FILE=key\r\nLEGO_PATH=/x\r\nEMPTY=\r\n";
-        let file = TextFile::decode("dns.env".to_owned(), text.as_bytes()).expect("text");
-        let mut warnings = Vec::new();
-        let credentials = parse_credentials(&file, directory.path(), &mut warnings).expect("credentials");
-        assert_eq!(credentials, Credentials { environment: one("TOKEN", "a b"), files: one("KEY_FILE", "secret\n") });
-        assert!(warnings.concat().contains("EMPTY is empty") && warnings.concat().contains("LEGO_PATH is left out"));
+        let path = directory.path().join("dns.env");
+        std::fs::write(&path, "TOKEN=a\nKEY_FILE=key\nLEGO_PATH=/x\n").expect("a write");
+        std::fs::write(directory.path().join("key"), "secret").expect("a write");
+        let credentials = Reader { limit_bytes: 1024, meaning_of }.read(&path, true).expect("credentials");
+        assert_eq!(credentials, Credentials { environment: one("TOKEN", "a"), files: one("KEY_FILE", "secret\n") });
     }
 }
