@@ -48,7 +48,7 @@ pub struct EnableArgs {
     /// Return a setting to its default; may be repeated
     #[arg(long, value_name = "SETTING", value_delimiter = ',')]
     unset: Vec<Setting>,
-    /// Go on although a manager, or a node with a volume, cannot use the repository
+    /// Go on if at least one node can use the repository; the backups of the others fail
     #[arg(long)]
     force: bool,
 }
