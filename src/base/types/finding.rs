@@ -96,6 +96,8 @@ pub enum FindingKey {
     Lego(NodeId),
     /// The backups of the swarm or of one volume, by the name of that part.
     Backup(String),
+    /// The default schedule of one volume's backups, by the name of that part.
+    BackupSchedule(String),
     /// The backup repository as a whole.
     Repository,
     Receiver(ObjectId),
@@ -186,6 +188,8 @@ pub enum Cause {
     LegoUnfit,
     /// A receiver of alerts does not take its messages.
     ReceiverFails,
+    /// A volume is saved daily instead of hourly, because its backups are slow.
+    SlowBackup,
     /// The weekly check cannot find out whether some services have the newest image of their tag.
     UncheckedImages,
     /// The tags of some services name newer images.
@@ -322,6 +326,7 @@ impl FindingKey {
             "mounted-certificate" => Self::MountedCertificate(rest.parse().ok()?),
             "lego" => Self::Lego(rest.parse().ok()?),
             "backup" => Self::Backup(rest.to_owned()),
+            "backup-schedule" => Self::BackupSchedule(rest.to_owned()),
             "receiver" => Self::Receiver(rest.parse().ok()?),
             // The key of a series begins with the serialized name of its cause.
             _ => Self::Flaps(serde_json::from_value(prefix.into()).ok()?, rest.parse().ok()?),
@@ -351,6 +356,7 @@ impl fmt::Display for FindingKey {
             Self::MountedCertificate(service) => write!(f, "mounted-certificate/{service}"),
             Self::Lego(node) => write!(f, "lego/{node}"),
             Self::Backup(part) => write!(f, "backup/{part}"),
+            Self::BackupSchedule(part) => write!(f, "backup-schedule/{part}"),
             Self::Repository => f.write_str("repository"),
             Self::Receiver(receiver) => write!(f, "receiver/{receiver}"),
             Self::OutdatedImages => f.write_str("outdated-images"),
@@ -397,7 +403,7 @@ impl Cause {
             Self::UpdatePaused | Self::RolledBack => AlertKind::UpdateFailed,
             Self::JobFailed => AlertKind::JobFailed,
             Self::NoRoom | Self::DiskFull | Self::DiskNearlyFull => AlertKind::DiskFull,
-            Self::Backup => AlertKind::Backup,
+            Self::Backup | Self::SlowBackup => AlertKind::Backup,
             Self::Certificate | Self::LegoUnfit => AlertKind::Certificate,
             Self::ReceiverFails => AlertKind::Receiver,
             Self::UncheckedImages | Self::OutdatedImages => AlertKind::Images,
@@ -423,6 +429,7 @@ impl Cause {
             Self::RolledBack | Self::UncheckedImages | Self::OutdatedImages | Self::GuardIgnored | Self::LoginOpen => {
                 Impact::Notice
             }
+            Self::SlowBackup => Impact::Notice,
             // Anybody can imitate a stuck proxy, and must not be able to wake an operator in that way.
             Self::ProxyStuck => Impact::Notice,
             _ => Impact::Degraded,
@@ -479,6 +486,7 @@ mod tests {
             (FindingKey::OwnCertificate("shop".to_owned()), "own-certificate/shop"),
             (FindingKey::MountedCertificate(id), "mounted-certificate/ID"),
             (FindingKey::Backup("volumes/data".to_owned()), "backup/volumes/data"),
+            (FindingKey::BackupSchedule("volume-data".to_owned()), "backup-schedule/volume-data"),
             (FindingKey::Repository, "repository"),
             (FindingKey::Receiver(id), "receiver/ID"),
             (FindingKey::Flaps(Cause::SiteFlaps, id), "site-flaps/ID"),

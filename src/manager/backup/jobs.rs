@@ -5,6 +5,7 @@ use super::pass::Pass;
 use super::schedule::SECOND_MS;
 use super::writers::Copying;
 use crate::base::types::object::NodeState;
+use crate::base::types::workload::backup::coverage::SlowBackups;
 use crate::base::types::workload::backup::order::{Event, Outcome, Progress};
 use crate::base::types::workload::backup::repository::{GoodCopy, Part};
 use crate::base::types::workload::backup::{Attempt, BackupRequest, Cause, Fault, Running, Work};
@@ -245,8 +246,10 @@ impl Pass<'_> {
 
     /// Stores a new good copy in the part's state, and queues the removal of old copies.
     fn note_copy(&mut self, job: &Active, part: &Part, copy: GoodCopy) {
+        let now = self.now();
         let Some(state) = self.states.get_mut(part) else { return };
         let is_first_copy = state.last_good.is_none();
+        let pause_ms = copy.pause_ms;
         state.last_good = Some(copy);
         state.former = None;
         state.replaced_at = None;
@@ -260,6 +263,7 @@ impl Pass<'_> {
                 self.memory.differs_since_ms = None;
             }
             Purpose::Volumes(copying) => {
+                state.slow = SlowBackups::after(state.slow, job.began, now, pause_ms);
                 // Stop waiting for the dump. A volume that waits for a dump is saved only with `--force`, so the user
                 // has accepted the volume's current contents.
                 if let Some(emptied_generation) = state.awaits_load_from

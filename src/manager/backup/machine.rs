@@ -245,7 +245,7 @@ fn may_alter_coverage(change: Changed<'_>) -> bool {
     match change {
         Changed::Service { old, new } => old.map(|service| &service.spec) != new.map(|service| &service.spec),
         Changed::Node { old, new } => old.map(essentials) != new.map(essentials),
-        // A part is saved daily instead of hourly if its last backup was slow, so the coverage depends on `cost`.
+        // A part is saved daily instead of hourly if its last backups were slow, so the coverage depends on `cost`.
         Changed::Record { old: Some(old), new: Some(new) } if new.is::<BackupState>() => {
             let old_cost = old.decode::<BackupState>().map(|state| state.cost());
             let new_cost = new.decode::<BackupState>().map(|state| state.cost());

@@ -11,7 +11,7 @@ use crate::base::codec::digest128;
 use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Node, NodeState, Task, TaskState};
 use crate::base::types::record::Record as _;
-use crate::base::types::workload::backup::coverage::{Covered, Plan};
+use crate::base::types::workload::backup::coverage::{Cost, Covered, Plan};
 use crate::base::types::workload::backup::loss::Continuity;
 use crate::base::types::workload::backup::order::{Dump, Job, Order, Progress, Run, Save, Volume};
 use crate::base::types::workload::backup::repository::Part;
@@ -572,7 +572,16 @@ impl<'a> Pass<'a> {
 
 /// Returns the time on the wall clock at which the next backup of a volume is due.
 fn volume_due_ms(calendar: &Calendar<'_>, state: &BackupState, plan: &Plan) -> u64 {
-    let due_ms = calendar.save_due_ms(state, plan.schedules.iter().map(String::as_str));
+    let mut due_ms = calendar.save_due_ms(state, plan.schedules.iter().map(String::as_str));
+    // A daily backup may be slow only because it has the changes of a day to save. A second backup, an hour later, shows
+    // whether hourly backups are quick again.
+    if let Some(slow) = state.slow
+        && slow.follows_gap
+        && state.failures == 0
+        && plan.daily_because.is_some_and(Cost::is_measured)
+    {
+        due_ms = due_ms.min(slow.ended.0 + HOUR_MS);
+    }
     // Save a volume soon after its data was replaced, because its newest copy may hold the data that the user has just
     // discarded. Do not do so with the method `stop`, because nobody expects a service to stop outside the schedule.
     if let Some(replaced_at) = state.replaced_at

@@ -282,7 +282,7 @@ fn describe_end(alert: &Alert) -> String {
     if alert.is_moot {
         // The alert ended because its subject was removed or stopped, and not because it works again.
         return match alert.cause {
-            Cause::Backup => format!("the backup of {name} was removed or stopped"),
+            Cause::Backup | Cause::SlowBackup => format!("the backup of {name} was removed or stopped"),
             Cause::Certificate => format!("the certificate of {name} was removed, or its site stopped"),
             Cause::OutdatedImages | Cause::UncheckedImages => "the weekly check of the images is off".to_owned(),
             Cause::LegoUnfit => format!("{name} no longer needs lego"),
@@ -324,6 +324,7 @@ fn describe_end(alert: &Alert) -> String {
         Cause::JobFailed => format!("a run of {name} has succeeded"),
         Cause::DiskFull | Cause::DiskNearlyFull => format!("{name} has disk space again"),
         Cause::Backup => format!("the backups of {name} work again"),
+        Cause::SlowBackup => format!("slow backups no longer limit {name} to daily backups"),
         Cause::Certificate => format!("{name} has a good certificate"),
         Cause::LegoUnfit => format!("{name} has a lego for the DNS provider"),
         Cause::ReceiverFails => format!("{name} works again"),

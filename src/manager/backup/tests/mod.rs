@@ -7,13 +7,14 @@ mod swarm;
 use self::swarm::*;
 use crate::base::types::object::{NodeState, TaskState};
 use crate::base::types::record::Record as _;
+use crate::base::types::workload::backup::coverage::{Cost, SlowBackups};
 use crate::base::types::workload::backup::order::{Job, Reply, Save};
 use crate::base::types::workload::backup::{
     Attempt, BackupSettings, BackupState, Cause, Fault, Method, Retention, Standby, Work,
 };
 use crate::base::types::workload::volumes::Claim;
 use crate::base::types::workload::volumes::transfer::Hold;
-use crate::base::types::{Kind, Lineage, NodeId, ObjectId, Operation, Role};
+use crate::base::types::{Kind, Lineage, NodeId, ObjectId, Operation, Role, Timestamp};
 use crate::manager::records;
 use crate::manager::volumes::holds;
 
@@ -72,7 +73,7 @@ fn everything_is_saved_at_once_and_then_daily_whatever_is_declined() {
 
 #[test]
 fn a_new_set_up_saves_hourly_what_is_cheap_to_save() {
-    for (labels, copy_ms, until_night) in [(&[][..], SECOND, 19), (&DUMP[..], SECOND, 1), (&[][..], 11 * MINUTE, 1)] {
+    for (labels, copy_ms, until_night) in [(&[][..], SECOND, 19), (&DUMP[..], SECOND, 1), (&[][..], 11 * MINUTE, 19)] {
         let (swarm, _) = &mut deployed(labels);
         swarm.nodes().copy_ms = copy_ms;
         swarm.put(&BackupSettings { is_hourly: true, ..settings() });
@@ -80,6 +81,35 @@ fn a_new_set_up_saves_hourly_what_is_cheap_to_save() {
         swarm.nodes().copy_ms = SECOND;
         assert_eq!(swarm.saves(19 * HOUR).len(), until_night, "{labels:?}, {copy_ms}");
     }
+}
+
+#[test]
+fn three_slow_backups_in_a_row_make_a_volume_daily_and_a_quick_one_makes_it_hourly_again() {
+    let (swarm, _) = &mut deployed(&[]);
+    swarm.put(&BackupSettings { is_hourly: true, ..settings() });
+    swarm.run(30 * MINUTE);
+    let mut check = |pause_ms, hours| {
+        swarm.nodes().pause_ms = pause_ms;
+        let count = swarm.saves(hours * HOUR).len();
+        swarm.change_leader();
+        (count, swarm.of("data").cost())
+    };
+    // It is 08:31.
+    assert_eq!(check(3 * SECOND, 2), (2, None));
+    assert_eq!(check(SECOND, 1), (1, None));
+    assert_eq!(check(3 * SECOND, 15), (3, Some(Cost::LongPause)));
+    // It is 02:31. Each night has the daily backup, and one more that measures an hour's changes.
+    assert_eq!(check(3 * SECOND, 24), (2, Some(Cost::LongPause)));
+    assert_eq!(check(3 * SECOND, 1), (1, Some(Cost::LongPause)));
+    assert_eq!(check(SECOND, 5), (5, None));
+}
+
+#[test]
+fn a_long_run_counts_as_a_long_pause_does() {
+    let run = |previous, minutes: u64| SlowBackups::after(previous, Timestamp(0), Timestamp(minutes * MINUTE), 0);
+    let slow = run(run(run(None, 11), 11), 11);
+    let state = BackupState { slow, last_good: Some(Default::default()), ..BackupState::default() };
+    assert_eq!((state.cost(), run(slow, 10)), (Some(Cost::LongRun), None));
 }
 
 #[test]

@@ -252,7 +252,7 @@ impl JobRunner for Arc<Mutex<Nodes>> {
         let (verb, first) = match &order.job {
             Job::Save(save) if matches!(save.method, Method::Freeze | Method::Stop) => ("save", Event::ReadyToPause),
             Job::Save(_) => ("save", Event::Copied),
-            Job::SaveSwarm { .. } => ("save", saved(1)),
+            Job::SaveSwarm { .. } => ("save", saved(1, 0)),
             Job::Forget { .. } => ("forget", Event::Ended(Ok(Outcome::Done))),
             _ => ("check", Event::Ended(Ok(Outcome::Done))),
         };
@@ -280,7 +280,10 @@ impl JobRunner for Arc<Mutex<Nodes>> {
         let nodes = &mut *self.lock().unwrap();
         let resumed_ms = nodes.now_ms + nodes.pause_ms;
         match reply {
-            Reply::Confirm => nodes.events.push((nodes.now_ms + 500, id, saved(nodes.jobs[&id].1.parts().len()))),
+            Reply::Confirm => {
+                let event = saved(nodes.jobs[&id].1.parts().len(), nodes.pause_ms);
+                nodes.events.push((nodes.now_ms + 500, id, event));
+            }
             _ => nodes.events.extend([(resumed_ms, id, Event::Resumed), (resumed_ms + SECOND, id, Event::Copied)]),
         }
         nodes.replies.push(reply);
@@ -304,8 +307,8 @@ impl JobRunner for Arc<Mutex<Nodes>> {
     }
 }
 
-fn saved(count: usize) -> Event {
-    Event::Ended(Ok(Outcome::Saved(vec![GoodCopy::default(); count])))
+fn saved(count: usize, pause_ms: u64) -> Event {
+    Event::Ended(Ok(Outcome::Saved(vec![GoodCopy { pause_ms, ..GoodCopy::default() }; count])))
 }
 
 pub fn part(name: &str) -> Part {

@@ -58,6 +58,12 @@ pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) {
             Some(problem) => round.track_failure(&key, stored_ms, failed_backup(state, part, problem)),
         };
         round.verdicts.insert(key, verdict);
+
+        let schedule_key = FindingKey::BackupSchedule(part.part.to_string());
+        let notice = slow_backup(state, part);
+        if notice.is_some() || round.open.contains_key(&schedule_key) {
+            round.conclude_undated(schedule_key, notice);
+        }
     }
 
     let verdict = match repository_verdict {
@@ -147,16 +153,31 @@ fn failed_backup(state: &State, part: &PartStatus, problem: &Problem) -> Finding
         ProblemKind::Unsaved => format!("{what} is not backed up"),
         ProblemKind::Failed | ProblemKind::Other => format!("the backup of {what} has failed"),
     };
+    let finding = Finding::new(Cause::Backup, subject_of(state, part), summary, backup_hint(problem, Some(name)));
+    Finding { detail: problem.text.clone(), ..finding }
+}
+
+/// Returns the notice that skep has made a volume's backups daily, if it has. The user expects hourly backups, and has
+/// not asked for the change.
+fn slow_backup(state: &State, part: &PartStatus) -> Option<Finding> {
+    let cost = part.daily_because.filter(|cost| cost.is_measured())?;
+    let summary = format!("volume {} is backed up only daily, because {}", part.name, cost.text());
+    let hint = "one quick backup makes it hourly again; the label skep.backup.schedule of its service sets the times \
+                whatever they cost, and ends this notice";
+    Some(Finding::new(Cause::SlowBackup, subject_of(state, part), summary, hint.to_owned()))
+}
+
+fn subject_of(state: &State, part: &PartStatus) -> Subject {
     let mut subject = Subject::default();
     if !part.hostname.is_empty() {
         subject.node = Some(part.hostname.clone());
     }
-    if !is_swarm {
-        subject.volume = Some(name.to_owned());
-        subject.stack = volumes::find(state, name).and_then(|claim| claim.stack).filter(|stack| !stack.is_empty());
+    if part.part != Part::swarm() {
+        let claim = volumes::find(state, &part.name);
+        subject.volume = Some(part.name.clone());
+        subject.stack = claim.and_then(|claim| claim.stack).filter(|stack| !stack.is_empty());
     }
-    let finding = Finding::new(Cause::Backup, subject, summary, backup_hint(problem, Some(name)));
-    Finding { detail: problem.text.clone(), ..finding }
+    subject
 }
 
 /// Returns the hint for a problem with the backups of `name`. `None` means that all backups have the problem.

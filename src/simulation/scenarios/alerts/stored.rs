@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::base::types::Timestamp;
+use crate::base::types::workload::backup::coverage::SlowBackups;
 use crate::base::types::workload::backup::repository::{GoodCopy, Part};
 use crate::base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause, Fault, Running};
 use crate::base::types::workload::https::certificate::{Certificate, Order, OrderCause, OrderFailure, Source};
@@ -43,6 +44,19 @@ fn a_failed_backup_or_check_is_an_alert_until_one_succeeds() {
         save(&mut world, Part::of_claim("data"), |_, _| {});
         check(&mut world, MINUTE, &[(Backup, ENDED)]);
     }
+}
+
+#[test]
+fn a_volume_whose_slow_backups_have_made_it_daily_is_a_notice() {
+    let mut world = saved();
+    put(&mut world, &BackupSettings { is_hourly: true, ..BackupSettings::default() });
+    let slow = Some(SlowBackups { count: 3, ..SlowBackups::default() });
+    save(&mut world, Part::of_claim("data"), |state, _| state.slow = slow);
+    let alert = check(&mut world, 6 * MINUTE, &[(Backup, OPEN)]).remove(0);
+    assert_eq!(alert.summary, "volume data is backed up only daily, because its backups take over 10 minutes");
+    assert_eq!(alert.impact, crate::base::types::finding::Impact::Notice);
+    save(&mut world, Part::of_claim("data"), |_, _| {});
+    assert!(!check(&mut world, MINUTE, &[(Backup, ENDED)])[0].is_moot);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::repository::Part;
 use super::{Method, Retention};
-use crate::base::types::NodeId;
+use crate::base::types::{NodeId, Timestamp};
 
 /// The default schedule of backups, as five cron fields.
 pub const HOURLY_SCHEDULE: &str = "0 * * * *";
@@ -70,11 +70,47 @@ impl Cost {
         match self {
             Self::Stop => "its backup stops its services",
             Self::Dump => "it is dumped",
-            Self::LongPause => "its last pause was over 2 s",
-            Self::LongRun => "its last backup took over 10 minutes",
+            Self::LongPause => "its backups pause its tasks for over 2 s",
+            Self::LongRun => "its backups take over 10 minutes",
         }
     }
+
+    /// Whether the cost was measured, and so may go away. The other costs follow from the method that the user chose.
+    pub const fn is_measured(self) -> bool {
+        matches!(self, Self::LongPause | Self::LongRun)
+    }
 }
+
+/// An unbroken series of good backups, each of which has paused its tasks or has run for too long.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SlowBackups {
+    pub count: u32,
+    /// When the last of these backups ended.
+    pub ended: Timestamp,
+    /// Whether the last of these backups had the changes of several hours to save. Such a backup does not show what an
+    /// hourly backup costs.
+    pub follows_gap: bool,
+}
+
+impl SlowBackups {
+    /// Returns the series after one more good backup, or `None` if that backup was quick.
+    pub fn after(previous: Option<Self>, began: Timestamp, ended: Timestamp, pause_ms: u64) -> Option<Self> {
+        if pause_ms <= LONG_PAUSE_MS && ended.0.saturating_sub(began.0) <= LONG_RUN_MS {
+            return None;
+        }
+        let Some(previous) = previous else { return Some(Self { count: 1, ended, follows_gap: false }) };
+        let follows_gap = began.0.saturating_sub(previous.ended.0) > GAP_MS;
+        Some(Self { count: previous.count.saturating_add(1), ended, follows_gap })
+    }
+}
+
+/// The number of slow backups in a row after which a part is saved daily. A single slow backup proves little: the first
+/// one uploads everything, and a repository can have a bad hour.
+pub const DECIDING_SLOW_BACKUPS: u32 = 3;
+pub const LONG_PAUSE_MS: u64 = 2000;
+const LONG_RUN_MS: u64 = 10 * 60_000;
+const GAP_MS: u64 = 2 * 3_600_000;
 
 /// The commands that make and load a dump, from the labels `skep.backup.dump` and `skep.backup.load`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use self::coverage::Cost;
+use self::coverage::{Cost, DECIDING_SLOW_BACKUPS, LONG_PAUSE_MS, SlowBackups};
 use self::repository::{GoodCopy, Location, Part, RecoveryKey};
 use crate::base::types::record::Record;
 use crate::base::types::{NodeId, ObjectId, Timestamp};
@@ -142,6 +142,9 @@ pub struct BackupState {
     pub last_save: Option<Attempt>,
     /// The number of backups that have failed since the last good one.
     pub failures: u32,
+    /// The good backups that were slow since the last quick one. It is `None` if the last good backup was quick.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slow: Option<SlowBackups>,
     /// The generation of the part's claim. When it changes, the data was replaced, and `failures` is reset.
     pub generation: u64,
     pub last_check: Option<Attempt>,
@@ -175,20 +178,13 @@ impl BackupState {
         self.awaited_dump.as_ref().and(self.awaits_load_from)
     }
 
-    /// Returns the reason why the last backup was too costly to repeat every hour. Returns `None` for a cheap backup.
+    /// Returns the reason why the part's backups are too costly to repeat every hour, or `None` if they are not.
     pub fn cost(&self) -> Option<Cost> {
-        const LONG_PAUSE_MS: u64 = 2000;
-        const LONG_RUN_MS: u64 = 10 * 60_000;
-        let last_copy = self.last_good.as_ref()?;
-        if last_copy.pause_ms > LONG_PAUSE_MS {
-            return Some(Cost::LongPause);
+        if self.slow?.count < DECIDING_SLOW_BACKUPS {
+            return None;
         }
-        let last_attempt = self.last_save.as_ref()?;
-        let duration_ms = last_attempt.ended.0.saturating_sub(last_attempt.began.0);
-        if duration_ms > LONG_RUN_MS {
-            return Some(Cost::LongRun);
-        }
-        None
+        let has_long_pause = self.last_good.as_ref()?.pause_ms > LONG_PAUSE_MS;
+        Some(if has_long_pause { Cost::LongPause } else { Cost::LongRun })
     }
 
     /// Returns the damage that the last check has found in the repository. Later backups do not clear it, because a new

@@ -298,8 +298,9 @@ fn notes(status: &BackupStatus) -> String {
     for part in status.saved() {
         if let Some(cost) = part.daily_because {
             let why = cost.text();
+            let until = if cost.is_measured() { "; one quick backup makes it hourly again" } else { "" };
             notes.push(format!(
-                "{} is saved daily, because {why}; the label skep.backup.schedule sets other times",
+                "{} is saved daily, because {why}{until}; the label skep.backup.schedule sets other times",
                 part.name
             ));
         }
@@ -349,6 +350,7 @@ fn table_row(status: &BackupStatus, part: &PartStatus) -> Value {
             let activity = if job.work == Work::Check { "checking" } else { "running" };
             format!("{activity}: {}", describe_progress(&job.progress))
         }
+        None if part.daily_because.is_some() && state_word(status, part) == "ok" => "ok, only daily".to_owned(),
         None => state_word(status, part).replace('_', " "),
     };
 
