@@ -230,7 +230,7 @@ impl<K: Copy + Ord> Assignments<K> {
         if Tunnels::depend_on(change) && self.tunnels.take().is_some() {
             self.woken.extend(self.streams.keys());
         }
-        if self.node_list.follow(change) {
+        if self.node_list.follow(change) || super::silence::changes_heartbeats(change) {
             self.woken.extend(self.streams.keys());
         }
         match change {

@@ -1,9 +1,11 @@
 //! What a manager knows first-hand of who is there, and what the leader has been told. [`crate::manager::dispatcher::presence`] draws the conclusions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use super::silence::Silence;
 use crate::base::sys::time::Instant;
 use crate::base::types::object::{Node, NodeState};
 use crate::base::types::{Code, NodeId, Status};
@@ -31,6 +33,10 @@ pub(super) struct Lists {
     pub vouched: BTreeSet<NodeId>,
     /// The last word of each manager that has said whom it vouches for.
     pub spoken: BTreeMap<NodeId, Vec<NodeId>>,
+    /// The same words, which the end of a round does not clear.
+    pub last_vouched: BTreeMap<NodeId, Vec<NodeId>>,
+    /// The machines that have stopped answering this manager's probes. It is `None` while the manager sends no probes.
+    pub silences: Option<BTreeMap<IpAddr, Silence>>,
     /// Nodes that have asked for a lease since the presence service last looked.
     pub leased: BTreeSet<NodeId>,
     /// Workers that have connected since then, and have had no session since a recovery.
@@ -135,7 +141,13 @@ impl SessionTable {
     pub fn vouch(&self, manager: NodeId, nodes: Vec<NodeId>) {
         let mut lists = self.lists();
         lists.vouched.extend(&nodes);
+        lists.last_vouched.insert(manager, nodes.clone());
         lists.spoken.insert(manager, nodes);
+    }
+
+    /// Stores what this manager's probes have found, or `None` when they end.
+    pub(crate) fn set_silences(&self, silences: Option<BTreeMap<IpAddr, Silence>>) {
+        self.lists().silences = silences;
     }
 }
 
@@ -166,20 +178,26 @@ pub(crate) struct VouchSchedule {
     sent_at: Option<Instant>,
     /// The last check, and who was here then.
     checked: (Instant, Vec<NodeId>),
+    /// The last word has named nodes that have left.
+    has_named_departed: bool,
 }
 
 impl VouchSchedule {
-    /// The nodes to vouch for now, if it is time. Those that have left since the last check are named once more.
+    /// The nodes to vouch for now, if it is time. Those that have left since the last check are named once more, and the
+    /// next check says that they are gone.
     pub fn check(&mut self, now: Instant, period: Duration, mut here: Vec<NodeId>) -> Option<Vec<NodeId>> {
         here.sort_unstable();
         let (checked_at, mut before) = std::mem::replace(&mut self.checked, (now, here.clone()));
+        let has_named_departed = std::mem::take(&mut self.has_named_departed);
         if before == here && self.sent_at.is_some_and(|at| now < at + period) {
-            return None;
+            // This word does not move the next regular one, for which a round of the leader may wait.
+            return has_named_departed.then_some(here);
         }
         self.sent_at = Some(now);
         before.dedup();
         // After a freeze of this manager they may have left long ago.
         before.retain(|node| now.since(checked_at) <= period && here.binary_search(node).is_err());
+        self.has_named_departed = !before.is_empty();
         here.append(&mut before);
         Some(here)
     }

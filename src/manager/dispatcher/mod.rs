@@ -17,6 +17,7 @@
 //! - A report with no new information writes nothing.
 //! - A node that no manager has heard from for six heartbeat periods is marked down; see [`presence`]. A manager
 //!   without a leader keeps no sessions, so its workers move to another manager.
+//! - A node whose machine has stopped answering is marked as silent long before that; see `silence`.
 //!
 //! A node that runs tasks has a second stream, for its `assignments` and the `ingress` ports, and reports
 //! the tasks' `status`.
@@ -52,6 +53,7 @@ mod pacer;
 mod peers;
 pub mod presence;
 mod route_ports;
+pub(crate) mod silence;
 mod sites;
 pub(crate) mod status;
 pub(crate) mod stops;

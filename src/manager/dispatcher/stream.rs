@@ -9,8 +9,8 @@ use super::grants;
 use super::node_list::{NodeListFeed, SharedList};
 use super::overlays::Overlays;
 use super::peers::PeerFeed;
-use super::presence;
 use super::route_ports::{RoutePortFeed, RoutePortIndex};
+use super::silence;
 use super::sites::{SiteFeed, Sites};
 use super::stops::Stops;
 use super::tunnels::{TunnelFeed, Tunnels};
@@ -140,7 +140,7 @@ impl Stream {
         stops: &mut Stops,
         route_ports: &mut RoutePortIndex,
     ) {
-        let period_ms = presence::heartbeat(state).as_millis() as u64;
+        let period_ms = silence::heartbeat_of(state, self.node).as_millis() as u64;
         if self.heartbeat_ms.replace(period_ms) != Some(period_ms) {
             self.push(&Assignment::HeartbeatPeriod { period_ms });
         }

@@ -229,6 +229,7 @@ fn has_reached(view: &View<'_>, task: &Task, condition: Condition) -> bool {
     // Until its executor is back, a node cannot report which of its tasks the boot has ended.
     let is_watched = view.node_of(task).is_some_and(|node| {
         node.takes_traffic()
+            && !node.is_silent()
             && !matches!(node.description.executor(task.spec.executor()), ExecutorState::Unavailable(_))
     });
     let awaits_health = task.status.state == TaskState::Starting

@@ -11,6 +11,7 @@
 //! | `replicated`, `global`, `jobs` | which slots a service has |
 //! | `slot` | the next step in one slot of a service that runs for ever |
 //! | `restart` | whether and when a task that ended is replaced |
+//! | `early` | whether a stateless task on a silent node gets a successor, and which of the two stays |
 //! | `returns` | whether the task of a node that was down is taken back |
 //! | `update` | which slots are replaced next in an update, a drain or a rebalance; pause and rollback |
 //! | `renewal` | when a task is replaced because a certificate that it mounts has changed |
@@ -31,8 +32,8 @@
 //! | `outlook` | whether a gap of a service is planned, for entry nodes |
 //! | `events` | what the leader logs, and records in the history |
 //!
-//! Invariants: a slot has one wanted task, or two during start-first; a task is told to start only when every unwanted task of
-//! its slot has ended or is on a lost node; only the orchestrator and the enforcer set the desired states in a slot, and no controller
+//! Invariants: a slot has one wanted task, or two during start-first and beside an early successor; a task is told to start only when
+//! every unwanted task of its slot has ended or is on a lost node; only the orchestrator and the enforcer set the desired states in a slot, and no controller
 //! reports a task as ended while its node may still be heard from.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +52,7 @@ use crate::manager::volumes;
 #[cfg(test)]
 pub mod audit;
 mod boot_order;
+pub mod early;
 mod enforcer;
 mod events;
 mod first_start;

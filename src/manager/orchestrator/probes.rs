@@ -1,7 +1,7 @@
 //! Decides from the entry nodes' probes whether a new task can take over its routes.
 //!
 //! A task has answered when one entry node reaches it on all ports of its routes, and so does every entry node that reached the
-//! task before it. An entry node that is down, has a fault or reports no probes does not count. With none, health alone decides.
+//! task before it. An entry node that is down or silent, has a fault or reports no probes does not count. With none, health alone decides.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ impl<'a> RouteProbes<'a> {
         let entry_node = |report: EntryReport| {
             let node = state.node(report.node)?;
             let serves = report.fault.is_none() && node.takes_traffic() && https::is_entry(settings.as_ref()?, node);
-            if !serves || node.description.feature_level() < Some(LEVEL) {
+            if !serves || node.is_silent() || node.description.feature_level() < Some(LEVEL) {
                 return None;
             }
             Some(EntryNode { node, probes: report.probes?, is_up_to_date: report.applied >= service.meta.version })

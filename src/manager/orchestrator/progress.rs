@@ -53,7 +53,7 @@ pub fn summary(now_ms: u64, state: &State, service: &Service) -> ServiceSummary 
     let mut failed = None;
     let mut obstacle = String::new();
     for slot in slots.values() {
-        let serves = |task: &Task| task.is_serving() && !view.is_unreachable(task);
+        let serves = |task: &Task| task.is_serving() && !view.is_unreachable(task) && !view.is_silent(task);
         running += slot.wanted().filter(|entry| serves(entry.task)).count() as u64;
         up_to_date += u64::from(slot.running().is_some_and(|task| serves(task) && view.is_current(task)));
         is_settled &= !slot.entries.iter().any(|entry| view.is_stopping(entry.task));
@@ -115,6 +115,10 @@ pub fn holdups<'a>(now_ms: u64, state: &'a State, service: &'a Service) -> Vec<(
     let mut holdups = Vec::new();
     for slot in view.slots().values() {
         holdups.extend(is_counted(&view, slot).then(|| holdup(&view, slot)).flatten());
+        // The slot's own holdup is about its newest task, and does not say why that task is needed.
+        for older in slot.wanted().rev().skip(1).filter(|entry| view.is_silent(entry.task)) {
+            holdups.push((older.task, waiting(&view, slot, older)));
+        }
         let stopping = slot.entries.iter().filter(|entry| view.is_stopping(entry.task));
         let leaving = |task| Holdup::Leaving(format!("is stopping{}", servers_if_slow(&view, task)));
         holdups.extend(stopping.map(|entry| (entry.task, leaving(entry.task))));
@@ -172,7 +176,7 @@ pub(super) fn holdup<'a>(view: &View<'_>, slot: &Slot<'a>) -> Option<(&'a Task, 
             Err(why) => Some((last.task, exhausted(view, last.task, why))),
         };
     };
-    if !entry.task.is_serving() || view.is_unreachable(entry.task) {
+    if !entry.task.is_serving() || view.is_unreachable(entry.task) || view.is_silent(entry.task) {
         // After a failed start-first update the old task serves, and that is no reason to wait.
         let is_served = view.has_failed_update(entry) && slot.running().is_some() && !view.is_updating();
         return (!is_served).then(|| (entry.task, waiting(view, slot, entry)));
@@ -221,6 +225,7 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
         Some(node) if view.is_unreachable(task) => {
             format!("is on node {}, which is down for {}", node.description.hostname, ago(node.meta.updated_at.0))
         }
+        Some(node) if node.is_silent() => format!("is on node {}, which does not answer", node.description.hostname),
         _ if task.desired_state == TaskState::Ready => match predecessor {
             _ if slot.entries.iter().any(|it| view.is_stopping(it.task)) => {
                 "waits for the task before it to stop".to_owned()

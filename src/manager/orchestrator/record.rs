@@ -37,6 +37,8 @@ pub struct Record {
     pub is_lost: bool,
     /// The task was retired because its node was lost, and may be taken back.
     pub is_awaited: bool,
+    /// The task was created beside a task whose node was silent.
+    pub is_early: bool,
     /// A rebalance wants the task replaced.
     pub must_move: bool,
     /// It was its slot's newest task when the service was stopped, a hold of its volume or a change of its isolation has
@@ -116,6 +118,7 @@ impl Record {
             ended_ms: number(ENDED),
             is_lost: labels.contains_key(LOST),
             is_awaited: labels.contains_key(awaited::LABEL),
+            is_early: labels.contains_key(EARLY),
             must_move: labels.contains_key(MUST_MOVE),
             was_stopped: labels.contains_key(WAS_STOPPED),
             is_global_job: labels.contains_key(GLOBAL_JOB_LABEL),
@@ -156,6 +159,7 @@ impl Record {
             (EXITED_EARLY, positive(self.has_exited_early.into())),
             (isolation::LABEL, positive(self.is_isolated.into())),
             (BOOT_WAIT, self.boot_wait.map(|wait| wait as u64)),
+            (EARLY, positive(self.is_early.into())),
             (MUST_MOVE, positive(self.must_move.into())),
             (WAS_STOPPED, positive(self.was_stopped.into())),
             (GLOBAL_JOB_LABEL, positive(self.is_global_job.into())),
@@ -209,6 +213,7 @@ const HAD_NO_NODE: &str = "skep.had-no-node";
 const ENDED: &str = "skep.ended";
 const LOST: &str = "skep.lost";
 const WAS_STOPPED: &str = "skep.was-stopped";
+const EARLY: &str = "skep.early";
 const MUST_MOVE: &str = "skep.must-move";
 const REACHED_BY: &str = "skep.reached-by";
 const EXITED_EARLY: &str = "skep.exited-early";

@@ -116,7 +116,7 @@ fn surplus<'s, 'a>(plan: &Plan<'_, '_>, occupied: &[&'s Slot<'a>], count: usize)
     let mut on_node = BTreeMap::new();
     let mut ranked = Vec::new();
     for slot in occupied {
-        let task = slot.running().filter(|task| !plan.view.is_unreachable(task));
+        let task = slot.running().filter(|task| !plan.view.is_unreachable(task) && !plan.view.is_silent(task));
         let copy = task.map_or(0, |task| *on_node.entry(task.node_id).and_modify(|count| *count += 1).or_insert(1));
         ranked.push(((task.is_none(), task.is_some_and(|task| plan.view.is_drained(task)), copy, slot.key), *slot));
     }

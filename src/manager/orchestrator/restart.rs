@@ -67,7 +67,8 @@ pub(super) fn is_one_off(view: &View<'_>, last: &Entry<'_>) -> bool {
 /// The record of another attempt after `last`, whatever the policy's limits are.
 pub(super) fn retry(view: &View<'_>, last: &Entry<'_>) -> Record {
     let Record { restarts, delay_ms, replacement, monitored, failed_update, had_no_node, .. } = last.record.clone();
-    let is_lost = last.task.was_lost_with_node() || view.is_unreachable(last.task) && !ended_by_itself(last);
+    let is_node_away = view.is_unreachable(last.task) || view.is_silent(last.task);
+    let is_lost = last.task.was_lost_with_node() || is_node_away && !ended_by_itself(last);
     let started_ms = last.task.meta.created_at.0.saturating_add(delay_ms);
     let has_ended = last.task.status.state.is_terminal() && !is_lost;
     let was_quick = has_ended && ended_ms(view, last).saturating_sub(started_ms) < QUICK_MS;

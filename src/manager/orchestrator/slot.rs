@@ -3,7 +3,7 @@
 use super::plan::Plan;
 use super::record::{Cause, Record};
 use super::view::{Entry, Slot, View};
-use super::{first_start, global, isolation, probes, renewal, restart, returns, update};
+use super::{early, first_start, global, isolation, probes, renewal, restart, returns, update};
 use crate::base::types::object::{Task, TaskState};
 use crate::base::types::workload::https::entry::ProbeResult;
 use crate::base::types::{Kind, Object};
@@ -45,6 +45,10 @@ pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, deadline: Deadline)
             true
         }
         (None, _) => refill(plan, slot),
+        (Some(newer), Some(older)) if early::decides(plan.view, older, newer) => {
+            early::hand_over(plan, older, newer) || plan.start_if_due(slot, newer)
+        }
+        (Some(only), None) if early::is_due(plan.view, only.task) => early::start(plan, slot, only),
         (Some(newer), Some(older)) => hand_over(plan, older, newer) || plan.start_if_due(slot, newer),
         (Some(only), None) => {
             plan.start_if_due(slot, only)
@@ -123,9 +127,10 @@ fn hand_over(plan: &mut Plan<'_, '_>, older: &Entry<'_>, newer: &Entry<'_>) -> b
     let is_hung = (newer.task.status.state < TaskState::Running || newer.task.is_left_unhealthy() || is_unanswered)
         && if is_move { is_overdue_move(view, newer) } else { view.has_failed_update(newer) };
     let is_given_up = is_hung && view.is_paused() && !is_move && !first_start::may_be_migrating(view, newer.task);
+    let has_taken_over = view.has_settled(newer.task) && !is_unanswered && !view.is_silent(newer.task);
     let loser = if is_superseded || is_given_up {
         newer
-    } else if view.has_settled(newer.task) && !is_unanswered || is_hung && view.is_drained(older.task) {
+    } else if has_taken_over || is_hung && view.is_drained(older.task) {
         older
     } else if is_hung && is_renewal {
         let failed_renewal = Some(renewal::goal(view, older.task));

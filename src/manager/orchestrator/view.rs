@@ -5,6 +5,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 
 use super::boot_order::{self, Dependency};
+use super::early;
 use super::probes::RouteProbes;
 use super::record::Record;
 use crate::base::types::labels::DRAIN;
@@ -262,6 +263,11 @@ impl<'a> View<'a> {
         task.node_id.is_some() && self.node_of(task).is_none_or(|node| node.status.state == NodeState::Down)
     }
 
+    /// Returns whether the machine of the task's node has stopped answering, while the node is not down yet.
+    pub fn is_silent(&self, task: &Task) -> bool {
+        self.node_of(task).is_some_and(Node::is_silent)
+    }
+
     /// Whether the swarm no longer waits for the task's node.
     pub fn is_lost(&self, task: &Task) -> bool {
         self.is_unreachable(task)
@@ -295,7 +301,7 @@ impl<'a> View<'a> {
 
     /// Whether the task may still run although it is not wanted, so that a successor has to wait.
     pub fn is_stopping(&self, task: &Task) -> bool {
-        !task.is_wanted() && !task.status.state.is_terminal() && !self.is_lost(task)
+        !task.is_wanted() && !task.status.state.is_terminal() && !self.is_lost(task) && !early::is_due(self, task)
     }
 
     /// Whether a node satisfies the service's constraints and platforms.

@@ -11,6 +11,7 @@ use crate::base::types::user::{Successions, User};
 use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
 use crate::base::types::workload::defaults::ServiceDefaults;
 use crate::base::types::workload::disk::DiskReport;
+use crate::base::types::workload::failover::FailoverSettings;
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, ExternalAccount, Order, PrivateRoot};
 use crate::base::types::workload::https::dns::DnsSettings;
@@ -48,6 +49,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<Claim>(),
     Entry::of::<DiskReport>(),
     Entry::of::<EntryReport>(),
+    Entry::of::<FailoverSettings>(),
     Entry::of::<Flaps>(),
     Entry::of::<ImageReport>(),
     Entry::of::<PushedImage>(),
@@ -115,6 +117,23 @@ impl Rules for ServiceDefaults {
 
     fn redacted(self) -> Self {
         let Self { pin_volumes: _ } = &self;
+        self
+    }
+
+    fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
+        Ok(())
+    }
+}
+
+impl Rules for FailoverSettings {
+    const NOUN: &'static str = "failover setting";
+    const LEVEL: u32 = Self::FEATURE_LEVEL;
+    const LIMIT: Limit = Limit { count: 1, bytes: 4 << 10, hint: "`skep cluster update` changes them" };
+    const READ: Permission = Permission::View;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { early_successors: _ } = &self;
         self
     }
 

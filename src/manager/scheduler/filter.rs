@@ -67,7 +67,7 @@ pub enum Obstacle<'a> {
     Down {
         since_ms: u64,
     },
-    /// The node waits for approval, has not reported yet, or is being removed.
+    /// The node waits for approval, has not reported yet, is silent, or is being removed.
     NotReady,
     Paused,
     Drained,
@@ -191,6 +191,7 @@ impl<'a> Needs<'a> {
         match (node.status.state, node.spec.availability) {
             (NodeState::Down, _) => Some(Obstacle::Down { since_ms: node.meta.updated_at.0 }),
             (NodeState::Unknown | NodeState::Disconnected, _) => Some(Obstacle::NotReady),
+            _ if node.is_silent() => Some(Obstacle::NotReady),
             _ if node.is_awaited() || node.spec.membership != MembershipState::Accepted => Some(Obstacle::NotReady),
             (_, Availability::Pause) => Some(Obstacle::Paused),
             (_, Availability::Drain) => Some(Obstacle::Drained),

@@ -11,13 +11,14 @@ use crate::base::sys::entropy::{Entropy, OsEntropy};
 use crate::base::sys::files::RealDisk;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::object::{CaSettings, Cluster, NodeDescription, NodeState};
+use crate::base::types::workload::failover::FailoverSettings;
 use crate::base::types::{
     Change, ChangeId, ClusterId, Lineage, NodeId, Object, Operation, Outcome, RaftId, Revision, Term, Timestamp,
 };
 use crate::consensus::raft::recover::{self, Recovery, Snapshots};
 use crate::consensus::store::State;
 use crate::consensus::wal::{self, Wal};
-use crate::manager::ca;
+use crate::manager::{ca, records};
 use crate::node::common::{StartError, StartFailure};
 
 /// 2026-01-01, before this program was written. A clock that shows an earlier time was never set.
@@ -65,16 +66,13 @@ pub fn create_swarm(
     let mut node = founding.node;
     node.status.state = NodeState::Ready;
     node.status.addr = advertise.to_owned();
-    let change = Change {
-        id: ChangeId(entropy.next_u128()),
-        after: Revision(0),
-        time: Timestamp(now_ms),
-        term: None,
-        operations: vec![
-            Operation::Create(Object::Cluster(Box::new(Cluster::new(cluster_id, founding.root_ca, file.profile)))),
-            Operation::Create(Object::Node(Box::new(node))),
-        ],
-    };
+    let mut operations = vec![
+        Operation::Create(Object::Cluster(Box::new(Cluster::new(cluster_id, founding.root_ca, file.profile)))),
+        Operation::Create(Object::Node(Box::new(node))),
+    ];
+    operations.extend(records::put_admitted(&state, &FailoverSettings { early_successors: true }));
+    let id = ChangeId(entropy.next_u128());
+    let change = Change { id, after: Revision(0), time: Timestamp(now_ms), term: None, operations };
     let (outcome, _) = state.apply_change(change, Term(1));
     assert!(matches!(outcome, Outcome::Committed(_)), "nothing stands against the first objects: {outcome:?}");
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::event_sink::{Completion, LocalRequest};
+use super::prober::Prober;
 use crate::base::codec::envelope;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::metrics::Gauge;
@@ -73,6 +74,8 @@ pub struct LocalSwarm {
     pub attendance: SessionTable,
     /// Schedules the reports that tell the leader which nodes are connected to this manager.
     pub vouching: VouchSchedule,
+    /// Probes the machines of the other nodes.
+    pub prober: Prober,
     /// The node's task host. While this manager has no leader, the host is told which other managers to ask for
     /// assignments.
     pub tasks: TaskHost,
@@ -110,6 +113,8 @@ impl LocalSwarm {
             self.clock_unset = report.leader.is_none() || applied.term < report.term;
         }
         self.remember();
+        let targets = dispatcher::silence::targets(&self.store.snapshot(), self.node_id);
+        self.prober.set_targets(targets, &self.attendance);
         let item = self.store.view(|state| dispatcher::item(state, self.node_id));
         // Once autolock is on, a private key that was stored in plaintext must be replaced.
         match item.map(|item| SessionItem { renew: item.renew || wanted, ..item }) {

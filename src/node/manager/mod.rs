@@ -35,6 +35,7 @@ mod monitor;
 mod observer;
 mod own_view;
 mod pace;
+mod prober;
 mod queries;
 mod router;
 mod snapshots;

@@ -13,6 +13,7 @@ use crate::base::types::api::Call;
 use crate::base::types::object::Sensitive;
 use crate::base::types::record::{self, Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, Versioned};
 use crate::base::types::workload::defaults::ServiceDefaults;
+use crate::base::types::workload::failover::FailoverSettings;
 use crate::base::types::workload::revision::{DeniedDeploy, DeployStep};
 use crate::base::types::workload::wire::{NodeReport, Page, WorkloadAnswer, WorkloadRead, WorkloadWrite};
 use crate::base::types::{ChangeId, Code, Expect, Revision};
@@ -31,6 +32,18 @@ impl Client {
     pub(crate) fn service_defaults(&mut self, stale: bool, timeout: Duration) -> Result<ServiceDefaults, ClientError> {
         match self.record::<ServiceDefaults>(ServiceDefaults::KEY, stale, timeout) {
             Err(error) if error.status().code == Code::Unimplemented => Ok(ServiceDefaults::default()),
+            found => Ok(found?.map(|record| record.value).unwrap_or_default()),
+        }
+    }
+
+    /// Returns the swarm's failover settings. A manager that is too old for them starts no early successors.
+    pub(crate) fn failover_settings(
+        &mut self,
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<FailoverSettings, ClientError> {
+        match self.record::<FailoverSettings>(FailoverSettings::KEY, stale, timeout) {
+            Err(error) if error.status().code == Code::Unimplemented => Ok(FailoverSettings::default()),
             found => Ok(found?.map(|record| record.value).unwrap_or_default()),
         }
     }

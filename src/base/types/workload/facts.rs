@@ -35,6 +35,8 @@ pub(crate) struct NodeFacts {
     pub routes: Vec<String>,
     /// Whether the node's lego can use the swarm's DNS provider. Only a manager states it, and only while DNS-01 is on.
     pub lego: Option<LegoReport>,
+    /// The node's machine has stopped answering. The leader sets this, and the node's next report removes it.
+    pub is_silent: bool,
 
     // The facts of 0.3.0. `NodeDescription` also has a method that reads each one alone, for loops over nodes or tasks.
     /// Of the node's build. Releases below level 3 do not state it.
@@ -121,6 +123,11 @@ impl NodeDescription {
     /// [`NodeFacts::is_shutting_down`] alone. The dispatcher asks for each backend, so the usual answer decodes nothing.
     pub(crate) fn is_shutting_down(&self) -> bool {
         !plugins::has_ready_executor(self) && self.json_facts().is_shutting_down
+    }
+
+    /// Returns [`NodeFacts::is_silent`] alone.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.json_facts().is_silent
     }
 
     /// [`NodeFacts::lacks_init`] alone.

@@ -23,6 +23,7 @@ pub(crate) mod disk;
 pub(crate) mod docker_socket;
 mod extensible;
 pub(crate) mod facts;
+pub(crate) mod failover;
 pub(crate) mod host_ports;
 pub(crate) mod https;
 pub(crate) mod image;

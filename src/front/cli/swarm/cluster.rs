@@ -13,6 +13,7 @@ use crate::base::types::ObjectId;
 use crate::base::types::api::{Autolock, Write};
 use crate::base::types::object::Kind;
 use crate::base::types::workload::defaults::ServiceDefaults;
+use crate::base::types::workload::failover::FailoverSettings;
 use crate::base::types::workload::wire::WorkloadWrite;
 use crate::front::command::args::{Common, VersionArg, WriteArgs, boolean};
 use crate::front::command::context::CommandContext;
@@ -80,6 +81,10 @@ pub enum ClusterCommand {
         /// Pin the volumes of all new services, as the label skep.volumes=pin does; `--pin-volumes=false` turns this off
         #[arg(long, value_name = "BOOL", value_parser = boolean(), ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", group = "settings", conflicts_with_all = ["if_version", "change_id"])]
         pin_volumes: Option<bool>,
+        /// Replace the stateless tasks of a machine that stops answering before its node is down;
+        /// `--early-successors=false` turns this off
+        #[arg(long, value_name = "BOOL", value_parser = boolean(), ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", group = "settings", conflicts_with_all = ["if_version", "change_id"])]
+        early_successors: Option<bool>,
         #[command(flatten)]
         encryption: EncryptionArgs,
         #[command(flatten)]
@@ -126,6 +131,8 @@ pub(super) fn connected(context: &mut CommandContext, command: &ClusterCommand) 
                 let mut document = document(context, Kind::Cluster, id)?;
                 let defaults = context.client.service_defaults(context.stale, context.timeout)?;
                 document["spec"]["pin_volumes"] = defaults.pin_volumes.into();
+                let failover = context.client.failover_settings(context.stale, context.timeout)?;
+                document["spec"]["early_successors"] = failover.early_successors.into();
                 Ok(document)
             })
         }
@@ -141,6 +148,7 @@ pub(super) fn connected(context: &mut CommandContext, command: &ClusterCommand) 
             default_addr_pool,
             default_addr_pool_mask_length,
             pin_volumes,
+            early_successors,
             encryption,
             version,
             write,
@@ -172,6 +180,11 @@ pub(super) fn connected(context: &mut CommandContext, command: &ClusterCommand) 
             }
             if let Some(pin_volumes) = *pin_volumes {
                 let mut written = set_pin_volumes(context, pin_volumes).map_err(|it| it.while_attempting(attempted))?;
+                written.id = ObjectId(context.client.hello().cluster_id.0);
+                last = Some(written);
+            }
+            if let Some(is_on) = *early_successors {
+                let mut written = set_early_successors(context, is_on).map_err(|it| it.while_attempting(attempted))?;
                 written.id = ObjectId(context.client.hello().cluster_id.0);
                 last = Some(written);
             }
@@ -237,6 +250,10 @@ pub(super) fn connected(context: &mut CommandContext, command: &ClusterCommand) 
 
 fn set_pin_volumes(context: &mut CommandContext, pin_volumes: bool) -> Result<Written, Failure> {
     Ok(context.client.put_record(&ServiceDefaults { pin_volumes }, None, context.timeout)?)
+}
+
+fn set_early_successors(context: &mut CommandContext, early_successors: bool) -> Result<Written, Failure> {
+    Ok(context.client.put_record(&FailoverSettings { early_successors }, None, context.timeout)?)
 }
 
 /// Managers that lock already keep their key.

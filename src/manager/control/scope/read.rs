@@ -11,6 +11,7 @@ use crate::base::types::record::{Keys, Record, RecordRead};
 use crate::base::types::user::User;
 use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::defaults::ServiceDefaults;
+use crate::base::types::workload::failover::FailoverSettings;
 use crate::base::types::workload::https::HttpsSettings;
 use crate::base::types::workload::https::certificate::PrivateRoot;
 use crate::base::types::workload::https::status::RouteStatus;
@@ -393,8 +394,15 @@ fn rewrite<R: Record + Default>(mut page: RecordPage, change: impl Fn(&mut R)) -
 }
 
 /// The kinds of record that belong to the whole swarm, and that every deployer may read.
-const SWARM_WIDE_RECORDS: [&str; 6] =
-    [ServiceDefaults::KIND, HttpsSettings::KIND, PrivateRoot::KIND, Standby::KIND, AlertSettings::KIND, Receiver::KIND];
+const SWARM_WIDE_RECORDS: [&str; 7] = [
+    FailoverSettings::KIND,
+    ServiceDefaults::KIND,
+    HttpsSettings::KIND,
+    PrivateRoot::KIND,
+    Standby::KIND,
+    AlertSettings::KIND,
+    Receiver::KIND,
+];
 const NO_DETAILS: &str = "the details are not shown to a viewer";
 
 #[cfg(test)]

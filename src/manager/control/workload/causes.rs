@@ -125,7 +125,7 @@ fn of_tasks(state: &State, now_ms: u64, service: &Service) -> Vec<Cause> {
                 continue;
             }
             Holdup::Failed(_) => Cause::GivenUp(Ending::of(task)),
-            _ if node.is_some_and(|node| node.status.state == NodeState::Down) => Cause::NodeDown,
+            _ if node.is_some_and(|node| node.status.state == NodeState::Down || node.is_silent()) => Cause::NodeDown,
             _ if task.status.state.is_terminal() => restarted(task),
             _ if task.cause() == Some(TaskCause::Unhealthy) => Cause::Unhealthy,
             _ if task.cause() == Some(TaskCause::Restarting) => restarted(task),

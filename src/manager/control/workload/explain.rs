@@ -146,11 +146,13 @@ pub(super) fn task(state: &State, now_ms: u64, task: &Task) -> Explained {
     explainer.add_crash_loops(crash_loops.into_iter().filter(|it| it.task.id == task.id).collect());
     explainer.add_warnings(task);
     let is_down = task.node_id.and_then(|id| state.node(id)).is_some_and(|node| node.status.state == NodeState::Down);
+    let is_silent = !task.is_wanted() && task.node_id.and_then(|id| state.node(id)).is_some_and(|it| it.is_silent());
     let text = match status.state {
         _ if !explainer.reasons.is_empty() => String::new(),
         _ if !status.error.is_empty() => status.error.clone(),
         state if state.is_terminal() => status.message.clone(),
         _ if is_down => "its node is down; it is stopped when the node is back".to_owned(),
+        _ if is_silent => "its node does not answer; it is stopped when the node is back".to_owned(),
         _ if task.desired_state == TaskState::Remove => "is stopping, because its service was removed".to_owned(),
         _ => String::new(),
     };

@@ -219,6 +219,8 @@ impl Presence {
                 self.silent.push(node.id);
             }
             match is_ready {
+                // Word from early in this round must not remove the mark. The module `silence` removes it.
+                true if node.is_silent() => self.due.remove(&node.id),
                 true if is_there && node.is_awaited() => {
                     self.spared_until_ms.entry(node.id).and_modify(|until_ms| {
                         *until_ms = now_ms.saturating_add(LEASE.as_millis() as u64);
@@ -245,6 +247,7 @@ impl Presence {
         self.next_token += 1;
         self.under_way.insert(token, node.id);
         let mut node = node.clone();
+        node.set_silent(false);
         node.status.state = is;
         node.status.message = message.into_owned();
         // The term is in it, because a change of a former leader under the same id may have been refused for its term.

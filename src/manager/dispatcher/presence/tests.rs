@@ -252,6 +252,7 @@ fn a_manager_vouches_as_soon_as_a_node_comes_or_goes() {
     assert_eq!(check(1, &[]), None);
     assert_eq!(check(2, &[7]), Some(vec![7]));
     assert_eq!(check(3, &[]), Some(vec![7]), "its silence begins now");
+    assert_eq!(check(4, &[]), Some(vec![]));
     assert_eq!(check(7, &[]), None);
     assert_eq!(check(8, &[]), Some(vec![]));
     assert_eq!(check(9, &[7]), Some(vec![7]));

@@ -23,6 +23,7 @@ pub(super) struct Nodes {
 struct Seen {
     name: String,
     is_down: bool,
+    is_silent: bool,
     is_shutting_down: bool,
     role: Role,
     version: String,
@@ -93,7 +94,15 @@ impl Nodes {
         }
         let is_down = node.status.state == NodeState::Down;
         let is_shutting_down = node.description.is_shutting_down();
-        let now = Seen { name: name.clone(), is_down, is_shutting_down, role: node.role, version: version.clone() };
+        let is_silent = node.is_silent();
+        let now = Seen {
+            name: name.clone(),
+            is_down,
+            is_silent,
+            is_shutting_down,
+            role: node.role,
+            version: version.clone(),
+        };
         let mut say = |level, what: String| report.record(level, event(node.id, name, format!("node {name} {what}")));
         let Some(before) = self.seen.insert(node.id, now) else {
             return say(Level::Info, format!("has joined as a {}, with skep {version}", node.role.name()));
@@ -105,6 +114,8 @@ impl Nodes {
             (true, false) if is_shutting_down => say(Level::Info, "is down, after a shutdown".to_owned()),
             (true, false) => say(Level::Error, "is down".to_owned()),
             (false, true) => say(Level::Info, "is back".to_owned()),
+            _ if is_silent && !before.is_silent => say(Level::Warning, "does not answer".to_owned()),
+            _ if before.is_silent && !is_silent => say(Level::Info, "answers again".to_owned()),
             _ if is_shutting_down && !before.is_shutting_down => say(Level::Info, "is shutting down".to_owned()),
             _ if before.is_shutting_down && !is_shutting_down => say(Level::Info, "is back".to_owned()),
             _ => {}

@@ -10,6 +10,7 @@ use crate::base::types::object::{Task, TaskState};
 use crate::base::types::workload::details::TaskCause;
 use crate::consensus::store::State;
 use crate::manager::controller::Batch;
+use crate::manager::orchestrator::record::Record;
 use crate::manager::volumes;
 
 #[derive(Default)]
@@ -45,6 +46,13 @@ impl Tasks {
             let line = format!("{}: {left}", describe(state, new));
             report.record(Level::Warning, of_task(Kind::Task, state, new, line.clone()));
             report.log(log::Level::Warn, line);
+        }
+        if is_assignment && !new.annotations.labels.is_empty() && Record::of(new).is_early {
+            let line = format!("{} starts early, to replace a task whose node does not answer", describe(state, new));
+            let event =
+                Event { outcome: "early successor".to_owned(), ..of_task(Kind::Task, state, new, line.clone()) };
+            report.record(Level::Info, event);
+            report.log(log::Level::Info, line);
         }
         if let Some(old) = old {
             note_outage(state, old, new, report);

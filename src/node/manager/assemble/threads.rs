@@ -23,6 +23,7 @@ use crate::manager::ca::rotation::Rotation;
 use crate::manager::ca::{GarbageCollector, Skew};
 use crate::manager::dispatcher::attendance::VouchSchedule;
 use crate::manager::dispatcher::presence::{MonotonicPresence, Presence, SessionTable};
+use crate::manager::dispatcher::silence::SilenceWatch;
 use crate::manager::dispatcher::status::StatusInbox;
 use crate::manager::notify::Peers;
 use crate::manager::roles::Roles;
@@ -136,6 +137,7 @@ impl Starter<'_> {
         let services: leader::LoopFactory = Box::new(move |term| {
             vec![
                 Box::new(MonotonicPresence::new(Presence::new(attended.clone()), monotonic)) as Box<dyn LeaderLoop>,
+                Box::new(SilenceWatch::new(attended.clone())) as Box<dyn LeaderLoop>,
                 Box::new(GarbageCollector::new(Box::new(OsEntropy), signing.clone())) as Box<dyn LeaderLoop>,
                 Box::new(Rotation::default()) as Box<dyn LeaderLoop>,
                 Box::new(Roles::new(term)) as Box<dyn LeaderLoop>,
@@ -291,6 +293,7 @@ impl Starter<'_> {
             wanted: false,
             attendance,
             vouching: VouchSchedule::default(),
+            prober: Default::default(),
             tasks: self.context.tasks.clone(),
         };
         let thread = agent_run::spawn(Agent {

@@ -1,0 +1,49 @@
+//! How soon a swarm replaces the stateless tasks of a lost machine.
+//!
+//! The leader marks a node as *silent* when its machine has stopped answering (`manager::dispatcher::silence`). That is long
+//! before the node is down. The orchestrator then starts early successors (`manager::orchestrator::early`).
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::types::object::{Node, NodeState};
+use crate::base::types::record::Record;
+
+/// A swarm has at most one. A new swarm is created with it, and an upgraded swarm has none until somebody stores one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FailoverSettings {
+    pub early_successors: bool,
+}
+
+impl Record for FailoverSettings {
+    const KIND: &'static str = " skep.failover-settings";
+
+    fn key(&self) -> String {
+        Self::KEY.to_owned()
+    }
+}
+
+impl FailoverSettings {
+    pub const KEY: &'static str = "default";
+    /// An older leader would neither start early successors nor remove the mark of a silent node.
+    pub const FEATURE_LEVEL: u32 = 6;
+}
+
+impl Node {
+    /// Returns whether the node's machine has stopped answering, while the node is not down yet.
+    pub(crate) fn is_silent(&self) -> bool {
+        // A silent node has a message, so the usual answer decodes no facts.
+        self.status.state == NodeState::Ready && !self.status.message.is_empty() && self.description.is_silent()
+    }
+
+    /// Sets or removes the mark of a silent node, and the message that explains it.
+    pub(crate) fn set_silent(&mut self, is_silent: bool) {
+        if self.is_silent() == is_silent {
+            return;
+        }
+        self.description.update_facts(|facts| facts.is_silent = is_silent);
+        self.status.message = if is_silent { SILENT.to_owned() } else { String::new() };
+    }
+}
+
+const SILENT: &str = "its machine does not answer; it gets no new tasks, and its stateless tasks are being replaced";
