@@ -235,6 +235,7 @@ fn explore(seed: u64) -> u64 {
         renew_network(&mut world, name);
     }
     world.trouble = pick(&mut world, &[0, 5, 20]);
+    world.has_early_successors = !seed.is_multiple_of(2);
     let mut specs = BTreeMap::new();
     for _ in 0..75 {
         if world.random.below(5) < 2 {
@@ -252,6 +253,7 @@ fn explore(seed: u64) -> u64 {
         world.reconnect(number);
     }
     world.trouble = 0;
+    world.has_early_successors = false;
     world.settle();
     updates_have_ended(&world.state());
     replaces_nothing(&mut world, 1, passing_troubles);

@@ -15,6 +15,7 @@ mod compose;
 mod control;
 mod deployers;
 mod docker_socket;
+mod early_successors;
 mod encryption;
 mod events;
 mod existing_data;

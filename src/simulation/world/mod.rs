@@ -35,6 +35,7 @@ mod sessions;
 
 /// Six heartbeat periods.
 pub const DOWN_AFTER_MS: u64 = 30_000;
+pub const SILENT_AFTER_MS: u64 = 8000;
 
 type MakeController = dyn Fn() -> Box<dyn Controller>;
 
@@ -47,6 +48,8 @@ pub struct World {
     pub lacks_monotonic_clock: bool,
     /// The next leaders open alerts. Their writes come minutes after a swarm has settled.
     pub has_alerts: bool,
+    /// A node that is cut off is marked as silent before it is down.
+    pub has_early_successors: bool,
     /// Makes one more controller for each of the next leaders, such as one whose runner the test scripts.
     pub further_controller: Option<Box<MakeController>>,
     /// What the leaders have logged about workloads.
@@ -90,6 +93,7 @@ impl World {
             clock_error_ms: 0,
             lacks_monotonic_clock: false,
             has_alerts: false,
+            has_early_successors: false,
             further_controller: None,
             log: Arc::default(),
             recorder: Recorder::default(),

@@ -1,9 +1,9 @@
 //! The nodes' sessions with the managers, and what can happen to a node.
 
-use super::{DOWN_AFTER_MS, World};
+use super::{DOWN_AFTER_MS, SILENT_AFTER_MS, World};
 use crate::base::sys::time::Instant;
 use crate::base::types::NodeId;
-use crate::base::types::object::NodeState;
+use crate::base::types::object::{NodeState, UpdateOrder};
 use crate::simulation::node::EXECUTORS;
 use crate::worker::tasks::LeaseRequest;
 
@@ -95,6 +95,9 @@ impl World {
         }
         for number in 1..=self.nodes.len() {
             let Some(stored) = state.node(NodeId(number as u128)) else { continue };
+            if self.has_early_successors || stored.is_silent() {
+                self.step_silence(number);
+            }
             let state = match self.nodes[number - 1].cut_since_ms {
                 None => NodeState::Ready,
                 Some(since_ms) if since_ms + DOWN_AFTER_MS <= self.now_ms => NodeState::Down,
@@ -106,6 +109,28 @@ impl World {
                 }
                 self.change_node(number, |node| node.status.state = state);
             }
+        }
+    }
+
+    /// Sets or removes the mark of a silent node, as `dispatcher::silence` does.
+    fn step_silence(&mut self, number: usize) {
+        let state = self.state();
+        let Some(stored) = state.node(NodeId(number as u128)) else { return };
+        let cut_ms = self.nodes[number - 1].cut_since_ms.map_or(0, |since_ms| self.now_ms - since_ms);
+        let is_silent = self.has_early_successors
+            && stored.status.state == NodeState::Ready
+            && (SILENT_AFTER_MS..DOWN_AFTER_MS).contains(&cut_ms);
+        if is_silent != stored.is_silent() {
+            self.change_node(number, |node| node.set_silent(is_silent));
+        }
+        if !is_silent {
+            return;
+        }
+        // A slot that starts first no longer counts its tasks on this node.
+        for process in self.node(number).processes.values_mut() {
+            let service = process.task.service_id.and_then(|id| state.service(id));
+            let update = service.and_then(|service| service.spec.update);
+            process.was_given_up |= update.is_some_and(|update| update.order == UpdateOrder::StartFirst);
         }
     }
 
