@@ -66,6 +66,7 @@ mod routed_tasks;
 mod runtimes;
 mod shop;
 mod stores;
+mod successors;
 mod traefik;
 mod traffic_keys;
 mod tutorial;
