@@ -44,7 +44,7 @@ pub struct RestoreArgs {
     pub from: Option<String>,
     #[command(flatten)]
     pub source: SourceArgs,
-    /// With --from, the last copy before this time, or the copy with this id [default: the newest]
+    /// With --from, the last backup before this time, or the backup with this id [default: the newest]
     #[arg(long, value_name = "TIME|ID")]
     pub at: Option<Moment>,
     /// The address at which other nodes reach the new manager [default: the one it advertises when it starts]

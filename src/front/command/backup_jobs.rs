@@ -106,7 +106,7 @@ impl OpenJob {
                 Message::Json(event) => match serde_json::from_str(&event).map_err(|_| malformed())? {
                     Event::Ended(Ok(outcome)) => {
                         if let Outcome::ListedInPart(gap) = outcome {
-                            warn(is_json, &format!("some copies may be missing from the list: {}", gap.message));
+                            warn(is_json, &format!("some backups may be missing from the list: {}", gap.message));
                         }
                         return serde_json::from_slice(&json).map_err(|_| malformed());
                     }
@@ -191,7 +191,7 @@ pub fn describe_progress(progress: &Progress) -> String {
         Phase::Copying => "copying",
         Phase::Paused => "copying with the writers paused",
         Phase::Dumping => "dumping",
-        Phase::Forgetting => "removing old copies",
+        Phase::Forgetting => "removing old backups",
         Phase::Checking => "reading data back",
         Phase::Restoring => "restoring",
         Phase::Loading => "loading the dump",

@@ -60,7 +60,7 @@ fn way_out(context: &mut CommandContext, Claim { name, node, .. }: &Claim) -> Op
     let age = short_duration(wall_ms().saturating_sub(known.value.last_good?.time.0));
     let is_up = |it: &Node| it.id == *node && it.status.state != NodeState::Down;
     let is_lost = !backup_jobs::nodes(context).ok()?.iter().any(is_up);
-    is_lost.then(|| format!("; if that node is lost, `skep volume restore {name}` brings back the copy of {age} ago"))
+    is_lost.then(|| format!("; if that node is lost, `skep volume restore {name}` brings back the backup of {age} ago"))
 }
 
 const MAX_REPORTED: usize = 20;

@@ -354,7 +354,7 @@ impl Use<'_> {
 fn check_reachable(state: &State, claim: &Claim) -> Result<(), Gap> {
     let Claim { name, hostname, .. } = claim;
     let Some(node) = state.node(claim.node) else {
-        let hint = format!("`skep volume restore {name} --node NODE` brings its last good copy back");
+        let hint = format!("`skep volume restore {name} --node NODE` brings its last good backup back");
         return Err(hinted(Reason::NodeRemoved, format!("its node {hostname} was removed"), hint));
     };
     if node.description.feature_level() < Some(LEVEL) {

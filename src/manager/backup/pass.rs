@@ -416,7 +416,7 @@ fn backup_log_line(old: &BackupState, new: &BackupState) -> Option<Effect> {
 
     // Old copies are removed after the backup, and a failure of that removal is added to the same attempt.
     let fault = attempt.retention_fault.as_ref()?;
-    Some(failure_log_line(&format!("old copies of {part} stay"), fault))
+    Some(failure_log_line(&format!("old backups of {part} stay"), fault))
 }
 
 /// Returns the log line for the last check of a part, or `None` if the part was never checked.

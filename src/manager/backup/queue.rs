@@ -406,7 +406,7 @@ impl<'a> Pass<'a> {
             }
 
             if !has_copy {
-                self.refuse(&part, Work::Check, &Fault::new(Cause::NoRepository, "it has no good copy yet"));
+                self.refuse(&part, Work::Check, &Fault::new(Cause::NoRepository, "it has no good backup yet"));
                 continue;
             }
             let node = match self.chosen_node(&part) {

@@ -74,7 +74,7 @@ pub(super) fn check_request(state: &State, BackupRequest { part, work, .. }: &Ba
         if has_copy {
             return Ok(());
         }
-        return Err(refused(format!("{part:.200} has no good copy")).with_hint("`skep backup now` makes one"));
+        return Err(refused(format!("{part:.200} has no good backup")).with_hint("`skep backup now` makes one"));
     }
 
     // Accept a part that already has backups without calling `coverage`, which is too slow to run for each of many
@@ -85,8 +85,11 @@ pub(super) fn check_request(state: &State, BackupRequest { part, work, .. }: &Ba
     }
 
     let Some(covered) = coverage(state).into_iter().find(|covered| covered.part == *part) else {
-        return Err(Status::new(Code::NotFound, format!("{part:.200} is no part of the backups"))
-            .with_hint("`skep backup ls` lists them"));
+        return Err(Status::new(
+            Code::NotFound,
+            format!("{part:.200} is not among the volumes and paths that are backed up"),
+        )
+        .with_hint("`skep backup ls` lists them"));
     };
     if let Err(gap) = covered.plan {
         let why = format!("{} has no backup: {}", covered.name, gap.message);

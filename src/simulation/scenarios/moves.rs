@@ -171,7 +171,7 @@ fn a_restore_brings_the_tasks_of_a_lost_node_back_whatever_their_policy_is() {
             world.remove_node(1);
             world.run(1000);
         }
-        let advice = "`skep volume restore data --node n3` brings back its copy of 3h ago";
+        let advice = "`skep volume restore data --node n3` brings back its backup of 3h ago";
         assert!(world.why("a").iter().any(|it| it.contains(advice)), "{:?}", world.why("a"));
         assert!(restore(&mut world, 2).unwrap_err().message.contains("b cannot run on n2"));
         restore(&mut world, 3).unwrap();

@@ -116,7 +116,7 @@ impl Pause {
             return Ok(());
         }
         let limit = short_duration(self.longest_ms);
-        let why = format!("the copy was not done after a pause of {limit}, so its writers were resumed");
+        let why = format!("the backup was not done after a pause of {limit}, so its writers were resumed");
         Err(Fault::new(Cause::PauseTooLong, why).with_hint(
             "the repository may have been slow; if this repeats, allow more with the service's label skep.backup.max-pause, \
              or set skep.backup.dump and skep.backup.load, which need no pause",

@@ -108,7 +108,7 @@ fn stage_empty(
 /// Checks that the restored directory or file `top` lies inside `download`, and has at least `expected_bytes`. The path
 /// `top` comes from the repository, so it could point to other files of the node through `..` or a symbolic link.
 fn check(top: &Path, download: &Path, expected_bytes: u64) -> Result<(), Fault> {
-    let damaged = |why: String| Fault::new(Cause::Damaged, why).with_hint("--at chooses another copy");
+    let damaged = |why: String| Fault::new(Cause::Damaged, why).with_hint("--at chooses another backup");
     // Resolving `top` must change nothing in the part of its path that is below `download`.
     let is_inside = if let Ok(real_download) = download.canonicalize()
         && let Ok(relative_path) = top.strip_prefix(download)
@@ -119,11 +119,11 @@ fn check(top: &Path, download: &Path, expected_bytes: u64) -> Result<(), Fault> 
         false
     };
     if !is_inside {
-        return Err(damaged("the copy lacks its top directory".to_owned()));
+        return Err(damaged("the backup lacks its top directory".to_owned()));
     }
     let found_bytes = total_file_bytes(top).map_err(failed)?;
     if found_bytes < expected_bytes {
-        return Err(damaged(format!("restic has written {found_bytes} of the copy's {expected_bytes} bytes")));
+        return Err(damaged(format!("restic has written {found_bytes} of the backup's {expected_bytes} bytes")));
     }
     Ok(())
 }

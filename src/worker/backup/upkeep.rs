@@ -97,7 +97,7 @@ pub fn check(job: &Context<'_>, part: &Part, percent: u8) -> Result<Outcome, Fau
 
     let lacks_data = |marker: &&Marker| marker.is_readable && !marker.named().all(|id| contents.has(id));
     let Some(marker) = contents.markers.iter().find(lacks_data) else { return Ok(Outcome::Done) };
-    let why = format!("a snapshot of the copy of {part} from {} is gone", marker.copy.time);
+    let why = format!("a snapshot of the backup of {part} from {} is gone", marker.copy.time);
     let hint = format!("if it was removed on purpose, remove its marker too: restic forget {:.8}", marker.snapshot.id);
     Err(Fault::new(Cause::Damaged, why).with_hint(hint))
 }

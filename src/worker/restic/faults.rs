@@ -183,7 +183,7 @@ pub fn explain(cause: Cause, errors: &str, location: &Location, part: &Part) -> 
             format!("{place} is damaged: {said}"),
             Some(
                 "if the node's data is sound, move that repository's directory away, and run `skep backup now` and `skep backup \
-                 check`; else try an earlier copy, or repair it with restic",
+                 check`; else try an earlier backup, or repair it with restic",
             ),
         ),
         _ if said.contains("already contains keys") => (

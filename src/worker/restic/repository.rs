@@ -291,7 +291,7 @@ impl Repository<'_> {
         let (copy_result, restic_result) = run_concurrently(copy_output, run_restic)?;
 
         // Report an error of `output` first, because such an error also stops restic.
-        copy_result.map_err(|error| fault_of(error, "cannot pass the copy on"))?;
+        copy_result.map_err(|error| fault_of(error, "cannot pass the backup on"))?;
         restic_result?;
         Ok(())
     }
@@ -323,7 +323,7 @@ impl Repository<'_> {
         let has_failed_to_remove_snapshot = ended.code != Some(0) && ended.errors.contains("Remove(<snapshot/");
         if warns_of_refusal || has_failed_to_remove_snapshot {
             let fault = faults::explain(Cause::Other, &ended.errors, &self.restic.access.location, &self.part);
-            let message = format!("old copies cannot be removed: {}", fault.message);
+            let message = format!("old backups cannot be removed: {}", fault.message);
             let hint = "if the server is append-only, remove them there; else let the credentials delete";
             return Err(Fault { message, ..fault }.with_hint(hint));
         }
@@ -617,7 +617,7 @@ fn checked_root(copy: &GoodCopy) -> Result<&str, Fault> {
     let components: Vec<_> = Path::new(name).components().collect();
     match components[..] {
         [Component::Normal(_)] => Ok(name),
-        _ => Err(other(format!("the copy has the path {:?}, which is no single name", copy.root))),
+        _ => Err(other(format!("the backup has the path {:?}, which is no single name", copy.root))),
     }
 }
 

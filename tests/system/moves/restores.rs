@@ -33,7 +33,7 @@ fn one_restore_brings_back_the_volumes_and_paths_of_a_lost_node() {
 
     in_task(&m, "echo newer >/data/file");
     lan.set_link(&w, "down");
-    m.until_says("service why db", " --node m` brings back its copy of");
+    m.until_says("service why db", " --node m` brings back its backup of");
     m.sh("mkdir /run/app; mount -t tmpfs -o size=1m tmpfs /run/app; head -c 900k /dev/zero >/run/app/ballast").ok();
     m.skep("volume restore --yes data").refused_with_hint(3, &["no room", "nothing was replaced"]);
     m.sh("rm /run/app/ballast").ok();

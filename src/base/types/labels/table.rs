@@ -296,7 +296,7 @@ table! {
         key: "skep.secret-archives",
         reader: Reader::new(boolean, || false),
         level: 5,
-        node: Some((5, "a directory that travels")),
+        node: Some((5, "a directory that is sent with the service")),
         on_change: OnChange::Replaces,
         syntax: "true|false",
         example: "true",

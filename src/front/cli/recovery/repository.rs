@@ -58,7 +58,7 @@ pub fn restore(common: &Common, args: &RestoreArgs, address: &str, mut out: Outp
     let repository = restic.repository(&Part::swarm()).map_err(failed)?;
     let found = repository.contents().map_err(failed)?;
     if found.read_fault.is_some() {
-        warn(out.json, "restic cannot read some snapshots of the swarm, so a newer copy may be missing here");
+        warn(out.json, "restic cannot read some snapshots of the swarm, so a newer backup may be missing here");
     }
     let copies = pick::oldest_first(found.copies());
     if let Some(warning) = pick::clock_warning("the swarm", &copies) {
@@ -137,8 +137,8 @@ fn choose<'a>(copies: &'a [GoodCopy], at: Option<&Moment>) -> Result<(&'a GoodCo
         Some(Moment::Time(time)) => Ok((choose_newest(copies, Some(*time))?, Some(*time))),
         Some(_) => {
             let copy = pick::choose(copies, &[], at).ok_or_else(|| {
-                Failure::refused(Code::NotFound, "no single copy of the swarm has this id")
-                    .with_hint("--at also takes a time, and --dry-run shows which copy that is")
+                Failure::refused(Code::NotFound, "no single backup of the swarm has this id")
+                    .with_hint("--at also takes a time, and --dry-run shows which backup that is")
             })?;
             // The volumes that belong to this copy were saved a little before or after it. So the limit lies halfway to
             // the swarm's next copy.
@@ -154,8 +154,8 @@ fn choose_newest(copies: &[GoodCopy], until: Option<Timestamp>) -> Result<&GoodC
     let eligible: Vec<_> = copies.iter().filter(|copy| until.is_none_or(|until| copy.time <= until)).collect();
     let Some(newest) = eligible.last().copied() else {
         let why = match copies.first() {
-            Some(oldest) => format!("the oldest copy of the swarm is from {}", oldest.time),
-            None => "the repository has no good copy of the swarm".to_owned(),
+            Some(oldest) => format!("the oldest backup of the swarm is from {}", oldest.time),
+            None => "the repository has no good backup of the swarm".to_owned(),
         };
         return Err(Failure::refused(Code::NotFound, why));
     };
@@ -178,7 +178,7 @@ fn choose_newest(copies: &[GoodCopy], until: Option<Timestamp>) -> Result<&GoodC
         let origin = ancestors.first().map(|parent| format!(", restored from {parent}")).unwrap_or_default();
         listed.push(clean(&format!("{snapshot:.8} of {time} by {hostname} (lineage {lineage}{origin})")));
     }
-    let why = format!("several swarms have written here, and their newest copies are {}", listed.join("; "));
+    let why = format!("several swarms have written here, and their newest backups are {}", listed.join("; "));
     Err(Failure::refused(Code::FailedPrecondition, why).with_hint("choose one with --at ID"))
 }
 
@@ -191,7 +191,7 @@ fn contents(state: &State, copy: &GoodCopy) -> String {
     };
     let claims = records::list::<Claim>(state).filter(|claim| !claim.is_place());
     format!(
-        "copy {:.8} of the swarm, made {} ({}) on {}\n  nodes     {}\n  services  {}\n  volumes   {}\n  images    {} \
+        "backup {:.8} of the swarm, made {} ({}) on {}\n  nodes     {}\n  services  {}\n  volumes   {}\n  images    {} \
          pushed ({})\n",
         clean(&copy.snapshot),
         ago(copy.time, Timestamp(wall_ms())),
@@ -288,7 +288,7 @@ fn restore_images(
     if missing > 0 {
         warn(
             is_json,
-            &format!("the copy lacks {missing} of the {} parts of pushed images; push them again", blobs.len()),
+            &format!("the backup lacks {missing} of the {} files of pushed images; push them again", blobs.len()),
         );
     }
     tree::remove(&staged).map_err(unwritten)
@@ -364,7 +364,7 @@ mod tests {
         assert!(["33333333", "44444444", "--at ID"].iter().all(|it| refusal.contains(it)), "{refusal}");
         let refusal = chosen("aac", None).unwrap_err();
         assert!(["22222222", "33333333", "--at ID"].iter().all(|it| refusal.contains(it)), "{refusal}");
-        assert!(chosen("", None).unwrap_err().contains("no good copy"));
+        assert!(chosen("", None).unwrap_err().contains("no good backup"));
     }
 
     #[test]

@@ -556,7 +556,7 @@ impl StoragePlanner<'_> {
         let checkout_path = facts.checkout_paths.get(path).unwrap_or(path);
         let why = format!("this machine has {checkout_path}, and the node {hostname} does not");
         let hint = format!(
-            "copy it to {path} on {hostname}, or mount it with `:ro` so that it travels with the service, if it has at \
+            "copy it to {path} on {hostname}, or mount it with `:ro` so that it is sent with the service, if it has at \
              most 512,000 bytes"
         );
         Err(self.refuse(source, why, hint))

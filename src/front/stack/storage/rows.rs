@@ -59,7 +59,7 @@ impl MountRow {
             (MountState::Found, _) => "found",
             (MountState::Empty, _) => "will be empty",
             (MountState::Adopted, _) => "found in an anonymous volume",
-            (MountState::Travels, _) => "travels with the service",
+            (MountState::Travels, _) => "is sent with the service",
             (MountState::NotPinned, _) => "not pinned",
             (MountState::Ambiguous, _) => "found, but no node is chosen",
             (MountState::Vanished, _) => "has vanished",

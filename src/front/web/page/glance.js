@@ -12,7 +12,7 @@ const PROBLEMS = {
   failed: "last backup failed",
   overdue: "overdue",
   check_failed: "check failed",
-  retention_failed: "old copies stay",
+  retention_failed: "old backups stay",
   unsaved: "no backup",
 };
 
@@ -119,7 +119,7 @@ const drawBackups = card("backups", {
   update({ children: [title, state, age] }, { name, age_ms, problem }) {
     setText(title, name);
     setText(state, problem === null ? "" : (PROBLEMS[problem] ?? "has a problem"));
-    setText(age, age_ms !== null ? `${duration(age_ms)} old` : problem === "unsaved" ? "" : "no copy yet");
+    setText(age, age_ms !== null ? `${duration(age_ms)} old` : problem === "unsaved" ? "" : "no backup yet");
   },
 });
 

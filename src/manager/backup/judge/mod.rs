@@ -164,9 +164,9 @@ impl Judge {
         if self.deadline_ms(state, schedules).is_some_and(|deadline| self.now.0 > deadline) {
             let age = short_duration(self.now.0.saturating_sub(unsaved_since(state).0));
             let text = if state.last_good.is_some() {
-                format!("the last good copy of {name} is {age} old, and a newer one is overdue")
+                format!("the last good backup of {name} is {age} old, and a newer one is overdue")
             } else {
-                format!("{name} has waited {age} for its first good copy")
+                format!("{name} has waited {age} for its first good backup")
             };
             // Suggest a manual backup only if no problem above explains the delay.
             let hint = if problems.is_empty() { Some("`skep backup now` makes one".to_owned()) } else { None };
@@ -181,7 +181,7 @@ impl Judge {
         if let Some(save) = &state.last_save
             && let Some(fault) = &save.retention_fault
         {
-            let headline = format!("old copies of {name} were not removed");
+            let headline = format!("old backups of {name} were not removed");
             problems.push(fault_problem(ProblemKind::RetentionFailed, &headline, fault));
         }
         problems

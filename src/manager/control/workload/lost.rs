@@ -26,14 +26,14 @@ impl Remedy {
     /// For a text that is read later.
     pub fn dated(&self) -> String {
         let Some(copy_time) = self.copy_time else { return self.text.clone() };
-        format!("{} brings back its copy of {:.16} UTC", self.text, copy_time.to_string().replace('T', " "))
+        format!("{} brings back its backup of {:.16} UTC", self.text, copy_time.to_string().replace('T', " "))
     }
 }
 
 pub(super) fn advice(state: &State, now_ms: u64, task: &Task) -> Option<String> {
     let Remedy { text, copy_time } = remedy(state, task)?;
     let Some(copy_time) = copy_time else { return Some(text) };
-    Some(format!("{text} brings back its copy of {} ago", short_duration(now_ms.saturating_sub(copy_time.0))))
+    Some(format!("{text} brings back its backup of {} ago", short_duration(now_ms.saturating_sub(copy_time.0))))
 }
 
 /// For a task that does not run: the command that restores its data, if that is lost and has a copy. One command is enough,

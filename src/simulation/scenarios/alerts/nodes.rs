@@ -37,7 +37,7 @@ fn a_lost_node_is_one_alert_that_names_what_it_holds_up_also_while_it_comes_back
     assert_eq!(alert.summary, "node n1 is down; it holds up bound, db, large and patient");
     let found = crate::manager::control::findings::read(&world.state(), world.wall_ms());
     assert_eq!(found.of_service("db")[0].alert, Some(alert.id));
-    assert!(alert.hint.contains("`skep volume restore data --node n2` brings back its copy of 2027-"), "{alert:?}");
+    assert!(alert.hint.contains("`skep volume restore data --node n2` brings back its backup of 2027-"), "{alert:?}");
 
     // The engine is late.
     let engine = |state: Result<(), String>| {

@@ -407,7 +407,7 @@ fn locate_one(stores: &Stores, volume: &Volume, method: Method) -> Result<Backup
         .map_err(|why| Fault::new(Cause::Other, format!("cannot save {name}: {why}")).with_hint(EXCLUDE))?;
     let Some(source) = found else {
         return Err(Fault::new(Cause::Vanished, format!("{name} is gone from its node"))
-            .with_hint(format!("`skep volume restore --only {}` brings back the last good copy", quoted(name))));
+            .with_hint(format!("`skep volume restore --only {}` brings back the last good backup", quoted(name))));
     };
     check(volume, method, &source)?;
     Ok(source)
@@ -472,7 +472,7 @@ fn inner_copies() -> [String; 1] {
 fn emptied(name: &str) -> Fault {
     let hint = format!(
         "if it is meant to be empty, run `skep backup now --force {0}`; else `skep volume restore --only {0}` brings back \
-         the last good copy",
+         the last good backup",
         quoted(name)
     );
     Fault::new(Cause::Vanished, format!("{name} has become empty")).with_hint(hint).of_volume(name)

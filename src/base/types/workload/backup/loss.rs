@@ -62,7 +62,7 @@ impl Loss {
         let kept_until_date = format!("{:.10}", kept_until.to_string());
         format!(
             "{name} has begun anew or lost most of its data; `skep volume restore {} --at {copy_time}` brings back the \
-             last copy from before ({}), which stays until {kept_until_date}",
+             last backup from before ({}), which stays until {kept_until_date}",
             quoted(name),
             binary_size(self.size_bytes),
         )

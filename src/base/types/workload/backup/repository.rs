@@ -187,7 +187,7 @@ impl GoodCopy {
         let Self { name, hostname, .. } = self;
         let link = self.garbled_link.as_ref()?;
         Some(format!(
-            "the copy of {name} has wrong targets for links that are not UTF-8, such as {link}; restic 0.16 or later on \
+            "the backup of {name} has wrong targets for links that are not UTF-8, such as {link}; restic 0.16 or later on \
              {hostname} saves them"
         ))
     }

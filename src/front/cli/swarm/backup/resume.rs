@@ -183,7 +183,7 @@ fn question(plan: &ResumePlan, volumes: &LostVolumes, args: &ResumeArgs) -> Stri
     for (name, _) in volumes.iter().filter(|(_, volume)| volume.replaces_data()) {
         let name = clean(&quoted(name));
         text += &format!(
-            "\nIt REPLACES {name} on its new node, which may be newer than the copy; --without {name} keeps that."
+            "\nIt REPLACES {name} on its new node, which may be newer than the backup; --without {name} keeps that."
         );
     }
     let empty: Vec<_> =

@@ -73,14 +73,14 @@ impl LostVolume {
         let start = if self.has_data { "as that node has it" } else { "EMPTY" };
         match &self.source {
             DataSource::Copy(copy) => {
-                let kind = if copy.method == Method::Dump { "dump" } else { "copy" };
+                let kind = if copy.method == Method::Dump { "dump" } else { "backup" };
                 let age = ago(copy.time, Timestamp(wall_ms()));
                 let end = if self.has_data { ", which REPLACES what that node has" } else { "" };
                 format!("from the {kind} {:.8} made {age} ({}){end}", copy.snapshot, binary_size(copy.size_bytes))
             }
             DataSource::Outer(outer) => format!("with {outer}"),
             DataSource::Shared(other) => format!("which SHARES the files of {other}; --map keeps them apart"),
-            DataSource::NoCopy => format!("{start}, without a copy"),
+            DataSource::NoCopy => format!("{start}, without a backup"),
             DataSource::PassedOver => format!("{start}, because of --without"),
             DataSource::OtherReplicas => format!("{start}, and copies from the replicas that have survived"),
         }
@@ -146,7 +146,7 @@ pub fn find(
     fold_nested(&mut volumes);
     for name in without {
         if let Some(LostVolume { source: DataSource::Outer(outer), has_data: true, .. }) = volumes.get(name) {
-            let why = format!("{name} lies in {outer}, whose copy would replace what the node has there");
+            let why = format!("{name} lies in {outer}, whose backup would replace what the node has there");
             return Err(with_skip_hint(Failure::refused(Code::FailedPrecondition, why), outer));
         }
     }
@@ -190,7 +190,7 @@ fn newest_copy(
     state: Option<&BackupState>,
 ) -> Result<Option<GoodCopy>, Failure> {
     let mut progress = Progress::new(context.out.json);
-    progress.show(&format!("looking for copies of {}", clean(name)), Vec::new);
+    progress.show(&format!("looking for backups of {}", clean(name)), Vec::new);
     let listed = list_copies(context, &Part::of_claim(name));
     progress.clear();
     let mut copies = pick::oldest_first(listed.map_err(|failure| with_skip_hint(failure, name))?);
@@ -199,7 +199,7 @@ fn newest_copy(
     let own = lineages.find_map(|lineage| copies.iter().rfind(|copy| copy.lineage == *lineage));
     if own.is_none() && state.is_some_and(|state| state.last_good.is_some()) {
         let why =
-            format!("{} has been saved, but the repository lists no copy that belongs to this swarm", clean(name));
+            format!("{} has been saved, but the repository lists no backup that belongs to this swarm", clean(name));
         return Err(with_skip_hint(Failure::refused(Code::NotFound, why).with_hint("check the repository"), name));
     }
 
@@ -207,12 +207,12 @@ fn newest_copy(
     warnings.extend(own.and_then(|copy| copy.loss).map(|loss| loss.describe(name)));
     if own.is_some_and(|copy| copy.has_new_id) {
         warnings.push(format!(
-            "the copy of {name} has a new id from restic; after `rewrite` or `repair` it may lack files"
+            "the backup of {name} has a new id from restic; after `rewrite` or `repair` it may lack files"
         ));
     }
     if let Some(GoodCopy { snapshot, time, .. }) = copies.last().filter(|newest| Some(*newest) != own) {
         warnings.push(format!(
-            "another swarm has made a newer copy of {name}, at {time}; `skep volume restore {} --at {snapshot:.8}` takes \
+            "another swarm has made a newer backup of {name}, at {time}; `skep volume restore {} --at {snapshot:.8}` takes \
              that afterwards",
             quoted(name)
         ));

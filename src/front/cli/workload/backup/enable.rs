@@ -27,7 +27,7 @@ pub struct EnableArgs {
     repository: Option<String>,
     #[command(flatten)]
     source: SourceArgs,
-    /// When backups are made, as five cron fields [default: hourly, and daily for a part whose backup is costly]
+    /// When backups are made, as five cron fields [default: hourly, and daily for a volume or path whose backup is costly]
     #[arg(long, value_name = "CRON", value_parser = schedule)]
     schedule: Option<String>,
     /// The time zone of the schedules, such as Europe/Berlin [default: UTC]
@@ -36,7 +36,7 @@ pub struct EnableArgs {
     /// When data is read back [default: 0 5 * * 0]
     #[arg(long, value_name = "CRON", value_parser = schedule)]
     check_schedule: Option<String>,
-    /// The copies that stay; a period that is not named keeps none [default: last=5,hourly=24,daily=7,weekly=4,monthly=6]
+    /// The backups that stay; a period that is not named keeps none [default: last=5,hourly=24,daily=7,weekly=4,monthly=6]
     #[arg(long, value_name = "PERIOD=N,...")]
     keep: Option<Retention>,
     /// The memory that restic may take on a node

@@ -36,7 +36,7 @@ pub enum Command {
         #[arg(long)]
         yes: bool,
     },
-    /// Make a backup now, and wait for it; exits 4 if a part fails
+    /// Make a backup now, and wait for it; exits 4 if any backup fails
     Now {
         #[command(flatten)]
         args: request::RequestArgs,
@@ -44,7 +44,7 @@ pub enum Command {
         #[arg(long, requires = "names")]
         force: bool,
     },
-    /// List the last good copy of everything, and what has no backup; with a name, all its good copies
+    /// List the last good backup of everything, and what has none; with a name, all its good backups
     #[command(visible_alias = "list")]
     Ls {
         /// A volume, a pinned path, or `swarm`
@@ -53,7 +53,7 @@ pub enum Command {
         #[command(flatten)]
         format: FormatArg,
     },
-    /// Read the copies back from the repository; exits 5 if one is damaged
+    /// Read the backups back from the repository; exits 5 if one is damaged
     Check(request::RequestArgs),
     /// Write out the recovery key, which opens all backups
     Key {
@@ -73,7 +73,7 @@ pub fn run(common: &Common, command: &Command, out: Output) -> Ended {
         Command::Key { file } => key::write_out(context, file).map_err(cannot("write out", "the recovery key")),
         Command::Ls { name: None, format } => list::parts(context, format).map_err(cannot("list", "backups")),
         Command::Ls { name: Some(name), format } => {
-            list::copies(context, name, format).map_err(cannot("list the copies of", name))
+            list::copies(context, name, format).map_err(cannot("list the backups of", name))
         }
     };
     // Flush the output even after a failure. If both fail, the command's error is the one to report.
@@ -87,7 +87,7 @@ pub fn run(common: &Common, command: &Command, out: Output) -> Ended {
 fn disable(context: &mut CommandContext, is_confirmed: bool) -> Ended {
     let stored = context.client.record::<BackupSettings>(BackupSettings::KEY, false, context.timeout)?;
     if let Some(stored) = &stored {
-        let text = "This stops all backups, and the swarm forgets the key. Without your key file no copy can be read again.\n\
+        let text = "This stops all backups, and the swarm forgets the key. Without your key file no backup can be read again.\n\
              If you have lost that file, run `skep backup key FILE` first.";
         question::ask_admin(context, text, is_confirmed)?;
         context.client.remove_record::<BackupSettings>(BackupSettings::KEY, Some(stored.version), context.timeout)?;

@@ -122,7 +122,7 @@ fn choose(status: &BackupStatus, names: &[String], work: Work) -> Result<Vec<Par
         }
     }
     if chosen.is_empty() {
-        return Err(refusal("there is no good copy yet".to_owned(), MAKES_ONE));
+        return Err(refusal("there is no good backup yet".to_owned(), MAKES_ONE));
     }
 
     // Sort the swarm last. The leader delays the swarm's backup only for volumes that were already requested.
@@ -141,7 +141,7 @@ fn check_can_be_requested(name: &str, part: &PartStatus, work: Work) -> Result<(
     }
     match work {
         Work::Save => Ok(()),
-        Work::Check => Err(refusal(format!("{name} has no good copy yet"), MAKES_ONE)),
+        Work::Check => Err(refusal(format!("{name} has no good backup yet"), MAKES_ONE)),
     }
 }
 
@@ -266,7 +266,8 @@ impl RequestOutcome {
         if attempt.fault.is_none()
             && let Some(damage) = known_damage
         {
-            let message = "it was saved, but the last check has found damage, which the new copy may share".to_owned();
+            let message =
+                "it was saved, but the last check has found damage, which the new backup may share".to_owned();
             attempt.fault = Some(Fault { message, ..damage.clone() });
         }
         Self { part: after.clone(), attempt }
@@ -301,7 +302,7 @@ impl RequestOutcome {
         }
         match retention_fault {
             Some(fault) => {
-                with_hint(&format!("{text}; old copies were not removed: {}", fault.message), fault.hint.as_ref())
+                with_hint(&format!("{text}; old backups were not removed: {}", fault.message), fault.hint.as_ref())
             }
             None => with_hint(&text, None),
         }

@@ -141,7 +141,10 @@ impl Trial<'_> {
         let Some(foreign_copy) = copies.iter().rfind(|copy| copy.lineage != status.lineage) else { return };
         let note =
             "they are kept, and `skep backup restore --from` on an empty machine lists both swarms and restores either";
-        warn(self.is_json, &format!("the repository has copies of another swarm, up to {}; {note}", foreign_copy.time));
+        warn(
+            self.is_json,
+            &format!("the repository has backups of another swarm, up to {}; {note}", foreign_copy.time),
+        );
     }
 
     /// Returns the error for a key that does not open the existing repository.

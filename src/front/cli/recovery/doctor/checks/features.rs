@@ -62,13 +62,15 @@ fn judge_backups(status: &BackupStatus) -> Vec<Found> {
         found.extend(warn(text, "unless this is a drill, run `skep backup resume`"));
     } else if status.settings.is_none() {
         if status.saved().any(|part| part.node.is_some()) {
-            found.extend(ok("off, so each pinned volume has one copy; `skep backup enable` turns them on"));
+            found.extend(ok("off, so no pinned volume has a backup; `skep backup enable` turns them on"));
         }
     } else {
         let oldest = status.saved().map(|part| part.last_good().and(part.age_ms)).collect::<Option<Vec<_>>>();
         match oldest.and_then(|ages| ages.into_iter().max()) {
             _ if !found.is_empty() => {}
-            Some(age_ms) => found = ok(format!("the oldest of the last good copies is {} old", short_duration(age_ms))),
+            Some(age_ms) => {
+                found = ok(format!("the oldest of the last good backups is {} old", short_duration(age_ms)))
+            }
             None => found = ok("the first backup is under way"),
         }
         let unsaved = status.unsaved().map(|(part, _)| part.name.as_str()).collect::<Vec<_>>().join(", ");

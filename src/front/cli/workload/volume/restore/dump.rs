@@ -94,7 +94,8 @@ fn is_stopped(context: &mut CommandContext, service: &str) -> Result<bool, Failu
 /// Returns the commands of the service that loads the dump of `name`. Fails if no service knows how to load it.
 pub(super) fn loader<'p>(plan: &'p Plan, name: &str) -> Result<&'p Commands, Failure> {
     plan.loaders.get(name).ok_or_else(|| {
-        let why = format!("the copy of {name} is a dump, and no service that mounts it has the label skep.backup.load");
+        let why =
+            format!("the backup of {name} is a dump, and no service that mounts it has the label skep.backup.load");
         Failure::refused(Code::FailedPrecondition, why).with_hint(
             "deploy its service with skep.backup.dump and skep.backup.load, or get the dump as a file with --as",
         )

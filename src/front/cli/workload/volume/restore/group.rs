@@ -237,13 +237,13 @@ impl Group {
                 NewData::Empty => warnings.push(format!("{name} has no backup, and starts EMPTY")),
                 NewData::Restored(copy) => {
                     for doubt in doubts(copy, named_copy) {
-                        warnings.push(format!("the copy of {name} {doubt}"));
+                        warnings.push(format!("the backup of {name} {doubt}"));
                     }
                     warnings.extend(copy.link_warning());
                     if let Some(loss) = copy.loss
                         && loss.is_recent(Timestamp(wall_ms()))
                     {
-                        warnings.push(format!("this copy is from after a loss: {}", loss.describe(&copy.name)));
+                        warnings.push(format!("this backup is from after a loss: {}", loss.describe(&copy.name)));
                     }
                 }
             }
@@ -350,7 +350,7 @@ impl Member {
 }
 
 fn describe_copy(copy: &GoodCopy) -> String {
-    let kind = if copy.method == Method::Dump { "dump" } else { "copy" };
+    let kind = if copy.method == Method::Dump { "dump" } else { "backup" };
     let age = short_duration(wall_ms().saturating_sub(copy.time.0));
     let size = binary_size(copy.size_bytes);
     format!(

@@ -18,7 +18,7 @@ use crate::front::command::exit::Failure;
 
 pub fn run(session: &mut Session<'_>, node: &str, args: &RestoreArgs) -> Result<(), Failure> {
     if let Some(Moment::Id(_)) = args.at {
-        return Err(Failure::usage("an id names the copy of one volume").with_hint("give --at a time or an age"));
+        return Err(Failure::usage("an id names the backup of one volume").with_hint("give --at a time or an age"));
     }
     let names = lost_names(session.context, node)?;
     let states = session.context.client.records::<BackupState>("", false, session.context.timeout)?;
@@ -110,7 +110,7 @@ fn lost_names(context: &mut CommandContext, node: &str) -> Result<Vec<String>, F
         Err(Failure::refused(Code::NotFound, "no volume is pinned to such a node")
             .with_hint("`skep volume ls` names the node of each"))
     } else {
-        Err(Failure::refused(Code::FailedPrecondition, "it is not down, and its data is newer than any copy")
+        Err(Failure::refused(Code::FailedPrecondition, "it is not down, and its data is newer than any backup")
             .with_hint("`skep volume move NAME NODE` moves a volume; a lost node is marked down within a minute"))
     }
 }

@@ -48,7 +48,7 @@ pub struct RestoreArgs {
     /// The node that gets the data [default: the volume's own, or if that is lost one that suits its services]
     #[arg(long)]
     node: Option<String>,
-    /// The newest copy not after a time, a date or an age such as 2d; or an id from `skep backup ls VOLUME`
+    /// The newest backup not after a time, a date or an age such as 2d; or an id from `skep backup ls VOLUME`
     #[arg(long, value_name = "TIME|ID")]
     at: Option<Moment>,
     /// Restore into a new volume of this name, and change nothing else
@@ -318,11 +318,11 @@ fn warn_of_origin(session: &mut Session<'_>, name: &str, chosen: &GoodCopy, all:
         session.warn(&warning);
     }
     if pick::is_foreign(chosen, all, lineages) {
-        session.warn(&format!("the copy of {name} was made by another swarm, which this one does not come from"));
+        session.warn(&format!("the backup of {name} was made by another swarm, which this one does not come from"));
     } else if let Some(other) = all.iter().rfind(|copy| pick::is_foreign(copy, all, lineages)) {
         let id = &other.snapshot;
         let time = other.time;
-        session.warn(&format!("another swarm has saved {name} too, last at {time}; --at {id:.8} takes that copy"));
+        session.warn(&format!("another swarm has saved {name} too, last at {time}; --at {id:.8} takes that backup"));
     }
 }
 
@@ -433,7 +433,7 @@ fn list(session: &mut Session<'_>, peer: &Peer, name: &str) -> Result<Vec<GoodCo
 fn try_list(session: &mut Session<'_>, peer: &Peer, name: &str) -> Result<Result<Vec<GoodCopy>, Fault>, Failure> {
     let runner = peer.runner(session.context);
     let part = Part::of_claim(name);
-    session.during(|| format!("{name}: looking for its copies"), move || Ok(runner.list(&part, None)))
+    session.during(|| format!("{name}: looking for its backups"), move || Ok(runner.list(&part, None)))
 }
 
 /// Shows what the restore of these groups will do, and asks for confirmation unless `is_confirmed` is set. `remark` is
@@ -489,7 +489,7 @@ fn in_use(name: &str, why: &str) -> Failure {
 /// Returns the error for a volume that was backed up, but for which the target finds no backup. The volume must not
 /// start empty instead, because the repository may just be unmounted.
 fn missing_copy(name: &str, target: &Peer) -> Failure {
-    let why = format!("{name} is tied to it and was saved, but node {} finds no copy of that", target.hostname);
+    let why = format!("{name} is tied to it and was saved, but node {} finds no backup of that", target.hostname);
     Failure::refused(Code::FailedPrecondition, why).with_hint(format!(
         "check that the node reaches the repository; else add --only, and start with an empty one after `skep volume release \
          {name} --node {}`",
@@ -500,12 +500,12 @@ fn missing_copy(name: &str, target: &Peer) -> Failure {
 /// Returns the error for a request that matches no backup. `copies` has all good backups of the volume.
 fn no_copy(name: &str, copies: &[GoodCopy]) -> Failure {
     match copies.first() {
-        None => Failure::refused(Code::NotFound, "the repository has no good copy of it").with_hint(
+        None => Failure::refused(Code::NotFound, "the repository has no good backup of it").with_hint(
             "`skep backup ls` shows what is saved; the name of a stack's volume begins with that of the stack",
         ),
         Some(oldest) => Failure::refused(
             Code::NotFound,
-            format!("no copy is that old, or has that id; the oldest is of {}", oldest.time),
+            format!("no backup is that old, or has that id; the oldest is of {}", oldest.time),
         )
         .with_hint(format!("`skep backup ls {name}` lists them")),
     }

@@ -29,7 +29,7 @@ impl FromStr for Moment {
         if (8..=64).contains(&text.len()) && text.chars().all(|c| c.is_ascii_hexdigit()) {
             return Ok(Self::Id(text.to_ascii_lowercase()));
         }
-        let expected = "expected an age such as 2d, a date, a time such as 2026-01-02T15:04:05Z, or the id of a copy";
+        let expected = "expected an age such as 2d, a date, a time such as 2026-01-02T15:04:05Z, or the id of a backup";
         let is_bare_number = text.parse::<f64>().is_ok();
         let time_ms = match time_ns(text) {
             Ok(nanoseconds) if !is_bare_number => nanoseconds / 1_000_000,
@@ -107,7 +107,7 @@ pub fn oldest_first(mut copies: Vec<GoodCopy>) -> Vec<GoodCopy> {
 pub fn clock_warning(name: &str, copies: &[GoodCopy]) -> Option<String> {
     let GoodCopy { snapshot, time, .. } = copies.iter().rfind(|copy| is_ahead(copy))?;
     Some(format!(
-        "the copy {snapshot:.8} of {name} is dated {time}, in the future, and counts as the oldest; check this machine's clock"
+        "the backup {snapshot:.8} of {name} is dated {time}, in the future, and counts as the oldest; check this machine's clock"
     ))
 }
 
@@ -120,7 +120,7 @@ pub fn set_warning(service: &str, copies: &[Option<&GoodCopy>]) -> Option<String
     let difference = if copies.contains(&None) {
         "some start EMPTY".to_owned()
     } else if times().any(|time| time.0 > oldest.0 + ONE_ROUND_MS) {
-        format!("one has a copy as old as {oldest}")
+        format!("one has a backup as old as {oldest}")
     } else {
         return None;
     };

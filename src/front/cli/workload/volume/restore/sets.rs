@@ -48,7 +48,7 @@ impl ReplicaSet {
             let why = format!("the replicas of {service} copy each other, so none is restored alone");
             return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(format!(
                 "for a lost replica, `skep volume release {name} --node {node}` starts it empty; without --only and \
-                 --node, all replicas go back to their copies"
+                 --node, all replicas go back to their backups"
             )));
         }
 
