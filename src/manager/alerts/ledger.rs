@@ -264,8 +264,12 @@ fn is_outdated(alert: &Alert, failure: &LastingFailure<'_>) -> bool {
         let is_between_crashes = alert.kind == CrashLoop && kind == ReplicasMissing;
         return !is_between_crashes;
     }
+    // The hint of a site changes when its probable cause does, as when a node is marked as down after the alert opened.
+    if kind == SiteDown {
+        return alert.hint != draft.hint;
+    }
     // Do not compare the summaries of these kinds. They contain counts and causes that change all the time.
-    if matches!(kind, SiteDown | ReplicasMissing | CrashLoop | JobFailed) {
+    if matches!(kind, ReplicasMissing | CrashLoop | JobFailed) {
         return false;
     }
     if kind == DiskFull && alert.detail != draft.detail {

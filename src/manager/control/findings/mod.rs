@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `round` | defines a verdict, and has the timers that measure how long a failure has lasted |
 //! | `tracker` | keeps the health of the services in trouble up to date, so that a round need not read every task |
+//! | `dependencies` | finds the lost node or the failed service that probably takes a site down |
 //! | the others | each judges one kind of subject |
 //!
 //! Invariants: a site that is down always has a finding with the impact `down`, unless it is a preview's. The
@@ -22,6 +23,7 @@
 
 mod backups;
 mod certificates;
+mod dependencies;
 mod deploys;
 mod dns;
 mod flapping;
@@ -61,7 +63,7 @@ pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {
     images::judge(round);
     judge_receivers(round);
     flapping::judge(round);
-    let sites = sites::judge(round);
+    let sites = sites::judge(round, &troubles);
     lower_previews(round);
     sites
 }

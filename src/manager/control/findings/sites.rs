@@ -4,25 +4,26 @@
 //! site that is down is never hidden. In this file, an *outage* is a fault of the entry nodes that takes down all
 //! sites. An outage is one finding.
 
+use super::dependencies::Suspects;
 use super::round::{Round, Timer, Verdict, Wait, list, tick_ms};
-use super::services::{deploy_began, is_switched_off, service_named, stack_of, subject_of, update_state, why_and_logs};
+use super::services::{
+    ServiceTroubles, deploy_began, is_switched_off, stack_of, subject_of, update_state, why_and_logs,
+};
 use super::{certificates, notices};
 use crate::base::types::Selector;
 use crate::base::types::alert::Subject;
 use crate::base::types::finding::{Cause, Finding, FindingKey, Impact, NAMED_SITES, Site, SiteState};
-use crate::base::types::labels::DEPENDS_ON;
 use crate::base::types::object::{Service, TaskState, UpdateState};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::https::entry::EntryReport;
 use crate::base::types::workload::https::status::{self, HttpsStatus, Problem, RouteStatus, Severity};
-use crate::consensus::store::State;
 use crate::manager::https::judge as https;
 use crate::manager::records;
 
 /// Adds the verdicts on sites and entry nodes, and returns the state of each site.
 ///
 /// The round must already have the verdicts on the services and the nodes.
-pub(super) fn judge(round: &mut Round<'_>) -> Vec<Site> {
+pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) -> Vec<Site> {
     let state = round.state;
     let status = https::status(state, round.clock.wall_ms());
     let is_https_off = status.settings.is_none();
@@ -51,8 +52,9 @@ pub(super) fn judge(round: &mut Round<'_>) -> Vec<Site> {
     certificates::judge_default(round, &status);
 
     // Judge each service, and give each of its sites the state of that site's worst problem.
+    let suspects = Suspects::find(state, troubles);
     for (service, routes) in &served {
-        let is_excused = judge_service(round, service, routes, outage.is_some());
+        let is_excused = judge_service(round, service, site_fault(&suspects, service, routes), outage.is_some());
         notices::judge(round, service, routes);
         for route in routes {
             let worst = route.problems.iter().map(|problem| site_state(problem, is_excused)).min();
@@ -231,18 +233,18 @@ fn entry_fault(problem: &Problem, node: Option<&str>) -> Finding {
     Finding { detail: problem.text.clone(), ..Finding::new(Cause::EntryFault, subject, summary, hint) }
 }
 
-/// Adds the verdicts on the sites of one service.
+/// Adds the verdicts on the sites of one service. `fault` is `None` if the service makes none of them fail.
 ///
 /// Returns true if the sites are down only because the service is starting for the first time or being updated.
 ///
 /// "Down for all visitors" and "down for some visitors" are separate alerts. So receivers are told when the first
 /// ends, even if some visitors are still affected.
-fn judge_service(round: &mut Round<'_>, service: &Service, routes: &[RouteStatus], has_outage: bool) -> bool {
+fn judge_service(round: &mut Round<'_>, service: &Service, fault: Option<Finding>, has_outage: bool) -> bool {
     let tasks = round.state.tasks(Selector::Service(service.id));
     let tasks_changed_ms = tasks.map(|task| round.clock.updated_ms(task)).fold(service.meta.updated_at.0, u64::max);
     let changed_ms = tasks_changed_ms.max(last_report_ms(round));
 
-    match site_fault(round.state, service, routes) {
+    match fault {
         Some(total) if total.impact == Impact::Down => {
             round.verdicts.insert(FindingKey::PartialSite(service.id), Verdict::Unclear);
             let stored_ms = if total.cause == Cause::NoTask { tasks_changed_ms } else { changed_ms };
@@ -387,24 +389,21 @@ fn route_faults(routes: &[RouteStatus]) -> Vec<RouteFault<'_>> {
 }
 
 /// Describes the routes of a service that fail because of its tasks. Returns `None` if no route fails for that reason.
-fn site_fault(state: &State, service: &Service, routes: &[RouteStatus]) -> Option<Finding> {
+fn site_fault(suspects: &Suspects<'_>, service: &Service, routes: &[RouteStatus]) -> Option<Finding> {
     let faults = route_faults(routes);
     let first = *faults.first()?;
     let is_down = first.problem.severity != Severity::Warning;
     let failing_routes: Vec<&RouteStatus> = faults.iter().map(|fault| fault.route).collect();
     let sites = addresses(&failing_routes);
 
-    let mut summary = site_summary(&sites, first, is_down);
-    let mut hint = site_hint(service, first.problem);
-    if let Some(dependency) = stopped_dependency(state, service) {
-        summary += &format!("; it depends on {dependency}, which is stopped");
-        hint = format!("a deploy of the stack starts {dependency}; {hint}");
-    }
-
+    let summary = site_summary(&sites, first, is_down);
+    let hint = site_hint(service, first.problem);
     let host = first.route.address.split('/').next().map(str::to_owned);
     let subject = Subject { host, ..subject_of(service) };
     let impact = if is_down { Impact::Down } else { Impact::Degraded };
-    Some(Finding { impact, sites, ..Finding::new(first.cause, subject, summary, hint) })
+    let mut finding = Finding { impact, sites, ..Finding::new(first.cause, subject, summary, hint) };
+    suspects.explain(service, &mut finding);
+    Some(finding)
 }
 
 fn site_summary(sites: &[String], fault: RouteFault<'_>, is_down: bool) -> String {
@@ -428,15 +427,6 @@ fn site_hint(service: &Service, problem: &Problem) -> String {
         }
         _ => problem.hint.clone(),
     }
-}
-
-/// Returns the name of a dependency of `service` that is switched off. Only services of the same stack count.
-///
-/// The site's finding names that dependency, because a service that is switched off has no finding of its own.
-fn stopped_dependency(state: &State, service: &Service) -> Option<String> {
-    DEPENDS_ON.of(&service.spec.annotations.labels).into_keys().find(|name| {
-        service_named(state, name).is_some_and(|other| stack_of(other) == stack_of(service) && is_switched_off(other))
-    })
 }
 
 /// Returns the addresses of the routes, but at most `NAMED_SITES` of them.

@@ -249,3 +249,71 @@ fn the_loss_of_the_entry_node_with_the_task_is_not_called_partial() {
     report(&mut world, 1, |report| report.backend_faults.push((id, 80, BackendFault::Unreachable)));
     check_open(&mut world, 2 * MINUTE, &[(SiteDown, Impact::Down), (NodeDown, Impact::Down)]);
 }
+
+/// Returns a swarm whose site `a` runs on n1 in the stack `shop`, and whose database has its data on n2.
+fn with_database(stack_of_database: &str) -> World {
+    let labels = [(STACK_LABEL.to_owned(), stack_of_database.to_owned())].into();
+    let kind = MountKind::Volume(VolumeOptions { labels, ..VolumeOptions::default() });
+    let db = pinned("db").label(STACK_LABEL, stack_of_database).container(|it| it.mounts[0].kind = kind);
+    let web = site("a").label(STACK_LABEL, "shop").constraint("node.hostname==n1");
+    serving(2, &[db.constraint("node.hostname==n2"), web])
+}
+
+fn answer_with_errors(world: &mut World) {
+    let fault = (world.summary("a").service.id, "a.example.com".to_owned(), RouteFault::ServerErrors);
+    report(world, 1, |report| report.failing_routes.push(fault));
+}
+
+/// Runs until the site has an alert, and returns it.
+fn first_alert_of_site(world: &mut World) -> Alert {
+    for _ in 0..600 {
+        world.run(1000);
+        let mut open = alerts::open(&world.state()).into_iter();
+        if let Some(alert) = open.find(|alert| alert.kind == SiteDown && alert.impact == Impact::Down) {
+            return alert;
+        }
+    }
+    panic!("the site has no alert");
+}
+
+const LOST_DATABASE: &str = "; probable cause: node n2 is down, and db waits for it";
+
+#[test]
+fn the_first_alert_of_a_site_names_the_lost_node_of_its_database() {
+    let mut world = with_database("shop");
+    world.cut(2);
+    answer_with_errors(&mut world);
+    let alert = first_alert_of_site(&mut world);
+    assert!(alert.summary.contains("(5xx)") && alert.summary.ends_with(LOST_DATABASE), "{alert:?}");
+    assert!(alert.hint.starts_with("start node n2, or see `skep service why db`"), "{alert:?}");
+    assert_eq!(alert.subject.node, None, "a silence of the node must not hide the site");
+}
+
+#[test]
+fn the_lost_database_of_an_unrelated_stack_is_no_cause() {
+    let mut world = with_database("blog");
+    world.cut(2);
+    answer_with_errors(&mut world);
+    let alert = first_alert_of_site(&mut world);
+    assert!(!alert.summary.contains("probable cause"), "{alert:?}");
+}
+
+#[test]
+fn an_open_alert_learns_of_a_lost_node_without_another_message() {
+    let mut world = with_database("shop");
+    answer_with_errors(&mut world);
+    report(&mut world, 2, lose_port);
+    let first = first_alert_of_site(&mut world);
+    world.cut(2);
+    world.run(3 * MINUTE);
+    let later = first_alert_of_site(&mut world);
+    assert!(!first.summary.ends_with(LOST_DATABASE) && later.summary.ends_with(LOST_DATABASE), "{later:?}");
+    assert_eq!((later.id, later.escalations), (first.id, first.escalations));
+}
+
+#[test]
+fn a_site_that_fails_names_a_dependency_that_is_down() {
+    let mut world = serving(1, &[unplaceable("db"), site("a").label("skep.depends-on", "db:ready")]);
+    answer_with_errors(&mut world);
+    assert!(first_alert_of_site(&mut world).summary.ends_with("it depends on db, which is down"));
+}
