@@ -50,6 +50,14 @@ fn every_node_finds_what_root_finds_there_and_silent_ones_are_named() {
     let text = all(&admin, "").ok();
     assert!(text.matches("tolerate no failure").count() == 1 && text.contains("ok    m2 "), "{text}");
     all(&viewer, "").refused(3, &["viewer"]);
+
+    // Without `--all`, a laptop checks the swarm of its context too, and each form says what it has checked.
+    let plain = |context: &str| laptop.sh(&format!("env -u SKEP_DATA_DIR SKEP_CONTEXT={context} skep doctor"));
+    let checked = plain(&admin);
+    assert!(checked.stdout.contains("ok    m2 ") && checked.stderr.contains("checking every node"), "{checked:?}");
+    let shown = plain(&viewer);
+    assert!(shown.stdout.contains(" alerts ") && shown.stderr.contains("no machine is checked"), "{shown:?}");
+    assert!(w.skep("doctor").stderr.contains("checking only this machine, w;"));
     w.skep("doctor --all").refused_with_hint(3, &["no running manager"]);
 
     w.sh("fallocate -l 25m data/volumes/filler").ok();

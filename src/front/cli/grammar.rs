@@ -1,6 +1,7 @@
 //! The list of commands. Each command's flags stand beside its code, and its examples and its place in the help are in `help`.
 
 use std::ffi::{OsStr, OsString};
+use std::path::Path;
 
 use clap::builder::Resettable;
 use clap::error::ErrorKind;
@@ -35,6 +36,7 @@ use super::workload::stack::{ProjectCommand, StackCommand, UpArgs};
 use super::workload::volume::VolumeCommand;
 use super::{help, label_help};
 use crate::front::command::args::Common;
+use crate::front::command::context::OPTIONS_FILE;
 use crate::front::command::format::FormatArg;
 use crate::front::command::unlock_key::UnlockArgs;
 use crate::front::setup::install_args::{InstallArgs, UninstallArgs};
@@ -76,6 +78,10 @@ impl Cli {
         cli.common.is_dir_given = given("data_dir", ValueSource::CommandLine);
         cli.common.is_about_this_machine = match &cli.command {
             Command::Cluster(command) => command.is_about_this_machine(&cli.common),
+            // An installed node must be able to check itself, whatever context its user has chosen.
+            Command::Doctor { all: false } => {
+                cfg!(node) && cli.common.context.is_none() && Path::new(OPTIONS_FILE).exists()
+            }
             command => command.is_about_this_machine(),
         };
         let looks_beside = matches!(cli.command, Command::Doctor { all: false } | Command::Debug(_));
@@ -191,6 +197,8 @@ pub enum Command {
     Recover(RecoverArgs),
     /// Check a running or stopped node and suggest fixes; exits 4 if a check fails,
     /// and 5 if data is damaged
+    ///
+    /// With a context, it checks every node of that swarm. An installed node checks itself, unless you give --context.
     Doctor {
         /// Check every node of the swarm, through a manager
         #[arg(long)]

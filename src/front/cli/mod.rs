@@ -190,6 +190,9 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         }
         Command::Backup(BackupCommand::Resume(args)) => connected(&|context| swarm::backup::resume::run(context, args)),
         Command::Doctor { all: true } => connected(&swarm::doctor::run),
+        Command::Doctor { all: false } if !cfg!(node) || remote::select(common)?.is_some() => {
+            connected(&swarm::doctor::run_for_context)
+        }
 
         Command::Status => connected(&swarm::status::status),
         Command::Members(format) => connected(&|context| swarm::nodes::members(context, format)),

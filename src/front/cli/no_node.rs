@@ -12,7 +12,6 @@ pub fn refusal(command: &Command) -> Option<Failure> {
     let (name, hint) = match command {
         Command::Install(_) => ("install", INSTALL_OVER_SSH),
         Command::Run(_) => ("run", INSTALL_OVER_SSH),
-        Command::Doctor { all: false } => ("doctor", "check every node from here with `skep doctor --all`"),
         Command::Backup(BackupCommand::Restore(_)) => {
             ("backup restore", "log in with ssh to the machine that is to be the new manager, and run it there")
         }
@@ -54,7 +53,6 @@ mod tests {
         for (line, name, next_step) in [
             ("install", "install", "skep cluster init USER@HOST"),
             ("run --join h:1", "run", "skep node add USER@HOST"),
-            ("doctor", "doctor", "skep doctor --all"),
             ("backup restore f", "backup restore", "new manager"),
             ("uninstall", "uninstall", "ssh"),
             ("shim --stop", "shim", "ssh"),
@@ -76,8 +74,16 @@ mod tests {
 
     #[test]
     fn a_command_that_operates_a_swarm_is_not_refused() {
-        for line in ["up", "doctor --all", "backup save f", "backup inspect f", "backup resume", "network ls", "leave"]
-        {
+        for line in [
+            "up",
+            "doctor",
+            "doctor --all",
+            "backup save f",
+            "backup inspect f",
+            "backup resume",
+            "network ls",
+            "leave",
+        ] {
             assert!(check(line).is_none(), "{line}");
         }
     }

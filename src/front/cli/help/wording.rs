@@ -32,7 +32,7 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
     ),
     (&["run", "shim", "recover", "backup restore"], "data_dir", DATA_DIR_ALONE),
     (&["snapshot inspect"], "data_dir", "The data directory with the snapshot's key [default: the one that holds it]"),
-    (&["doctor"], "context", "With --all, the context whose swarm is checked [env: SKEP_CONTEXT]"),
+    (&["doctor"], "context", "The context whose swarm is checked; `local` checks this machine [env: SKEP_CONTEXT]"),
     (&["resource ls"], "filter", "name=PREFIX, id=PREFIX, label=K[=V] or kind=EXTENSION; may be repeated"),
     (&["user renew"], "ttl", "The key expires after this time [default: the life of the old key]"),
     (

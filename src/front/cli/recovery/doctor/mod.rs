@@ -17,11 +17,16 @@ pub use checks::examine;
 
 use crate::front::cli::swarm::doctor::findings::{Finding, exit, line, rows};
 use crate::front::command::args::Common;
+use crate::front::command::escape::clean;
 use crate::front::command::exit::Ended;
-use crate::front::command::output::{Output, Written};
+use crate::front::command::output::{Output, Written, tell};
 
 /// Runs `skep doctor`.
 pub fn run(common: &Common, out: &mut Output) -> Ended {
+    if !out.json {
+        let host = clean(&rustix::system::uname().nodename().to_string_lossy());
+        tell(&format!("skep: checking only this machine, {host}; `skep doctor --all` checks every node of a swarm"));
+    }
     let findings = examine(&facts::collect(common)?);
     if out.json {
         out.document(&rows(&findings))?;

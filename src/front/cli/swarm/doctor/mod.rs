@@ -1,5 +1,7 @@
 //! `skep doctor --all`: has every node run `skep doctor`, and merges what they find.
 //!
+//! Plain `skep doctor` does the same if it follows a context, because the machine that it runs on is then of no interest.
+//!
 //! Each manager judges the whole swarm. One of them speaks for it, and the others add only what that one does not see.
 
 pub mod findings;
@@ -10,6 +12,7 @@ use std::time::Duration;
 use findings::{Finding, Scope, Severity, exit, line, rows};
 use serde_json::json;
 
+use crate::base::sys::time::wall_ms;
 use crate::base::types::api::{Answer, Filter, QueryKind};
 use crate::base::types::object::{Node, NodeState};
 use crate::base::types::workload::stream::DOCTOR_LEVEL;
@@ -17,6 +20,8 @@ use crate::base::types::{Code, Kind, Object, Role, Status};
 use crate::front::command::context::{CommandContext, unexpected};
 use crate::front::command::escape::clean;
 use crate::front::command::exit::{Ended, Failure};
+use crate::front::command::output::tell;
+use crate::manager::notify::judgement;
 
 /// What one node has found, or the finding that it has not answered.
 #[derive(Debug)]
@@ -36,6 +41,52 @@ struct Way {
     has_old_manager: bool,
 }
 
+/// Runs `skep doctor` without `--all` for the swarm of a context. Only an admin may have the nodes checked, so any other
+/// user gets the findings that `skep status` shows.
+pub fn run_for_context(context: &mut CommandContext) -> Ended {
+    let swarm = match context.selected.as_ref().and_then(|selected| selected.name.as_ref()) {
+        Some(name) => format!("the swarm of context {}", clean(name)),
+        None => "the swarm".to_owned(),
+    };
+    let is_admin = context.client.restricted_user(context.timeout)?.is_none();
+    if !context.out.json {
+        tell(&if is_admin {
+            format!("skep: checking every node of {swarm}, and not this machine")
+        } else {
+            format!("skep: showing the findings of {swarm}; no machine is checked, because that needs an admin")
+        });
+    }
+    if is_admin {
+        return run(context);
+    }
+
+    let findings = findings_of_swarm(context)?;
+    if context.out.json {
+        context.out.document(&rows(&findings))?;
+    } else {
+        for finding in &findings {
+            context.out.line(&line(finding))?;
+        }
+    }
+    Ok(exit(&findings))
+}
+
+/// Returns the failures that the user may see, as the check `alerts` of a manager reports them.
+fn findings_of_swarm(context: &mut CommandContext) -> Result<Vec<Finding>, Failure> {
+    let Answer::Status(status) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
+    let judged = judgement(&mut context.client, &status, context.timeout)?;
+    let finding = |severity, text, hint| Finding { check: "alerts".into(), scope: Scope::Swarm, severity, text, hint };
+    let mut findings = Vec::new();
+    for failure in judged.findings {
+        findings.push(finding(Severity::Warn, failure.headline(wall_ms()), failure.hint));
+    }
+    if findings.is_empty() {
+        findings.push(finding(Severity::Ok, "nothing that this user may see fails".to_owned(), String::new()));
+    }
+    Ok(findings)
+}
+
+/// Runs `skep doctor --all`.
 pub fn run(context: &mut CommandContext) -> Ended {
     let client = &mut context.client;
     let timeout = context.timeout;
@@ -43,7 +94,7 @@ pub fn run(context: &mut CommandContext) -> Ended {
     let attempted = || "cannot ask the nodes".to_owned();
     if status.voters == 0 || client.hello().feature_level < DOCTOR_LEVEL {
         let why = if status.voters == 0 { "this node is no running manager" } else { "this manager's skep is too old" };
-        let hint = "use a manager of this version; `skep doctor` without --all checks this machine's node";
+        let hint = "use a manager of this version, or log in to a node and run `skep doctor` there";
         return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(hint).while_attempting(attempted));
     }
     let as_node = |object| if let Object::Node(node) = object { Some(*node) } else { None };
