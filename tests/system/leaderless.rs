@@ -107,6 +107,12 @@ impl Site {
         self.manager().until_says("service why --stale builtin", "0 of 1 tasks running");
         self.manager().until_says("service ps --stale engine", "running?");
         self.manager().until_says("service why --stale engine", "last known state");
+        for command in ["node ls", "members", "stack ls", "volume ls", "route ls"] {
+            let shown = self.manager().skep(&format!("{command} --stale"));
+            assert_eq!(shown.stderr.matches("has no leader").count(), 1, "{shown:?}");
+            assert!(!shown.stdout.contains("tolerates"), "{shown:?}");
+        }
+        self.manager().until_says("node ls --stale", "no majority (1 reachable)");
     }
 
     fn restart_the_daemons(&self) {

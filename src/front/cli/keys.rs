@@ -49,7 +49,7 @@ pub fn resolve(Cli { common, command }: &mut Cli) -> Result<(), Failure> {
         }
         *common = remote::with_context_of_file(common, loaded.project.context.as_deref())?;
     }
-    let mut context = connect(&Common { stale: is_stale, ..common.clone() })?;
+    let mut context = connect(common, is_stale)?;
     let services = list(&mut context)?;
     loaded.keep_former_names(&mut context, &mut Warnings::default())?;
     words.retain(|word| loaded.project.declares_service(service_of(word)) && !is_name(&services, word));
@@ -148,11 +148,15 @@ fn is_name(services: &[Annotations], word: &str) -> bool {
 
 /// Lists the services without a long wait, for a caller that can do without them.
 fn look_up(common: &Common) -> Result<Vec<Annotations>, Failure> {
-    list(&mut connect(&Common { stale: true, timeout: common.timeout.min(PATIENCE), ..common.clone() })?)
+    list(&mut connect(&Common { timeout: common.timeout.min(PATIENCE), ..common.clone() }, true)?)
 }
 
-fn connect(common: &Common) -> Result<CommandContext, Failure> {
-    CommandContext::open(common, Output::new(Box::new(std::io::sink()), common.json))
+/// Connects without the warning about stale reads, which the command itself gives.
+fn connect(common: &Common, is_stale: bool) -> Result<CommandContext, Failure> {
+    let out = Output::new(Box::new(std::io::sink()), common.json);
+    let mut context = CommandContext::open(&Common { stale: false, ..common.clone() }, out)?;
+    context.stale = is_stale;
+    Ok(context)
 }
 
 fn list(context: &mut CommandContext) -> Result<Vec<Annotations>, Failure> {

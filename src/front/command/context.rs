@@ -12,10 +12,10 @@ use super::heartbeat::{self, Pause};
 use super::output::{Output, warn};
 use super::remote;
 use crate::base::sys::time::monotonic;
-use crate::base::types::Code;
 use crate::base::types::api::{Admin, Answer, Call, QueryKind, Write};
 use crate::base::types::workload::backup::Standby;
 use crate::base::types::workload::wire::WorkloadWrite;
+use crate::base::types::{Code, NodeId};
 use crate::manager::backup::standby;
 use crate::transport::client::{Client, ClientError, SshTarget, Written};
 
@@ -38,7 +38,8 @@ pub struct CommandContext {
 }
 
 impl CommandContext {
-    /// Connects to the control socket that the flags name, or to a manager of the context.
+    /// Connects to the control socket that the flags name, or to a manager of the context. With `--stale`, it warns
+    /// if that manager has no leader, because the output of any command could then pass for the present state.
     pub fn open(common: &Common, out: Output) -> Result<Self, Failure> {
         let selected = remote::select(common)?;
         let socket = if selected.is_some() { PathBuf::new() } else { socket_of(common)? };
@@ -52,7 +53,7 @@ impl CommandContext {
             }
             (None, None) => Client::local(&socket, common.timeout)?,
         };
-        Ok(Self {
+        let mut context = Self {
             client,
             out,
             stale: common.stale,
@@ -62,7 +63,25 @@ impl CommandContext {
             firewall: common.firewall,
             data_dir: if selected.is_none() { data_dir(common).ok() } else { None },
             selected,
-        })
+        };
+        if context.manager_without_leader().is_some() {
+            let text = "this manager has no leader, so other nodes and their tasks, sites and data are shown in their \
+                        last known state";
+            warn(context.out.json, text);
+        }
+        Ok(context)
+    }
+
+    /// Returns the manager that answers, if reads are stale and that manager has no leader. Such a manager knows the
+    /// present state only of its own tasks.
+    pub fn manager_without_leader(&mut self) -> Option<NodeId> {
+        if !self.stale {
+            return None;
+        }
+        match self.client.query(QueryKind::Status, true, self.timeout) {
+            Ok(Answer::Status(status)) if status.voters > 0 && status.leader.is_none() => Some(status.node_id),
+            _ => None,
+        }
     }
 
     /// Whether the manager may be on another machine.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
-use super::managers;
+use super::{managers, status};
 use crate::base::sys::order::Order as _;
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::{Answer, MemberReport, QueryKind, RaftState, Write};
@@ -455,15 +455,18 @@ const WAIT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Below a table for people: how many managers may fail.
 fn show_tolerance(context: &mut CommandContext, members: &[MemberReport]) -> Result<(), Failure> {
-    let voters = members.iter().filter(|member| member.role == MemberRole::Voter).count();
-    if !context.out.json && voters > 0 {
-        let more = even_managers(voters).map(|why| format!("; {why}")).unwrap_or_default();
-        context.out.line(&format!("\n{}{more}", tolerance(voters)))?;
+    let voters: Vec<_> = members.iter().filter(|member| member.role == MemberRole::Voter).collect();
+    if context.out.json || voters.is_empty() {
+        return Ok(());
     }
+    let reachable = voters.iter().filter(|member| member.reachable).count();
+    let mut line = status::tolerance(voters.len() as u32, reachable as u32);
+    if reachable < voters.len() {
+        line += &format!(" ({reachable} reachable)");
+    }
+    if let Some(why) = even_managers(voters.len()) {
+        line += &format!("; {why}");
+    }
+    context.out.line(&format!("\n{line}"))?;
     Ok(())
-}
-
-pub fn tolerance(voters: usize) -> String {
-    let s = if voters == 1 { "" } else { "s" };
-    format!("{voters} voter{s}, tolerates {}", voters.saturating_sub(1) / 2)
 }

@@ -153,13 +153,18 @@ const fn tolerates_now(voters: u32, reachable: u32) -> u32 {
 }
 
 fn voters_text(voters: u32, reachable: u32) -> String {
+    format!("{} ({reachable} reachable)", tolerance(voters, reachable))
+}
+
+/// Says how many more voters may fail, or that the majority is lost.
+pub(super) fn tolerance(voters: u32, reachable: u32) -> String {
     let s = if voters == 1 { "" } else { "s" };
     let margin = match tolerates_now(voters, reachable) {
         _ if reachable <= voters / 2 => "no majority".to_owned(),
         more if reachable < voters => format!("tolerates {more} more"),
         failures => format!("tolerates {failures}"),
     };
-    format!("{voters} voter{s}, {margin} ({reachable} reachable)")
+    format!("{voters} voter{s}, {margin}")
 }
 
 /// A worker has no log to speak of.

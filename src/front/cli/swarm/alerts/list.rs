@@ -36,11 +36,13 @@ struct Listing {
 
 /// Runs `skep alert ls`. The rows of `--format` are the open alerts.
 pub fn run(context: &mut CommandContext, format: &FormatArg) -> Ended {
-    let listing = match read(context) {
+    // With `--stale`, the connection has already warned of a missing leader.
+    let is_warned = context.stale;
+    let listing = match read(context, is_warned) {
         // The leader was lost a moment ago, so read this manager's own copy of the store instead.
         Err(failure) if failure.exit == Exit::Unavailable && !context.stale => {
             context.stale = true;
-            read(context)?
+            read(context, is_warned)?
         }
         listing => listing?,
     };
@@ -58,7 +60,7 @@ pub fn run(context: &mut CommandContext, format: &FormatArg) -> Ended {
 }
 
 /// Reads the listing from the connected manager. It warns if the manager has no leader or is on standby.
-fn read(context: &mut CommandContext) -> Result<Listing, Failure> {
+fn read(context: &mut CommandContext, is_warned: bool) -> Result<Listing, Failure> {
     let Answer::Status(status) = context.client.query(QueryKind::Status, true, context.timeout)? else {
         return Err(Failure::internal("the node did not answer with its status"));
     };
@@ -73,7 +75,7 @@ fn read(context: &mut CommandContext) -> Result<Listing, Failure> {
     }
 
     let now = Timestamp(wall_ms());
-    if status.leader.is_none() {
+    if status.leader.is_none() && !is_warned {
         warn(context.out.json, "this manager has no leader, so the list may be out of date");
         context.stale = true;
     }

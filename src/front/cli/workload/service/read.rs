@@ -8,7 +8,7 @@ use super::args::{TaskFilterTerm, TaskListArgs};
 use super::rows;
 use crate::base::sys::order::Order as _;
 use crate::base::sys::time::wall_ms;
-use crate::base::types::api::{Answer, Filter, QueryKind};
+use crate::base::types::api::Filter;
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::{Node, NodeState, Task, TaskState};
 use crate::base::types::workload::facts::ExecutorState;
@@ -20,7 +20,7 @@ use crate::front::command::context::CommandContext;
 use crate::front::command::error::cannot;
 use crate::front::command::exit::Failure;
 use crate::front::command::nodes::resolve_self;
-use crate::front::command::output::{warn, word};
+use crate::front::command::output::word;
 use crate::front::command::steps::ids;
 use crate::front::command::tasks::task_order;
 use crate::front::command::{format, objects, parse};
@@ -39,7 +39,6 @@ pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failu
         service_table(context, &services)?;
     }
     context.out.flush()?;
-    warn_of_counts(context);
     Ok(())
 }
 
@@ -164,7 +163,7 @@ impl LiveTask {
 fn mark_unconfirmed_tasks(context: &mut CommandContext, tasks: &mut [ListedTask]) -> Result<(), Failure> {
     let node_ids = tasks.iter().filter_map(|task| Some(task.live.as_ref()?.node)).collect();
     let nodes = read_nodes(context, &node_ids).map_err(cannot("list", "tasks"))?;
-    let lone_manager = lone_manager(context);
+    let lone_manager = context.manager_without_leader();
     for task in tasks {
         let Some(live) = &task.live else { continue };
         if let Some(node) = nodes.get(&live.node)
@@ -295,27 +294,6 @@ pub fn task_document(context: &mut CommandContext, task: &str) -> Result<Value, 
     document["name"] = summary.name.into();
     document["node_name"] = summary.node_name.into();
     Ok(document)
-}
-
-/// Returns the manager that answers, if the read is stale and that manager has no leader. Such a manager knows the
-/// present state only of its own tasks.
-fn lone_manager(context: &mut CommandContext) -> Option<NodeId> {
-    if !context.stale {
-        return None;
-    }
-    match context.client.query(QueryKind::Status, true, context.timeout) {
-        Ok(Answer::Status(status)) if status.leader.is_none() => Some(status.node_id),
-        _ => None,
-    }
-}
-
-/// Warns if the manager has no leader. It follows an output that has counts of tasks, and so cannot mark single tasks
-/// as unconfirmed.
-pub fn warn_of_counts(context: &mut CommandContext) {
-    if lone_manager(context).is_some() {
-        let text = "this manager has no leader, so the tasks of other nodes are shown in their last known state";
-        warn(context.out.json, text);
-    }
 }
 
 const SERVICE_COLUMNS: [(&str, &str); 7] = [

@@ -8,7 +8,6 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::events;
-use super::read::warn_of_counts;
 use crate::base::sys::order::Order as _;
 use crate::base::types::ObjectId;
 use crate::base::types::api::{Answer, QueryKind};
@@ -42,7 +41,6 @@ pub fn service(context: &mut CommandContext, service: &str) -> Result<(), Failur
     let last = events::last_of(context, service);
     let findings = findings_of(context, service).unwrap_or_default();
     show(context, &explanation, &findings, outputs, Some(&last))?;
-    warn_of_counts(context);
     Ok(())
 }
 
@@ -72,7 +70,6 @@ pub fn task(context: &mut CommandContext, task: &str) -> Result<(), Failure> {
         });
     }
     show(context, &explanation, &[], outputs, None)?;
-    warn_of_counts(context);
     Ok(())
 }
 

@@ -29,6 +29,8 @@ pub(super) fn voters(facts: &Facts) -> Vec<Found> {
         _ if voters.is_multiple_of(2) => {
             warn(format!("{voters} managers tolerate no more failures than {}", voters - 1), "add one or remove one")
         }
+        // The check `quorum` says what the loss of a manager means.
+        _ if status.reachable < voters => Vec::new(),
         _ => ok(format!("{voters} managers vote, and the swarm tolerates the loss of {tolerates}")),
     }
 }
