@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::lease::Lease;
+use super::logins::LoginCheck;
 use super::observer::Observer;
 use super::untouched::{self, Untouched};
 use super::wait::{Goal, Monitored, Target, Waiter};
@@ -79,6 +80,7 @@ impl PlanRun<'_> {
         untouched: &Untouched,
     ) -> Result<(), RunError> {
         self.observer.planned(context, plan);
+        let logins = self.waiter.is_some().then(|| begin_login_check(context, plan, untouched));
         let mut taken = StepsTaken::default();
         let write_result = self.write_steps(context, plan, untouched, &mut taken);
         // The observer reports the steps that were written, even if a later step has failed.
@@ -86,6 +88,9 @@ impl PlanRun<'_> {
         write_result?;
 
         self.await_services(context, &taken, untouched)?;
+        if let Some(logins) = logins {
+            logins.finish(context).map_err(|error| RunError { error: Box::new(error), blames_specs: true })?;
+        }
         self.report_left_alone(context, &taken, untouched);
         Ok(())
     }
@@ -293,6 +298,18 @@ impl PlanRun<'_> {
         };
         Some(Target { service, goal, written: written.map(|written| written.revision) })
     }
+}
+
+/// Begins the check of the logins that `plan` may break. An unchanged service that has never worked counts as changed.
+fn begin_login_check(context: &mut CommandContext, plan: &DeployPlan, untouched: &Untouched) -> LoginCheck {
+    let written = plan.steps.iter().filter(|step| step.kind == Kind::Service && step.action() != Action::Keep);
+    let mut changed: Vec<&str> = written.map(|step| step.name.as_str()).collect();
+    changed.extend(untouched.never_worked.keys().map(String::as_str));
+    let mut check = LoginCheck::begin(context, &changed);
+    for name in untouched.never_worked.keys() {
+        check.judge_again(name);
+    }
+    check
 }
 
 /// Returns whether a write was refused, for example because its spec is invalid. The loss of the lease (code `Aborted`)

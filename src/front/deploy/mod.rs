@@ -47,6 +47,7 @@
 //! | `mounts` | shows what each mount will find, and asks before data is left behind |
 //! | `backups` | warns of what a deploy means for the backups |
 //! | `untouched` | finds the unchanged services, whose trouble does not fail a deploy |
+//! | `logins` | fails a command that leaves a route whose login admits nobody |
 //! | `apply` | writes the steps of a plan in order, and waits for their services |
 //! | `rollback` | returns a stack to an earlier revision |
 //! | `rollout` | **one deploy**, from the lease to the outcome |
@@ -59,6 +60,7 @@ mod backups;
 pub mod git;
 pub mod images;
 pub mod lease;
+pub mod logins;
 pub mod mounts;
 pub mod observer;
 pub mod prepare;

@@ -22,6 +22,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         elif self.path.startswith("/oauth2/"):
             # oauth2-proxy answers like this at a path that it does not know.
             self.answer(404 if self.headers["cookie"] == "session=ann" else 403, {})
+        elif self.path == "/missing":
+            self.answer(404, {})
         elif self.path in ["/trickle", "/cut"]:
             self.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-type: text/html\r\ntransfer-encoding: chunked\r\n\r\n")
             self.wfile.write(b"b\r\nfirst line\n\r\n")

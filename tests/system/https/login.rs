@@ -1,15 +1,20 @@
 //! A login in front of a site, and compression, on one host with the private root.
 
 use super::requests::Curl;
+use crate::command::Ended;
 use crate::frame::{Host, Lan, quote};
 
 const SITE: &str = "host=wiki.lan,port=80,forward-auth-header=Remote-User,forward-auth=http://sso";
 const LOGGED_IN: &str = "-b session=ann https://wiki.lan";
 
 fn create(host: &Host, name: &str, routes: &[&str]) {
+    try_to_create(host, name, routes).ok();
+}
+
+fn try_to_create(host: &Host, name: &str, routes: &[&str]) -> Ended {
     let flags: Vec<String> = routes.iter().map(|route| format!("--route {}", quote(route))).collect();
     let command = format!("host /usr/bin/python3 -c {}", quote(include_str!("login.py")));
-    host.skep(&format!("service create -q --name {name} {} {command}", flags.join(" "))).ok();
+    host.skep(&format!("service create -q --name {name} {} {command}", flags.join(" ")))
 }
 
 /// Waits until `skep status` reports the site as down because of its login, for this reason.
@@ -32,7 +37,8 @@ fn nobody_gets_in_without_a_login_with_a_forged_header_or_while_the_login_servic
     let m = lan.host("m");
     m.start_node("");
     m.until("skep https enable");
-    create(&m, "wiki", &[&format!("{SITE}/verify"), "host=wiki.lan,path=/public,port=80"]);
+    try_to_create(&m, "wiki", &[&format!("{SITE}/verify"), "host=wiki.lan,path=/public,port=80"])
+        .refused_with_hint(7, &["nobody can get into wiki.lan: the login service sso does not exist"]);
     let curl = Curl::new(&lan, &m);
     lan.outside.until(&format!("{} https://wiki.lan", curl.command));
     assert_eq!(curl.status(LOGGED_IN), "503");
@@ -75,6 +81,41 @@ fn nobody_gets_in_without_a_login_with_a_forged_header_or_while_the_login_servic
     assert!(update.stderr.contains("may not work: the login service sso does not answer 401"), "{update:?}");
     m.until_eq("404", || curl.status(LOGGED_IN));
     await_finding(&m, "does not know the site, or the path");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_deploy_whose_login_admits_nobody_is_rolled_back_unless_the_login_was_down_before() {
+    let Some(lan) = Lan::start_with(&["haproxy", "python3"]) else { return };
+    let m = lan.host("m");
+    m.start_node("");
+    m.until("skep https enable");
+    create(&m, "sso", &["sso.lan:80"]);
+    let up = |path: &str, version: u32| {
+        let service = serde_json::json!({
+            "image": "host",
+            "command": ["/usr/bin/python3", "-c", include_str!("login.py")],
+            "environment": { "VERSION": version },
+            "labels": { "skep.route": format!("{SITE}{path}") },
+            "deploy": { "update_config": { "monitor": "1s" } },
+        });
+        m.write("compose.yaml", serde_json::json!({ "name": "wiki", "services": { "web": service } }).to_string());
+        m.skep("up")
+    };
+    let curl = Curl::new(&lan, &m);
+    let closed = "nobody can get into wiki.lan: the login service sso does not know the site, or the path";
+
+    // A first deploy has nothing to return to, and does not succeed by being repeated.
+    up("/missing", 1).refused_with_hint(7, &[closed, "nothing was rolled back"]);
+    up("/missing", 1).refused_with_hint(7, &[closed]);
+    up("/verify", 1).ok();
+    up("/missing", 1).refused_with_hint(7, &[closed, "the stack was rolled back"]);
+    m.until_eq("200", || curl.status(LOGGED_IN));
+
+    m.skep("service scale -q sso=0").ok();
+    await_finding(&m, "sso has no ready task");
+    let deployed = up("/verify", 2);
+    assert!(deployed.code == Some(0) && deployed.stderr.contains("does not work"), "{deployed:?}");
 }
 
 #[test]

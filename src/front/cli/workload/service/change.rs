@@ -24,6 +24,7 @@ use crate::front::command::pinned;
 use crate::front::command::port_warnings::{PortChange, warn_of_ports};
 use crate::front::command::protections::{self, Consent};
 use crate::front::deploy::images::pin;
+use crate::front::deploy::logins::LoginCheck;
 use crate::front::deploy::wait::{Goal, Target, Waiter};
 use crate::manager::control::workload::login;
 use crate::manager::settings::gaps::Gaps;
@@ -64,7 +65,11 @@ pub fn create(
     warn_of_ports(context, &[(&spec, PortChange::Publishes)]);
     let is_routed = route::is_routed(&spec.annotations.labels);
     let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
+    let logins = (is_routed && args.change.waits()).then(|| LoginCheck::begin(context, &[&name]));
     write_and_wait(context, "create service", writes, &Goal::Tasks, &args.change)?;
+    if let Some(logins) = logins {
+        logins.finish(context)?;
+    }
     if is_routed {
         let filter = Filter { names: vec![name], ..Filter::default() };
         sites::announce(context, &filter, args.change.waits(), args.change.wait.quiet);
@@ -81,17 +86,31 @@ pub fn update(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
     let name = &args.service.service;
     args.change.wait.check(args.change.detach)?;
     let waiter = Waiter::new(context, args.change.wait.options());
+    let logins = begin_login_check(context, name, &args.change);
     let (written, is_routed) = write_edit(context, args, edit).map_err(cannot("update service", name))?;
     show(context, &[written], false)?;
     let target = target(name, written, Goal::OwnUpdate(written.revision));
     if args.change.waits() {
         waiter.judging_sites().wait(context, &[target])?;
     }
+    if let Some(logins) = logins {
+        logins.finish(context)?;
+    }
     if is_routed {
         let filter = Filter { id_prefixes: vec![written.id.to_string()], ..Filter::default() };
         sites::announce(context, &filter, args.change.waits(), args.change.wait.quiet);
     }
     Ok(())
+}
+
+/// Begins the check of the logins for a command that waits. `service` is a name or an id. If it cannot be read, the write
+/// reports why.
+fn begin_login_check(context: &mut CommandContext, service: &str, args: &ChangeArgs) -> Option<LoginCheck> {
+    if !args.waits() {
+        return None;
+    }
+    let summary = context.client.service(service, false, context.timeout).ok()?;
+    Some(LoginCheck::begin(context, &[&summary.service.spec.annotations.name]))
 }
 
 /// Reads the facts about the swarm that decide whether an update of this service leaves a gap without a running task.
@@ -200,7 +219,11 @@ pub fn scale(context: &mut CommandContext, targets: &[(String, u64)], args: &Cha
 pub fn rollback(context: &mut CommandContext, service: &str, args: &ChangeArgs) -> Result<(), CommandError> {
     confirm_rollback(context, service).map_err(cannot("roll back service", service))?;
     let writes = vec![(service, WorkloadWrite::RollbackService { service: service.to_owned() })];
+    let logins = begin_login_check(context, service, args);
     write_and_wait(context, "roll back service", writes, &Goal::Update, args)?;
+    if let Some(logins) = logins {
+        logins.finish(context)?;
+    }
     if let Ok(ServiceSummary { service, .. }) = context.client.service(service, true, context.timeout)
         && route::is_routed(&service.spec.annotations.labels)
     {
