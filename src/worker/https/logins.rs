@@ -39,6 +39,8 @@ struct WatchedLogin {
     failed_ms: u64,
     /// The result of [`has_odd_path`] for the route's login.
     has_odd_path: bool,
+    /// Whether the route has a sign-in page. Browsers are sent there only if the login service answers 401.
+    expects_401: bool,
     /// The status of the last test request.
     status: Option<u16>,
     /// The last answer to a visitor that says something about the path.
@@ -68,6 +70,7 @@ impl Logins {
                 _ => WatchedLogin { visit, servers, since_ms: now_ms, ..WatchedLogin::default() },
             };
             watched.has_odd_path = has_odd_path(login);
+            watched.expects_401 = login.sign_in.is_some();
             self.0.insert(address, watched);
         }
     }
@@ -174,7 +177,13 @@ impl WatchedLogin {
     /// Returns the fault of a login service that refuses the test request, but only because the path is wrong.
     fn path_fault(&self) -> Option<LoginFault> {
         let is_forbidden = self.status == Some(403);
-        let is_suspect = self.has_odd_path && matches!(self.status, Some(302 | 403));
+        let is_suspect = match self.status {
+            Some(302) => self.has_odd_path,
+            Some(403) => self.expects_401,
+            // A web framework corrects a path in this way. A check of a login has no permanent answer.
+            Some(301 | 308) => true,
+            _ => false,
+        };
         match self.evidence {
             Some(Evidence::NotFound) if is_forbidden || is_suspect => Some(LoginFault::NotConfigured),
             None if is_suspect => Some(LoginFault::SuspectPath),
@@ -183,10 +192,12 @@ impl WatchedLogin {
     }
 }
 
-/// Whether the login expects 401 from a path below oauth2-proxy's prefix, other than the path that checks a login.
+/// Whether the route's paths show that the login service is oauth2-proxy, but it is not asked where it checks a login.
 fn has_odd_path(login: &Login) -> bool {
     let path = login.path.split('?').next().unwrap_or_default();
-    login.sign_in.is_some() && path.starts_with("/oauth2/") && path != "/oauth2/auth"
+    let Some(sign_in) = &login.sign_in else { return false };
+    let is_oauth2_proxy = path.starts_with("/oauth2/") || sign_in.contains("/oauth2/");
+    is_oauth2_proxy && path != "/oauth2/auth"
 }
 
 /// The most test requests at one time.
@@ -216,11 +227,15 @@ mod tests {
     }
 
     fn logins() -> Logins {
-        logins_at("/")
+        logins_with("/", None)
     }
 
     fn logins_at(path: &str) -> Logins {
-        let sign_in = Some("/oauth2/sign_in".to_owned());
+        logins_with(path, Some("/oauth2/sign_in"))
+    }
+
+    fn logins_with(path: &str, sign_in: Option<&str>) -> Logins {
+        let sign_in = sign_in.map(str::to_owned);
         let login = Login { service: "sso".to_owned(), port: 80, path: path.to_owned(), sign_in, ..Login::default() };
         let route = HttpRoute { host: SITE.to_owned(), login: Some(login), ..HttpRoute::default() };
         let login_site = Site { service_name: "SSO".to_owned(), servers: vec![server()], ..Site::default() };
@@ -263,15 +278,23 @@ mod tests {
         for (path, status, before, after) in [
             ("/oauth2/auht", 403, suspect, confirmed),
             ("/oauth2/auth/", 302, suspect, confirmed),
-            ("/oauth/auth", 403, None, confirmed),
+            ("/oauth/auth", 403, suspect, confirmed),
+            ("/auth", 302, suspect, confirmed),
+            ("//oauth2/auth", 301, suspect, confirmed),
             ("/oauth2/auth?allowed_groups=staff", 401, None, None),
             ("/oauth2/userinfo", 401, None, None),
-            ("/outpost.goauthentik.io/auth/caddy", 302, None, None),
         ] {
             let mut logins = logins_at(path);
             assert_eq!(answer(&mut logins, 0..1, Some(status)), before, "{path}");
             logins.on_observations(&not_found, 1000);
             assert_eq!(answer(&mut logins, 1..200, Some(status)), after, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_login_service_that_sends_browsers_to_its_own_page_may_redirect_or_forbid() {
+        for status in [302, 403] {
+            assert_eq!(answer(&mut logins_with("/api/authz/forward-auth", None), 0..3, Some(status)), None);
         }
     }
 
