@@ -17,6 +17,18 @@ use crate::base::types::object::Protocol;
 use crate::base::types::workload::addresses;
 use crate::base::types::workload::host_ports::protocol_name;
 
+/// Returns whether the operator admits VRRP in ufw's own files, which `ufw status` does not list.
+pub fn has_manual_vrrp_rule() -> bool {
+    let files = ["/etc/ufw/before.rules", "/etc/ufw/before6.rules"];
+    files.into_iter().any(|path| fs::read_to_string(path).is_ok_and(|rules| rules.lines().any(accepts_vrrp)))
+}
+
+fn accepts_vrrp(rule: &str) -> bool {
+    let words: Vec<&str> = rule.split_whitespace().collect();
+    let has = |flag: &str, value: &str| words.windows(2).any(|pair| pair == [flag, value]);
+    matches!(words.first(), Some(&("-A" | "-I"))) && (has("-p", "112") || has("-p", "vrrp")) && has("-j", "ACCEPT")
+}
+
 /// The firewall of the machine that the command runs on. Only root can ask it.
 pub trait LocalFirewall: fmt::Debug + Sync {
     /// Returns the firewall that closes this machine's ports, with the listing of its rules.

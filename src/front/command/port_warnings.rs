@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::context::OPTIONS_FILE;
-use super::firewall::{Firewall, LocalFirewall};
+use super::firewall::{Firewall, LocalFirewall, has_manual_vrrp_rule};
 use super::sudo::as_root;
 use crate::base::types::labels::FIREWALL;
 use crate::base::types::object::{Protocol, PublishMode, ServiceSpec};
@@ -57,7 +57,8 @@ pub fn warn_of_closed_entry(context: &CommandContext, has_floating_ip: bool) {
     let Some((firewall, listing)) = local_firewall(context).and_then(|local| local.active()) else { return };
     let ports = [HTTP_PORT, HTTPS_PORT].into_iter().filter(|port| !firewall.mentions(&listing, *port, Protocol::Tcp));
     let mut closed: Vec<_> = ports.map(|port| format!("{port}/tcp")).collect();
-    let admits_vrrp = listing.split([' ', '/', '"', '\n']).any(|word| word == "vrrp" || word == "112");
+    let lists_vrrp = listing.split([' ', '/', '"', '\n']).any(|word| word == "vrrp" || word == "112");
+    let admits_vrrp = lists_vrrp || (firewall == Firewall::Ufw && has_manual_vrrp_rule());
     closed.extend((has_floating_ip && !admits_vrrp).then(|| "VRRP".to_owned()));
     let command = as_root(if has_floating_ip { "skep install --https --floating" } else { "skep install --https" });
     let remedy = match Path::new(OPTIONS_FILE).exists() {

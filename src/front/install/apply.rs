@@ -23,7 +23,7 @@ use crate::base::types::workload::backup::Standby;
 use crate::front::command::args::Common;
 use crate::front::command::context::{DOCKER_SOCKET_FILE, OPTIONS_FILE, SOCKET_FILE, SYSTEM_DATA_DIR};
 use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Failure, refusal};
+use crate::front::command::exit::{DONE, Ended, Exit, Failure, refusal};
 use crate::front::command::output::{Output, progress, warn};
 use crate::front::daemon::{run, socket_links};
 use crate::front::setup::install_args::InstallArgs;
@@ -522,6 +522,10 @@ fn bad_options(why: String) -> Failure {
 }
 
 fn bad_firewall(failure: Failure) -> Failure {
+    // A refusal has its own way out.
+    if failure.exit == Exit::Refused {
+        return failure;
+    }
     failure.with_hint("repair the firewall, or give --no-firewall and open the swarm's ports yourself")
 }
 

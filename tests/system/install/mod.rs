@@ -248,6 +248,26 @@ fn the_swarms_ports_are_opened_in_ufw_and_closed_again() {
 
 #[test]
 #[ignore = "slow"]
+fn with_a_ufw_that_lacks_vrrp_a_floating_address_is_refused_before_any_change_until_its_rule_is_added() {
+    let Some(lan) = Lan::start_with(&["ufw"]) else { return };
+    let m = machine(&lan, "m");
+    // ufw 0.36.1 lacks this word in its lists of protocols.
+    m.sh(r#"sed -i 's/, "vrrp"//' /usr/lib/python3/dist-packages/ufw/util.py"#).ok();
+    m.sh("sed -i 's/^IPV6=.*/IPV6=no/; /^IPT_SYSCTL/d' /etc/default/ufw; ufw logging off; ufw --force enable").ok();
+    let state = || (files(&m), m.sh("ufw show added").ok());
+    let before = state();
+    let rule = "-A ufw-before-input -p 112 -s SUBNET -j ACCEPT";
+    says(&sh(&m, "skep install --https --floating"), 3, &["nothing was changed", rule]);
+    assert_eq!(state(), before);
+
+    let rule = rule.replace("SUBNET", "10.90.0.0/24");
+    m.sh(&format!("sed -i '/^COMMIT/i {rule}' /etc/ufw/before.rules; ufw reload")).ok();
+    says(&sh(&m, "skep install --https --floating"), 0, &["443/tcp"]);
+    sh(&m, "skep uninstall --purge --yes").ok();
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_swarms_ports_are_opened_in_firewalld_and_closed_again() {
     let Some(lan) = Lan::start_with(&["firewalld", "dbus-daemon"]) else { return };
     let m = machine(&lan, "m");

@@ -21,8 +21,8 @@ use crate::base::sys::lookup;
 use crate::base::types::labels::FIREWALL;
 use crate::front::command::address;
 use crate::front::command::context::SYSTEM_DATA_DIR;
-use crate::front::command::exit::Failure;
-use crate::front::command::firewall::{Firewall, LocalFirewall, Source};
+use crate::front::command::exit::{Failure, refusal};
+use crate::front::command::firewall::{Firewall, LocalFirewall, Source, has_manual_vrrp_rule};
 use crate::front::command::sudo::as_root;
 use crate::front::daemon::advertise;
 use crate::front::setup::options::Flags;
@@ -92,6 +92,7 @@ impl FirewallChange {
     ) -> Result<Option<Self>, Failure> {
         let own = own_addresses(flags);
         let Some((firewall, _)) = Firewall::active(link_of(&own).as_deref(), &own) else { return Ok(None) };
+        let asked = &supported_purposes(&firewall, asked)?;
         let subnets = node::addresses().unwrap_or_default().into_iter().filter(|it| own.contains(&it.addr()));
         let earlier = before.iter().flat_map(|it| &it.sources);
         let sources = Source::merged(subnets.filter_map(Source::of_neighbours).chain(earlier.chain(further).copied()));
@@ -172,6 +173,23 @@ impl FirewallChange {
         }
         lines
     }
+}
+
+/// Returns the purposes for which skep is to add rules. An old ufw has no command for VRRP, so the operator must have
+/// added that rule by hand.
+fn supported_purposes(firewall: &Firewall, asked: &BTreeSet<Purpose>) -> Result<BTreeSet<Purpose>, Failure> {
+    let mut supported = asked.clone();
+    if asked.contains(&Purpose::Vrrp) && !firewall.knows_vrrp() {
+        if !has_manual_vrrp_rule() {
+            return Err(refusal(
+                "--floating needs a rule for VRRP, which ufw before 0.36.2 cannot add; nothing was changed",
+                "add `-A ufw-before-input -p 112 -s SUBNET -j ACCEPT` above COMMIT in /etc/ufw/before.rules, with the \
+                 subnet of the entry nodes; then run `ufw reload`, and repeat this command",
+            ));
+        }
+        supported.remove(&Purpose::Vrrp);
+    }
+    Ok(supported)
 }
 
 /// This machine's ufw or firewalld, for the commands of a client.

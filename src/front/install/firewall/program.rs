@@ -43,6 +43,11 @@ impl Firewall {
         (!listing.contains("target: ACCEPT")).then_some((Self::Firewalld { zone }, listing))
     }
 
+    /// Returns whether the firewall's command can add a rule for VRRP. ufw can from 0.36.2 on (its ChangeLog, LP #1996636).
+    pub fn knows_vrrp(&self) -> bool {
+        *self != Self::Ufw || run("ufw", &["--dry-run", "allow", "from", "192.0.2.1", "proto", "vrrp"]).is_ok()
+    }
+
     /// The rules for which the firewall has none with the same source and ports, whatever its verdict.
     pub fn lacking(&self, mut rules: BTreeSet<Rule>) -> Result<BTreeSet<Rule>, Failure> {
         let present = match self {
