@@ -92,7 +92,7 @@ fn check(lan: &Lan, node: &Host) {
     node.until_says("service why shop_web", "is not mounted at /srv/skep/shop/other on m");
     node.sh("mount --bind /srv/disk /srv/skep/shop/other").ok();
     node.until("skep exec shop_web test -e /data/new");
-    node.skep("stack rollback shop").refused(3, &["runs without the data in /srv/skep/shop/other"]);
+    node.skep("stack rollback shop").refused(3, &["would run without the data in /srv/skep/shop/other"]);
     node.skep("stack rollback --yes shop").ok();
     check_data();
 

@@ -145,7 +145,9 @@ fn revisions_keep_their_images_and_secrets_and_a_rollback_asks_before_it_does_ha
         m.skep(DEPLOY).ok();
     }
     m.skep(DEPLOY).ok();
-    assert_eq!(m.skep("image prune --all").ok(), "");
+    let pruned = m.skep("image prune --all");
+    assert!(pruned.stderr.contains("no image was removed"), "{pruned:?}");
+    assert_eq!(pruned.ok(), "");
     let runs = || m.skep("exec shop_db cat /version /run/secrets/key").ok();
     m.skep("stack rollback --to 2")
         .refused_with_hint(3, &["which shop_key.v4 has replaced", "has opened", "nothing was changed"]);

@@ -354,7 +354,7 @@ impl RollbackPlanner<'_> {
         let newer_image = later_images.into_iter().find(|image| !is_same_image(image, restored_image))?;
         let (restored_text, newer_text) = shorten_images(restored_image, newer_image);
         Some(format!(
-            "{} runs {restored_text} on the data in {first_data_source}, which {newer_text} has opened",
+            "{} would run {restored_text} on the data in {first_data_source}, which {newer_text} has opened",
             name(new)
         ))
     }
@@ -494,7 +494,7 @@ fn abandoned_data(new: &ServiceSpec, old: &ServiceSpec, images: &KnownImages) ->
     for source in data_of(old) {
         let is_still_mounted = volumes::mounts(new).iter().any(|mount| mount.source == source);
         if !is_still_mounted && !is_only_for_failed_image(source, new, old, images) {
-            risks.push(format!("{} runs without the data in {source}", name(new)));
+            risks.push(format!("{} would run without the data in {source}", name(new)));
         }
     }
     risks

@@ -92,7 +92,7 @@ fn an_older_image_on_data_is_a_risk_unless_the_project_builds_it_or_a_label_deci
     assert!(check(&present, vec![old.clone()]).unwrap().risks.is_empty(), "the newer image has never started");
     present.started.insert(("db".to_owned(), "postgres:16".to_owned(), false));
     let risks = check(&present, vec![old]).unwrap().risks;
-    assert_eq!(risks, ["db runs postgres:15 on the data in data, which postgres:16 has opened"]);
+    assert_eq!(risks, ["db would run postgres:15 on the data in data, which postgres:16 has opened"]);
 }
 
 #[test]

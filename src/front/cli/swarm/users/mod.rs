@@ -112,6 +112,10 @@ fn remove(context: &mut CommandContext, names: &[String]) -> Ended {
         let User { id, stack_patterns, .. } = find(context, name)?.value;
         let removal = context.client.remove_record::<User>(name, None, context.timeout);
         let written = removal.map_err(|error| write_failure(error, LIST_HINT))?;
+        // Standard output keeps the id, which scripts may read.
+        if !context.out.json {
+            tell(&clean(&format!("removed user {name}")));
+        }
         grant::warn_of_orphans(context, stack_patterns);
         Ok(Some(Written { id, ..written }))
     })

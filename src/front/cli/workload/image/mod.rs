@@ -18,7 +18,7 @@ use crate::front::command::context::CommandContext;
 use crate::front::command::error::{cannot, repeatable};
 use crate::front::command::exit::{DONE, Ended, Failure};
 use crate::front::command::format::FormatArg;
-use crate::front::command::output::Output;
+use crate::front::command::output::{Output, tell};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ImageCommand {
@@ -81,7 +81,12 @@ pub fn image(common: &Common, command: &ImageCommand, out: Output) -> Ended {
             let is_name_used = |name: &str| images.iter().any(|it| it.name == name && !it.services.is_empty());
             let unused = images.iter().filter(|image| image.services.is_empty());
             let unused = unused.filter(|image| image.is_replaced || *all && !is_name_used(&image.name));
-            remove(&mut context, &unused.collect::<Vec<_>>())?;
+            let unused: Vec<_> = unused.collect();
+            remove(&mut context, &unused)?;
+            if !context.out.json {
+                context.out.flush()?;
+                tell(&describe_pruning(unused.len()));
+            }
         }
     }
     context.out.flush()?;
@@ -149,6 +154,14 @@ fn remove(context: &mut CommandContext, images: &[&ImageSummary]) -> Result<(), 
     match context.out.json {
         true => context.out.document(&images.iter().copied().map(document).collect()).map(drop),
         false => images.iter().try_for_each(|image| context.out.line(&reference(image)).map(drop)),
+    }
+}
+
+fn describe_pruning(removed_count: usize) -> String {
+    match removed_count {
+        0 => "no image was removed; `skep image ls` shows what uses each".to_owned(),
+        1 => "removed 1 image".to_owned(),
+        count => format!("removed {count} images"),
     }
 }
 

@@ -97,8 +97,24 @@ pub(super) fn line(event: &Event) -> String {
         Level::Warning | Level::Error => '!',
     };
     let user = if event.user.is_empty() { String::new() } else { format!("{} ", event.user) };
-    let outcome = if event.outcome.is_empty() { String::new() } else { format!(" [{}]", event.outcome) };
+    let outcome = if event.outcome.is_empty() { String::new() } else { format!(" [{}]", in_words(&event.outcome)) };
     clean(&format!("{} {mark} {:<7} {user}{}{outcome}", seconds(event.time), event.kind.name(), event.text))
+}
+
+/// Spells the name of an error code as words, such as `permission denied`. Any other outcome stays as it is.
+fn in_words(outcome: &str) -> String {
+    let is_code = outcome.bytes().all(|byte| byte.is_ascii_alphabetic());
+    if !is_code {
+        return outcome.to_owned();
+    }
+    let mut words = String::new();
+    for letter in outcome.chars() {
+        if letter.is_ascii_uppercase() && !words.is_empty() {
+            words.push(' ');
+        }
+        words.push(letter.to_ascii_lowercase());
+    }
+    words
 }
 
 /// Returns an event as an object for `--json`. Every field is present, and is `null` if the event has no value for it.
@@ -262,7 +278,8 @@ mod tests {
         let user = "ci\x1b[2J".to_owned();
         let outcome = "NotFound".to_owned();
         let event = Event { user, outcome, level: Level::Warning, ..Event::new(Kind::Service, "removes\nit") };
-        assert_eq!(line(&event), "1970-01-01T00:00:00Z ! service ci\u{FFFD}[2J removes\u{FFFD}it [NotFound]");
+        assert_eq!(line(&event), "1970-01-01T00:00:00Z ! service ci\u{FFFD}[2J removes\u{FFFD}it [not found]");
+        assert_eq!(document(&event)["outcome"], "NotFound");
         assert_eq!((&document(&event)["stack"], &document(&event)["count"]), (&Value::Null, &json!(1)));
     }
 

@@ -48,16 +48,32 @@ pub fn run(context: &mut CommandContext, services: &[String], args: &ChangeArgs)
                 targets.push(target(name, written, Goal::OwnUpdate(written.revision)));
             }
             Err(failure) => {
-                show(context, &done, services.len() > 1)?;
+                show_restarted(context, &names, &done, services.len() > 1)?;
                 return Err(cannot("restart service", name)(failure).into());
             }
         }
     }
-    show(context, &done, services.len() > 1)?;
+    show_restarted(context, &names, &done, services.len() > 1)?;
     if args.waits() {
         waiter.wait(context, &targets)?;
     }
     Ok(())
+}
+
+/// Prints the name of each service whose restart was written. `done` has the writes of the first `names`.
+fn show_restarted(
+    context: &mut CommandContext,
+    names: &[String],
+    done: &[Written],
+    is_list: bool,
+) -> Result<(), Failure> {
+    if context.out.json {
+        return show(context, done, is_list);
+    }
+    for name in &names[..done.len()] {
+        context.out.line(name)?;
+    }
+    context.out.flush().map(drop)
 }
 
 /// Writes the restart of one service. If somebody else writes the service meanwhile, this reads it again and retries,
