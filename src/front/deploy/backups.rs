@@ -1,7 +1,8 @@
 //! Prints two warnings about backups during a deploy: a volume will start empty although it has a backup, or a new
 //! mount will get no backup.
 //!
-//! If a read fails or is not allowed, its warnings are left out, and the deploy goes on.
+//! If a read fails, its warnings are left out, and the deploy goes on. A deployer may not read the state of backups, and
+//! does not try, because each denial is an event and a line of the audit log.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +34,7 @@ impl KnownGaps {
             plan.steps.iter().filter(|step| step.kind == Kind::Service && step.action() != Action::Keep);
         let services: BTreeSet<String> = changed_steps.map(|step| step.name.clone()).collect();
         let changes_service_with_mount = plan.storage.rows.iter().any(|mount| services.contains(&mount.service));
-        if !changes_service_with_mount {
+        if plan.is_of_deployer || !changes_service_with_mount {
             return None;
         }
         let status = context.client.backup_status(false, context.timeout).ok()?;
@@ -62,6 +63,9 @@ impl KnownGaps {
 
 /// Warns of each volume that will start empty although it has a backup, and names the command that restores it.
 pub fn warn_of_empty_volumes(context: &mut CommandContext, stack: &str, plan: &DeployPlan) {
+    if plan.is_of_deployer {
+        return;
+    }
     let mut claim_names = BTreeSet::new();
     for mount in &plan.storage.rows {
         if mount.state == MountState::Empty {

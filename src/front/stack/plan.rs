@@ -45,6 +45,8 @@ pub struct DeployPlan {
     pub storage: StoragePlan,
     /// The protections that routes lose by these steps.
     pub(crate) lost_protections: Vec<Loss>,
+    /// Whether the plan is that of a deployer, who may not read the state of backups.
+    pub(crate) is_of_deployer: bool,
     /// The ids of the stack's networks that exist, by name.
     pub(super) networks: BTreeMap<String, ObjectId>,
 }

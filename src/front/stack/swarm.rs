@@ -84,7 +84,7 @@ impl Swarm<'_> {
 
         // The volumes of an unknown image are checked after the deploy, against the services as they are now.
         storage.before_unknown_image = inputs.image_findings.has_unknown_image.then_some(inputs.existing.services);
-        Ok(DeployPlan { storage, ..plan })
+        Ok(DeployPlan { storage, is_of_deployer: deployer.is_some(), ..plan })
     }
 
     /// Reads the swarm's current state, and uses that state to complete the specs of `stack`.

@@ -48,6 +48,34 @@ fn a_key_works_through_a_follower_until_its_user_is_removed() {
 
 #[test]
 #[ignore = "slow"]
+fn the_daily_commands_of_a_deployer_are_never_denied() {
+    let Some(lan) = Lan::start() else { return };
+    let m = lan.host("m");
+    let laptop = &lan.outside;
+    m.start_node("--containers builtin");
+    let ci = m.skep("user add ci --role deployer --stack shop").ok();
+    for version in [1, 2] {
+        let service = format!(
+            "{{image: {}, command: sleep 1000, environment: [VERSION={version}], volumes: ['data:/data'], \
+             stop_grace_period: 1ms, deploy: {{update_config: {{monitor: 1ms}}}}}}",
+            crate::frame::IMAGE
+        );
+        laptop.write("compose.yaml", format!("name: shop\nservices: {{db: {service}}}\nvolumes: {{data: {{}}}}\n"));
+        run(laptop, &ci, "up").ok();
+    }
+    for line in ["up", "ps", "logs", "status", "doctor", "stack history", "stack rollback --yes", "down"] {
+        run(laptop, &ci, line).ok();
+    }
+    run(laptop, &ci, "up").ok();
+    assert_eq!(run(laptop, &ci, "restart db").ok(), "shop_db");
+    let log = m.log("node");
+    assert!(!log.contains("denied") && !log.contains("PermissionDenied"), "{log}");
+    let events = m.skep("events").ok();
+    assert!(events.contains(" ci ") && !events.contains("denied"), "{events}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_key_outlives_rotations_and_ends_when_it_expires_or_is_replaced() {
     let Some(lan) = Lan::start() else { return };
     let [manager, other] = ["m", "other"].map(|name| lan.host(name));
