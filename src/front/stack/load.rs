@@ -182,7 +182,9 @@ impl<'a> Loader<'a> {
         let discards = file.discards.of("services", key);
         self.budget.spend(&service.location, discards.map_or(0, Discards::count), 0)?;
         self.merge(&["services", key], &mut merged, service.with_map(own_settings), discards)?;
-        Ok(Node { location: service.location.clone(), ..merged })
+        let mut location = service.location.clone();
+        location.merge(&merged.location);
+        Ok(Node { location, ..merged })
     }
 
     /// Reads the file at `path`, which is the value of an `extends.file`, and returns that file in long form. The

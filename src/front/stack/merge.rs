@@ -57,6 +57,10 @@ impl Merger<'_> {
                 self.budget.spend_on_tree(&later.location, item)?;
             }
         }
+        // A value that is replaced gets the later location instead.
+        if !is_empty(&later.value) {
+            base.location.merge(&later.location);
+        }
         self.apply_rule(rule, path, base, later)
     }
 

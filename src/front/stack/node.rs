@@ -45,6 +45,9 @@ pub struct Location {
     pub line: usize,
     /// The innermost key that contains the value, such as `ports` for a port. The key is empty at the top level.
     pub key: Rc<str>,
+    /// The other files, each with its line, that add to this mapping or list. A message about the merged value names
+    /// them too, because the fault may be in any of them.
+    pub other_files: Vec<(Rc<str>, usize)>,
 }
 
 /// The warnings about a stack's files. Each text appears once, with a count if it applies to several locations.
@@ -274,7 +277,19 @@ impl Tag {
 
 impl Location {
     pub fn in_file(file: &str, line: usize) -> Self {
-        Self { file: file.into(), line, key: "".into() }
+        Self { file: file.into(), line, key: "".into(), other_files: Vec::new() }
+    }
+
+    /// Notes that the value at `other` was merged with the value at this location.
+    pub fn merge(&mut self, other: &Self) {
+        let mut places = vec![(other.file.clone(), other.line)];
+        places.extend_from_slice(&other.other_files);
+        for (file, line) in places {
+            let is_named = file == self.file || self.other_files.iter().any(|(named, _)| *named == file);
+            if !is_named {
+                self.other_files.push((file, line));
+            }
+        }
     }
 
     pub fn error(&self, why: impl Display) -> Status {
@@ -287,6 +302,9 @@ impl Display for Location {
         write!(f, "{}", self.file)?;
         if self.line != 0 {
             write!(f, ", line {}", self.line)?;
+        }
+        for (file, line) in &self.other_files {
+            write!(f, " and {file}, line {line}")?;
         }
         if !self.key.is_empty() {
             write!(f, ": {:.80}", self.key)?;

@@ -270,7 +270,8 @@ fn distinct<'a>(objects: impl Iterator<Item = (Kind, &'a String, &'a Location)>)
     let mut seen = BTreeMap::new();
     for (kind, name, location) in objects {
         if let Some(first) = seen.insert((kind, name.to_lowercase()), location) {
-            return Err(location.error(format!("the {kind} on line {} has the name {name} too", first.line)));
+            let file = if first.file == location.file { String::new() } else { format!(" of {}", first.file) };
+            return Err(location.error(format!("the {kind} on line {}{file} has the name {name} too", first.line)));
         }
     }
     Ok(())

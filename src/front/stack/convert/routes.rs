@@ -70,6 +70,19 @@ impl Converter<'_> {
     }
 }
 
+/// Checks each label of a service that several files declare, so that an error points to the file with that label.
+pub(super) fn check_labels_of_merged_service(service: &Node, spec: &ServiceSpec) -> Result<(), Status> {
+    if service.location.other_files.is_empty() {
+        return Ok(());
+    }
+    for (key, text) in &spec.annotations.labels {
+        let at = service.at_path(&["deploy", "labels", key]).unwrap_or_else(|| label_node(service, key));
+        let single_label = BTreeMap::from([(key.clone(), text.clone())]);
+        crate::base::types::labels::check(&single_label).map_err(refused_at(&at.location))?;
+    }
+    Ok(())
+}
+
 /// Moves labels from the container to the service: all routes and certificates, `skep.volumes.concurrent` and
 /// `skep.probe`.
 ///

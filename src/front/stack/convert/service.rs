@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Converter, deploy, refused_at, undeclared};
+use super::{Converter, deploy, refused_at, routes, undeclared};
 use crate::base::sys::order::Order as _;
 use crate::base::types::object::{
     ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, Driver, HealthConfig, NetworkAttachmentConfig,
@@ -27,6 +27,7 @@ impl Converter<'_> {
         after: BTreeMap<String, Condition>,
     ) -> Result<ServiceDefinition, Status> {
         let (spec, networks) = fields::read(node, |fields| self.spec_and_networks(key, node, fields))?;
+        routes::check_labels_of_merged_service(node, &spec)?;
         checks::check_service(&spec).map_err(refused_at(&node.location))?;
         self.warn_of_unused_values(node, &spec);
         let compose_options = self.compose_options(node, &spec)?;

@@ -342,3 +342,16 @@ proptest::proptest! {
         }
     }
 }
+
+#[test]
+fn an_error_about_a_merged_value_names_the_later_file() {
+    for (earlier, later, start) in [
+        ("", "deploy: {labels: {skep.backup: sometimes}}", "2, line 3: skep.backup: label skep.backup: "),
+        ("deploy: {labels: {skep.backup: sometimes}}", "init: true", "1, line 4: skep.backup: label skep.backup: "),
+        ("", "ports: ['80:80', '80:81']", "1, line 2 and 2, line 2: web: "),
+        ("healthcheck: {test: a}", "healthcheck: {disable: true}", "1, line 4 and 2, line 3: healthcheck: "),
+    ] {
+        let error = load(&[&file(earlier), &format!("services:\n  web:\n    {later}")]).err().unwrap();
+        assert!(error.starts_with(start), "{error}");
+    }
+}
