@@ -34,6 +34,8 @@ pub struct SimNode {
     pub pulls: BTreeMap<PullKey, (u64, String)>,
     pub ingress_ports: Vec<IngressPort>,
     pub overlays: Vec<Overlay>,
+    /// How many whole overlays and lists of ingress ports it has received.
+    pub whole_lists: usize,
     pub peers: Option<Vec<String>>,
     pub route_ports: crate::worker::executor::RoutePorts,
     pub tunnel: Option<Box<TunnelState>>,
@@ -99,6 +101,7 @@ impl SimNode {
             pulls: BTreeMap::new(),
             ingress_ports: Vec::new(),
             overlays: Vec::new(),
+            whole_lists: 0,
             peers: None,
             route_ports: Default::default(),
             tunnel: None,
@@ -234,6 +237,8 @@ impl SimNode {
             records.push(envelope::decode_v2(&buffer[4..end]).unwrap());
             buffer.drain(..end);
         }
+        let is_whole = |it: &&Assignment| matches!(it, Assignment::Overlay(_) | Assignment::IngressPorts { .. });
+        self.whole_lists += records.iter().filter(is_whole).count();
         records
     }
 
@@ -292,7 +297,7 @@ impl SimNode {
                 Effect::RoutePorts(ports) => self.route_ports = ports,
                 Effect::Entry(view) => self.entry = view,
                 Effect::Tunnel(state) => self.tunnel = state,
-                Effect::Networks(overlays) => self.overlays = overlays,
+                Effect::Networks(overlays) => self.overlays = overlays.to_vec(),
                 Effect::Pull(_, key, task) => {
                     let image = task.spec.container().unwrap().image.clone();
                     self.machine.pull_state(key, PullState::Pulling(format!("pulling {image}")));

@@ -60,5 +60,5 @@ fn backend(port: &PortConfig, task: &Task, node: &Node, task_ports: &TaskPorts<'
     Some(Backend { task: task.id, node: node.id, host: host(node).to_owned(), port: mapped })
 }
 
-/// Every node gets every ingress port, with all its backends, whenever it changes.
+/// Every node holds every ingress port with all its backends, and gets them all when it connects.
 const MAX_BACKENDS: usize = 2000;

@@ -1,6 +1,7 @@
 //! One node's assignment stream: what it was sent, what is dirty, and the records that bring it up to date.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -16,6 +17,7 @@ use super::stops::Stops;
 use super::tunnels::{TunnelFeed, Tunnels};
 use crate::base::codec::envelope;
 use crate::base::types::object::{ContainerSpec, Node, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
+use crate::base::types::workload::difference::{self, BackendChange, EndpointChange};
 use crate::base::types::workload::network::{Overlay, overlays_of};
 use crate::base::types::workload::restart::{self, Grant};
 use crate::base::types::workload::tunnel::Encryption;
@@ -40,6 +42,8 @@ pub struct Stream {
     /// Tasks that must not start on a volume that awaits a dump. They become dirty when a record or a service changes.
     pub withheld_tasks: BTreeSet<ObjectId>,
     pub dirty_ingress_ports: BTreeSet<ObjectId>,
+    /// The ingress ports that were sent last, by service. It stays empty unless the node takes differences.
+    ingress_ports: BTreeMap<ObjectId, Arc<Vec<IngressPort>>>,
     /// For each secret or config that the node holds, how many tasks need it.
     files: BTreeMap<ObjectId, usize>,
     /// For each network of the node's containers, how many of them have not ended, and what was sent last.
@@ -55,6 +59,8 @@ pub struct Stream {
     heartbeat_ms: Option<u64>,
     /// The node understands a [`Grant`].
     takes_grants: bool,
+    /// The node understands changes of endpoints and backends.
+    takes_differences: bool,
     pub is_synced: bool,
     /// The node's request for [`Assignment::Confirmed`], until nothing is dirty.
     pub to_confirm: Option<u64>,
@@ -84,6 +90,7 @@ impl Stream {
             deferred_tasks: Vec::new(),
             withheld_tasks: BTreeSet::new(),
             dirty_ingress_ports,
+            ingress_ports: BTreeMap::new(),
             files: BTreeMap::new(),
             overlays: BTreeMap::new(),
             dirty_overlays: BTreeSet::new(),
@@ -96,6 +103,7 @@ impl Stream {
             sites: SiteFeed::default(),
             heartbeat_ms: None,
             takes_grants: state.node(node).is_some_and(takes_grants),
+            takes_differences: state.node(node).is_some_and(takes_differences),
             is_synced: false,
             to_confirm: None,
             outbox: BytesMut::new(),
@@ -104,6 +112,7 @@ impl Stream {
 
     /// Takes a new description of the node, which may have been upgraded.
     pub fn describe(&mut self, node: &Node) {
+        self.takes_differences = takes_differences(node);
         if std::mem::replace(&mut self.takes_grants, takes_grants(node)) != self.takes_grants {
             self.mark_grants();
         }
@@ -147,8 +156,7 @@ impl Stream {
         while self.outbox.len() < PART_BYTES {
             if let Some(service) = self.dirty_ingress_ports.pop_first() {
                 let ports = if self.tunnels.withholds(false) { None } else { ingress_ports.get(&service) };
-                let ports = ports.map(|ports| ports.to_vec()).unwrap_or_default();
-                self.push(&Assignment::IngressPorts { service, ports });
+                self.sync_ingress_ports(service, ports);
             } else if let Some(record) = self.peers.next(state, self.node) {
                 self.push(&record);
             } else if let Some(record) = self.route_ports.next(state, route_ports, self.node) {
@@ -203,11 +211,44 @@ impl Stream {
         }
     }
 
+    /// A node collects the records before [`Assignment::Synced`], and could not tell there that a difference has another base.
+    const fn sends_differences(&self) -> bool {
+        self.takes_differences && self.is_synced
+    }
+
+    fn sync_ingress_ports(&mut self, service: ObjectId, ports: Option<&Arc<Vec<IngressPort>>>) {
+        let before = match ports {
+            Some(ports) if self.takes_differences => self.ingress_ports.insert(service, ports.clone()),
+            _ => self.ingress_ports.remove(&service),
+        };
+        let ports = ports.map_or(&[][..], |ports| ports.as_slice());
+        if self.sends_differences()
+            && let Some(changes) = before.and_then(|before| BackendChange::between(&before, ports))
+        {
+            for change in changes {
+                self.push(&Assignment::Backends(change));
+            }
+        } else {
+            self.push(&Assignment::IngressPorts { service, ports: ports.to_vec() });
+        }
+    }
+
     fn sync_overlay(&mut self, id: ObjectId, overlay: Option<Arc<Overlay>>) {
         let is_encrypted = overlay.as_ref().is_some_and(|overlay| overlay.encryption == Encryption::On);
         let overlay = if self.tunnels.withholds(is_encrypted) { None } else { overlay };
         let (Some((_, sent)), Some(overlay)) = (self.overlays.get_mut(&id), overlay) else { return };
-        if sent.replace(overlay.clone()).is_none_or(|before| !Arc::ptr_eq(&before, &overlay)) {
+        let before = sent.replace(overlay.clone());
+        if before.as_ref().is_some_and(|before| Arc::ptr_eq(before, &overlay)) {
+            return;
+        }
+        if self.sends_differences()
+            && let Some(before) = before
+            && let Some(changes) = EndpointChange::between(slice::from_ref(&*before), slice::from_ref(&*overlay))
+        {
+            for change in changes {
+                self.push(&Assignment::Endpoints(change));
+            }
+        } else {
             let record = if is_encrypted { Assignment::EncryptedOverlay } else { Assignment::Overlay };
             self.push(&record(Box::new((*overlay).clone())));
         }
@@ -350,6 +391,10 @@ fn whole(state: &State, task: &Task) -> Box<Task> {
 
 fn takes_grants(node: &Node) -> bool {
     node.description.feature_level() >= Some(restart::LEVEL)
+}
+
+fn takes_differences(node: &Node) -> bool {
+    node.description.feature_level() >= Some(difference::LEVEL)
 }
 
 /// A task of the service with only what a pull needs.

@@ -33,6 +33,7 @@ mod lease;
 mod local_api;
 mod machine;
 mod meters;
+mod overlay_view;
 mod pulls;
 pub mod reach;
 mod records;

@@ -436,9 +436,13 @@ impl Runner {
                 self.executors[executor].0.remove(task);
             }
             Effect::Publish(ports) => {
-                let published: Vec<_> = ports.iter().filter(|port| port.published_port != 0).cloned().collect();
                 for (executor, _) in &self.executors {
-                    executor.publish(if executor.helpers().is_some() { &ports } else { &published });
+                    if executor.helpers().is_some() {
+                        executor.publish(&ports);
+                    } else {
+                        let published: Vec<_> = ports.iter().filter(|port| port.published_port != 0).cloned().collect();
+                        executor.publish(&published);
+                    }
                 }
             }
             Effect::Entry(view) => lock(&self.shared.entry).set(view.map(|view| *view), self.helpers()),

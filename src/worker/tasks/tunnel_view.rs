@@ -23,15 +23,6 @@ impl TunnelView {
         ports.map(|port| IngressPort { encryption: self.encryption(), ..port.clone() }).collect()
     }
 
-    pub fn overlays<'a>(&self, overlays: impl Iterator<Item = &'a Overlay>) -> Vec<Overlay> {
-        let mtu = self.mtu();
-        let complete = |overlay: &Overlay| {
-            let encryption = overlay.encryption.max(self.encryption());
-            Overlay { encryption, tunnel_mtu: (encryption > Encryption::Off).then_some(mtu), ..overlay.clone() }
-        };
-        overlays.map(complete).collect()
-    }
-
     /// Only the nodes that share traffic with this one are its peers.
     pub fn state<'a>(
         &self,

@@ -19,6 +19,7 @@ pub(crate) mod change;
 pub(crate) mod defaults;
 pub(crate) mod details;
 pub(crate) mod devices;
+pub(crate) mod difference;
 pub(crate) mod disk;
 pub(crate) mod docker_socket;
 mod extensible;

@@ -14,6 +14,7 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
+use super::difference::{BackendChange, EndpointChange};
 use super::network::Overlay;
 use super::overview::{Overview, RaftSample};
 use super::pushed::{ImageSummary, Version};
@@ -474,6 +475,10 @@ pub(crate) enum Assignment {
         task: ObjectId,
         grant: Option<super::restart::Grant>,
     },
+    /// Changes an overlay that this stream has sent. Sent only after [`Self::Synced`], and only to nodes of feature level 6.
+    Endpoints(EndpointChange),
+    /// The same for one of a service's [`Self::IngressPorts`].
+    Backends(BackendChange),
 }
 
 /// What the store says of a task.

@@ -10,6 +10,7 @@ use super::followers::Followers;
 use super::https_view::{EntryView, HttpsView};
 use super::launch::{self, File};
 use super::lease::{Lease, LeaseRequest};
+use super::overlay_view::OverlayView;
 use super::records::Records;
 use super::shutdown::Shutdown;
 use super::tunnel_view::TunnelView;
@@ -45,7 +46,7 @@ pub struct Machine {
     files: BTreeMap<ObjectId, File>,
     ingress_ports: BTreeMap<ObjectId, Vec<IngressPort>>,
     ingress_ports_changed: bool,
-    overlays: BTreeMap<ObjectId, Overlay>,
+    overlays: OverlayView,
     overlays_changed: bool,
     peers: BTreeMap<NodeId, Vec<String>>,
     peers_changed: bool,
@@ -92,7 +93,7 @@ pub enum Effect {
     /// To every executor. Only the shim is told of inlets, whose published port is 0.
     Publish(Vec<IngressPort>),
     /// To every executor.
-    Networks(Vec<Overlay>),
+    Networks(Arc<Vec<Overlay>>),
     /// To every executor.
     Peers(Option<Vec<String>>),
     /// To every executor.
@@ -106,7 +107,8 @@ pub enum Effect {
     CancelPull(PullKey),
 }
 
-/// A manager sent a set that is older than one the node has had. The node must connect again.
+/// A manager sent a set that is older than one the node has had, or a difference to a list that the node does not have. The node
+/// must connect again, which brings a whole set.
 #[derive(Debug, PartialEq, Eq)]
 pub struct OutdatedSet;
 
@@ -212,7 +214,7 @@ impl Machine {
             files: BTreeMap::new(),
             ingress_ports: BTreeMap::new(),
             ingress_ports_changed: false,
-            overlays: BTreeMap::new(),
+            overlays: OverlayView::default(),
             overlays_changed: false,
             peers: BTreeMap::new(),
             peers_changed: false,
@@ -267,6 +269,16 @@ impl Machine {
         }
         match (record, &mut self.incoming) {
             (Assignment::Synced { lineage, revision }, _) => return self.replace_set(lineage, revision),
+            (Assignment::Endpoints(_) | Assignment::Backends(_), Some(_)) => return Err(OutdatedSet),
+            (Assignment::Endpoints(change), None) => {
+                self.overlays.change(&change).map_err(|_| OutdatedSet)?;
+                self.overlays_changed = true;
+            }
+            (Assignment::Backends(change), None) => {
+                let ports = self.ingress_ports.get_mut(&change.service).ok_or(OutdatedSet)?;
+                change.apply(ports).map_err(|_| OutdatedSet)?;
+                self.ingress_ports_changed = true;
+            }
             (record, Some(incoming)) => incoming.push(record),
             (record, None) => self.apply(record),
         }
@@ -340,17 +352,21 @@ impl Machine {
         let encryption = self.tunnel.encryption();
         let is_alive = |id| self.tasks.get(&id).is_some_and(|it| !it.has_ended());
         self.ingress_ports_changed |= self.https.forget_ended(is_alive) && encryption > Encryption::Off;
+        if self.overlays_changed {
+            self.overlays.follow_tunnel(&self.tunnel);
+        }
         let may_have_other_peers =
             self.tunnel.settings.is_some() && (self.ingress_ports_changed || self.overlays_changed);
         if std::mem::take(&mut self.tunnel_changed) || may_have_other_peers {
             let published = self.ingress_ports.values().flatten().flat_map(|port| &port.backends);
             let backends = published.chain(self.https.backends().map(|(_, backend)| backend));
-            let state = self.tunnel.state(self.node.id, self.overlays.values(), backends);
+            let state = self.tunnel.state(self.node.id, self.overlays.all().iter(), backends);
             effects.push(Effect::Tunnel(state.map(Box::new)));
         }
         if std::mem::take(&mut self.ingress_ports_changed) {
-            let published = self.tunnel.ingress_ports(self.ingress_ports.values().flatten());
-            effects.push(Effect::Publish([published, self.https.inlets(self.node.id, encryption)].concat()));
+            let mut ports = self.tunnel.ingress_ports(self.ingress_ports.values().flatten());
+            ports.extend(self.https.inlets(self.node.id, encryption));
+            effects.push(Effect::Publish(ports));
         }
         effects.extend(self.https.take_entry(encryption).map(|entry| Effect::Entry(entry.map(Box::new))));
         if std::mem::take(&mut self.peers_changed) {
@@ -360,7 +376,7 @@ impl Machine {
             effects.push(Effect::RoutePorts(RoutePorts::new(self.node.id, &self.route_ports, &self.peers)));
         }
         if std::mem::take(&mut self.overlays_changed) {
-            effects.push(Effect::Networks(self.tunnel.overlays(self.overlays.values())));
+            effects.push(Effect::Networks(self.overlays.all().clone()));
             self.dirty.append(&mut self.awaiting_overlays);
         }
         if std::mem::take(&mut self.pulls_changed) {
@@ -502,7 +518,7 @@ impl Machine {
         self.files.clear();
         self.ingress_ports.clear();
         self.https.reset(self.node.id);
-        self.overlays.clear();
+        self.overlays = OverlayView::default();
         self.peers.clear();
         self.route_ports.clear();
         self.tunnel = TunnelView::default();
@@ -559,7 +575,7 @@ impl Machine {
             }
             Assignment::Overlay(overlay) => {
                 self.overlays_changed = true;
-                self.overlays.insert(overlay.id, *overlay);
+                self.overlays.set(*overlay);
             }
             Assignment::EncryptedOverlay(overlay) => {
                 self.apply(Assignment::Overlay(Overlay { encryption: Encryption::On, ..*overlay }.into()));
@@ -579,7 +595,7 @@ impl Machine {
                 self.tunnel.peers.remove(&node);
                 self.tunnel.peers.extend(peer.map(|peer| (node, peer)));
             }
-            Assignment::OverlayReleased(id) => self.overlays_changed |= self.overlays.remove(&id).is_some(),
+            Assignment::OverlayReleased(id) => self.overlays_changed |= self.overlays.remove(id),
             Assignment::Peer { node, hosts } => {
                 self.peers_changed = true;
                 if hosts.is_empty() {
@@ -608,6 +624,8 @@ impl Machine {
                 self.tasks.entry(task).and_modify(|entry| entry.set_grant(grant));
             }
             Assignment::Synced { .. }
+            | Assignment::Endpoints(_)
+            | Assignment::Backends(_)
             | Assignment::HeartbeatPeriod { .. }
             | Assignment::ReadLogs { .. }
             | Assignment::Devices(_)
@@ -770,9 +788,9 @@ impl Machine {
 }
 
 /// Whether each overlay of a task has its endpoint. A task can overtake the record that says so.
-fn is_listed(task: &Task, overlays: &BTreeMap<ObjectId, Overlay>) -> bool {
+fn is_listed(task: &Task, overlays: &OverlayView) -> bool {
     let lists = |overlay: &Overlay| overlay.endpoints.iter().any(|endpoint| endpoint.task == task.id);
-    overlays_of(task).all(|attachment| overlays.get(&attachment.network_id).is_some_and(lists))
+    overlays_of(task).all(|attachment| overlays.get(attachment.network_id).is_some_and(lists))
 }
 
 /// A status that the assignments do not show after this time is sent again.

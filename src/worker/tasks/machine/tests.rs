@@ -1,6 +1,9 @@
 use super::*;
 use crate::base::types::object::Task;
 use crate::base::types::workload::LogPosition;
+use crate::base::types::workload::difference::EndpointChange;
+use crate::base::types::workload::difference::tests::overlay;
+use crate::base::types::workload::network::{EndpointState, OverlayEndpoint};
 use crate::base::types::workload::restart::{Grant, Terms};
 
 const TASK: ObjectId = ObjectId(1);
@@ -332,4 +335,26 @@ fn a_task_that_a_backup_has_paused_is_restarted_after_the_backup() {
     assert!(!starts(&mut machine, 30_000));
     machine.note_paused(|_| false);
     assert!(starts(&mut machine, 31_000));
+}
+
+#[test]
+fn a_difference_to_an_overlay_that_the_node_lacks_makes_it_connect_again() {
+    let endpoint = OverlayEndpoint {
+        task: ObjectId(2),
+        service: None,
+        node: NodeId(2),
+        address: [10, 0, 1, 2].into(),
+        names: Vec::new(),
+        state: EndpointState::Ready,
+    };
+    let [old] = overlay(&[]);
+    let new = overlay(&[endpoint]);
+    let changes = EndpointChange::between(std::slice::from_ref(&old), &new).expect("only the endpoints differ");
+    let change = || Assignment::Endpoints(changes[0].clone());
+    let mut machine = machine();
+    assert_eq!(machine.assignment(change()), Err(OutdatedSet));
+    assert_eq!(machine.assignment(Assignment::Overlay(old.into())), Ok(()));
+    assert_eq!(machine.assignment(change()), Ok(()));
+    assert_eq!(machine.assignment(change()), Err(OutdatedSet));
+    assert_eq!(machine.overlays.all().as_slice(), new.as_slice());
 }
