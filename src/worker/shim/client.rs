@@ -32,6 +32,7 @@ use crate::base::sys::time::monotonic;
 use crate::base::sys::wake::Wake;
 use crate::base::types::ObjectId;
 use crate::base::types::object::Sensitive;
+use crate::base::types::workload::difference::BackendChange;
 use crate::base::types::workload::{IngressPort, LogPage, LogPosition};
 use crate::transport::client::connect_unix;
 use crate::worker::executor::access::Helpers;
@@ -80,7 +81,7 @@ struct Pending {
     calls: Calls,
     orders: BTreeMap<ObjectId, Order>,
     /// `None` until the managers have sent the ingress ports. Until then the shim keeps those that it has.
-    ingress_ports: Option<Vec<IngressPort>>,
+    ingress_ports: Option<Arc<Vec<IngressPort>>>,
     are_ingress_ports_sent: bool,
     peers: Peers,
     /// They are sent with the peers.
@@ -134,6 +135,8 @@ impl ShimHandle {
             children: Vec::new(),
             prepared: BTreeSet::new(),
             sent_memo: None,
+            sent_ports: None,
+            takes_differences: false,
         };
         let thread = Mutex::new(Some(thread::spawn("shim", move || link.run())?));
         self.attached.get_or_init(|| Attached { layout, mailbox, thread });
@@ -174,7 +177,7 @@ impl ShimHandle {
 
     pub fn publish(&self, ports: &[IngressPort]) {
         self.post(|pending| {
-            pending.ingress_ports = Some(ports.to_vec());
+            pending.ingress_ports = Some(Arc::new(ports.to_vec()));
             pending.are_ingress_ports_sent = false;
         });
     }
@@ -317,6 +320,10 @@ struct Link {
     prepared: BTreeSet<ObjectId>,
     /// The task manager's memo that this connection has carried last.
     sent_memo: Option<Arc<Sensitive>>,
+    /// The ingress ports that this connection has carried last.
+    sent_ports: Option<Arc<Vec<IngressPort>>>,
+    /// The shim of this connection understands changes of backends.
+    takes_differences: bool,
 }
 
 /// What the task manager was last told.
@@ -418,6 +425,7 @@ impl Link {
         let mut liveness = Liveness::new(monotonic());
         self.prepared.clear();
         self.sent_memo = None;
+        self.sent_ports = None;
         let mut is_ready = false;
         let mut is_stopping = false;
         loop {
@@ -464,7 +472,8 @@ impl Link {
 
     fn on_event(&mut self, event: Event) -> Result<(), String> {
         match event {
-            Event::Hello { version: VERSION, unavailable, memo } => {
+            Event::Hello { version: VERSION, unavailable, memo, takes_differences } => {
+                self.takes_differences = takes_differences;
                 if let Some(memo) = memo {
                     self.reporter.recalled(memo);
                 }
@@ -509,7 +518,13 @@ impl Link {
             if !std::mem::replace(&mut pending.are_ingress_ports_sent, true)
                 && let Some(ports) = &pending.ingress_ports
             {
-                return Some(Request::Publish(ports.clone()));
+                if let Some(before) = self.sent_ports.replace(ports.clone())
+                    && self.takes_differences
+                    && let Some(changes) = BackendChange::between(&before, ports)
+                {
+                    return Some(Request::ChangeBackends(changes));
+                }
+                return Some(Request::Publish(ports.to_vec()));
             }
             if let Some(latest) = self.reporter.memo.after(self.sent_memo.as_ref()) {
                 let memo = Some(Sensitive::clone(&latest));

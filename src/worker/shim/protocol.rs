@@ -17,6 +17,7 @@ use zeroize::Zeroize as _;
 use super::calls::{Answer, Call};
 use super::spec::{ContainerSpec, ProcessSpec};
 use crate::base::types::object::Sensitive;
+use crate::base::types::workload::difference::BackendChange;
 use crate::base::types::workload::{IngressPort, ProxyCounts};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::status::Status;
@@ -39,6 +40,9 @@ pub enum Request {
     Stop(ObjectId),
     Remove(ObjectId),
     Publish(Vec<IngressPort>),
+    /// Changes the ports that this connection has published, for a shim that `takes_differences`. A shim that has other ports
+    /// ends the connection, and the next one begins with all ports.
+    ChangeBackends(Vec<BackendChange>),
     /// With a number that the answer repeats.
     Call(u64, Call),
     /// The node has left the swarm: removes all tasks and closes all ports.
@@ -81,6 +85,9 @@ pub enum Event {
         /// The last [`ShimSettings::memo`].
         #[serde(default, skip_serializing_if = "Option::is_none")]
         memo: Option<Sensitive>,
+        /// The shim understands [`Request::ChangeBackends`].
+        #[serde(default)]
+        takes_differences: bool,
     },
     /// All tasks. Follows `Hello`.
     Tasks(BTreeMap<ObjectId, Status>),

@@ -415,7 +415,8 @@ impl Server {
             Err(error) => return warn!("cannot take the daemon's connection: {error}"),
         };
         let unavailable = user::check_privileges().err();
-        connection.queue(&Event::Hello { version: VERSION, unavailable, memo: self.memo.clone() });
+        let memo = self.memo.clone();
+        connection.queue(&Event::Hello { version: VERSION, unavailable, memo, takes_differences: true });
         self.supervisor.forget_pending();
         connection.queue(&Event::Tasks(self.supervisor.take_all()));
         if self.is_stopping {
@@ -510,7 +511,7 @@ impl Server {
             (Request::LeaveFree(listeners), _) => self.proxy.leave_free(listeners),
             (_, None) => return Err(io::Error::other("it sent a request before its settings")),
             // The daemon repeats the request to the next shim.
-            (Request::Publish(_) | Request::Call(..), _) if self.is_stopping => {}
+            (Request::Publish(_) | Request::ChangeBackends(_) | Request::Call(..), _) if self.is_stopping => {}
             // The task ends without having started.
             (Request::Start(spec), _) if self.is_stopping => self.supervisor.stop(spec.id, StopCause::ShimStopped),
             (Request::StartContainer(spec), _) if self.is_stopping => {
@@ -526,6 +527,11 @@ impl Server {
             (Request::Stop(id), _) => self.supervisor.stop(id, StopCause::Requested),
             (Request::Remove(id), _) => self.supervisor.remove(id),
             (Request::Publish(ports), Some(settings)) => self.proxy.publish(settings.listen_ip, ports),
+            (Request::ChangeBackends(changes), _) => {
+                self.proxy
+                    .change(&changes)
+                    .map_err(|_| io::Error::other("it has changed ports that the shim lacks"))?;
+            }
             (Request::Call(number, call), Some(settings)) => {
                 let reserving = if let Call::Reserve(task, _) = &call { Some(*task) } else { None };
                 match &call {

@@ -27,6 +27,7 @@ use socket2::Socket;
 
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Protocol;
+use crate::base::types::workload::difference::{BackendChange, OtherBase};
 use crate::base::types::workload::host_ports::protocol_name;
 use crate::base::types::workload::tunnel::{self, Encryption};
 use crate::base::types::workload::{Backend, IngressPort, ProxyCounts};
@@ -209,6 +210,16 @@ impl Proxy {
         if !has_same_ports || before != now {
             self.save();
         }
+    }
+
+    /// Changes the backends of ports, up to the first change that was made for others.
+    pub fn change(&mut self, changes: &[BackendChange]) -> Result<(), OtherBase> {
+        let result = changes.iter().try_for_each(|change| change.apply(&mut self.state.ingress_ports));
+        if !changes.is_empty() {
+            self.is_saved = false;
+            self.apply();
+        }
+        result
     }
 
     /// Closes all ports, and deletes the file.
