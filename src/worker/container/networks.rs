@@ -12,11 +12,12 @@ use crate::base::sys::mutex::lock;
 use crate::base::types::ObjectId;
 use crate::base::types::labels::DNS_SELF;
 use crate::base::types::object::Task;
+use crate::base::types::workload::difference::EndpointChange;
 use crate::base::types::workload::network::{Overlay, overlays_of, parse_address};
 use crate::worker::executor::NodeInfo;
 use crate::worker::executor::container::{Binding, Description};
 use crate::worker::network::dns::RESOLVER;
-use crate::worker::network::driver::NetworksClient;
+use crate::worker::network::driver::{Feed, NetworksClient};
 use crate::worker::network::name_files::{self, NameSettings};
 use crate::worker::network::proxy::is_local;
 use crate::worker::network::resolv_conf::ResolvConf;
@@ -33,7 +34,7 @@ pub struct Networks {
     /// Never held while something blocks.
     wanted: Mutex<NetworkState>,
     /// What the shim was last sent, with its answer. Held during a call, so tasks that start together share the next one.
-    sent: Mutex<Option<(NetworkState, NetworkErrors)>>,
+    sent: Mutex<Feed>,
     /// The shim may be another one than that.
     must_repeat: AtomicBool,
 }
@@ -50,8 +51,10 @@ impl Networks {
 
     pub fn set_overlays(&self, overlays: &[Overlay]) {
         let mut wanted = lock(&self.wanted);
-        wanted.overlays =
-            overlays.iter().filter(|overlay| overlay.address_of(wanted.node).is_some()).cloned().collect();
+        if EndpointChange::follow(&mut wanted.overlays, overlays).is_none() {
+            wanted.overlays =
+                overlays.iter().filter(|overlay| overlay.address_of(wanted.node).is_some()).cloned().collect();
+        }
     }
 
     pub fn overlays(&self) -> Vec<Overlay> {
@@ -95,13 +98,8 @@ impl Networks {
     pub fn send(&self) -> Result<NetworkErrors, String> {
         let mut sent = lock(&self.sent);
         let repeats = self.must_repeat.swap(false, Ordering::SeqCst);
-        let state = lock(&self.wanted).clone();
-        let errors = match sent.take() {
-            Some((before, errors)) if before == state && !repeats => errors,
-            _ if state.is_empty() && !self.client.has_state() => NetworkErrors::new(),
-            _ => self.shim.with_shim(|| self.client.apply(&state))?,
-        };
-        Ok(sent.insert((state, errors)).1.clone())
+        sent.set(&lock(&self.wanted), repeats);
+        sent.send(&self.client, &|state| self.shim.with_shim(|| self.client.apply(state)))
     }
 }
 

@@ -29,6 +29,10 @@ impl StateFiles {
         self.root.join("networks")
     }
 
+    pub fn networks_journal(&self) -> PathBuf {
+        self.root.join("networks.journal")
+    }
+
     pub fn node_list(&self) -> PathBuf {
         self.root.join("nodes")
     }
@@ -52,8 +56,13 @@ impl StateFiles {
 
 /// Replaces a file in one step.
 pub fn save(path: &Path, value: &impl Serialize) -> io::Result<()> {
+    replace(path, &serde_json::to_vec(value)?)
+}
+
+/// The same with bytes.
+pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("new");
-    fs::write(&temporary, serde_json::to_vec(value)?)?;
+    fs::write(&temporary, bytes)?;
     fs::rename(&temporary, path)
 }
 

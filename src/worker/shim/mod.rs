@@ -11,6 +11,7 @@
 //!                   socket        length-prefixed JSON (`protocol`)
 //!                   log           the shim's own messages, if a daemon started it; log.1 has older ones
 //!                   networks      the overlay networks; the daemon sends them to networks.socket
+//!                   networks.journal  the changes of their tasks in the last seconds
 //!                   firewall      who may reach the ports of containers; firewall.error says why anybody can
 //!                   nodes         the swarm's list of nodes, on an installed node (`tasks::admission`)
 //!                   routes        the published ports

@@ -22,7 +22,7 @@ use crate::base::types::{NodeId, ObjectId};
 use crate::worker::docker::engine::{Engine, EngineError};
 use crate::worker::docker::start::Obstacle;
 use crate::worker::executor::{Detach, NodeInfo};
-use crate::worker::network::driver::NetworksClient;
+use crate::worker::network::driver::{Feed, NetworksClient};
 use crate::worker::network::state::{Container, NetworkErrors, NetworkState, Resolver};
 use crate::worker::shim::ShimHandle;
 use crate::worker::shim::layout::Layout;
@@ -41,7 +41,7 @@ pub struct Shared {
     /// Held while the engine's networks change.
     engine_turn: Mutex<()>,
     /// What the shim was last sent, with its answer. Held during a call, and taken after `engine_turn`.
-    sent: Mutex<Option<(NetworkState, NetworkErrors)>>,
+    sent: Mutex<Feed>,
 }
 
 #[derive(Debug, Default)]
@@ -336,12 +336,8 @@ impl Shared {
         let mut sent = lock(&self.sent);
         let Some(mut state) = lock(&self.state).for_shim(self.node) else { return Ok(NetworkErrors::new()) };
         state.nameservers = self.settings.get().nameservers.unwrap_or_default();
-        let errors = match sent.take() {
-            Some((before, errors)) if before == state && !repeats => errors,
-            _ if state.overlays.is_empty() && !self.client.has_state() => NetworkErrors::new(),
-            _ => self.call(|client| client.apply(&state))?,
-        };
-        Ok(sent.insert((state, errors)).1.clone())
+        sent.set(&state, repeats);
+        sent.send(&self.client, &|state| self.call(|client| client.apply(state)))
     }
 
     /// Starts a shim if none answers.

@@ -62,7 +62,7 @@ pub fn decide(zone: &Zone, view: Option<&View>, query: &[u8], transport: Transpo
         let code = if record == Record::Missing { RCODE::NameError } else { RCODE::NoError };
         return forward(Some(failure(query, code)));
     }
-    let data = match record {
+    let data = match &record {
         Record::Missing => return Decision::Answer(failure(query, RCODE::NameError)),
         Record::Addresses(addresses) if wants(TYPE::A) => {
             let rotated = addresses.iter().cycle().skip(turn % addresses.len().max(1)).take(addresses.len());

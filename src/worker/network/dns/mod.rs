@@ -23,14 +23,18 @@ use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_s
 
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
+use crate::base::types::workload::difference::EndpointChange;
+use crate::base::types::workload::network::{Overlay, OverlayEndpoint};
 use crate::worker::linux::budget::Budget;
 use crate::worker::linux::net::{in_namespace, is_namespace, nft};
+use crate::worker::network::overlay::Hosts;
 
 mod forward;
 pub mod fuzz;
 mod handover;
 mod lookup;
 mod message;
+mod network;
 mod run;
 #[cfg(test)]
 mod tests;
@@ -103,9 +107,7 @@ impl Dns {
         self.listeners.retain(|place, bound| zone.places().contains(place) && is_current(place, bound));
         self.publish(&zone);
         let before = std::mem::replace(&mut self.zone, zone.clone());
-        let now = monotonic();
-        self.listed_until.retain(|_, until| *until > now);
-        self.listed_until.extend(before.listed_services().map(|service| (service, now + LIST_LIFETIME)));
+        self.note_listed(before.listed_services());
         if !inherited.is_empty() {
             self.adopt(&zone, inherited);
         }
@@ -139,6 +141,11 @@ impl Dns {
         errors
     }
 
+    /// Follows a change of the endpoints of other nodes that has led to `overlay`, and has removed these.
+    pub fn change(&mut self, overlay: &Overlay, hosts: &Hosts, change: &EndpointChange, removed: &[OverlayEndpoint]) {
+        self.note_listed(self.zone.change(overlay, hosts, change, removed));
+    }
+
     /// Whether a container may still use an earlier answer for `tasks.SERVICE`.
     pub fn is_listed(&self, service: ObjectId) -> bool {
         self.listed_until.contains_key(&service)
@@ -163,6 +170,13 @@ impl Dns {
         }
         self.publish(zone);
         self.listeners.retain(|place, bound| in_namespace(place.namespace(), || bound.listener.set_rules()).is_ok());
+    }
+
+    /// Takes the services whose earlier lists of tasks a container has asked for.
+    fn note_listed(&mut self, services: Vec<ObjectId>) {
+        let now = monotonic();
+        self.listed_until.retain(|_, until| *until > now);
+        self.listed_until.extend(services.into_iter().map(|service| (service, now + LIST_LIFETIME)));
     }
 
     fn is_full(&self) -> bool {

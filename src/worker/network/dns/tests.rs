@@ -12,7 +12,6 @@ use super::message::{Decision, Transport, decide, failure};
 use super::upstream::{Upstream, read_message, write_message};
 use super::zone::Forwarding;
 use super::*;
-use crate::base::types::workload::network::OverlayEndpoint;
 use crate::worker::network::resolv_conf::ResolvConf;
 use crate::worker::network::state::{Container, NetworkState, Resolver};
 
@@ -85,7 +84,7 @@ fn a_zone_knows_whose_tasks_it_has_listed() {
     let check = |name| {
         let zone = zone(&state);
         zone.find(zone.view(&place(network), [127, 0, network, task].into()).unwrap(), name);
-        zone.listed_services().collect::<Vec<_>>()
+        zone.listed_services()
     };
     let web = state.overlays[0].services[0].id;
     assert_eq!(["web", "tasks.web", "tasks.app_web.front"].map(check), [vec![], vec![web], vec![web]]);

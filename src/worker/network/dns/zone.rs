@@ -4,21 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
-use ipnet::Ipv4Net;
-
+use super::network::Network;
 use super::upstream::Upstream;
 use super::{OWN_LOOPBACK, PORT, Place, RESOLVER};
+use crate::base::sys::mutex::lock;
 use crate::base::types::ObjectId;
-use crate::base::types::workload::network::{EndpointState, Overlay, OverlayEndpoint};
+use crate::base::types::workload::difference::EndpointChange;
+use crate::base::types::workload::network::{Overlay, OverlayEndpoint};
 use crate::worker::network::overlay::{Hosts, Names};
 use crate::worker::network::state::{NetworkState, Resolver};
 
 #[derive(Debug, Default)]
 pub struct Zone {
-    networks: BTreeMap<ObjectId, Network>,
+    /// They follow the endpoints of other nodes while the zone is being served.
+    networks: Mutex<BTreeMap<ObjectId, Network>>,
     /// The node's containers on overlays, by network and address.
     tasks: BTreeMap<(ObjectId, Ipv4Addr), View>,
     /// Those that run, by their namespace.
@@ -55,29 +56,13 @@ pub struct Forwarding {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Record<'a> {
-    Addresses(&'a BTreeSet<Ipv4Addr>),
+pub enum Record {
+    Addresses(BTreeSet<Ipv4Addr>),
     /// The name of an address.
-    Pointer(&'a str),
+    Pointer(String),
     /// The name belongs to the container's networks and has nothing behind it now.
     Missing,
 }
-
-#[derive(Debug)]
-struct Network {
-    /// `.NAME` in lower case.
-    suffix: String,
-    subnet: Ipv4Net,
-    addresses: Addresses,
-    /// By task: the names of its own service, for a container of this node with `skep.dns.self`.
-    own: BTreeMap<ObjectId, Addresses>,
-    pointers: BTreeMap<Ipv4Addr, String>,
-    /// The names such as `tasks.web`, each with its service and whether a container has asked for it.
-    lists: BTreeMap<String, (ObjectId, AtomicBool)>,
-}
-
-/// By name, in lower case.
-type Addresses = BTreeMap<String, BTreeSet<Ipv4Addr>>;
 
 impl Zone {
     pub fn new(state: &NetworkState, hosts: &Hosts) -> Self {
@@ -94,7 +79,7 @@ impl Zone {
                     network.add_own_names(overlay, endpoint);
                 }
             }
-            zone.networks.insert(overlay.id, network);
+            lock(&zone.networks).insert(overlay.id, network);
         }
         // A built-in container without overlays is listed only if it cannot reach the host's servers itself.
         for (task, container) in
@@ -146,10 +131,25 @@ impl Zone {
         &self.places
     }
 
+    /// Follows a change of the endpoints of other nodes that has led to `overlay`. Returns the services whose tasks it has
+    /// listed on that overlay before, and counts them as listed no more.
+    pub fn change(
+        &self,
+        overlay: &Overlay,
+        hosts: &Hosts,
+        change: &EndpointChange,
+        removed: &[OverlayEndpoint],
+    ) -> Vec<ObjectId> {
+        let mut networks = lock(&self.networks);
+        let Some(network) = networks.get_mut(&overlay.id) else { return Vec::new() };
+        let listed = network.listed_services().collect();
+        network.change(overlay, hosts, change, removed);
+        listed
+    }
+
     /// The services whose tasks this zone has listed to a container.
-    pub fn listed_services(&self) -> impl Iterator<Item = ObjectId> {
-        let lists = self.networks.values().flat_map(|network| network.lists.values());
-        lists.filter(|(_, was_asked)| was_asked.load(Ordering::Relaxed)).map(|(service, _)| *service)
+    pub fn listed_services(&self) -> Vec<ObjectId> {
+        lock(&self.networks).values().flat_map(Network::listed_services).collect()
     }
 
     pub fn is_standalone(&self, place: &Place) -> bool {
@@ -167,21 +167,27 @@ impl Zone {
     }
 
     /// `name` is in lower case, without the final dot. `None` if it is not on the view's networks.
-    pub fn find(&self, view: &View, name: &str) -> Option<Record<'_>> {
-        let mut networks = view.networks.iter().filter_map(|id| self.networks.get(id));
+    pub fn find(&self, view: &View, name: &str) -> Option<Record> {
+        let mut networks = lock(&self.networks);
         if let Some(address) = reversed_address(name) {
-            let network = networks.find(|network| network.subnet.contains(&address))?;
-            return Some(network.pointers.get(&address).map_or(Record::Missing, |name| Record::Pointer(name)));
+            let mut visible = view.networks.iter().filter_map(|id| networks.get(id));
+            let network = visible.find(|network| network.subnet.contains(&address))?;
+            return Some(network.pointer(address).cloned().map_or(Record::Missing, Record::Pointer));
         }
-        let mut found = networks.clone().filter_map(|network| network.get(view.client, name)).peekable();
-        found.peek()?;
-        if let Some(addresses) = found.find(|addresses| !addresses.is_empty()) {
-            return Some(Record::Addresses(addresses));
+        let mut is_known = false;
+        let mut has_suffix = false;
+        for id in &view.networks {
+            let Some(network) = networks.get_mut(id) else { continue };
+            let Some((addresses, is_qualified)) = network.get(view.client, name) else { continue };
+            if !addresses.is_empty() {
+                return Some(Record::Addresses(addresses));
+            }
+            is_known = true;
+            has_suffix |= is_qualified;
         }
         // An alias such as `shop.example.org` hides the public name only while something is behind it.
-        let has_suffix = networks.any(|it| !it.addresses.contains_key(name) && it.get(view.client, name).is_some());
         let is_private = !name.contains('.') || name.starts_with("tasks.") || has_suffix;
-        is_private.then_some(Record::Missing)
+        (is_known && is_private).then_some(Record::Missing)
     }
 
     /// The network that a query arrives on answers first. In the container's own namespace `first` does.
@@ -225,83 +231,6 @@ impl fmt::Display for Client {
             Self::Standalone(task) => write!(formatter, "the standalone container of task {task}"),
             Self::Unknown => formatter.write_str("an unknown client"),
         }
-    }
-}
-
-impl Network {
-    fn new(overlay: &Overlay, hosts: &Hosts) -> Self {
-        let suffix = format!(".{}", overlay.name.to_ascii_lowercase());
-        // Each hides the names of those before it: a task's host name may also be that of its successor or its service.
-        let [mut of_stopping, mut of_tasks, mut of_services] = <[Addresses; 3]>::default();
-        let add = |names: &mut Addresses, name: &str, found: &[Ipv4Addr]| {
-            names.entry(name.to_ascii_lowercase()).or_default().extend(found);
-        };
-        let mut pointers = BTreeMap::new();
-        let mut lists = BTreeMap::new();
-        let mut by_service: BTreeMap<Option<ObjectId>, Vec<(Ipv4Addr, EndpointState)>> = BTreeMap::new();
-        for endpoint in &overlay.endpoints {
-            by_service.entry(endpoint.service).or_default().push((endpoint.address, endpoint.state));
-            let names = if endpoint.state == EndpointState::Stopping { &mut of_stopping } else { &mut of_tasks };
-            for name in &endpoint.names {
-                add(names, name, &[endpoint.address]);
-            }
-            if let Some(name) = endpoint.names.first() {
-                pointers.insert(endpoint.address, format!("{name}{suffix}"));
-            }
-        }
-        for service in &overlay.services {
-            let is_listed = |state: EndpointState| {
-                state == EndpointState::Ready || (service.lists_unready && state == EndpointState::Starting)
-            };
-            let containers = by_service.remove(&Some(service.id)).unwrap_or_default().into_iter();
-            let containers = containers.filter_map(|(address, state)| is_listed(state).then_some(address));
-            let processes = service.process_hosts.iter().filter_map(|host| match hosts.get(host)? {
-                IpAddr::V4(address) => Some(*address),
-                IpAddr::V6(_) => None,
-            });
-            let tasks: Vec<Ipv4Addr> = containers.chain(processes).collect();
-            for name in &service.names {
-                let found = if service.virtual_ip.is_some() { service.virtual_ip.as_slice() } else { &tasks };
-                add(&mut of_services, name, found);
-                let list = format!("tasks.{name}").to_ascii_lowercase();
-                add(&mut of_services, &list, &tasks);
-                lists.insert(list, (service.id, AtomicBool::new(false)));
-            }
-        }
-        let mut addresses = of_stopping;
-        addresses.extend(of_tasks);
-        // A task must resolve its peers before any of them is ready.
-        for (name, found) in of_services {
-            if !found.is_empty() || !addresses.contains_key(&name) {
-                addresses.insert(name, found);
-            }
-        }
-        Self { suffix, subnet: overlay.net(), addresses, own: BTreeMap::new(), pointers, lists }
-    }
-
-    /// A virtual address leads only to ready tasks, so the task's own address takes its place. A list of tasks gains it.
-    fn add_own_names(&mut self, overlay: &Overlay, endpoint: &OverlayEndpoint) {
-        let Some(service) = overlay.services.iter().find(|it| Some(it.id) == endpoint.service) else { return };
-        let entry = |name: &String| {
-            let name = name.to_ascii_lowercase();
-            let others = if service.virtual_ip.is_none() { self.addresses.get(&name) } else { None };
-            let addresses = others.into_iter().flatten().copied().chain([endpoint.address]).collect();
-            (name, addresses)
-        };
-        let names = service.names.iter().map(entry).collect();
-        self.own.insert(endpoint.task, names);
-    }
-
-    /// A name may be followed by the network's name.
-    fn get(&self, client: Client, name: &str) -> Option<&BTreeSet<Ipv4Addr>> {
-        let own = if let Client::Task(task) = client { self.own.get(&task) } else { None };
-        let exact = |name: &str| {
-            if let Some((_, was_asked)) = self.lists.get(name) {
-                was_asked.store(true, Ordering::Relaxed);
-            }
-            own.and_then(|own| own.get(name)).or_else(|| self.addresses.get(name))
-        };
-        exact(name).or_else(|| exact(name.strip_suffix(&self.suffix)?))
     }
 }
 

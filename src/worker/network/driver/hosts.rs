@@ -33,6 +33,11 @@ impl HostCache {
         &self.addresses
     }
 
+    /// The last result of [`Self::resolve`].
+    pub const fn addresses(&self) -> &Hosts {
+        &self.addresses
+    }
+
     /// Looks the names up again in the background.
     pub fn refresh(&mut self) {
         let names: Vec<String> = self.names.iter().filter(|name| name.parse::<IpAddr>().is_err()).cloned().collect();

@@ -1,8 +1,11 @@
 //! The shim's part in overlay networks and the tunnel: it has the privileges to build them, and it outlives the daemon to serve DNS.
 //!
-//! The daemon sends the whole [`NetworkState`] through [`NetworksClient`], on a socket of its own because each call waits
+//! The daemon sends the [`NetworkState`] through [`NetworksClient`], on a socket of its own because each call waits
 //! for the kernel. A connection carries one JSON request and one JSON answer. The `networks` thread keeps the state in a
 //! file, applies it, and repairs it from time to time.
+//!
+//! Most changes concern only the endpoints on other nodes. A [`Feed`] sends those as differences, and the thread appends them to
+//! a `journal` and updates only the virtual addresses and the names.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::Shutdown;
@@ -15,19 +18,24 @@ use serde::{Deserialize, Serialize};
 use super::files::StateFiles;
 use super::state::{NetworkErrors, NetworkState, TunnelState, TunnelStatus};
 use super::tunnel;
+use crate::base::types::workload::difference::EndpointChange;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::tunnel::Report;
 use crate::base::types::{NodeId, ObjectId};
 use crate::transport::client::connect_unix;
 
 mod container_mtus;
+mod feed;
 mod gateway;
 mod hosts;
+mod journal;
 mod preference;
 mod probes;
 mod run;
 mod watch;
 
+pub use feed::Feed;
+use journal::load;
 pub use run::Networks;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,6 +50,8 @@ enum Request {
     TunnelStatus,
     /// A shim of version 0.3.0 closes the connection.
     IsDropped(ObjectId),
+    /// Answered as `Apply`, or with `null` if a change was made for another state. A shim of version 0.4.0 closes the connection.
+    Change(Vec<EndpointChange>),
 }
 
 /// The daemon's end. Its calls block; an `io::Error` means that no shim has answered.
@@ -107,10 +117,6 @@ impl NetworksClient {
         send(&stream, request)?;
         receive(&stream, patience)
     }
-}
-
-fn load(files: &StateFiles) -> NetworkState {
-    std::fs::read(files.networks()).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }
 
 fn send(mut stream: &UnixStream, message: &impl Serialize) -> io::Result<()> {

@@ -13,6 +13,7 @@ use rustix::event::PollFlags;
 use super::container_mtus::ContainerMtus;
 use super::gateway::GatewayRules;
 use super::hosts::HostCache;
+use super::journal::Journal;
 use super::preference::{self, Target, Verdicts};
 use super::probes::Probes;
 use super::watch::Watch;
@@ -21,7 +22,8 @@ use crate::base::sys::mutex::lock;
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::sys::wake::Wake;
-use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::difference::EndpointChange;
+use crate::base::types::workload::network::{Overlay, OverlayEndpoint};
 use crate::base::types::workload::tunnel::Encryption;
 use crate::worker::network::departures::Departures;
 use crate::worker::network::dns::{Dns, Handover, Inherited, Place, Zone};
@@ -77,6 +79,7 @@ impl Networks {
             kernel: Kernel::new(state.node),
             state,
             is_saved: true,
+            journal: Journal::default(),
             tunnel,
             mtus: ContainerMtus::default(),
             hosts: HostCache::default(),
@@ -136,6 +139,7 @@ struct Runner {
     shared: Arc<Shared>,
     state: NetworkState,
     is_saved: bool,
+    journal: Journal,
     kernel: Kernel,
     tunnel: Tunnel,
     mtus: ContainerMtus,
@@ -226,7 +230,10 @@ impl Runner {
         let changes = self.watch.get_or_insert_with(Watch::start).take();
         let is_retry_due = self.sandboxes.retry_at().is_some_and(|retry_at| monotonic() >= retry_at);
         if is_check_due || is_new || changes.links || changes.rules || is_retry_due {
-            self.is_saved = self.is_saved || self.save().is_ok();
+            // A whole state ends the journal, which would grow without bound, and which an older shim does not read.
+            if !self.is_saved || is_check_due && self.files.networks_journal().exists() {
+                self.is_saved = self.save().is_ok();
+            }
             self.kernel.recheck();
             self.gateway.recheck(self.state.node);
             self.sandboxes.recheck(is_new || changes.rules);
@@ -251,6 +258,10 @@ impl Runner {
                 }
                 self.replace(state);
                 send(stream, &self.errors)
+            }
+            Request::Change(changes) => {
+                let is_complete = self.change(&changes);
+                send(stream, &is_complete.then_some(&self.errors))
             }
             Request::SetTunnel(state) => {
                 self.tunnel.set(state);
@@ -314,6 +325,48 @@ impl Runner {
         }
     }
 
+    /// Saves and applies changes, up to the first that was made for another state. Returns whether there was none such.
+    fn change(&mut self, changes: &[EndpointChange]) -> bool {
+        let removed: Vec<_> = changes.iter().map_while(|change| change.apply(&mut self.state.overlays).ok()).collect();
+        let applied = &changes[..removed.len()];
+        if !applied.is_empty() {
+            self.is_saved = self.journal.append(&self.files, applied)
+                || self.save().inspect_err(|error| warn!("cannot save the networks: {error}")).is_ok();
+            if self.apply_remote_endpoints(applied, &removed).is_none() {
+                self.apply();
+            }
+        }
+        applied.len() == changes.len()
+    }
+
+    /// Does the part of [`Self::apply`] that depends on the endpoints of other nodes. `removed` has those that each change has
+    /// removed. Returns `None` if that is not enough: something has failed, a node is silent, or a container of this node is concerned.
+    fn apply_remote_endpoints(&mut self, changes: &[EndpointChange], removed: &[Vec<OverlayEndpoint>]) -> Option<()> {
+        let mut endpoints = changes.iter().flat_map(EndpointChange::added).chain(removed.iter().flatten());
+        let has_own = endpoints.any(|endpoint| endpoint.node == self.state.node);
+        if has_own || !self.errors.is_empty() || !self.verdicts.is_empty() {
+            return None;
+        }
+        let hosts = self.hosts.addresses();
+        for (change, removed) in changes.iter().zip(removed) {
+            let overlay = self.state.overlays.iter().find(|overlay| overlay.id == change.network)?;
+            self.kernel.follow_endpoints(overlay)?;
+            self.dns.as_mut()?.change(overlay, hosts, change, removed);
+        }
+        let targets = preference::targets(self.state.node, &self.state.overlays, hosts, &self.verdicts);
+        self.announce_departures(&self.errors);
+        self.probe(targets);
+        Some(())
+    }
+
+    /// To be called after the kernel and DNS have followed the state, with what has failed in that.
+    fn announce_departures(&self, errors: &NetworkErrors) {
+        let is_listed = |service| self.dns.as_ref().is_some_and(|dns| dns.is_listed(service));
+        // The next shim starts from the file.
+        let is_current = |overlay, service| self.is_saved && !errors.contains_key(&overlay) && !is_listed(service);
+        self.shared.departures.set(&self.state, &is_current);
+    }
+
     fn apply(&mut self) {
         self.provide_tunnel_namespace();
         let hosts = self.hosts.resolve(&self.state.overlays, self.tunnel.state());
@@ -326,10 +379,7 @@ impl Runner {
         kernel_errors.extend(self.sandboxes.apply(&state, &self.kernel));
         let mut errors = self.serve_names(&state);
         errors.extend(kernel_errors);
-        let is_listed = |service| self.dns.as_ref().is_some_and(|dns| dns.is_listed(service));
-        // The next shim starts from the file.
-        let is_current = |overlay, service| self.is_saved && !errors.contains_key(&overlay) && !is_listed(service);
-        self.shared.departures.set(&self.state, &is_current);
+        self.announce_departures(&errors);
         self.gateway.apply(&state);
         self.mtus.apply(&state, &self.kernel);
         for overlay in &state.overlays {
@@ -386,8 +436,8 @@ impl Runner {
         errors
     }
 
-    fn save(&self) -> io::Result<()> {
-        files::save(&self.files.networks(), &self.state).inspect_err(|_| self.encrypt_saved_overlays())
+    fn save(&mut self) -> io::Result<()> {
+        self.journal.save(&self.files, &self.state).inspect_err(|_| self.encrypt_saved_overlays())
     }
 
     /// The next shim may start from old overlays, but must not send in the clear what this one encrypts.
@@ -411,8 +461,7 @@ impl Runner {
         self.inherited = Inherited::default();
         self.is_saved = true;
         *lock(&self.shared.handover) = Handover::default();
-        // There may be no file.
-        let _ = fs::remove_file(self.files.networks());
+        self.journal.delete(&self.files);
     }
 }
 

@@ -84,6 +84,16 @@ impl Kernel {
         errors
     }
 
+    /// As [`Self::apply`], for an overlay of which only the endpoints have changed. After `None` the overlay needs that call, which
+    /// also reports the error.
+    pub fn follow_endpoints(&mut self, overlay: &Overlay) -> Option<()> {
+        let (before, sockets) = self.applied.remove(&overlay.id)?;
+        let plan = before.with_endpoints(overlay);
+        update(&plan, Some(&before), &sockets).ok()?;
+        self.applied.insert(overlay.id, (plan, sockets));
+        Some(())
+    }
+
     /// The MTU of the containers on an overlay; `None` unless the overlay is built.
     pub fn container_mtu(&self, overlay: ObjectId) -> Option<u32> {
         self.applied.get(&overlay).map(|(plan, _)| plan.container_mtu)

@@ -67,8 +67,6 @@ impl OverlayPlan {
             true => Some(tunnel::address(other.id).into()),
             false => hosts.get(&other.host).copied().filter(is_usable),
         });
-        let nodes = overlay.nodes.iter().map(|node| (node.address, (node.id, None)));
-        let tasks = overlay.endpoints.iter().map(|endpoint| (endpoint.address, (endpoint.node, Some(endpoint.task))));
         Ok(Self {
             names: Names::new(node, overlay.id),
             has_engine: true,
@@ -81,8 +79,14 @@ impl OverlayPlan {
             prefix_len: overlay.prefix_len,
             source: if uplink.is_some() || advertised.is_ipv6() { advertised } else { Ipv4Addr::UNSPECIFIED.into() },
             peers: peers.collect(),
-            holders: nodes.chain(tasks).collect(),
+            holders: holders(overlay),
         })
+    }
+
+    /// Returns the plan of an overlay that differs from that of this plan only in its endpoints.
+    pub fn with_endpoints(&self, overlay: &Overlay) -> Self {
+        let names = self.names.clone();
+        Self { names, peers: self.peers.clone(), backends: backends(overlay), holders: holders(overlay), ..*self }
     }
 
     /// Whether the links of this plan were built to the end, with the same settings, and are on the engine's bridge.
@@ -318,6 +322,12 @@ pub fn table(name: &str, chains: &[Chain]) -> String {
 
 pub fn set(elements: impl IntoIterator<Item: Display>) -> String {
     format!("{{ {} }}", elements.into_iter().map(|element| element.to_string()).collect::<Vec<_>>().join(", "))
+}
+
+fn holders(overlay: &Overlay) -> BTreeMap<Ipv4Addr, (NodeId, Option<ObjectId>)> {
+    let nodes = overlay.nodes.iter().map(|node| (node.address, (node.id, None)));
+    let tasks = overlay.endpoints.iter().map(|endpoint| (endpoint.address, (endpoint.node, Some(endpoint.task))));
+    nodes.chain(tasks).collect()
 }
 
 fn backends(overlay: &Overlay) -> BTreeMap<Ipv4Addr, BTreeSet<Ipv4Addr>> {

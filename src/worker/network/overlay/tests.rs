@@ -2,6 +2,7 @@
 
 use super::plan::guard;
 use super::*;
+use crate::base::types::workload::difference::tests::endpoints;
 use crate::base::types::workload::network::{EndpointState, OverlayEndpoint, OverlayNode, OverlayService};
 
 const NODE: NodeId = NodeId(1);
@@ -45,6 +46,19 @@ fn plan_on(overlay: &Overlay, own_address: &str, mtu: u32) -> OverlayPlan {
 
 fn plan(overlay: &Overlay) -> OverlayPlan {
     plan_on(overlay, "192.0.2.1", 1500)
+}
+
+proptest::proptest! {
+    #[test]
+    fn a_plan_with_new_endpoints_is_that_of_the_whole_overlay(old in endpoints(), new in endpoints()) {
+        let with = |endpoints| {
+            let mut overlay = Overlay { endpoints, ..overlay() };
+            overlay.services[0].id = ObjectId(1);
+            overlay
+        };
+        let new = with(new);
+        proptest::prop_assert_eq!(plan(&with(old)).with_endpoints(&new), plan(&new));
+    }
 }
 
 #[test]
