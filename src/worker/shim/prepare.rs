@@ -63,8 +63,7 @@ pub fn start(
     let environment = environment(ready, record);
     record.health_check = spec.health_check.clone().map(|check| (check, environment.clone()));
     record
-        .save(dir)
-        .and_then(|()| record.reserve_space(dir))
+        .save_first(dir)
         .and_then(|()| Record::save_environment(dir, &environment))
         .map_err(|error| cannot_write("write the task's record", &error))?;
     let slot = Slot::open(dir, Role::Main).map_err(|error| cannot_write("write the task's record", &error))?;

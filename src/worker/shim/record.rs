@@ -4,6 +4,7 @@
 //! life. Nothing is synced: a record matters while its processes live, and a loss of power ends them. The space for
 //! all saves is allocated before the task starts, so a disk that fills up later loses no exit code.
 
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -127,10 +128,24 @@ impl Record {
     }
 
     pub fn save(&self, dir: &Path) -> io::Result<()> {
+        self.append(dir).map(drop)
+    }
+
+    /// Saves the record of a task that is about to start, and allocates the space for all later saves.
+    pub fn save_first(&self, dir: &Path) -> io::Result<()> {
+        let (file, line_bytes) = self.append(dir)?;
+        reserve(&file, line_bytes)
+    }
+
+    /// Returns the file, and the length of the new line.
+    fn append(&self, dir: &Path) -> io::Result<(File, usize)> {
+        let mut line = Vec::with_capacity(USUAL_BYTES);
         // The line break comes first, to end a line that a full disk has cut short.
-        let mut line = vec![b'\n'];
-        serde_json::to_writer(&mut line, &self.without_probe_output())?;
-        File::options().create(true).append(true).open(dir.join(FILE))?.write_all(&line)
+        line.push(b'\n');
+        serde_json::to_writer(&mut line, &*self.without_probe_output())?;
+        let mut file = File::options().create(true).append(true).open(dir.join(FILE))?;
+        file.write_all(&line)?;
+        Ok((file, line.len()))
     }
 
     /// Whether the status says that the task is unhealthy, and no stop follows from that.
@@ -139,26 +154,30 @@ impl Record {
     }
 
     /// A health check may print a secret.
-    fn without_probe_output(&self) -> Self {
-        let mut record = self.clone();
+    fn without_probe_output(&self) -> Cow<'_, Self> {
+        let mut record = Cow::Borrowed(self);
         if self.status.state == TaskState::Starting && self.health_check.is_some() && self.process.is_some() {
+            let record = record.to_mut();
             record.set_state(TaskState::Starting, WAITING_FOR_HEALTH, TaskCause::Waiting);
+            record.status.time_ms = self.status.time_ms;
         }
         if record.is_left_unhealthy() {
-            record.status.error = sentences::unhealthy(LOST_OUTPUT).error;
+            record.to_mut().status.error = sentences::unhealthy(LOST_OUTPUT).error;
         }
-        if let Some(cause @ StopCause::Unhealthy(_)) = &mut record.stop_cause {
-            *cause = StopCause::Unhealthy(LOST_OUTPUT.to_owned());
+        if matches!(self.stop_cause, Some(StopCause::Unhealthy(_))) {
+            let record = record.to_mut();
+            let cause = record.stop_cause.insert(StopCause::Unhealthy(LOST_OUTPUT.to_owned()));
             record.status.error =
                 if self.status.error.is_empty() { String::new() } else { cause.error().unwrap_or_default().error };
         }
-        record.status.time_ms = self.status.time_ms;
         record
     }
 
     /// Keeps what a process has started with, for an exec beside it. It is apart from the record, which is saved often.
     pub fn save_environment(dir: &Path, environment: &Environment) -> io::Result<()> {
-        std::fs::write(dir.join(ENVIRONMENT_FILE), serde_json::to_vec(environment)?)
+        let mut json = Vec::with_capacity(USUAL_BYTES);
+        serde_json::to_writer(&mut json, environment)?;
+        std::fs::write(dir.join(ENVIRONMENT_FILE), json)
     }
 
     /// A task of version 0.1.0 has it only if it has a health check.
@@ -175,11 +194,7 @@ impl Record {
     /// Allocates the space for all later saves, where the file system can.
     pub fn reserve_space(&self, dir: &Path) -> io::Result<()> {
         let file = File::options().write(true).open(dir.join(FILE))?;
-        let bytes = SAVES * (serde_json::to_vec(self)?.len() + GROWTH_BYTES);
-        match fallocate(&file, FallocateFlags::KEEP_SIZE, file.metadata()?.len(), bytes as u64) {
-            Err(errno @ (Errno::NOSPC | Errno::DQUOT)) => Err(errno.into()),
-            _ => Ok(()),
-        }
+        reserve(&file, serde_json::to_vec(self)?.len())
     }
 
     /// Frees what [`Self::reserve_space`] has allocated and no save has used.
@@ -295,7 +310,18 @@ impl std::fmt::Display for Exit {
     }
 }
 
+/// Allocates the space for all later saves of a record that now takes `line_bytes`, where the file system can.
+fn reserve(file: &File, line_bytes: usize) -> io::Result<()> {
+    let bytes = SAVES * (line_bytes + GROWTH_BYTES);
+    match fallocate(file, FallocateFlags::KEEP_SIZE, file.metadata()?.len(), bytes as u64) {
+        Err(errno @ (Errno::NOSPC | Errno::DQUOT)) => Err(errno.into()),
+        _ => Ok(()),
+    }
+}
+
 const VERSION: u32 = 1;
+/// Most records and environments fit. A buffer that grows step by step writes to many pages, and after a fork each costs a fault.
+const USUAL_BYTES: usize = 1024;
 /// The most saves after the first: launched, started, healthy, draining, signalled, removed, exited, ended.
 const SAVES: usize = 8;
 /// A later save has a status with its details, and may have an error twice.

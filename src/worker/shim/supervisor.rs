@@ -57,7 +57,8 @@ pub struct Supervisor {
 
 #[derive(Debug)]
 struct Entry {
-    task: Task,
+    /// Boxed, because a map keeps a third of its places empty, and each fork pays for every page of the heap.
+    task: Box<Task>,
     timer: Option<Instant>,
     /// Since when its end has waited for leftover processes.
     held_since: Option<Instant>,
@@ -315,7 +316,8 @@ impl Supervisor {
             let token = Token(self.next_token);
             self.next_token += 1;
             self.tokens.insert(token, id);
-            self.tasks.insert(id, Entry { task: create(token, &mut self.context), timer: None, held_since: None });
+            let task = Box::new(create(token, &mut self.context));
+            self.tasks.insert(id, Entry { task, timer: None, held_since: None });
             self.update(id, |_, _, _| {});
         }
     }

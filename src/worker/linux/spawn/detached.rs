@@ -1,6 +1,6 @@
 //! A child that executes its program while the shim goes on.
 
-use std::ffi::{CString, c_char};
+use std::ffi::c_char;
 use std::fs::File;
 use std::io::{self, PipeReader};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
@@ -27,14 +27,31 @@ pub(super) struct Detached {
 
 /// An array of C strings that ends in a null pointer.
 struct Strings {
-    owned: Vec<CString>,
+    /// All strings, each with its NUL byte. The first string is at the start.
+    bytes: Vec<u8>,
     addresses: Vec<usize>,
 }
 
 impl Strings {
-    fn new(texts: impl Iterator<Item = String>) -> io::Result<Self> {
-        let owned = texts.map(CString::new).collect::<Result<Vec<_>, _>>()?;
-        Ok(Self { addresses: owned.iter().map(|text| text.as_ptr().expose_provenance()).chain([0]).collect(), owned })
+    /// Each string is given as parts, which are joined.
+    fn new<const PARTS: usize>(strings: &[[&str; PARTS]]) -> io::Result<Self> {
+        let text_bytes: usize = strings.as_flattened().iter().map(|part| part.len()).sum();
+        let mut bytes = Vec::with_capacity(text_bytes + strings.len());
+        let mut offsets = Vec::with_capacity(strings.len());
+        for parts in strings {
+            offsets.push(bytes.len());
+            for part in parts {
+                if part.contains('\0') {
+                    let message = "an argument or a variable contains a NUL byte";
+                    return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+                }
+                bytes.extend_from_slice(part.as_bytes());
+            }
+            bytes.push(0);
+        }
+        let start = bytes.as_ptr().expose_provenance();
+        let addresses = offsets.iter().map(|offset| start + offset).chain([0]).collect();
+        Ok(Self { bytes, addresses })
     }
 }
 
@@ -51,14 +68,17 @@ impl Detached {
         let kept = needed.iter().map(File::as_raw_fd).chain([writer.as_raw_fd()]);
         let mut kept: Vec<_> = kept.map(i32::cast_unsigned).collect();
         kept.sort_unstable();
+        let argv: Vec<_> = argv.iter().map(|word| [word.as_str()]).collect();
+        let variables = environment.variables.iter().map(|(name, value)| [name.as_str(), "=", value.as_str()]);
+        let variables: Vec<_> = variables.collect();
         let detached = Self {
             stdio: [File::open("/dev/null")?.into(), stdout, stderr],
             report: writer.into(),
             has_unshared: eventfd(0, EventfdFlags::CLOEXEC)?,
             may_truncate: procfs::kernel_version() >= (6, 11),
             kept,
-            argv: Strings::new(argv.iter().cloned())?,
-            variables: Strings::new(environment.variables.iter().map(|(name, value)| format!("{name}={value}")))?,
+            argv: Strings::new(&argv)?,
+            variables: Strings::new(&variables)?,
         };
         Ok((reader, detached))
     }
@@ -98,7 +118,7 @@ impl Detached {
             // SAFETY: the child has one thread. Both arrays end in a null pointer, and outlive the call with their strings.
             unsafe {
                 environ = self.variables.addresses.as_ptr().cast();
-                libc::execvp(self.argv.owned[0].as_ptr(), self.argv.addresses.as_ptr().cast());
+                libc::execvp(self.argv.bytes.as_ptr().cast(), self.argv.addresses.as_ptr().cast());
             }
             io::Error::last_os_error()
         });

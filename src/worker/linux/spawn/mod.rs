@@ -62,6 +62,7 @@ pub struct Spawning {
     pub pid: i32,
     report: PipeReader,
     program: String,
+    /// Only the fields that an error may name.
     environment: Environment,
 }
 
@@ -83,7 +84,13 @@ impl Spawning {
             Some(pid) => pid,
             None => start(argv, environment, setup, detached.stdio.map(Stdio::from))?,
         };
-        Ok(Self { pid, report, program, environment: environment.clone() })
+        let environment = Environment {
+            dir: environment.dir.clone(),
+            credentials: Credentials { uid: environment.credentials.uid, ..Credentials::default() },
+            oom_score_adj: environment.oom_score_adj,
+            ..Environment::default()
+        };
+        Ok(Self { pid, report, program, environment })
     }
 
     /// `None` while the child is on its way. An error is returned once, and the child then exits by itself.
@@ -474,6 +481,12 @@ mod tests {
         rustix::process::waitpid(rustix::process::Pid::from_raw(child.pid), rustix::process::WaitOptions::empty())
             .unwrap();
         assert_eq!(found, [vec![child.pid], Vec::new()]);
+    }
+
+    #[test]
+    fn arguments_arrive_as_they_are_and_a_nul_byte_is_refused() {
+        assert_eq!(run(&["sh", "-c", "printf '<%s>' \"$@\"", "sh", "", "a b", "é"], "/").unwrap(), "<><a b><é>");
+        assert!(run(&["echo", "a\0b"], "/").unwrap_err().ends_with("contains a NUL byte"));
     }
 
     #[test]

@@ -88,7 +88,7 @@ pub struct Task {
     adoption: Option<Adoption>,
     output: Option<Output>,
     health: Option<Health>,
-    probe: Option<Probe>,
+    probe: Option<Box<Probe>>,
     /// What the last failed probe printed.
     probe_error: String,
     guards: Vec<Guard>,
@@ -102,7 +102,7 @@ pub struct Task {
     keeper: Option<procfs::ProcessId>,
     helpers_deadline: Option<Instant>,
     /// The main process, until it has executed its program. Its descriptor takes the place of a guard's.
-    spawning: Option<spawn::Spawning>,
+    spawning: Option<Box<spawn::Spawning>>,
     /// Why it could not.
     rejection: Option<String>,
     quiet_until: Option<Instant>,
@@ -379,7 +379,10 @@ impl Task {
     }
 
     pub fn set_readable(&mut self) {
-        if let Some(output) = &mut self.output {
+        // The FIFOs are registered only once the main process has executed its program.
+        if self.spawning.is_none()
+            && let Some(output) = &mut self.output
+        {
             output.set_readable();
         }
     }
@@ -614,7 +617,7 @@ impl Task {
         };
         let probe = Probe::start(check, environment, cgroup, &self.dir, now, |pipe| self.register(pipe, context))?;
         context.children.insert(probe.pid, self.id);
-        self.probe = Some(probe);
+        self.probe = Some(Box::new(probe));
         Ok(())
     }
 

@@ -52,7 +52,7 @@ impl Task {
                 self.record.status.process =
                     Some(ContainerStatus { pid: main.pid, container_id: String::new(), exit_code: 0 });
                 self.phase = Phase::Active;
-                self.spawning = Some(main);
+                self.spawning = Some(Box::new(main));
             }
             Child::Launcher(launcher) => {
                 context.children.insert(launcher.pid, self.id);
