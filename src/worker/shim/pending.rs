@@ -1,7 +1,8 @@
 //! The processes that wait for what may block: a name service, a home directory, or the lock of a volume.
 //!
-//! Each has a thread, and the budget of descriptors bounds them. Such a task has no record yet. Like a request that was not
-//! read, it is forgotten with the daemon's connection, and the daemon repeats the start if it is still due.
+//! Each has a thread to itself while it waits, and the budget of descriptors bounds them. A thread that is done takes the next
+//! task of a burst. A pending task has no record yet. Like a request that was not read, it is forgotten with the daemon's
+//! connection, and the daemon repeats the start if it is still due.
 //!
 //! The swarm may run the task elsewhere meanwhile, so a process that has waited long needs a permit (`executor::permits`).
 
@@ -12,6 +13,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crossbeam_channel::{Sender, bounded};
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::event::{EventfdFlags, eventfd};
@@ -19,7 +21,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use super::spec::ProcessSpec;
 use super::volumes::{self, Source};
 use crate::base::sys::mutex::lock;
-use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
@@ -49,8 +51,11 @@ pub struct Pending {
     /// A thread's reference is weak, so it learns that its task was forgotten.
     tasks: BTreeMap<ObjectId, Arc<Mutex<Progress>>>,
     wake: Arc<OwnedFd>,
-    latest: Option<Thread>,
+    /// Hands work to the newest thread. It has no capacity, so no task queues behind one that waits.
+    latest: Option<Sender<Work>>,
 }
+
+type Work = Box<dyn FnOnce() + Send>;
 
 #[derive(Debug, Default)]
 struct Progress {
@@ -86,11 +91,11 @@ impl Pending {
         if self.tasks.contains_key(&spec.id) {
             return;
         }
-        let progress = &*self.tasks.entry(spec.id).or_default();
-        lock(progress).permit_end = gets_permits.then(|| uptime() + FIRST_PERMIT);
-        let shared = Arc::downgrade(progress);
+        let progress = Arc::clone(self.tasks.entry(spec.id).or_default());
+        lock(&progress).permit_end = gets_permits.then(|| uptime() + FIRST_PERMIT);
+        let shared = Arc::downgrade(&progress);
         let wake = self.wake.clone();
-        let run = move |claim| {
+        let run = move |claim: Claim| {
             let announce = |what: String| {
                 let progress = shared.upgrade().ok_or("the task is no longer wanted")?;
                 lock(&progress).wait = Some((what, monotonic()));
@@ -105,14 +110,15 @@ impl Pending {
                 let _ = rustix::io::write(&*wake, &1_u64.to_ne_bytes());
             }
         };
-        let spawn = |claim| thread::spawn("pending", move || run(claim)).map_err(cannot("start a thread"));
-        // Else a burst has dozens of threads. The C library keeps their stacks, and every later fork copies those.
-        if let Some(thread) = self.latest.take() {
-            thread.join(THREAD_PATIENCE);
-        }
-        match claim.ok_or_else(budget::exhausted).and_then(spawn) {
-            Ok(thread) => self.latest = Some(thread),
-            Err(error) => lock(progress).outcome = Some(Err(error)),
+        let begun = match claim {
+            Some(claim) => {
+                let work: Work = Box::new(move || run(claim));
+                hand_over(&mut self.latest, work).map_err(cannot("start a thread"))
+            }
+            None => Err(budget::exhausted()),
+        };
+        if let Err(error) = begun {
+            lock(&progress).outcome = Some(Err(error));
         }
     }
 
@@ -143,6 +149,10 @@ impl Pending {
         std::mem::take(&mut self.tasks).into_keys().collect()
     }
 
+    pub fn len(&self) -> usize {
+        self.tasks.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }
@@ -166,6 +176,27 @@ impl Pending {
             Some((*id, Status::new(TaskState::Preparing, &message, TaskCause::Waiting)))
         })
     }
+}
+
+/// Gives `work` to the newest thread if that is free in time, and else to a new thread.
+///
+/// Without the wait a burst has dozens of threads. The C library keeps their stacks, and every later fork copies those.
+fn hand_over(latest: &mut Option<Sender<Work>>, mut work: Work) -> io::Result<()> {
+    if let Some(sender) = latest {
+        match sender.send_timeout(work, THREAD_PATIENCE) {
+            Ok(()) => return Ok(()),
+            Err(error) => work = error.into_inner(),
+        }
+    }
+    let (sender, receiver) = bounded::<Work>(0);
+    thread::spawn("pending", move || {
+        work();
+        while let Ok(next) = receiver.recv_timeout(THREAD_LINGER) {
+            next();
+        }
+    })?;
+    *latest = Some(sender);
+    Ok(())
 }
 
 /// `announce` names each wait before it begins, and fails if the task is forgotten.
@@ -200,4 +231,35 @@ pub const QUIET_WAIT: Duration = Duration::from_secs(1);
 const FIRST_PERMIT: Duration = Duration::from_secs(1);
 /// About as long as a start takes the loop.
 const THREAD_PATIENCE: Duration = Duration::from_millis(2);
+/// A thread ends after this long without work. It is longer than a turn of the loop in a burst.
+const THREAD_LINGER: Duration = Duration::from_millis(100);
 const ASK_PAUSE: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_that_blocks_holds_up_no_later_work() {
+        let mut latest = None;
+        let (release, blocked) = bounded::<()>(0);
+        let (done, finished) = bounded::<u32>(20);
+        for number in 0..20 {
+            let blocked = blocked.clone();
+            let done = done.clone();
+            let work = move || {
+                if number % 5 == 0 {
+                    blocked.recv().unwrap_err();
+                }
+                done.send(number).unwrap();
+            };
+            hand_over(&mut latest, Box::new(work)).unwrap();
+        }
+
+        let next = |_| finished.recv_timeout(Duration::from_secs(30)).unwrap();
+        assert!((0..16).map(next).all(|number| number % 5 != 0));
+        drop(release);
+        assert!((0..4).map(next).all(|number| number % 5 == 0));
+    }
+}

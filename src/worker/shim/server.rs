@@ -434,7 +434,8 @@ impl Server {
         });
     }
 
-    /// Handles one request, and sends what has changed. One, so that statuses and output flow while many tasks start.
+    /// Starts processes, handles requests, and sends what has changed. It does little of each, so that statuses and output
+    /// flow while many tasks start.
     fn exchange(&mut self) -> io::Result<()> {
         let now = monotonic();
         if now.since(std::mem::replace(&mut self.last_exchange, now)) > HANG
@@ -445,19 +446,9 @@ impl Server {
             daemon.has_skipped_start |= self.supervisor.forget_pending();
         }
         if let Some(settings) = self.daemon.as_ref().and_then(|daemon| daemon.settings.as_ref()) {
-            self.supervisor.start_ready(settings);
+            self.supervisor.start_ready(settings, now + BURST_TIME);
         }
-        if let Some(daemon) = self.daemon.as_mut().filter(|daemon| daemon.is_readable) {
-            match daemon.connection.receive()? {
-                Some(request) => self.on_request(request)?,
-                // On its next connection the daemon repeats the starts that are still due.
-                None if daemon.has_skipped_start => return Err(io::Error::other("its requests are out of date")),
-                None => {
-                    daemon.is_readable = false;
-                    daemon.is_backlog_stale = false;
-                }
-            }
-        }
+        self.receive()?;
         let Some(Daemon { connection, port_errors, held_answers, .. }) = &mut self.daemon else { return Ok(()) };
         let is_due = |(since, answer): &mut (Instant, Event)| {
             let patience = if has_firewalled_ports(answer) { HOST_PORTS_PATIENCE } else { FIREWALL_PATIENCE };
@@ -492,6 +483,31 @@ impl Server {
         });
         // The last requests of a daemon that has closed the connection are still read.
         sent.or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
+    }
+
+    /// Handles one request, or several if they start processes.
+    ///
+    /// After a fork, each page that the shim writes costs a fault. Work that several starts do between the same two forks
+    /// shares those faults.
+    fn receive(&mut self) -> io::Result<()> {
+        let until = monotonic() + BURST_TIME;
+        while let Some(daemon) = self.daemon.as_mut().filter(|daemon| daemon.is_readable) {
+            let Some(request) = daemon.connection.receive::<Request>()? else {
+                if daemon.has_skipped_start {
+                    // On its next connection the daemon repeats the starts that are still due.
+                    return Err(io::Error::other("its requests are out of date"));
+                }
+                daemon.is_readable = false;
+                daemon.is_backlog_stale = false;
+                break;
+            };
+            let is_start = matches!(request, Request::Start(_));
+            self.on_request(request)?;
+            if !is_start || self.supervisor.pending().len() >= BURST_STARTS || monotonic() >= until {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn on_request(&mut self, request: Request) -> io::Result<()> {
@@ -589,6 +605,11 @@ const HTTPS: Token = Token(5);
 const TICK: Duration = Duration::from_secs(1);
 /// The loop turns at least once in a tick. After a pause this long, the shim takes itself to have hung.
 const HANG: Duration = Duration::from_millis(2500);
+/// One turn of the loop reads requests to start for this long at most, and starts processes for as long. The limit also ends
+/// a turn in which the shim has hung, so that the next turn notices the hang.
+const BURST_TIME: Duration = Duration::from_millis(25);
+/// With this many pending processes, a turn reads only one request. A process that is pending for long needs a new permit.
+const BURST_STARTS: usize = 16;
 /// An `nft` that hangs holds up no container for longer.
 const FIREWALL_PATIENCE: Duration = Duration::from_secs(2);
 /// It is less than the daemon waits for an answer.

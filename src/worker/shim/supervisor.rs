@@ -123,12 +123,15 @@ impl Supervisor {
         }
     }
 
-    /// Starts one of the processes that no longer wait.
-    pub fn start_ready(&mut self, settings: &ShimSettings) {
-        if let Some((id, outcome)) = self.pending.take_outcome() {
+    /// Starts the processes that no longer wait: the first in any case, and the others until the time `until`.
+    pub fn start_ready(&mut self, settings: &ShimSettings, until: Instant) {
+        while let Some((id, outcome)) = self.pending.take_outcome() {
             // A task that is known and pending is one that restarts.
             self.forget_ended(id);
             self.insert(id, |token, context| Task::start(id, outcome, token, settings, context));
+            if monotonic() >= until {
+                break;
+            }
         }
     }
 
