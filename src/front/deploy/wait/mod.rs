@@ -2,10 +2,11 @@
 //!
 //! A [`Waiter`] waits for one service after another, and meanwhile looks for failures in all of them. `assess` reads
 //! how far one service is from its goal. `verdict` adds what the counts of tasks cannot tell, and `failures` reports
-//! the tasks that fail.
+//! the tasks that fail. `forecast` times the last reads.
 
 mod assess;
 mod failures;
+mod forecast;
 mod verdict;
 
 use std::cell::RefCell;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use self::assess::{Assessment, assess, counts, slots, with_obstacle};
 use self::failures::FailureWatch;
+use self::forecast::Forecast;
 use self::verdict::Criterion;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::object::{Service, ServiceSpec};
@@ -255,6 +257,7 @@ impl Waiter {
         watches: &mut Watches<'_>,
     ) -> Result<ServiceSummary, CommandError> {
         let mut poll = self.poll();
+        let mut forecast = Forecast::default();
         let mut progress = self.progress();
         // The messages use the id or name from `target`, until the first answer gives the service's name.
         let mut name = target.service.clone();
@@ -271,7 +274,8 @@ impl Waiter {
                         Convergence::Failed { reason, task } => return Err(failed(context, name, reason, task)),
                         Convergence::Converging { obstacle } => with_obstacle(task_counts, &obstacle),
                     };
-                    poll.allow_for(summary.desired);
+                    let missing = summary.desired.saturating_sub(summary.up_to_date + summary.completed);
+                    poll.allow_for(summary.desired, forecast.time_left(monotonic(), missing));
                     watches.check_and_show(context, &mut progress, target, &summary, &state)?;
                     state
                 }
@@ -441,10 +445,14 @@ impl Poll {
     }
 
     /// Lengthens the next pause for a service with many slots, because the manager reads all of them each time.
-    fn allow_for(&mut self, slots: u64) {
+    /// If the service is expected to converge in `time_left`, the pause shrinks to that, but at most to a quarter.
+    fn allow_for(&mut self, slots: u64, time_left: Option<Duration>) {
         let pause_for_slots = PAUSE_PER_SLOT * u32::try_from(slots).unwrap_or(u32::MAX);
         let shortest_pause = pause_for_slots.min(LONGEST_CHECK_PAUSE);
         self.pause = self.pause.max(shortest_pause);
+        if let Some(time_left) = time_left {
+            self.pause = time_left.max(self.pause / 4).max(FIRST_PAUSE).min(self.pause);
+        }
     }
 
     /// Sleeps until the next read. Returns false if the time is up.
