@@ -30,7 +30,7 @@
 //! | `source` | a repository and its mirrors: manifests, and resolving tags |
 //! | `declared` | reads an image's configuration without its layers |
 //! | `outdated` | asks registries whether tags have moved, within their rate limits |
-//! | `saved` | reads the archive of `docker save`, or an OCI layout |
+//! | `saved` | reads the archive of `docker save`, an OCI layout, or what an engine has pushed |
 
 pub mod archive;
 pub mod challenge;

@@ -3,20 +3,17 @@
 //! The fingerprint covers the platform, the configuration, and all that each layer holds except its times. Two builds of one
 //! source differ in their times, so their digests do too.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read as _, Seek as _, Write as _};
+use std::io::{self, BufRead, BufReader, Read as _, Write as _};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{BUFFER_BYTES, Content, Counted, Saved, cannot_spool, resolve, spool};
+use super::{BUFFER_BYTES, Content, Saved, Upload, resolve};
 use crate::base::image::archive::{Archive, Kind};
-use crate::base::image::compression::decompressed;
-use crate::base::image::digest::{Digest, Hasher};
-use crate::base::image::manifest::Manifest;
+use crate::base::image::digest::Digest;
+use crate::base::image::manifest::{ConfigBlob, Manifest};
 use crate::base::sys::error::describe;
 use crate::base::types::workload::pushed::{Blob, Version};
 
@@ -33,39 +30,61 @@ pub type KnownLayers = BTreeMap<String, KnownLayer>;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownLayer {
     pub blob: Blob,
+    /// The digest of the uncompressed layer. It is empty in a cache that version 0.4.0 has written.
+    #[serde(default)]
+    pub diff_id: String,
     fingerprint: String,
 }
 
 impl Saved {
     /// Adds the one image in the output of `docker save`. The `skipped` layers are neither hashed nor kept.
     pub fn add_built(&mut self, input: impl io::Read, skipped: &KnownLayers) -> Result<Built, String> {
+        self.files.clear();
         self.read_files(input, skipped)?;
         let version = self.images()?.swap_remove(0).version;
+        self.describe_built(version, skipped)
+    }
+
+    /// Finds the fingerprint and the layers of the image whose files were read last, and forgets those files.
+    pub(super) fn describe_built(&mut self, mut version: Version, skipped: &KnownLayers) -> Result<Built, String> {
         let Manifest::Image { config, layers } =
             Manifest::parse(&self.read(&version.blobs[0])?).map_err(|error| error.to_string())?
         else {
             return Err("it has several platforms".to_owned());
         };
+        let config_blob = Blob { digest: config.digest.to_string(), size: config.size };
+        let config_bytes = self.read(&config_blob)?;
+        let parsed_config = ConfigBlob::parse(&config_bytes).map_err(|error| error.to_string())?;
+        let diff_ids = parsed_config.diff_ids(layers.len()).map_err(|error| error.to_string())?;
+
         let files = std::mem::take(&mut self.files);
         let mut known = KnownLayers::new();
+        let mut blobs = Vec::new();
         let mut parts = Vec::new();
         self.links.clear();
-        for layer in layers {
+        for (layer, diff_id) in layers.iter().zip(diff_ids) {
             let Some((path, (_, content))) = files.iter().find(|(_, (digest, _))| *digest == layer.digest) else {
                 return Err(format!("it lacks the layer {}", layer.digest));
             };
-            let blob = Blob { digest: layer.digest.to_string(), size: layer.size };
-            // The digest is the stricter fingerprint, so it can stand in.
-            let fingerprint = (skipped.get(path).map(|it| it.fingerprint.clone()))
-                .or_else(|| of_layer(content).ok())
-                .unwrap_or_else(|| blob.digest.clone());
+            let blob = Blob { digest: layer.digest.to_string(), size: content.size() };
+            let fingerprint = match skipped.values().find(|known| known.blob == blob) {
+                Some(known) => known.fingerprint.clone(),
+                // The digest is the stricter fingerprint, so it can stand in.
+                None => of_layer(content).unwrap_or_else(|_| blob.digest.clone()),
+            };
             parts.push(fingerprint.clone());
+            blobs.push(blob.clone());
             if path.split(['/', '.']).any(|part| Digest::from_hex(part).is_some()) {
-                known.insert(path.clone(), KnownLayer { blob, fingerprint });
+                known.insert(path.clone(), KnownLayer { blob, diff_id: diff_id.to_string(), fingerprint });
             }
         }
-        let config = self.read(&Blob { digest: config.digest.to_string(), size: config.size })?;
-        let whole = json!([version.platforms, settings(&config), parts]);
+
+        // A store of uncompressed layers has no manifest, and the engine makes one up for each archive or push. With
+        // skep's own manifest, the image has the same digest either way.
+        if layers.iter().map(|layer| &layer.digest).eq(diff_ids) {
+            version = self.plain_image(config_blob, blobs)?;
+        }
+        let whole = json!([version.platforms, settings(&config_bytes), parts]);
         Ok(Built { version, fingerprint: Digest::of(whole.to_string().as_bytes()).to_string(), layers: known })
     }
 
@@ -75,27 +94,18 @@ impl Saved {
     }
 
     fn read_files(&mut self, input: impl io::Read, skipped: &KnownLayers) -> Result<(), String> {
-        let position = Cell::new(0);
         let unreadable = |error: io::Error| describe(&error);
-        let mut archive =
-            Archive::new(Counted { reader: BufReader::with_capacity(BUFFER_BYTES, input), position: &position });
+        let mut archive = Archive::new(BufReader::with_capacity(BUFFER_BYTES, input));
         while let Some(entry) = archive.next_entry().map_err(unreadable)? {
             let path = resolve("", &entry.path);
-            let offset = position.get();
             match (entry.kind, skipped.get(&path)) {
                 (Kind::File, Some(KnownLayer { blob, .. })) => {
                     self.files.insert(path, (Digest::parse(&blob.digest)?, Content::Skipped { size: blob.size }));
                 }
                 (Kind::File, None) => {
-                    let mut file = spool()?;
-                    let mut hasher = Hasher::default();
-                    let keep = |piece: &[u8]| {
-                        hasher.update(piece);
-                        file.write_all(piece).map_err(|error| cannot_spool(&error))
-                    };
-                    archive.content(keep).map_err(unreadable)?;
-                    let content = Content::Part { file: file.into(), offset: 0, size: position.get() - offset };
-                    self.files.insert(path, (hasher.finish(), content));
+                    let mut upload = Upload::new()?;
+                    archive.content(|piece| upload.write_all(piece)).map_err(unreadable)?;
+                    self.files.insert(path, upload.finish());
                 }
                 (Kind::Symlink(to), _) => drop(self.links.insert(path.clone(), resolve(&format!("{path}/.."), &to))),
                 (Kind::HardLink(to), _) => drop(self.links.insert(path, resolve("", &to))),
@@ -119,11 +129,7 @@ fn settings(config: &[u8]) -> Value {
 }
 
 fn of_layer(content: &Content) -> io::Result<String> {
-    let Content::Part { file, .. } = content else { return Err(io::ErrorKind::NotFound.into()) };
-    let mut file = File::try_clone(file)?;
-    file.rewind()?;
-    let tar = decompressed(BufReader::with_capacity(BUFFER_BYTES, file))?;
-    of_tar(BufReader::with_capacity(BUFFER_BYTES, tar))
+    of_tar(BufReader::with_capacity(BUFFER_BYTES, content.decompressed()?))
 }
 
 /// XXH3, because whoever could forge a collision writes the source anyway.
@@ -144,10 +150,10 @@ fn of_tar(tar: impl BufRead) -> io::Result<String> {
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
-    fn tar(files: &[(&str, &[u8])], mode: u32, time: u64) -> Vec<u8> {
+    pub fn tar(files: &[(&str, &[u8])], mode: u32, time: u64) -> Vec<u8> {
         let mut builder = tar::Builder::new(Vec::new());
         for (path, content) in files {
             let mut header = tar::Header::new_gnu();

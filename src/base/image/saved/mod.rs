@@ -4,6 +4,7 @@
 //! is unpacked: a path in the archive is only a key.
 
 mod built;
+mod received;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 pub use self::built::{Built, KnownLayers};
+pub use self::received::{Received, Upload};
 use super::archive::{Archive, Kind};
 use super::compression::decompressed;
 use super::config::nullable;
@@ -224,20 +226,28 @@ impl Saved {
         }
         let entries: Vec<Entry> = super::json::from_value(manifests)
             .map_err(|error| format!("its manifest.json is malformed: {}", printable(&error.to_string())))?;
-        let mut image = |Entry { config, repo_tags, layers }| {
+        let mut image = |Entry { config, repo_tags, layers }| -> Result<SavedImage, String> {
             let config = self.file(&config)?;
             let layers: Vec<Blob> = layers.iter().map(|path| self.file(path)).collect::<Result<_, _>>()?;
-            let descriptor = |kind: &str, blob: &Blob| json!({ "mediaType": format!("application/vnd.oci.image.{kind}"), "digest": blob.digest, "size": blob.size });
-            let manifest = self.add(&json!({
-                "schemaVersion": 2,
-                "mediaType": MANIFEST,
-                "config": descriptor("config.v1+json", &config),
-                "layers": layers.iter().map(|layer| descriptor("layer.v1.tar", layer)).collect::<Value>(),
-            }));
-            Manifest::parse(&self.read(&manifest)?).map_err(|error| error.to_string())?;
-            Ok(SavedImage { names: repo_tags, version: self.image(manifest, MANIFEST, config, layers)? })
+            Ok(SavedImage { names: repo_tags, version: self.plain_image(config, layers)? })
         };
         entries.into_iter().map(&mut image).collect()
+    }
+
+    /// Makes a manifest for an image that has none of its own.
+    fn plain_image(&mut self, config: Blob, layers: Vec<Blob>) -> Result<Version, String> {
+        let descriptor = |kind: &str, blob: &Blob| {
+            let media_type = format!("application/vnd.oci.image.{kind}");
+            json!({ "mediaType": media_type, "digest": blob.digest, "size": blob.size })
+        };
+        let manifest = self.add(&json!({
+            "schemaVersion": 2,
+            "mediaType": MANIFEST,
+            "config": descriptor("config.v1+json", &config),
+            "layers": layers.iter().map(|layer| descriptor("layer.v1.tar", layer)).collect::<Value>(),
+        }));
+        Manifest::parse(&self.read(&manifest)?).map_err(|error| error.to_string())?;
+        self.image(manifest, MANIFEST, config, layers)
     }
 
     fn image(&self, manifest: Blob, media_type: &str, config: Blob, layers: Vec<Blob>) -> Result<Version, String> {
@@ -299,12 +309,24 @@ impl Saved {
     }
 
     fn insert(&mut self, digest: Digest, content: Content) -> Blob {
-        let size = match &content {
-            Content::Part { size, .. } | Content::Skipped { size } => *size,
-            Content::Made(bytes) => bytes.len() as u64,
-        };
+        let size = content.size();
         self.blobs.insert(digest.clone(), content);
         Blob { digest: digest.to_string(), size }
+    }
+}
+
+impl Content {
+    fn size(&self) -> u64 {
+        match self {
+            Self::Part { size, .. } | Self::Skipped { size } => *size,
+            Self::Made(bytes) => bytes.len() as u64,
+        }
+    }
+
+    fn read_all(&self) -> Result<Vec<u8>, String> {
+        let mut bytes = Vec::new();
+        Reader { content: self, position: 0 }.read_to_end(&mut bytes).map_err(|error| describe(&error))?;
+        Ok(bytes)
     }
 }
 
