@@ -18,11 +18,70 @@ fn up_builds_with_docker() {
 fn up_builds_with_podman() {
     let Some(lan) = Lan::start_with(&["podman"]) else { return };
     let host = lan.host("m");
+    only_a_change_replaces_tasks(&host, &podman(&host));
+}
+
+#[test]
+#[ignore = "starts dockerd: run scripts/check --all"]
+fn docker_pushes_a_small_change_and_saves_nothing() {
+    let Some(lan) = Lan::start_with(&["dockerd"]) else { return };
+    let host = lan.host_with("m", Runtime::Runc);
+    host.start_engine();
+    a_small_change_is_pushed(&host, "docker");
+}
+
+#[test]
+#[ignore = "slow"]
+fn podman_pushes_a_small_change_and_saves_nothing() {
+    let Some(lan) = Lan::start_with(&["podman"]) else { return };
+    let host = lan.host("m");
+    a_small_change_is_pushed(&host, &podman(&host));
+}
+
+/// Returns the path of a program that runs Podman with a store of the host's own.
+fn podman(host: &Host) -> String {
     let own = format!("--root {0}/podman --runroot /run/podman --tmpdir /run/libpod", host.path().display());
     let flags = "--storage-driver vfs --cgroup-manager cgroupfs --events-backend none";
     host.write("builder", format!("#!/bin/sh\nBUILDAH_ISOLATION=chroot exec podman {own} {flags} \"$@\"\n"));
     host.sh("chmod +x builder").ok();
-    only_a_change_replaces_tasks(&host, &host.path().join("builder").display().to_string());
+    host.path().join("builder").display().to_string()
+}
+
+fn a_small_change_is_pushed(host: &Host, builder: &str) {
+    host.start_node("--containers builtin");
+    host.write("app/compose.yaml", "services: {web: {build: ., deploy: {update_config: {monitor: 1ms}}}}");
+    let start = "STOPSIGNAL SIGKILL\nCMD [\"/busybox\", \"sleep\", \"1000\"]";
+    host.write("app/Dockerfile", format!("FROM scratch\nCOPY busybox large /\n{start}\nCOPY version /\n"));
+    // With the file `far`, the engine cannot reach the client, as if it ran on another host.
+    let far = format!("[ $1 = search -a -e {}/far ] && exit 1", host.path().display());
+    let note = format!("echo $1 >>{}/verbs", host.path().display());
+    host.write("noting", format!("#!/bin/sh\n{note}\n{far}\nexec {builder} \"$@\"\n"));
+    host.sh("chmod +x noting; cp $(command -v busybox) app; head -c 40M /dev/urandom >app/large").ok();
+
+    // Returns the digest of the image, and the commands that have read it from the engine.
+    let up = |version: &str, flags: &str| {
+        host.write("app/version", version);
+        let command = format!("skep up --json --build-with {}/noting {flags}", host.path().display());
+        let report = host.sh(&format!(": >verbs; export XDG_CACHE_HOME=$PWD/cache; cd app; {command}")).json();
+        (report["images"][0]["digest"].clone(), host.sh("sed -En '/^(push|save)$/p' verbs | uniq").ok())
+    };
+    let running_version = || host.skep("exec app_web /busybox cat /version").ok();
+    assert_eq!(up("1", "").1, "save");
+    assert_eq!((up("2", "").1, running_version()), ("push".to_owned(), "2".to_owned()));
+
+    // The engine has pushed this layer before, but the managers lack it.
+    let (unsent_digest, _) = up("3", "--dry-run");
+    let (digest, verbs) = up("3", "");
+    assert_eq!((&digest, verbs.as_str(), running_version().as_str()), (&unsent_digest, "push", "3"));
+
+    // The image has the same digest whichever way it is read.
+    let (pushed_digest, verbs) = up("4", "--dry-run");
+    assert!(pushed_digest.is_string() && pushed_digest != digest && verbs == "push", "{pushed_digest} {verbs}");
+    host.write("far", "");
+    assert_eq!(up("4", ""), (pushed_digest, "save".to_owned()));
+
+    let images = host.sh(&format!("{builder} images --digests")).ok();
+    assert!(!images.contains("127.0.0.1") && !images.contains("up-"), "{images}");
 }
 
 fn only_a_change_replaces_tasks(host: &Host, builder: &str) {

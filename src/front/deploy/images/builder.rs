@@ -14,6 +14,7 @@ use std::process::{ChildStdout, Command, Output, Stdio};
 
 use serde_json::Value;
 
+use crate::base::image::digest::Digest;
 use crate::base::image::platform::Platform;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::error::describe;
@@ -45,6 +46,10 @@ pub struct LocalImage {
     architecture: String,
     /// The paths that the image declares with `VOLUME`.
     pub volumes: Vec<String>,
+    /// The digests of the uncompressed layers.
+    pub diff_ids: Vec<Digest>,
+    /// The size of the layers as the engine stores them, or 0 if it reports none.
+    pub size_bytes: u64,
 }
 
 /// One command line for the builder, with its environment and its input.
@@ -233,6 +238,23 @@ impl Builder {
         Err(Failure::internal(format!("cannot read the archive of `{} save`: {cause}", self.program)))
     }
 
+    /// Returns the command that runs `search` or `push` for a `name` in a registry that has no TLS.
+    pub fn registry_command(&self, verb: &str, name: &str) -> Command {
+        let mut command = self.command(&[verb]);
+        // Only Podman has this flag. Docker needs none for a registry on the loopback.
+        if self.flags.contains("--tls-verify") {
+            command.arg("--tls-verify=false");
+        }
+        // With content trust, Docker would ask for a key to sign the image with.
+        command.arg(name).env_remove("DOCKER_CONTENT_TRUST");
+        command
+    }
+
+    /// Removes a tag that [`Self::add_tag`] has added. An error is ignored, because a tag that stays does no harm.
+    pub fn remove_tag(&self, name: &str) {
+        let _ = self.output_of(&["rmi", name]);
+    }
+
     /// Reads what the engine knows of the image with a temporary `tag`, and notes that tag for removal.
     fn inspect(&mut self, tag: String) -> Result<LocalImage, Failure> {
         self.temporary_tags.push(tag.clone());
@@ -250,7 +272,10 @@ impl Builder {
             None => Vec::new(),
         };
         let architecture = details["Architecture"].as_str().unwrap_or_default().to_owned();
-        Ok(LocalImage { tag, id, architecture, volumes })
+        let layers = details["RootFS"]["Layers"].as_array().into_iter().flatten();
+        let diff_ids = layers.filter_map(|layer| Digest::parse(layer.as_str()?).ok()).collect();
+        let size_bytes = details["Size"].as_u64().unwrap_or(0);
+        Ok(LocalImage { tag, id, architecture, volumes, diff_ids, size_bytes })
     }
 
     /// Runs the builder, and passes each line of its standard output and standard error to `each_line`. Returns whether
@@ -478,7 +503,7 @@ fn flags_in(help: &str) -> BTreeSet<String> {
 }
 
 /// Returns a new temporary tag in the repository of `name`.
-fn temporary_tag(name: &str) -> String {
+pub fn temporary_tag(name: &str) -> String {
     let repository = name.rsplit_once(':').map_or(name, |(repository, _)| repository);
     format!("{repository}:up-{:016x}", OsEntropy.next_u64())
 }

@@ -9,13 +9,17 @@
 //! | `resolve` | decides which tags of a stack are resolved, and reads what the new images declare |
 //! | `upload` | sends the blobs of an image to the managers |
 //! | `builder` | runs `docker` or `podman` |
+//! | `endpoint` | a registry on the loopback, to which the engine pushes |
+//! | `receive` | gets only the new layers of an image from the engine, where that is possible and pays |
 //! | `push` | brings one built image to the managers, unless they have it |
 //! | `build` | decides which images are built and for which platforms, and builds and pushes them |
 
 pub mod build;
 mod builder;
 pub mod credentials;
+mod endpoint;
 pub mod pin;
 mod push;
+mod receive;
 pub mod resolve;
 pub mod upload;

@@ -5,6 +5,8 @@
 //!    that no task is replaced.
 //! 3. Otherwise the layers that the managers lack are sent.
 //!
+//! For steps 2 and 3, the engine pushes only the new layers if it can (`receive`). Otherwise it saves the whole image.
+//!
 //! The released type [`Version`] cannot get a new field, so a version lists its fingerprint as one more blob.
 
 use std::path::PathBuf;
@@ -13,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::builder::{Builder, LocalImage};
+use super::receive::Receiver;
 use super::upload::{offer, send};
 use crate::base::image::digest::Digest;
 use crate::base::image::saved::{Built, KnownLayers, Saved};
@@ -55,6 +58,9 @@ struct PushCache {
     fingerprint: String,
     /// The layers of the images in `ids`, each with the blob that it was pushed as.
     layers: KnownLayers,
+    /// The port to which the engine has last pushed the image, or 0.
+    #[serde(default)]
+    port: u16,
 }
 
 /// The images of one build, as they were read from the engine.
@@ -84,12 +90,12 @@ impl Pusher<'_> {
         // Then read the images from the engine, but skip the layers that were pushed before.
         let mut pushed_layers = last_cache.layers;
         pushed_layers.retain(|_, layer| pushed_versions.iter().any(|version| version.blobs.contains(&layer.blob)));
-        if let Some(pushed) = self.save_and_put(images, names, &pushed_layers)? {
+        if let Some(pushed) = self.save_and_put(images, names, &pushed_layers, last_cache.port)? {
             return Ok(pushed);
         }
 
         // Last, read all layers. The managers may have lost some, for example in a restore from a backup.
-        let pushed = self.save_and_put(images, names, &KnownLayers::new())?;
+        let pushed = self.save_and_put(images, names, &KnownLayers::new(), last_cache.port)?;
         pushed.ok_or_else(|| Failure::internal("the manager asks for a blob that the image does not have"))
     }
 
@@ -100,9 +106,10 @@ impl Pusher<'_> {
         images: &[LocalImage],
         names: &[PushedName],
         skipped_layers: &KnownLayers,
+        port: u16,
     ) -> Result<Option<Pushed>, Failure> {
-        (self.show)("saving the image".to_owned());
-        let SavedBuild { saved, version: new_version, cache } = self.save(images, skipped_layers)?;
+        (self.show)("reading the image from the engine".to_owned());
+        let SavedBuild { saved, version: new_version, cache } = self.save(images, skipped_layers, port)?;
         cache.write(&names[0].name);
 
         // Prefer an old version that differs only in its timestamps, because using it replaces no tasks.
@@ -116,20 +123,24 @@ impl Pusher<'_> {
     }
 
     /// Reads the images from the engine, and joins them into one version for all platforms. The layers in `skipped` are
-    /// left out.
-    fn save(&self, images: &[LocalImage], skipped: &KnownLayers) -> Result<SavedBuild, Failure> {
+    /// left out. `port` is that of the last [`PushCache`].
+    fn save(&self, images: &[LocalImage], skipped: &KnownLayers, port: u16) -> Result<SavedBuild, Failure> {
         let mut saved = Saved::default();
         let mut cache = PushCache::default();
         let mut versions = vec![];
         let mut fingerprints = vec![];
+        let mut receiver = Receiver { builder: self.builder, known: skipped, port };
         for image in images {
-            let Built { version, fingerprint, layers } =
-                self.builder.save(&image.tag, |archive| saved.add_built(archive, skipped))?;
+            let Built { version, fingerprint, layers } = match receiver.receive(image, &mut saved) {
+                Some(built) => built,
+                None => self.builder.save(&image.tag, |archive| saved.add_built(archive, skipped))?,
+            };
             cache.ids.push(image.id.clone());
             cache.layers.extend(layers);
             versions.push(version);
             fingerprints.push(fingerprint);
         }
+        cache.port = receiver.port;
         let mut version = saved.join(versions);
 
         // `Version` has no field for the fingerprints, so they are stored as one more blob.

@@ -1,0 +1,108 @@
+//! Gets only the new layers of an image from the engine.
+//!
+//! `docker save` always writes the whole image, whereas `docker push` leaves out the layers that the registry has. So the
+//! engine pushes to an [`Endpoint`] of this process, which claims to have the layers that the managers have.
+//!
+//! This fails if the engine has another loopback: in a virtual machine, on another host, or as rootless Docker. No
+//! failure is shown, because the caller then uses `save`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::builder::{Builder, LocalImage, temporary_tag};
+use super::endpoint::{Endpoint, REPOSITORY};
+use crate::base::image::digest::Digest;
+use crate::base::image::saved::{Built, KnownLayers, Saved};
+use crate::base::sys::error::describe;
+use crate::base::sys::mutex::lock;
+
+/// Receives the images of one build.
+pub struct Receiver<'a> {
+    pub builder: &'a Builder,
+    /// The layers that the managers have.
+    pub known: &'a KnownLayers,
+    /// The port of the last endpoint, or 0. It is used again because Docker's classic store remembers each layer by the
+    /// registry's address. For a new address, Docker would send the layers of up to 10 MB again.
+    pub port: u16,
+}
+
+impl Receiver<'_> {
+    /// Adds `image` to `saved`, without its known layers. Returns `None` if the image must be saved instead.
+    pub fn receive(&mut self, image: &LocalImage, saved: &mut Saved) -> Option<Built> {
+        // On other systems than Linux, the engine runs in a virtual machine.
+        if !cfg!(node) || !is_faster_than_save(image, self.known) {
+            return None;
+        }
+        let result = self.try_receive(image, saved);
+        result.inspect_err(|why| debug!("the engine saves {}, because it cannot push it: {why}", image.tag)).ok()
+    }
+
+    fn try_receive(&mut self, image: &LocalImage, saved: &mut Saved) -> Result<Built, String> {
+        let id = Digest::parse(&image.id)?;
+        let endpoint = Endpoint::open(self.port).map_err(|error| describe(&error))?;
+        self.port = endpoint.port;
+        let repository = format!("127.0.0.1:{}/{REPOSITORY}", endpoint.port);
+
+        // An engine on another host would push the image to whoever listens on that host. A search reveals nothing.
+        let searched = endpoint.serve(self.builder.registry_command("search", &repository), SEARCH_PATIENCE);
+        if !lock(&endpoint.state).was_reached {
+            return Err(format!("its search has not arrived, with the result {searched:?}"));
+        }
+
+        let tag = temporary_tag(&format!("{repository}:latest"));
+        self.builder.add_tag(image, &tag).map_err(|_| "it refuses the tag")?;
+        let pushed = self.push(&endpoint, &tag, &id, image);
+        self.builder.remove_tag(&tag);
+        pushed?;
+        saved.add_received(&lock(&endpoint.state).received, &id, self.known)
+    }
+
+    /// Has the engine push `tag`, until the endpoint has every blob of the image that is not known.
+    fn push(&self, endpoint: &Endpoint, tag: &str, id: &Digest, image: &LocalImage) -> Result<(), String> {
+        let mut state = lock(&endpoint.state);
+        for layer in self.known.values() {
+            state.known.insert(Digest::parse(&layer.blob.digest)?, layer.blob.size);
+        }
+        // Podman asks for a layer by the digest of its uncompressed content.
+        state.wanted.extend(image.diff_ids.iter().cloned());
+        state.wanted.insert(id.clone());
+        drop(state);
+
+        // The endpoint may wrongly claim a new layer that the engine has pulled or pushed before. The manifest shows
+        // that, and the second push brings the layer.
+        for _ in 0..2 {
+            let command = self.builder.registry_command("push", tag);
+            endpoint.serve(command, Duration::MAX).map_err(|error| describe(&error))?;
+            let mut state = lock(&endpoint.state);
+            let lacking = state.received.lacking(id, self.known)?;
+            if lacking.is_empty() {
+                return Ok(());
+            }
+            state.wanted.extend(lacking);
+        }
+        Err("it leaves out a new layer".to_owned())
+    }
+}
+
+/// Returns whether enough of `image` is `known` for a push to pay.
+fn is_faster_than_save(image: &LocalImage, known: &KnownLayers) -> bool {
+    // A layer may be known under several paths, and counts once.
+    let mut sizes = BTreeMap::new();
+    let mut is_stored_compressed = false;
+    for layer in known.values() {
+        if image.diff_ids.iter().any(|diff_id| diff_id.to_string() == layer.diff_id) {
+            sizes.insert(&layer.diff_id, layer.blob.size);
+            is_stored_compressed |= layer.blob.digest != layer.diff_id;
+        }
+    }
+    let known_bytes: u64 = sizes.values().sum();
+
+    // An engine that stores uncompressed layers compresses the new ones for a push, which is slower than saving them.
+    let is_mostly_known = known_bytes >= image.size_bytes / 2;
+    known_bytes >= MIN_KNOWN_BYTES && (is_stored_compressed || is_mostly_known)
+}
+
+/// A push takes three more commands than `save`. They cost about as much time as saving this many bytes.
+const MIN_KNOWN_BYTES: u64 = 32 << 20;
+/// An engine with another loopback is refused at once. This limit is for one whose firewall drops the connection.
+const SEARCH_PATIENCE: Duration = Duration::from_secs(3);
