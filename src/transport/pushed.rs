@@ -1,5 +1,6 @@
 //! Fetches the blobs of a pushed image from the node's manager, and checks each against its digest.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -129,27 +130,81 @@ impl Export<'_> {
     }
 
     /// Writes the archive of `docker save` with the image's name as `tag`, and tells `progress` each amount. The lowest
-    /// `skipped` layers are named but left out. The manifest comes last, so an archive with a wrong blob has none.
+    /// `skipped` layers are empty files, because Podman wants a file also for a layer that it does not read. The
+    /// manifest comes last, so an archive with a wrong blob has none.
     pub fn write(
         &self,
         out: &mut dyn Write,
         tag: &str,
         skipped: usize,
-        mut progress: impl FnMut(usize),
+        progress: &mut dyn FnMut(usize),
     ) -> Result<(), PullError> {
         let Chosen { config, layers, .. } = &self.chosen;
-        let mut written = std::collections::BTreeSet::new();
+        let mut written = self.write_blobs(out, "", skipped, progress)?;
+        for layer in layers {
+            if written.insert(&layer.digest) {
+                write_file(out, layer.digest.hex(), "")?;
+            }
+        }
+        let names: Vec<_> = layers.iter().map(|layer| layer.digest.hex()).collect();
+        let manifest = json!([{ "Config": config.digest.hex(), "RepoTags": [tag], "Layers": names }]);
+        write_file(out, "manifest.json", &manifest.to_string())?;
+        out.write_all(&END_OF_ARCHIVE).map_err(cannot(SEND))
+    }
+
+    /// As [`Self::write`], but writes an OCI layout without the skipped layers. Only in this format does containerd
+    /// take a layer from its own store.
+    pub fn write_layout(
+        &self,
+        out: &mut dyn Write,
+        tag: &str,
+        skipped: usize,
+        progress: &mut dyn FnMut(usize),
+    ) -> Result<(), PullError> {
+        let Chosen { config, layers, .. } = &self.chosen;
+        self.write_blobs(out, LAYOUT_BLOBS, skipped, progress)?;
+        let descriptor =
+            |kind: &str, blob: &Descriptor| json!({ "mediaType": kind, "digest": blob.digest, "size": blob.size });
+        let layers: Vec<_> = layers.iter().map(|layer| descriptor(LAYER_TYPE, layer)).collect();
+        let config = descriptor(CONFIG_TYPE, config);
+        let manifest = json!({ "schemaVersion": 2, "mediaType": MANIFEST_TYPE, "config": config, "layers": layers });
+        let manifest = manifest.to_string();
+        let digest = Digest::of(manifest.as_bytes());
+        let entry = json!({
+            "mediaType": MANIFEST_TYPE,
+            "digest": digest,
+            "size": manifest.len(),
+            "annotations": { "io.containerd.image.name": tag },
+        });
+        write_file(out, &format!("{LAYOUT_BLOBS}{}", digest.hex()), &manifest)?;
+        write_file(out, "oci-layout", r#"{"imageLayoutVersion":"1.0.0"}"#)?;
+        write_file(out, "index.json", &json!({ "schemaVersion": 2, "manifests": [entry] }).to_string())?;
+        out.write_all(&END_OF_ARCHIVE).map_err(cannot(SEND))
+    }
+
+    /// Writes the configuration and all but the lowest `skipped` layers into `directory`. Returns their digests.
+    fn write_blobs(
+        &self,
+        out: &mut dyn Write,
+        directory: &str,
+        skipped: usize,
+        progress: &mut dyn FnMut(usize),
+    ) -> Result<BTreeSet<&Digest>, PullError> {
+        let Chosen { config, layers, .. } = &self.chosen;
+        let mut written = BTreeSet::new();
         for blob in [config].into_iter().chain(layers.iter().skip(skipped)).filter(|it| written.insert(&it.digest)) {
-            out.write_all(header(blob.digest.hex(), blob.size).as_bytes()).map_err(cannot(SEND))?;
+            let name = format!("{directory}{}", blob.digest.hex());
+            out.write_all(header(&name, blob.size).as_bytes()).map_err(cannot(SEND))?;
             self.source.copy(&blob.digest, blob.size, |piece| out.write_all(piece).map(|()| progress(piece.len())))?;
             out.write_all(padding(blob.size)).map_err(cannot(SEND))?;
         }
-        let names: Vec<_> = layers.iter().map(|layer| layer.digest.hex()).collect();
-        let manifest = json!([{ "Config": config.digest.hex(), "RepoTags": [tag], "Layers": names }]).to_string();
-        let size = manifest.len() as u64;
-        let end = [header("manifest.json", size).as_bytes(), manifest.as_bytes(), padding(size), &[0; 1024]].concat();
-        out.write_all(&end).map_err(cannot(SEND))
+        Ok(written)
     }
+}
+
+fn write_file(out: &mut dyn Write, name: &str, content: &str) -> Result<(), PullError> {
+    let size = content.len() as u64;
+    out.write_all(&[header(name, size).as_bytes(), content.as_bytes(), padding(size)].concat()).map_err(cannot(SEND))
 }
 
 fn header(name: &str, size: u64) -> tar::Header {
@@ -170,6 +225,12 @@ fn failure(status: &Status) -> PullError {
     if status.code == Code::NotFound { PullError::NotFound(text) } else { PullError::Unreachable(text) }
 }
 
+const END_OF_ARCHIVE: [u8; 1024] = [0; 1024];
+const LAYOUT_BLOBS: &str = "blobs/sha256/";
+const MANIFEST_TYPE: &str = "application/vnd.docker.distribution.manifest.v2+json";
+const CONFIG_TYPE: &str = "application/vnd.docker.container.image.v1+json";
+/// For this type, containerd finds the compression from a layer's first bytes (its `images.DiffCompression`).
+const LAYER_TYPE: &str = "application/vnd.docker.image.rootfs.diff.tar";
 const SEND: &str = "send the image to the engine";
 /// Enough for an election, and for the node to find another manager.
 const PATIENCE: Duration = Duration::from_secs(60);

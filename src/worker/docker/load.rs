@@ -42,55 +42,78 @@ pub fn load(
     mut progress: impl FnMut(String) -> bool,
 ) -> Result<(), String> {
     let export = source.export().map_err(|error| error.to_string())?;
-    let mut send = |skipped| {
+    let mut send = |skipped: usize, as_layout: bool| {
         let all_mib = export.size_bytes(skipped).div_ceil(1 << 20);
         let mut sent = 0;
         let mut failure = None;
-        let count = |bytes| {
+        let mut count = |bytes: usize| {
             sent += bytes as u64;
             if !progress(format!("{} of {all_mib} MiB", sent >> 20)) {
                 source.cancel();
             }
         };
         let answer = engine.upload("/images/load?quiet=1", |body| {
-            export.write(body, tag, skipped, count).map_err(|error| io::Error::other(failure.insert(error).clone()))
+            let written = if as_layout {
+                export.write_layout(body, tag, skipped, &mut count)
+            } else {
+                export.write(body, tag, skipped, &mut count)
+            };
+            written.map_err(|error| io::Error::other(failure.insert(error).clone()))
         });
         match failure {
             Some(error) => Err(error.to_string()),
             None => answer.and_then(verdict).map_err(|error| error.to_string()),
         }
     };
-    // Docker's classic store does not open the file of a layer that it has. Other stores want them all.
-    match known_layers(engine, &export).unwrap_or(0) {
-        0 => send(0),
-        known => send(known).or_else(|_| send(0)),
+
+    // First try without the layers that the engine has. No engine reads those again.
+    if let Ok(known @ 1..) = known_layers(engine, &export)
+        && let Ok(as_layout) = has_containerd_store(engine)
+    {
+        if send(known, as_layout).is_ok() && layers_in_common(engine, tag, &export).is_ok_and(|it| it >= known) {
+            return Ok(());
+        }
+        // containerd tags an image even if it lacks a layer, and no later task may find that image.
+        let _ = engine.call("DELETE", &format!("/images/{tag}"), None);
     }
+    send(0, false)
+}
+
+fn has_containerd_store(engine: &Engine) -> Result<bool, EngineError> {
+    if engine.is_podman {
+        return Ok(false);
+    }
+    Ok(engine.call("GET", "/info", None)?["DriverStatus"].to_string().contains("containerd.snapshotter"))
 }
 
 /// How many of the lowest layers the engine has from other pushed images.
 fn known_layers(engine: &Engine, export: &Export<'_>) -> Result<usize, EngineError> {
-    let info = if engine.is_podman { Value::Null } else { engine.call("GET", "/info", None)? };
-    if engine.is_podman || info["DriverStatus"].to_string().contains("containerd.snapshotter") {
-        return Ok(0);
-    }
     let query = Query::default().with("filters", json!({ "reference": [format!("{PREFIX}*")] }));
     let mut known = 0;
     for image in
         engine.call("GET", &format!("/images/json?{query}"), None)?.as_array().into_iter().flatten().take(MAX_COMPARED)
     {
-        let inspected = engine.call("GET", &format!("/images/{}/json", text(&image["Id"])), None)?;
-        let layers = inspected["RootFS"]["Layers"].as_array().into_iter().flatten();
-        known = known.max(layers.zip(&export.diff_ids).take_while(|(own, wanted)| **own == wanted.to_string()).count());
+        known = known.max(layers_in_common(engine, &text(&image["Id"]), export)?);
     }
     Ok(known)
+}
+
+/// Returns how many of the lowest layers `export` shares with an `image` of the engine. With containerd's store, Docker
+/// 28 reports no layers for an image that lacks one.
+fn layers_in_common(engine: &Engine, image: &str, export: &Export<'_>) -> Result<usize, EngineError> {
+    let inspected = engine.call("GET", &format!("/images/{image}/json"), None)?;
+    let layers = inspected["RootFS"]["Layers"].as_array().into_iter().flatten();
+    Ok(layers.zip(&export.diff_ids).take_while(|(own, wanted)| **own == wanted.to_string()).count())
 }
 
 /// A failure may come as a line of an answer with status 200.
 fn verdict(answer: super::engine::Stream) -> Result<(), EngineError> {
     for line in answer.take(MAX_ANSWER_BYTES).split(b'\n') {
         let update: Value = serde_json::from_slice(&line?).unwrap_or_default();
-        if let Some(error) = update["errorDetail"]["message"].as_str().or(update["error"].as_str()) {
-            return Err(EngineError::Refused { status: 500, message: error.to_owned() });
+        // With containerd's store, Docker reports a failure to unpack as ordinary output (moby's `LoadImage`).
+        let unpack_error = update["stream"].as_str().filter(|output| output.starts_with("Error unpacking image"));
+        if let Some(error) = update["errorDetail"]["message"].as_str().or(update["error"].as_str()).or(unpack_error) {
+            return Err(EngineError::Refused { status: 500, message: error.trim_end().to_owned() });
         }
     }
     Ok(())
