@@ -33,6 +33,18 @@ fn a_key_is_written_again_and_a_move_and_a_departure_name_the_data_at_risk() {
 
 #[test]
 #[ignore = "slow"]
+fn a_volume_is_removed_right_after_its_service_although_the_task_still_stops() {
+    let Some(lan) = Lan::start() else { return };
+    let m = lan.host("m");
+    m.start_node("--containers builtin");
+    let mount = "-l skep.volumes=pin --mount src=rows,dst=/data --stop-grace-period 3s";
+    m.skep(&format!("service create -q --name db {mount} {IMAGE} sleep 1000")).ok();
+    m.sh("skep service rm db && skep volume rm --yes rows").ok();
+    assert_eq!(m.skep("volume ls -q").ok(), "");
+}
+
+#[test]
+#[ignore = "slow"]
 fn containers_get_their_grace_period_on_a_node_that_leaves_or_is_removed() {
     let Some(lan) = ["docker", "dockerd"].into_iter().all(needs::tool).then(Lan::start).flatten() else { return };
     let [first, engine, builtin, worker] = ["first", "engine", "builtin", "worker"].map(|name| lan.host(name));

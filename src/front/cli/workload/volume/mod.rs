@@ -314,7 +314,7 @@ fn remove(context: &mut CommandContext, references: &[String], is_confirmed: boo
     for VolumeSummary { claim, .. } in &to_remove {
         let path = path_of(&claim.name);
         if path.is_none() {
-            delete_data(context, claim).map_err(cannot("remove volume", &claim.name))?;
+            delete_data_when_unused(context, claim).map_err(cannot("remove volume", &claim.name))?;
         }
         let write = WorkloadWrite::ReleaseVolume { name: claim.name.clone(), node: None };
         context.client.write_workload(write, None, context.timeout).map_err(cannot("release volume", &claim.name))?;
@@ -342,24 +342,46 @@ fn find_all_unused(context: &mut CommandContext, names: &[String]) -> Result<Vec
 /// Deletes one volume and its claim without asking. Fails if a service mounts the volume by now, or if it has moved
 /// since the caller read `claim`.
 pub fn delete(context: &mut CommandContext, claim: &Claim) -> Result<(), Failure> {
-    let all = context.client.volumes(false, context.timeout)?;
-    if find_unused(&all, &claim.name)?.claim.node != claim.node {
-        return Err(Failure::refused(Code::Aborted, "it has moved to another node meanwhile"));
-    }
+    check_removable(context, claim)?;
     delete_data(context, claim)?;
     let write = WorkloadWrite::ReleaseVolume { name: claim.name.clone(), node: None };
     context.client.write_workload(write, None, context.timeout)?;
     Ok(())
 }
 
-/// Asks the claim's node to delete the volume. Fails while a transfer or a backup holds the claim.
-fn delete_data(context: &mut CommandContext, claim: &Claim) -> Result<(), Failure> {
+/// Fails if a service mounts the volume, if the volume has moved since the caller read `claim`, or if a transfer or a
+/// backup holds the claim.
+fn check_removable(context: &mut CommandContext, claim: &Claim) -> Result<(), Failure> {
+    let all = context.client.volumes(false, context.timeout)?;
+    if find_unused(&all, &claim.name)?.claim.node != claim.node {
+        return Err(Failure::refused(Code::Aborted, "it has moved to another node meanwhile"));
+    }
     let knows_holds = context.client.hello().feature_level >= transfer::LEVEL;
     if knows_holds && nodes::history(context, &claim.name)?.is_some_and(|stored| stored.hold.is_some()) {
         return Err(under_way(&claim.name).into());
     }
+    Ok(())
+}
+
+/// Asks the claim's node to delete the volume.
+fn delete_data(context: &mut CommandContext, claim: &Claim) -> Result<(), Failure> {
     let action = VolumeAction::Remove(claim.name.clone());
     Ok(context.client.dialer().ask_for_volumes(claim.node, action, context.timeout)?)
+}
+
+/// Deletes the volume's data, and retries for a while if the node refuses. The container of a service that was just
+/// removed uses the volume until it has stopped.
+fn delete_data_when_unused(context: &mut CommandContext, claim: &Claim) -> Result<(), Failure> {
+    let deadline = monotonic() + CONTAINER_REMOVAL.min(context.timeout);
+    loop {
+        check_removable(context, claim)?;
+        let Err(failure) = delete_data(context, claim) else { return Ok(()) };
+        let is_in_use = failure.code == Code::FailedPrecondition.name();
+        if !is_in_use || monotonic() >= deadline {
+            return Err(failure);
+        }
+        std::thread::sleep(REMOVAL_PAUSE);
+    }
 }
 
 /// Returns the volume `name` from `all`. Fails if it is not pinned, if its node was removed, or if a service mounts it.
@@ -379,3 +401,6 @@ fn find_unused(all: &[VolumeSummary], name: &str) -> Result<VolumeSummary, Failu
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// This is long enough for a task with the default grace period to stop.
+const CONTAINER_REMOVAL: Duration = Duration::from_secs(15);
+const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
