@@ -60,6 +60,11 @@ impl Netlink {
         self.call(kind, libc::NLM_F_ACK | libc::NLM_F_CREATE, body, |_| {}).map(drop)
     }
 
+    /// As [`Self::create`], but an object that exists stays as it is, which is an error.
+    pub fn create_new(&self, kind: u16, body: &[u8]) -> io::Result<()> {
+        self.call(kind, libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL, body, |_| {}).map(drop)
+    }
+
     /// Asks for one object, and parses the answer's body with `read`.
     pub fn get<T>(&self, kind: u16, body: &[u8], read: impl Fn(&[u8]) -> Option<T>) -> io::Result<Option<T>> {
         let mut found = None;

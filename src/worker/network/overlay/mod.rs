@@ -286,6 +286,7 @@ fn update(plan: &OverlayPlan, before: Option<&OverlayPlan>, sockets: &Sockets) -
     let contents = before.map_or_else(|| in_namespace(&path, read), |before| Ok(before.contents()))?;
     run(net::bridge, plan.peer_changes(&contents))?;
     sockets.unlearn(&plan.names, plan.has_engine, &plan.moved_addresses(before));
+    sockets.learn(&plan.names, &plan.nodes_to_notify(before));
     if before.is_none_or(|before| before.backends != plan.backends) {
         balancer::load(&sockets.netfilter, &plan.backends)
             .map_err(|error| format!("cannot load the virtual addresses into nftables: {}", describe(&error)))?;

@@ -12,7 +12,7 @@ use super::conntrack::Flow;
 use super::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, Names, PATCH_PREFIX, guard_table};
 use crate::base::sys::icmp::ECHO_TAG;
 use crate::base::sys::links::Link;
-use crate::base::types::workload::network::{EndpointState, Overlay};
+use crate::base::types::workload::network::{EndpointState, Overlay, OverlayNode};
 use crate::base::types::workload::tunnel::{self, Encryption};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::linux::net::FLOOD_MAC;
@@ -39,6 +39,10 @@ pub struct OverlayPlan {
     /// The source of VXLAN packets. Unspecified if the address that the node advertises is not its own, as behind NAT.
     source: IpAddr,
     peers: BTreeSet<IpAddr>,
+    /// The other nodes, each with its address on the overlay and its address among the `peers`.
+    nodes: BTreeMap<NodeId, (Ipv4Addr, IpAddr)>,
+    /// The tasks that are stopping, with their nodes.
+    stopping: BTreeSet<(NodeId, ObjectId)>,
     /// Who has each address: a node, or a task on it.
     holders: BTreeMap<Ipv4Addr, (NodeId, Option<ObjectId>)>,
 }
@@ -63,10 +67,12 @@ impl OverlayPlan {
         let is_encrypted = overlay.encryption == Encryption::On;
         // A VXLAN device has one address family.
         let is_usable = |peer: &IpAddr| peer.is_ipv4() == advertised.is_ipv4() && *peer != advertised;
-        let peers = overlay.nodes.iter().filter(|other| other.id != node).filter_map(|other| match is_encrypted {
+        let peer = |other: &OverlayNode| match is_encrypted {
             true => Some(tunnel::address(other.id).into()),
             false => hosts.get(&other.host).copied().filter(is_usable),
-        });
+        };
+        let others = overlay.nodes.iter().filter(|other| other.id != node);
+        let nodes: BTreeMap<_, _> = others.filter_map(|it| Some((it.id, (it.address, peer(it)?)))).collect();
         Ok(Self {
             names: Names::new(node, overlay.id),
             has_engine: true,
@@ -78,15 +84,24 @@ impl OverlayPlan {
             address: own.address,
             prefix_len: overlay.prefix_len,
             source: if uplink.is_some() || advertised.is_ipv6() { advertised } else { Ipv4Addr::UNSPECIFIED.into() },
-            peers: peers.collect(),
+            peers: nodes.values().map(|(_, peer)| *peer).collect(),
+            nodes,
+            stopping: stopping(overlay),
             holders: holders(overlay),
         })
     }
 
     /// Returns the plan of an overlay that differs from that of this plan only in its endpoints.
     pub fn with_endpoints(&self, overlay: &Overlay) -> Self {
-        let names = self.names.clone();
-        Self { names, peers: self.peers.clone(), backends: backends(overlay), holders: holders(overlay), ..*self }
+        Self {
+            names: self.names.clone(),
+            peers: self.peers.clone(),
+            nodes: self.nodes.clone(),
+            backends: backends(overlay),
+            stopping: stopping(overlay),
+            holders: holders(overlay),
+            ..*self
+        }
     }
 
     /// Whether the links of this plan were built to the end, with the same settings, and are on the engine's bridge.
@@ -239,6 +254,14 @@ impl OverlayPlan {
         moved.map(|(address, _)| *address).collect()
     }
 
+    /// The other nodes on which a task has begun to stop, each with its address on the overlay and that of its VXLAN packets.
+    pub fn nodes_to_notify(&self, before: Option<&Self>) -> Vec<(Ipv4Addr, IpAddr)> {
+        let new = self.stopping.iter().filter(|task| before.is_none_or(|before| !before.stopping.contains(task)));
+        let mut nodes: Vec<_> = new.filter_map(|(node, _)| self.nodes.get(node).copied()).collect();
+        nodes.dedup();
+        nodes
+    }
+
     /// Whether a flow to a virtual address must move to another task. An established TCP connection is left to drain. An
     /// attempt that has no answer yet moves with its next retransmission.
     pub fn must_move(&self, flow: Flow) -> bool {
@@ -322,6 +345,11 @@ pub fn table(name: &str, chains: &[Chain]) -> String {
 
 pub fn set(elements: impl IntoIterator<Item: Display>) -> String {
     format!("{{ {} }}", elements.into_iter().map(|element| element.to_string()).collect::<Vec<_>>().join(", "))
+}
+
+fn stopping(overlay: &Overlay) -> BTreeSet<(NodeId, ObjectId)> {
+    let stopping = overlay.endpoints.iter().filter(|endpoint| endpoint.state == EndpointState::Stopping);
+    stopping.map(|endpoint| (endpoint.node, endpoint.task)).collect()
 }
 
 fn holders(overlay: &Overlay) -> BTreeMap<Ipv4Addr, (NodeId, Option<ObjectId>)> {

@@ -62,6 +62,18 @@ proptest::proptest! {
 }
 
 #[test]
+fn the_way_to_another_node_is_learnt_when_a_task_there_begins_to_stop() {
+    let mut overlay = overlay();
+    overlay.endpoints[0].node = NodeId(2);
+    let before = plan(&overlay);
+    overlay.endpoints[0].state = EndpointState::Stopping;
+    let after = plan(&overlay);
+    let node = (Ipv4Addr::new(10, 0, 1, 252), IpAddr::from([192, 0, 2, 2]));
+    assert_eq!(after.nodes_to_notify(Some(&before)), [node]);
+    assert!(before.nodes_to_notify(None).is_empty() && after.nodes_to_notify(Some(&after)).is_empty());
+}
+
+#[test]
 fn a_virtual_address_leads_to_ready_tasks_only() {
     let tasks = |tasks: &[u8]| tasks.iter().map(|last| Ipv4Addr::new(10, 0, 1, *last)).collect::<BTreeSet<_>>();
     let expected = [([10, 0, 1, 2].into(), tasks(&[20, 23])), ([10, 0, 1, 3].into(), tasks(&[]))];
