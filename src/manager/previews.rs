@@ -84,7 +84,7 @@ pub fn stack_filled_by(write: &WorkloadWrite) -> Option<String> {
 
 /// Returns the purpose of the lease that a step begins. `step` is a [`DeployStep`] as JSON.
 pub fn purpose_of(step: &str) -> Option<Purpose> {
-    match serde_json::from_str::<DeployStep>(step).ok()?.action {
+    match serde_json::from_slice::<DeployStep>(step.as_bytes()).ok()?.action {
         LeaseAction::Begin(purpose) => Some(purpose),
         _ => None,
     }

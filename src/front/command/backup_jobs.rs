@@ -103,7 +103,7 @@ impl OpenJob {
             match self.stream.receive().map_err(interrupted)? {
                 Message::Data(data) if json.len() < MAX_LIST_BYTES => json.extend(data),
                 Message::End => {}
-                Message::Json(event) => match serde_json::from_str(&event).map_err(|_| malformed())? {
+                Message::Json(event) => match serde_json::from_slice(event.as_bytes()).map_err(|_| malformed())? {
                     Event::Ended(Ok(outcome)) => {
                         if let Outcome::ListedInPart(gap) = outcome {
                             warn(is_json, &format!("some backups may be missing from the list: {}", gap.message));

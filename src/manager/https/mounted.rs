@@ -101,7 +101,7 @@ impl Candidates {
 /// Returns the certificates that were chosen for the task.
 pub fn of_task(task: &Task) -> Vec<TaskCertificate> {
     let Some(json) = task.annotations.labels.get(LABEL) else { return Vec::new() };
-    serde_json::from_str(json).unwrap_or_default()
+    serde_json::from_slice(json.as_bytes()).unwrap_or_default()
 }
 
 /// Whether the task mounts a certificate that does not exist yet.

@@ -75,10 +75,10 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
 /// Parses a client's request about a lease, and refuses the requests that can never be carried out.
 fn parse_step(json: &str) -> Result<DeployStep, Status> {
     // A client that has refused a deploy by itself reports that with a `DeniedDeploy` in place of a step.
-    if serde_json::from_str::<DeniedDeploy>(json).is_ok() {
+    if serde_json::from_slice::<DeniedDeploy>(json.as_bytes()).is_ok() {
         return Err(Status::new(Code::PermissionDenied, "the client has refused this change of the stack"));
     }
-    let step: DeployStep = serde_json::from_str(json).map_err(|_| {
+    let step: DeployStep = serde_json::from_slice(json.as_bytes()).map_err(|_| {
         Status::new(Code::InvalidArgument, "the step of the deploy cannot be read")
             .with_hint("use the same version of skep as the managers")
     })?;

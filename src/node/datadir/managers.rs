@@ -41,7 +41,7 @@ pub fn remember(dir: &DataDir, managers: &[(NodeId, String)], lineage: Option<Li
 
 fn read(dir: &DataDir) -> io::Result<ManagersFile> {
     let text = dir.read_text(MANAGERS_FILE).map_err(io::Error::other)?.ok_or(io::ErrorKind::NotFound)?;
-    serde_json::from_str(&text).map_err(io::Error::other)
+    serde_json::from_slice(text.as_bytes()).map_err(io::Error::other)
 }
 
 /// The saved managers. Empty if the file is damaged or too new; the node then relies on `--join` and `--peer`.

@@ -93,7 +93,7 @@ impl Client {
             let WorkloadAnswer::BackupStatus(json) = self.read_workload(read, stale, timeout)? else {
                 return Err(self.unexpected());
             };
-            let mut page: BackupStatus = serde_json::from_str(&json).map_err(|_| self.unexpected())?;
+            let mut page: BackupStatus = serde_json::from_slice(json.as_bytes()).map_err(|_| self.unexpected())?;
             parts.append(&mut page.parts);
             if !page.is_cut {
                 return Ok(BackupStatus { parts, ..page });

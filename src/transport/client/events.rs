@@ -34,7 +34,9 @@ impl Client {
             let result = self.dialer().request(request, timeout).and_then(|stream| {
                 loop {
                     let reply = match stream.receive().map_err(of_manager)? {
-                        Message::Json(json) => serde_json::from_str::<Reply>(&json).map_err(|_| unexpected())?,
+                        Message::Json(json) => {
+                            serde_json::from_slice::<Reply>(json.as_bytes()).map_err(|_| unexpected())?
+                        }
                         Message::Done => return Ok(()),
                         _ => return Err(unexpected()),
                     };

@@ -45,7 +45,7 @@ impl Client {
         let WorkloadAnswer::Https(Page { items, after }) = self.read_workload(what, stale, timeout)? else {
             return Err(self.unexpected());
         };
-        let items = items.iter().map(|json| serde_json::from_str(json)).collect::<Result<_, _>>();
+        let items = items.iter().map(|json| serde_json::from_slice(json.as_bytes())).collect::<Result<_, _>>();
         Ok(Page { items: items.map_err(|_| self.unexpected())?, after })
     }
 }
@@ -64,9 +64,9 @@ impl Dialer {
         let mut page: AccessPage = receive_json(&stream)?;
         loop {
             match stream.receive().map_err(of_manager)? {
-                Message::Json(json) => {
-                    page.lines.extend(serde_json::from_str::<AccessPage>(&json).map_err(|_| unexpected())?.lines)
-                }
+                Message::Json(json) => page
+                    .lines
+                    .extend(serde_json::from_slice::<AccessPage>(json.as_bytes()).map_err(|_| unexpected())?.lines),
                 Message::Done => return Ok(page),
                 _ => return Err(unexpected()),
             }

@@ -158,7 +158,7 @@ impl Client {
             return Ok(None);
         }
         match self.read_workload(WorkloadRead::Readiness(service.to_owned()), false, timeout)? {
-            WorkloadAnswer::Readiness(json) => serde_json::from_str(&json).map_err(|_| self.unexpected()),
+            WorkloadAnswer::Readiness(json) => serde_json::from_slice(json.as_bytes()).map_err(|_| self.unexpected()),
             _ => Err(self.unexpected()),
         }
     }
@@ -169,7 +169,7 @@ impl Client {
             return Ok(None);
         }
         match self.read_workload(WorkloadRead::Findings, true, timeout)? {
-            WorkloadAnswer::Findings(json) => serde_json::from_str(&json).map_err(|_| self.unexpected()),
+            WorkloadAnswer::Findings(json) => serde_json::from_slice(json.as_bytes()).map_err(|_| self.unexpected()),
             _ => Err(self.unexpected()),
         }
     }

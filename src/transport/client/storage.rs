@@ -14,7 +14,9 @@ impl Client {
     pub(crate) fn plan_transfer(&mut self, intent: &Intent, timeout: Duration) -> Result<Plan, ClientError> {
         record::check_protocol(self.hello.feature_level).map_err(ClientError::Refused)?;
         match self.read_workload(WorkloadRead::PlanTransfer(intent.clone()), false, timeout)? {
-            WorkloadAnswer::TransferPlan(json) => serde_json::from_str(&json).map_err(|_| self.unexpected()),
+            WorkloadAnswer::TransferPlan(json) => {
+                serde_json::from_slice(json.as_bytes()).map_err(|_| self.unexpected())
+            }
             _ => Err(self.unexpected()),
         }
     }

@@ -219,7 +219,7 @@ pub(crate) fn ask_nodes<T: Send + 'static>(
 
 pub(super) fn receive_json<T: DeserializeOwned>(stream: &Stream) -> Result<T, Status> {
     match stream.receive().map_err(of_manager)? {
-        Message::Json(text) => serde_json::from_str(&text).map_err(|_| unexpected()),
+        Message::Json(text) => serde_json::from_slice(text.as_bytes()).map_err(|_| unexpected()),
         _ => Err(unexpected()),
     }
 }

@@ -33,7 +33,9 @@ impl Stream {
 
     fn receive_json<T: DeserializeOwned>(&self) -> Result<T, Fault> {
         match self.receive().map_err(interrupted)? {
-            Message::Json(json) => serde_json::from_str(&json).map_err(|_| interrupted(super::unexpected())),
+            Message::Json(json) => {
+                serde_json::from_slice(json.as_bytes()).map_err(|_| interrupted(super::unexpected()))
+            }
             _ => Err(interrupted(super::unexpected())),
         }
     }

@@ -230,7 +230,7 @@ pub fn tmpfs_options(mount: &Mount, tmpfs: &TmpfsOptions) -> String {
     let mut options = vec![if mount.read_only { "ro" } else { "rw" }.to_owned()];
     options.extend((tmpfs.size_bytes > 0).then(|| format!("size={}", tmpfs.size_bytes)));
     options.extend((tmpfs.mode != 0).then(|| format!("mode={:o}", tmpfs.mode)));
-    match serde_json::from_str::<Option<Vec<Vec<String>>>>(&tmpfs.options) {
+    match serde_json::from_slice::<Option<Vec<Vec<String>>>>(tmpfs.options.as_bytes()) {
         Ok(pairs) => options.extend(pairs.iter().flatten().map(|pair| pair.join("="))),
         Err(_) => options.extend(tmpfs.options.split(',').filter(|option| !option.is_empty()).map(str::to_owned)),
     }

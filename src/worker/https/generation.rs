@@ -232,7 +232,7 @@ impl Generation {
         let (record_path, socket) = files(dir, number);
         // The note in the process's record is the `Binding`, as JSON.
         if let Some((child, note)) = Child::adopt(&record_path)
-            && let Ok(binding) = serde_json::from_str(&note)
+            && let Ok(binding) = serde_json::from_slice(note.as_bytes())
         {
             let state = GenerationState::default();
             return Some(Self { number, child, binding, state, admin: None, socket, output: None });

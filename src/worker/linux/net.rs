@@ -125,7 +125,7 @@ pub fn peers(vxlan: &str) -> Result<BTreeSet<IpAddr>, String> {
 }
 
 fn query<T: DeserializeOwned>(program: &str, args: &[&str]) -> Result<T, String> {
-    serde_json::from_str(&run(program, args, "")?)
+    serde_json::from_slice(run(program, args, "")?.as_bytes())
         .map_err(|error| format!("cannot read the output of `{program} {}`: {error}", args.join(" ")))
 }
 

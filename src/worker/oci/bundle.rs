@@ -111,7 +111,7 @@ pub fn runtime_error(log: &str) -> Option<String> {
         level: String,
         msg: String,
     }
-    let mut lines = log.lines().rev().filter_map(|line| serde_json::from_str::<Line>(line).ok());
+    let mut lines = log.lines().rev().filter_map(|line| serde_json::from_slice::<Line>(line.as_bytes()).ok());
     let message = lines.find(|line| line.level == "error")?.msg;
     Some(RUNC_PREFIXES.iter().fold(message.as_str(), |rest, prefix| rest.trim_start_matches(prefix)).to_owned())
 }

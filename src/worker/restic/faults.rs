@@ -106,7 +106,7 @@ fn lacks_pack(line: &str) -> bool {
 /// Whether all errors of an incomplete backup are about files that were deleted during the backup. `errors` is restic's
 /// standard error. `is_gone(path)` must return whether the file no longer exists.
 pub fn has_only_vanished(errors: &str, is_gone: impl Fn(&str) -> bool) -> bool {
-    let messages = errors.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let messages = errors.lines().filter_map(|line| serde_json::from_slice::<Value>(line.as_bytes()).ok());
     let failures: Vec<_> = messages.filter(|message| message["message_type"] == "error").collect();
     !failures.is_empty() && failures.iter().all(|failure| is_about_deleted_file(failure, &is_gone))
 }
@@ -234,7 +234,7 @@ fn without_prefix(line: &str) -> &str {
 
 /// Returns a line of restic's standard error as plain text. A line in JSON becomes `ITEM: MESSAGE`.
 fn plain_line(line: &str) -> String {
-    let Ok(json) = serde_json::from_str::<Value>(line) else { return line.to_owned() };
+    let Ok(json) = serde_json::from_slice::<Value>(line.as_bytes()) else { return line.to_owned() };
     let item = json["item"].as_str().unwrap_or_default();
     let Some(message) = error_text(&json) else { return item.to_owned() };
     let needs_item = !item.is_empty() && !message.contains(item);

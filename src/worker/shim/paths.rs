@@ -14,7 +14,8 @@ impl ShimHandle {
     /// Refuses a claimed path that has vanished, and a managed path with a link.
     pub(crate) fn check_paths(&self, task: &Task, hostname: &str) -> Result<(), String> {
         let label = task.annotations.labels.get(paths::EXPECTED_LABEL);
-        let expected: ExpectedPaths = label.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+        let expected: ExpectedPaths =
+            label.and_then(|json| serde_json::from_slice(json.as_bytes()).ok()).unwrap_or_default();
         let mounts = task.spec.container().into_iter().flat_map(|container| &container.mounts);
         let binds = mounts.filter(|mount| matches!(mount.kind, MountKind::Bind(_))).map(|mount| &mount.source);
         let managed = binds.filter(|source| Path::new(source).starts_with(paths::MANAGED_ROOT));

@@ -44,7 +44,7 @@ impl Admission {
     /// Takes the JSON of an `Assignment::NodeList`.
     pub fn follow(&mut self, json: &str, helpers: Option<Helpers>) {
         let files = self.layout.network();
-        let Ok(Some(list)) = serde_json::from_str::<Option<NodeList>>(json) else {
+        let Ok(Some(list)) = serde_json::from_slice::<Option<NodeList>>(json.as_bytes()) else {
             // The swarm has outgrown its list, and the firewall stays as it is. There may be no file.
             let _ = fs::remove_file(files.node_list());
             return;

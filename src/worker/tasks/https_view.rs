@@ -47,7 +47,7 @@ impl HttpsView {
     /// Sets the entry node's configuration. `None` means that the node is not an entry node.
     pub fn set_config(&mut self, json: Option<&str>) {
         // If the configuration cannot be read, the old one stays, so that the sites do not go down.
-        self.config = json.and_then(|json| serde_json::from_str(json).ok().or_else(|| self.config.take()));
+        self.config = json.and_then(|json| serde_json::from_slice(json.as_bytes()).ok().or_else(|| self.config.take()));
         self.revision = None;
         self.has_changed = true;
     }

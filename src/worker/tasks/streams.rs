@@ -160,7 +160,7 @@ fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, da
         return stream.send(&capacity::answer(data_dir));
     }
     if let Request::TestPaths { node, test } = &request {
-        let test = serde_json::from_str(test).map_err(|_| unexpected())?;
+        let test = serde_json::from_slice(test.as_bytes()).map_err(|_| unexpected())?;
         let report = reach::test_paths(helpers, *node, test);
         return stream.send(&Message::Json(serde_json::json!(report).to_string()));
     }
@@ -273,7 +273,7 @@ fn on_volumes(volumes: &NodeVolumes<'_>, action: VolumeAction, who: &str) -> Res
 }
 
 fn parse<T: serde::de::DeserializeOwned>(json: &str) -> Result<T, String> {
-    serde_json::from_str(json).map_err(|error| format!("the request cannot be read: {error}"))
+    serde_json::from_slice(json.as_bytes()).map_err(|error| format!("the request cannot be read: {error}"))
 }
 
 fn busy() -> Status {

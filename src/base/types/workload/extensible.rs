@@ -13,9 +13,9 @@ pub fn encode<T: Serialize + Default>(value: &T) -> String {
 
 /// Text that is not JSON gives the default.
 pub fn decode<T: DeserializeOwned + Default>(json: &str) -> T {
-    serde_json::from_str(json).unwrap_or_else(|_| {
-        let read = |fields: Fields| serde_json::from_value::<T>(fields.into()).ok();
-        let mut fields: Fields = serde_json::from_str(json).unwrap_or_default();
+    serde_json::from_slice(json.as_bytes()).unwrap_or_else(|_| {
+        let read = |fields: Fields| serde_json::from_slice::<T>(Value::from(fields).to_string().as_bytes()).ok();
+        let mut fields: Fields = serde_json::from_slice(json.as_bytes()).unwrap_or_default();
         fields.retain(|name, value| {
             let alone: Fields = [(name.clone(), value.clone())].into_iter().collect();
             read(alone).is_some()
@@ -26,7 +26,7 @@ pub fn decode<T: DeserializeOwned + Default>(json: &str) -> T {
 
 /// Writes into `json` the fields that differ between `before` and `after`. What a newer release has written there stays.
 pub fn update<T: Serialize>(json: &str, before: &T, after: &T) -> String {
-    let mut fields: Fields = serde_json::from_str(json).unwrap_or_default();
+    let mut fields: Fields = serde_json::from_slice(json.as_bytes()).unwrap_or_default();
     let before = fields_of(before);
     fields.extend(fields_of(after).into_iter().filter(|(name, value)| before.get(name) != Some(value)));
     Value::from(fields).to_string()
@@ -38,5 +38,6 @@ pub const EMPTY: &str = "{}";
 type Fields = Map<String, Value>;
 
 fn fields_of(value: &impl Serialize) -> Fields {
-    serde_json::to_value(value).and_then(serde_json::from_value).expect("it is a struct of plain data")
+    let json = serde_json::to_vec(value).expect("it is plain data");
+    serde_json::from_slice(&json).expect("it is a struct")
 }

@@ -64,10 +64,10 @@ impl Survey {
     /// Decodes the answer to the request that [`Query::action`] has made for this feature level.
     pub fn decode(level: u32, json: &str) -> Option<Self> {
         if level >= LEVEL {
-            return serde_json::from_str(json).ok();
+            return serde_json::from_slice(json.as_bytes()).ok();
         }
         // An older node answers with the size of each volume, or `null` for one that it does not have.
-        let sizes: BTreeMap<String, Option<u64>> = serde_json::from_str(json).ok()?;
+        let sizes: BTreeMap<String, Option<u64>> = serde_json::from_slice(json.as_bytes()).ok()?;
         let mut survey = Self::default();
         for (name, size) in sizes {
             if size.is_some() {

@@ -262,7 +262,7 @@ impl Builder {
         let text = self.output_of(&["image", "inspect", &tag]).map_err(|why| missing(&why))?;
 
         // The output is a JSON array with one object. Invalid JSON is treated as an answer without an id.
-        let parsed: Value = serde_json::from_str(&text).unwrap_or_default();
+        let parsed: Value = serde_json::from_slice(text.as_bytes()).unwrap_or_default();
         let details = &parsed[0];
         let Some(reported_id) = details["Id"].as_str() else { return Err(missing("it names no id")) };
         // The engine may report the id with or without its prefix.

@@ -66,7 +66,7 @@ enum NoLogin {
 
 /// Finds the credentials for `image` in the text of Docker's `config.json`.
 fn read(text: &str, image: &str) -> Result<Sensitive, NoLogin> {
-    let config: Value = match serde_json::from_str(text) {
+    let config: Value = match serde_json::from_slice(text.as_bytes()) {
         Ok(config) => config,
         Err(_) if text.trim().is_empty() => return Err(NoLogin::Empty),
         Err(error) => return Err(NoLogin::InvalidJson { line: error.line(), column: error.column() }),

@@ -194,7 +194,7 @@ impl Scope {
             }
             WorkloadAnswer::Https(_) if *what == WorkloadRead::HttpsStatus => {}
             WorkloadAnswer::Https(page) => page.items.retain(|json| {
-                let routes: Vec<RouteStatus> = serde_json::from_str(json).unwrap_or_default();
+                let routes: Vec<RouteStatus> = serde_json::from_slice(json.as_bytes()).unwrap_or_default();
                 routes.first().and_then(|route| state.service(route.service_id)).is_some_and(owns)
             }),
             // These answers need no narrowing, because `read` has already checked their requests.

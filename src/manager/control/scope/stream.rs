@@ -162,7 +162,7 @@ impl Scope {
 }
 
 fn parse<T: serde::de::DeserializeOwned>(json: &str) -> Result<T, Status> {
-    serde_json::from_str(json).map_err(|_| {
+    serde_json::from_slice(json.as_bytes()).map_err(|_| {
         Status::new(Code::InvalidArgument, "the request cannot be read")
             .with_hint("use the same version of skep as the manager")
     })

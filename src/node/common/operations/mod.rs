@@ -105,7 +105,7 @@ pub fn of_stream(request: &Request) -> Operation {
         }
         Request::Volumes { action: VolumeAction::Survey(_), .. } => ("looking for volumes", (Deploy, None)),
         Request::Volumes { action: VolumeAction::Adopt(json), .. } => {
-            let name = serde_json::from_str::<Adoption>(json).unwrap_or_default().name;
+            let name = serde_json::from_slice::<Adoption>(json.as_bytes()).unwrap_or_default().name;
             ("naming a volume", named(Deploy, "gives an anonymous volume's data to", "the volume", name))
         }
         Request::Entry { action: EntryAction::Traffic, .. } => ("reading the traffic of routes", (View, None)),
@@ -367,14 +367,14 @@ fn transfer_action(action: &transfer::Action) -> Rule {
 
 /// The writes of a deploy have their own lines.
 fn deploy_step(stack: String, step: &str) -> Rule {
-    if let Ok(DeniedDeploy { denied_key }) = serde_json::from_str(step) {
+    if let Ok(DeniedDeploy { denied_key }) = serde_json::from_slice(step.as_bytes()) {
         let mut action = Action::new("changes", "stack").named(stack);
         if !denied_key.is_empty() {
             action = action.with(format_args!("at {}", quoted(&denied_key)));
         }
         return (Deploy, Some(action));
     }
-    match serde_json::from_str::<DeployStep>(step).map(|step| step.action) {
+    match serde_json::from_slice::<DeployStep>(step.as_bytes()).map(|step| step.action) {
         Ok(LeaseAction::RollBack(_)) => named(Deploy, "rolls back", "stack", stack),
         Ok(LeaseAction::Begin(purpose)) => {
             (Deploy, Some(Action::new("begins", purpose.activity()).with(format_args!("stack {}", quoted(&stack)))))

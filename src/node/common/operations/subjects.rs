@@ -117,7 +117,8 @@ pub(super) fn of_workload_write(write: &WorkloadWrite) -> Subject {
         }
         WorkloadWrite::Transfer { .. } => Subject::of(Kind::Volume),
         WorkloadWrite::Deploy { stack, step } => {
-            let target = serde_json::from_str::<DeployStep>(step).ok().map(|step| Target::Lease(step.action));
+            let target =
+                serde_json::from_slice::<DeployStep>(step.as_bytes()).ok().map(|step| Target::Lease(step.action));
             Subject { stack: stack.clone(), target, ..Subject::of(Kind::Stack) }
         }
         WorkloadWrite::Record(write) => Subject::of(match write.kind.as_str() {

@@ -15,7 +15,7 @@ use crate::transport::stream::{Stream, unexpected};
 
 impl Server {
     pub(super) fn send_events(&self, stream: &Stream, json: &str, by: Principal) -> Result<(), Status> {
-        let reading: Reading = serde_json::from_str(json).map_err(|_| unexpected())?;
+        let reading: Reading = serde_json::from_slice(json.as_bytes()).map_err(|_| unexpected())?;
         let _session = self.claim_session()?;
         // A long read holds about a megabyte until its client has taken all.
         let is_long = matches!(by, Principal::User(_)) && reading.query.limit.is_none_or(|limit| limit > SHORT_READ);

@@ -47,7 +47,7 @@ impl Server {
     fn traffic(&self, node: NodeId) -> Result<Traffic, Status> {
         let by = Admitted { requester: Requester::Local, principal: Principal::DAEMON, action: None };
         match self.open(None, node, &Request::Entry { node, action: EntryAction::Traffic }, &by)? {
-            Some((_, Message::Json(text))) => serde_json::from_str(&text).map_err(|_| unexpected()),
+            Some((_, Message::Json(text))) => serde_json::from_slice(text.as_bytes()).map_err(|_| unexpected()),
             _ => Err(unexpected()),
         }
     }

@@ -86,7 +86,7 @@ impl Keepalived {
     /// Adopts the keepalived that an earlier shim has started, if it still runs.
     pub fn adopt(dir: &Path) -> Option<Self> {
         let (child, note) = Child::adopt(&dir.join(PROCESS_FILE))?;
-        let instance = serde_json::from_str(&note).ok()?;
+        let instance = serde_json::from_slice(note.as_bytes()).ok()?;
         Some(Self::new(dir, child, instance, None))
     }
 

@@ -26,7 +26,7 @@ pub fn set(node: NodeId, is_wanted: bool) -> Result<(), String> {
 /// `nft` parses the names, so odd ones are left out.
 fn flowtable_links() -> BTreeSet<String> {
     let listing = programs::run("nft", &["--json", "--terse", "list", "flowtables"], "").unwrap_or_default();
-    let listing: Value = serde_json::from_str(&listing).unwrap_or_default();
+    let listing: Value = serde_json::from_slice(listing.as_bytes()).unwrap_or_default();
     let fields = listing["nftables"].as_array().into_iter().flatten().map(|object| &object["flowtable"]["dev"]);
     // A single link is not in an array.
     let links = fields.flat_map(|field| field.as_array().map_or(std::slice::from_ref(field), Vec::as_slice));

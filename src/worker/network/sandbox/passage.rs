@@ -72,7 +72,7 @@ pub fn closed_chains() -> Vec<ClosedChain> {
 pub fn dropping_chains() -> Vec<ClosedChain> {
     let list = |words: &[&str]| {
         let listing = programs::run("nft", &[&["--json", "--terse", "list"], words].concat(), "").unwrap_or_default();
-        serde_json::from_str::<Value>(&listing).unwrap_or_default()
+        serde_json::from_slice::<Value>(listing.as_bytes()).unwrap_or_default()
     };
     let is_closed = |it: &ClosedChain| match it.table.as_str() {
         FIREWALLD => !firewalld_rules().contains(&format!("\"{GATEWAY_PREFIX}")),

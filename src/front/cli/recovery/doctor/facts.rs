@@ -322,8 +322,9 @@ fn inspect_dir(path: &Path, running: bool) -> DirFacts {
     facts.engine = crate::worker::executor::choice::state(path);
     facts.containers = ContainerSupport::of(path);
     facts.lacks_memory_controller = lacks_memory_controller();
-    facts.stopped =
-        read(&path.join(STOPPED_FILE)).and_then(Result::ok).and_then(|text| serde_json::from_str(&text).ok());
+    facts.stopped = read(&path.join(STOPPED_FILE))
+        .and_then(Result::ok)
+        .and_then(|text| serde_json::from_slice(text.as_bytes()).ok());
     facts.retired = retired_logs(path).into_iter().next();
     for name in ["node.json", "peers.json", "pki", "pki/node.key", "raft"] {
         let bits = std::fs::metadata(path.join(name)).map_or(0, |metadata| metadata.permissions().mode());
@@ -358,13 +359,13 @@ fn read(path: &Path) -> Option<Result<String, String>> {
 }
 
 fn barred(text: &str) -> Option<String> {
-    let file: serde_json::Value = serde_json::from_str(text).ok()?;
+    let file: serde_json::Value = serde_json::from_slice(text.as_bytes()).ok()?;
     let mark = |name: &str| file[name].as_str().map(str::to_owned);
     mark("fenced").or_else(|| mark("repaired").map(|cut| format!("its log was repaired ({cut})")))
 }
 
 fn phase(text: &str) -> Result<String, String> {
-    let value: Value = serde_json::from_str(text).map_err(|error| format!("it is not JSON ({error})"))?;
+    let value: Value = serde_json::from_slice(text.as_bytes()).map_err(|error| format!("it is not JSON ({error})"))?;
     value["phase"].as_str().map(str::to_owned).ok_or_else(|| "it names no phase".to_owned())
 }
 

@@ -210,7 +210,7 @@ impl Found {
             is_shim_behind: has("shim-behind"),
             is_installing: has("installing"),
             free_bytes: free_kib.parse::<u64>().ok()?.saturating_mul(1024),
-            status: serde_json::from_str(status).ok(),
+            status: serde_json::from_slice(status.as_bytes()).ok(),
             is_disabled: has("disabled"),
             is_inhibited: has("inhibited"),
             boot: Boot { id: value("boot="), hostname: value("host=") },

@@ -105,7 +105,7 @@ impl Peer {
 
     pub fn receive_json<T: DeserializeOwned>(&self, stream: &Stream) -> Result<T, Status> {
         let Message::Json(text) = self.receive(stream)? else { return Err(stream::unexpected()) };
-        serde_json::from_str(&text).map_err(|_| stream::unexpected())
+        serde_json::from_slice(text.as_bytes()).map_err(|_| stream::unexpected())
     }
 
     fn request(&self, action: Action) -> Result<Stream, Status> {
