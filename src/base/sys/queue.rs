@@ -1,16 +1,16 @@
 //! Bounded queues that never block their sender, each with a depth gauge.
 //!
-//! A counter enforces the bound on an unbounded channel. A bounded channel would allocate all its slots up front, and
-//! these queues are nearly always empty.
+//! A counter enforces the bound on an unbounded lock-free list. A bounded channel would allocate all its slots up front,
+//! and these queues are nearly always empty.
 //!
-//! The channel's own blocking receive spins and yields first, which on a small machine takes CPU time from the sender.
+//! A channel's blocking receive spins and yields first, which on a small machine takes CPU time from the sender.
 //! A receiver here parks at once, and a sender unparks it only if it is parked.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex};
 use std::thread::Thread;
 
-use crossbeam_channel::TryRecvError;
+use crossbeam_queue::SegQueue;
 
 use super::metrics::Gauge;
 use super::time::{Instant, monotonic};
@@ -26,8 +26,7 @@ pub struct Full<T>(pub T);
 /// The sending end of a queue. Clones share the queue.
 #[derive(Debug)]
 pub struct Sender<T> {
-    /// Taken only by `drop`.
-    channel: Option<crossbeam_channel::Sender<T>>,
+    items: Arc<SegQueue<T>>,
     capacity: usize,
     depth: Gauge,
     parker: Arc<Parker>,
@@ -37,7 +36,7 @@ impl<T> Clone for Sender<T> {
     fn clone(&self) -> Self {
         self.parker.senders.fetch_add(1, Ordering::SeqCst);
         Self {
-            channel: self.channel.clone(),
+            items: self.items.clone(),
             capacity: self.capacity,
             depth: self.depth.clone(),
             parker: self.parker.clone(),
@@ -47,8 +46,6 @@ impl<T> Clone for Sender<T> {
 
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
-        // Close the channel before the wake-up, so that the receiver notices when the last sender is gone.
-        self.channel = None;
         self.parker.senders.fetch_sub(1, Ordering::SeqCst);
         self.parker.wake();
     }
@@ -70,10 +67,12 @@ impl<T> Sender<T> {
             return Err(Full(item));
         }
         self.depth.add(1);
-        if self.channel().send(item).is_err() {
-            // The receiver is gone, so the item was dropped.
-            self.parker.queued.fetch_sub(1, Ordering::Relaxed);
-            self.depth.sub(1);
+        self.items.push(item);
+        // A receiver that ends sets the flag, then empties the queue. A sender queues, then reads the flag. The fences
+        // guarantee that one of them drops the item, which may hold a sender whose receiver waits for an answer.
+        fence(Ordering::SeqCst);
+        if self.parker.has_no_receiver.load(Ordering::Relaxed) {
+            while take(&self.items, &self.parker, &self.depth).is_some() {}
         }
         Ok(())
     }
@@ -90,21 +89,17 @@ impl<T> Sender<T> {
 
     /// Items queued now.
     pub fn len(&self) -> usize {
-        self.channel().len()
+        self.items.len()
     }
 
     /// Whether nothing is queued.
     pub fn is_empty(&self) -> bool {
-        self.channel().is_empty()
+        self.items.is_empty()
     }
 
     /// How many items fit.
     pub const fn capacity(&self) -> usize {
         self.capacity
-    }
-
-    fn channel(&self) -> &crossbeam_channel::Sender<T> {
-        self.channel.as_ref().expect("only drop takes it")
     }
 }
 
@@ -123,7 +118,7 @@ impl Waker {
 /// that is running the stage takes the items.
 #[derive(Debug)]
 pub struct Receiver<T> {
-    channel: crossbeam_channel::Receiver<T>,
+    items: Arc<SegQueue<T>>,
     depth: Gauge,
     parker: Arc<Parker>,
 }
@@ -141,6 +136,8 @@ pub enum Received<T> {
 
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
+        self.parker.has_no_receiver.store(true, Ordering::Relaxed);
+        fence(Ordering::SeqCst);
         // Drain the queue, so that the depth gauge no longer counts its items.
         while self.try_recv().is_some() {}
     }
@@ -149,24 +146,17 @@ impl<T> Drop for Receiver<T> {
 impl<T> Receiver<T> {
     /// The next item, if one is queued now.
     pub fn try_recv(&self) -> Option<T> {
-        let item = self.channel.try_recv().ok()?;
-        self.taken();
-        Some(item)
-    }
-
-    fn taken(&self) {
-        self.parker.queued.fetch_sub(1, Ordering::Relaxed);
-        self.depth.sub(1);
+        take(&self.items, &self.parker, &self.depth)
     }
 
     /// Items queued now.
     pub fn len(&self) -> usize {
-        self.channel.len()
+        self.items.len()
     }
 
     /// Whether nothing is queued now.
     pub fn is_empty(&self) -> bool {
-        self.channel.is_empty()
+        self.items.is_empty()
     }
 
     /// Whether all senders are gone, which tells the receiver to stop.
@@ -176,10 +166,10 @@ impl<T> Receiver<T> {
 
     /// Waits for an item without removing it. Returns false if the queue is empty and all senders are gone.
     pub fn wait(&self) -> bool {
-        let poll = || match self.channel.is_empty() {
+        let poll = || match self.items.is_empty() {
             false => Some(true),
             // Check again, because the last sender may have sent an item just before it was dropped.
-            true if self.is_closed() => Some(!self.channel.is_empty()),
+            true if self.is_closed() => Some(!self.items.is_empty()),
             true => None,
         };
         self.parker.sleep_until(None, poll).unwrap_or(false)
@@ -200,13 +190,14 @@ impl<T> Receiver<T> {
     }
 
     fn receive(&self, deadline: Option<Instant>) -> Received<T> {
-        let poll = || match self.channel.try_recv() {
-            Ok(item) => {
-                self.taken();
-                Some(Received::Item(item))
+        let poll = || {
+            // This is read first, because the last sender may send an item just before it is dropped.
+            let is_closed = self.is_closed();
+            match self.try_recv() {
+                Some(item) => Some(Received::Item(item)),
+                None if is_closed => Some(Received::Closed),
+                None => None,
             }
-            Err(TryRecvError::Disconnected) => Some(Received::Closed),
-            Err(TryRecvError::Empty) => None,
         };
         self.parker.sleep_until(deadline, poll).unwrap_or(Received::TimedOut)
     }
@@ -214,13 +205,21 @@ impl<T> Receiver<T> {
 
 /// A queue of at most `capacity` items whose depth shows in `depth`.
 pub fn bounded<T>(capacity: usize, depth: Gauge) -> (Sender<T>, Receiver<T>) {
-    let (sender, receiver) = crossbeam_channel::unbounded();
+    let items = Arc::new(SegQueue::new());
     depth.set_limit(capacity as u64);
     let parker = Arc::new(Parker { senders: AtomicUsize::new(1), ..Parker::default() });
     (
-        Sender { channel: Some(sender), capacity, depth: depth.clone(), parker: parker.clone() },
-        Receiver { channel: receiver, depth, parker },
+        Sender { items: items.clone(), capacity, depth: depth.clone(), parker: parker.clone() },
+        Receiver { items, depth, parker },
     )
+}
+
+/// Removes the oldest item, and no longer counts it.
+fn take<T>(items: &SegQueue<T>, parker: &Parker, depth: &Gauge) -> Option<T> {
+    let item = items.pop()?;
+    parker.queued.fetch_sub(1, Ordering::Relaxed);
+    depth.sub(1);
+    Some(item)
 }
 
 /// Parks and unparks the single thread that waits on a queue or a [`Notifier`].
@@ -230,6 +229,8 @@ struct Parker {
     senders: AtomicUsize,
     /// The number of queued items, including sends in progress.
     queued: AtomicUsize,
+    /// The receiver of the queue has been dropped.
+    has_no_receiver: AtomicBool,
     asleep: AtomicBool,
     sleeper: Mutex<Option<Thread>>,
 }
@@ -403,6 +404,23 @@ mod tests {
         drop(there);
         assert_eq!(at_back.recv(), None, "the other side's last sender has gone with its thread");
         echo.join().unwrap();
+    }
+
+    #[test]
+    fn no_item_outlives_the_receiver() {
+        let metrics = Metrics::default();
+        for _ in 0..200 {
+            let item = Arc::new(());
+            let (sender, receiver) = bounded(100, metrics.queue("items"));
+            let ending = std::thread::spawn(move || drop(receiver));
+            for _ in 0..100 {
+                sender.try_send(item.clone()).unwrap();
+            }
+            ending.join().unwrap();
+            sender.try_send(item.clone()).unwrap();
+            assert_eq!(Arc::strong_count(&item), 1);
+            assert!(sender.is_empty());
+        }
     }
 
     #[test]
