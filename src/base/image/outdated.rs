@@ -21,6 +21,7 @@ use super::registry::Patience;
 use super::settings::SettingsDirs;
 use super::source::{KeptManifests, Source};
 use crate::base::sys::mutex::lock;
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::monotonic;
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::Sensitive;
@@ -144,7 +145,7 @@ impl Tag {
             self.logins.push(login.clone());
         }
         // A stored login is more likely to work than none, so the empty one comes last.
-        self.logins.sort_by_key(|login| login.0.is_empty());
+        self.logins.order_by_key(|login| login.0.is_empty());
     }
 }
 

@@ -8,6 +8,7 @@ use super::firewall::members::saved_list;
 use super::firewall::{self, members};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::lookup;
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::{Answer, QueryKind, RaftState, StatusReport};
 use crate::base::types::workload::addresses::is_public;
@@ -113,7 +114,7 @@ fn test_own_paths(patience: Duration, json: bool) -> Result<(), Failure> {
         }
         let own = saved.own;
         let mut whole = saved.list.clone();
-        whole.nodes.sort_by_key(|node| node.id != own);
+        whole.nodes.order_by_key(|node| node.id != own);
         let test = PathTest { tag: OsEntropy.next_u64(), senders: BTreeSet::new(), list: paths::participants(&whole) };
         let reports = BTreeMap::from([(own, test.run(own))]);
         Ok(Round { verdict: Verdict::of(&whole, &test.list, &reports), whole, is_incomplete: false })

@@ -2,6 +2,7 @@
 
 use std::cmp::{Ordering, Reverse};
 
+use crate::base::sys::order::Order as _;
 use crate::base::types::Timestamp;
 use crate::base::types::alert::{Alert, AlertKind, MAX_ENDED, MAX_OPEN, Subject};
 use crate::base::types::finding::{self, Cause, Finding, FindingKey, NAMED_SITES};
@@ -65,7 +66,7 @@ impl Ledger<'_, '_> {
     ///
     /// Returns the start time of the first failure for which there was no room, or `None` if there was room for all.
     fn open_alerts(&mut self, mut failures: Vec<(FindingKey, LastingFailure<'_>)>) -> Option<u64> {
-        failures.sort_by_key(|(_, failure)| {
+        failures.order_by_key(|(_, failure)| {
             let draft = &failure.draft;
             (Reverse(open_limit(draft)), Reverse(draft.impact), draft.cause, failure.since_ms)
         });
@@ -215,7 +216,7 @@ impl Ledger<'_, '_> {
                 ended.push((record.version(), alert));
             }
         }
-        ended.sort_by_key(|(version, _)| *version);
+        ended.order_by_key(|(version, _)| *version);
 
         let excess = (ended.len() + self.ended_count).saturating_sub(MAX_ENDED);
         for (_, alert) in ended.iter().take(excess) {

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use crate::base::codec::digest128;
 use crate::base::pki::{self, JoinToken, PkiError, RootCa, RootFacts};
 use crate::base::sys::entropy::Entropy;
+use crate::base::sys::order::Order as _;
 use crate::base::types::api::{
     MAX_ROTATION_NODES, NewRoot, RootCaReport, RootCertificate, RotationNode, RotationReport,
 };
@@ -331,7 +332,7 @@ fn describe_nodes(
         Some((node.role != Role::Manager, is_there, since(node, *standing), *id, *standing))
     });
     let mut in_order: Vec<_> = in_order.collect();
-    in_order.sort_unstable_by_key(|(worker, is_there, since, id, _)| (*worker, *is_there, *since, *id));
+    in_order.order_by_key(|(worker, is_there, since, id, _)| (*worker, *is_there, *since, *id));
     let first = in_order.into_iter().take(MAX_ROTATION_NODES);
     let in_words = first.filter_map(|(_, _, since, id, standing)| {
         let node = known(id)?;

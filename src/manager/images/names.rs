@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::image::digest::Digest;
 use crate::base::image::reference::Reference;
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Task, TaskSpec};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::pull;
@@ -58,7 +59,7 @@ pub fn blobs(state: &State) -> BTreeSet<Blob> {
 /// The versions of the first few names after `after`.
 pub fn list(state: &State, after: &str) -> Vec<ImageSummary> {
     let mut images: Vec<_> = records::list::<PushedImage>(state).filter(|it| *it.name > *after).collect();
-    images.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    images.order_by(|one, other| one.name.cmp(&other.name));
     images.truncate(PAGE_NAMES);
     let users = Users::of(state);
     let summary = |image: &PushedImage, version| ImageSummary {

@@ -3,6 +3,7 @@
 //! Tasks that no longer fit are stopped, newest first. Tasks that nobody will ever report on are marked as orphaned, so that
 //! they can be reaped. Constraints are the orchestrator's: it sees them beside the service.
 
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Node, NodeState, Task, TaskState, TaskStatus};
 use crate::base::types::workload::change::TaskEdit;
 use crate::base::types::workload::facts::ExecutorState;
@@ -64,7 +65,7 @@ impl Controller for Enforcer {
 fn reconcile(clock: &Clock, state: &State, id: NodeId, batch: &mut Batch) -> Option<u64> {
     let now_ms = clock.now_ms();
     let mut tasks: Vec<&Task> = state.tasks(Selector::Node(id.into())).filter(|task| holds_resources(task)).collect();
-    tasks.sort_by_cached_key(|task| (clock.created_ms(task), task.meta.created_at));
+    tasks.order_by_key(|task| (clock.created_ms(task), task.meta.created_at));
     let node = state.node(id);
     let down = node.filter(|node| node.status.state == NodeState::Down);
     let orphaned_at_ms =

@@ -11,6 +11,7 @@ use super::plan::Plan;
 use super::slot::Deadline;
 use super::view::{Slot, SlotKey};
 use super::{Memo, renewal, slot, update};
+use crate::base::sys::order::Order as _;
 
 /// What a pass over a service with independent slots has left for later.
 #[derive(Debug, Default)]
@@ -120,6 +121,6 @@ fn surplus<'s, 'a>(plan: &Plan<'_, '_>, occupied: &[&'s Slot<'a>], count: usize)
         let copy = task.map_or(0, |task| *on_node.entry(task.node_id).and_modify(|count| *count += 1).or_insert(1));
         ranked.push(((task.is_none(), task.is_some_and(|task| plan.view.is_drained(task)), copy, slot.key), *slot));
     }
-    ranked.sort_by_key(|(rank, _)| std::cmp::Reverse(*rank));
+    ranked.order_by_key(|(rank, _)| std::cmp::Reverse(*rank));
     ranked.into_iter().take(count).map(|(_, slot)| slot).collect()
 }

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::index::{SlotIndex, Tag};
 use super::slot::Deadline;
 use super::view::{Entry, Slot, SlotKey, View};
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::Task;
 use crate::base::types::{NodeId, Selector};
 use crate::manager::scheduler::{Needs, NodeLoad, holds_resources, is_due};
@@ -38,7 +39,7 @@ impl<'s, 'a> Excused<'s, 'a> {
         let mut waiting: Vec<(SlotKey, &'s Entry<'a>)> =
             candidates.filter_map(|slot| Some((slot.key, unplaced(slot)?))).collect();
         // The deadline of those that came last is still whole.
-        waiting.sort_by_cached_key(|(_, entry)| (view.is_monitored(entry), view.clock.created_ms(entry.task)));
+        waiting.order_by_key(|(_, entry)| (view.is_monitored(entry), view.clock.created_ms(entry.task)));
         waiting.truncate(allowed);
         Self {
             slots: waiting.iter().map(|(key, _)| *key).collect(),

@@ -45,6 +45,7 @@ pub use mounts::suspected_servers;
 pub use places::{history, place_for};
 pub use surveys::{Inquiries, Surveys};
 
+use crate::base::sys::order::Order as _;
 use crate::base::template::{Context, NodeFields};
 use crate::base::types::object::{ContainerSpec, Mount, MountKind, Service, ServiceMode, Task, TaskState};
 use crate::base::types::workload::volumes::paths::{EXPECTED_LABEL, ExpectedPaths};
@@ -302,7 +303,7 @@ pub fn new_claim(state: &State, name: &str, node: NodeId) -> Claim {
 pub fn list(state: &State, after: &str) -> Vec<VolumeSummary> {
     let mut claims: Vec<Claim> = records::list(state).collect();
     claims.retain(|claim| !claim.is_place() && claim.name.as_str() > after);
-    claims.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    claims.order_by(|one, other| one.name.cmp(&other.name));
     claims.truncate(PAGE_CLAIMS);
     if claims.is_empty() {
         return Vec::new();

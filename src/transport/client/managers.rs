@@ -15,6 +15,7 @@ use crate::base::pki;
 use crate::base::sys::backoff::Backoff;
 use crate::base::sys::metrics::Gauge;
 use crate::base::sys::mutex::lock;
+use crate::base::sys::order::Order as _;
 use crate::base::sys::queue::{Received, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
@@ -288,7 +289,7 @@ impl Managers {
 
     fn demote(&self, index: usize, was_silent: bool) {
         let mut ranking = lock(&self.ranking);
-        ranking.order.sort_by_key(|other| *other == index);
+        ranking.order.order_by_key(|other| *other == index);
         // If it is the network that is slow, the next manager must not be given up as soon.
         if was_silent {
             ranking.latency = Backoff::new(2 * SHORTEST_PATIENCE, LONGEST_PATIENCE).after(ranking.latency);
@@ -309,7 +310,7 @@ impl Ranking {
         let usual = (self.latency + self.latency / 2).clamp(HEAD_START, LAST_RESORT);
         let head_start = |index: usize| if self.avoided_until[index] > now { LAST_RESORT } else { usual };
         let mut schedule: Vec<_> = self.order.iter().map(|index| (*index, head_start(*index))).collect();
-        schedule.sort_by_key(|(index, _)| self.avoided_until[*index] > now);
+        schedule.order_by_key(|(index, _)| self.avoided_until[*index] > now);
         schedule
     }
 

@@ -9,6 +9,7 @@ use super::admin::Requests;
 use super::log::Observations;
 use super::probe::{Probe, ProbeFailure};
 use super::protocol::{Server, Site};
+use crate::base::sys::order::Order as _;
 use crate::base::types::ObjectId;
 use crate::base::types::workload::https::entry::{BackendFault, ProbeResult, Probes};
 use crate::base::types::workload::https::route::{Scheme, Target};
@@ -95,7 +96,7 @@ impl Health {
     pub fn due(&self, now_ms: u64) -> Vec<(ProbeKey, Probe)> {
         let mut due: Vec<_> =
             self.servers.iter().filter(|(_, health)| health.due_ms.is_some_and(|due| due <= now_ms)).collect();
-        due.sort_by_key(|(_, health)| health.due_ms);
+        due.order_by_key(|(_, health)| health.due_ms);
 
         let (mut new_servers, mut other_servers): (Vec<_>, Vec<_>) =
             due.into_iter().partition(|(_, health)| health.is_new(now_ms));

@@ -8,6 +8,7 @@ use socket2::Socket;
 
 use super::protocol::Plan;
 use crate::base::sys::error::describe;
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::Protocol;
 use crate::base::types::workload::https::entry::{EntryCause, EntryFault};
 use crate::base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
@@ -59,7 +60,7 @@ pub fn explain(error: &io::Error, address: SocketAddr) -> EntryFault {
 fn holder(port: u16) -> Option<(i32, String)> {
     let socket_links = listener_links(port);
     let mut processes: Vec<_> = procfs::processes().map(|stat| stat.id).collect();
-    processes.sort_unstable_by_key(|process| (process.start_ticks, process.pid));
+    processes.order_by_key(|process| (process.start_ticks, process.pid));
     let oldest_holder = processes.into_iter().find(|process| has_any_socket(process.pid, &socket_links))?;
 
     let pid = oldest_holder.pid;

@@ -15,6 +15,7 @@ use super::protocol::Server;
 use super::sites::{self, Map, MapEntries, RouteConfig, RouteConfigs, Shape};
 use super::slots::{Changes, Slot, Slots};
 use super::waiting::Waiting;
+use crate::base::sys::order::Order as _;
 use crate::base::types::workload::https::entry::EntryConfig;
 
 /// The shim's model of the backends and maps that one HAProxy process has loaded.
@@ -271,7 +272,7 @@ impl Table {
     fn placement<'a>(&self, routes: &'a RouteConfigs) -> Option<BTreeMap<&'a str, usize>> {
         // Sort the spare backends by size, so that `pop` returns the largest.
         let mut spares: Vec<_> = (0..self.backends.len()).filter(|number| self.backends[*number].is_spare()).collect();
-        spares.sort_by_key(|number| self.backends[*number].slots.0.len());
+        spares.order_by_key(|number| self.backends[*number].slots.0.len());
         let current_numbers = self.numbers();
 
         let mut placement = BTreeMap::new();

@@ -17,6 +17,7 @@ use super::config::{self, Capabilities, Config, Linux, Mount, Process, Rlimit, R
 use super::paths::{cannot, read_below};
 use super::seccomp::Profile;
 use super::{apparmor, attach, capabilities, devices, filters, mounts, runtime, targets, terminal};
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Apparmor, Privileges, Seccomp, Ulimit};
 use crate::base::types::workload::devices::HostAccess;
 use crate::worker::executor::container::Description;
@@ -221,7 +222,7 @@ fn with_standard(plan: &Plan, own: Vec<Mount>) -> io::Result<Vec<Mount>> {
     let has_own = |path: &Path| own.iter().any(|mount| mount.destination == path);
     all.retain(|it| !(has_own(&it.destination) || it.destination.starts_with("/dev") && has_own(Path::new("/dev"))));
     all.extend(own);
-    all.sort_by_key(|mount| mount.destination.components().count());
+    all.order_by_key(|mount| mount.destination.components().count());
     Ok(all)
 }
 

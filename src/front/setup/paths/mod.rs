@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use self::verdict::Verdict;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::monotonic;
 use crate::base::types::NodeId;
 use crate::base::types::api::Filter;
@@ -44,7 +45,7 @@ pub fn test_all(client: &mut Client, joined: &BTreeSet<NodeId>, patience: Durati
     let round = || {
         let mut nodes = nodes(client)?;
         // Of a large swarm, the new nodes and some others take part.
-        nodes.sort_by_key(|node| !joined.contains(&node.id));
+        nodes.order_by_key(|node| !joined.contains(&node.id));
         let whole = dispatcher::node_list::of(nodes.iter(), encryption(client)?);
         let list = participants(&whole);
         let is_current = |node: &&Node| node.description.feature_level() >= Some(node_list::LEVEL);

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use super::Facts;
 use super::past::{EarlierDeploys, PlaceMap, joined, place_by_child, place_by_parent, relative_to, without_end};
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::{Mount, MountKind, Runtime};
 use crate::base::types::workload::survey::Found;
 use crate::base::types::workload::volumes::paths::{self, DataMount, MANAGED_ROOT, StackData, has_parent_step, quoted};
@@ -143,7 +144,7 @@ impl<'a> Placer<'a> {
                 }
             }
         }
-        uses.sort_by_key(|usage| (usage.relative.clone(), usage.mount.read_only));
+        uses.order_by_key(|usage| (usage.relative.clone(), usage.mount.read_only));
         uses
     }
 

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::sys::order::Order as _;
 use crate::base::types::object::Service;
 
 /// What the services of the swarm define for other proxies.
@@ -78,7 +79,7 @@ impl Definitions {
         let mut guards = self.traefik_guards(&labels);
         guards.extend(self.caddy_guards(&labels));
         guards.extend(self.nginx_guards(service, &labels));
-        guards.sort_by_key(|guard| !guard.is_certain);
+        guards.order_by_key(|guard| !guard.is_certain);
         guards
     }
 

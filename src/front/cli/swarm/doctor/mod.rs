@@ -12,6 +12,7 @@ use std::time::Duration;
 use findings::{Finding, Scope, Severity, exit, line, rows};
 use serde_json::json;
 
+use crate::base::sys::order::Order as _;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::api::{Answer, Filter, QueryKind};
 use crate::base::types::object::{Node, NodeState};
@@ -101,7 +102,7 @@ pub fn run(context: &mut CommandContext) -> Ended {
     let mut nodes: Vec<_> =
         client.list_as(Kind::Node, &Filter::default(), true, timeout, as_node)?.into_iter().flatten().collect();
     // The first that answers speaks for the swarm.
-    nodes.sort_by_key(|node| (Some(node.id) != status.leader, node.id != status.node_id));
+    nodes.order_by_key(|node| (Some(node.id) != status.leader, node.id != status.node_id));
     let has_old_manager = nodes.iter().any(|node| node.role == Role::Manager && is_old(node));
     let way = |node: &Node| Way {
         has_never_connected: node.has_never_connected(),
@@ -127,7 +128,7 @@ pub fn run(context: &mut CommandContext) -> Ended {
     };
     let mut reports: Vec<_> = nodes.iter().map(report).collect();
     let swarm = take_swarm(&mut reports);
-    reports.sort_by(|one, other| one.node.cmp(&other.node));
+    reports.order_by(|one, other| one.node.cmp(&other.node));
     if context.out.json {
         let of_nodes = reports.iter().map(|report| (Some(&report.node), &report.findings));
         let mut all = Vec::new();
@@ -236,7 +237,7 @@ fn text(swarm: &[Finding], reports: &[Report]) -> String {
         }
     }
     let mut problems: Vec<_> = problems.into_iter().collect();
-    problems.sort_by_key(|(_, (position, _))| *position);
+    problems.order_by_key(|(_, (position, _))| *position);
     let mut sections: Vec<(Vec<String>, String)> = Vec::new();
     for (line, (_, names)) in problems {
         match sections.iter_mut().find(|(known, _)| *known == names) {

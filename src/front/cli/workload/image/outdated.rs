@@ -166,7 +166,7 @@ fn check(context: &mut CommandContext, services: Vec<Service>) -> Result<Vec<Che
         }
         checked.push(Checked { service, image, answer });
     }
-    checked.sort_by_key(|one| one.answer.state);
+    checked.order_by_key(|one| one.answer.state);
     Ok(checked)
 }
 
