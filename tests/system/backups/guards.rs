@@ -1,6 +1,6 @@
 //! Commands name the data that they put at risk, and a lost key file can be written again.
 
-use crate::frame::{IMAGE, Lan};
+use crate::frame::{IMAGE, Lan, Runtime};
 use crate::needs;
 
 #[test]
@@ -47,13 +47,14 @@ fn a_volume_is_removed_right_after_its_service_although_the_task_still_stops() {
 #[ignore = "slow"]
 fn containers_get_their_grace_period_on_a_node_that_leaves_or_is_removed() {
     let Some(lan) = ["docker", "dockerd"].into_iter().all(needs::tool).then(Lan::start).flatten() else { return };
-    let [first, engine, builtin, worker] = ["first", "engine", "builtin", "worker"].map(|name| lan.host(name));
+    let [first, engine, builtin, worker] =
+        ["first", "engine", "builtin", "worker"].map(|name| lan.host_with(name, Runtime::Runc));
     first.start_node("--containers none");
     engine.start_engine();
     worker.start_engine();
-    engine.join(&first, "manager", "");
+    engine.join(&first, "manager", engine.container_flags());
     builtin.join(&first, "manager", "--containers builtin");
-    worker.join(&first, "worker", "");
+    worker.join(&first, "worker", worker.container_flags());
     // The program needs longer to stop than an executor waits when it removes a container.
     let script = "trap \"sleep 9; touch /out/stopped; exit\" TERM; touch /out/ready; sleep 1000 & wait";
     for host in [&engine, &builtin, &worker] {
