@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::Filter;
 use crate::base::types::workload::https::route::{self, Login};
-use crate::base::types::workload::https::status::{Cause, Problem, RouteStatus, Severity};
+use crate::base::types::workload::https::status::{Problem, RouteStatus};
 use crate::front::command::context::CommandContext;
 use crate::front::command::error::{CommandError, ServiceFailure};
 use crate::front::command::heartbeat;
@@ -118,7 +118,7 @@ fn read_routes(context: &mut CommandContext) -> Vec<RouteStatus> {
 fn closed_logins(context: &mut CommandContext, routes: &[RouteStatus]) -> Vec<ClosedLogin> {
     let mut closed = Vec::new();
     for status in routes {
-        let Some(problem) = status.problems.iter().find(|problem| closes_login(problem)) else { continue };
+        let Some(problem) = status.problems.iter().find(|problem| problem.closes_login()) else { continue };
         let Ok(summary) = context.client.service(&status.service, false, context.timeout) else { continue };
         let mut declared = route::of(&summary.service.spec.annotations.labels).into_iter();
         if let Some(login) = declared.find(|route| route.address() == status.address).and_then(|route| route.login) {
@@ -131,10 +131,6 @@ fn closed_logins(context: &mut CommandContext, routes: &[RouteStatus]) -> Vec<Cl
         }
     }
     closed
-}
-
-fn closes_login(problem: &Problem) -> bool {
-    problem.severity == Severity::Error && matches!(problem.cause, Cause::LoginDown | Cause::RouteClosed)
 }
 
 /// The wait for the entry nodes to apply a route.
@@ -151,7 +147,7 @@ const POLL: Duration = Duration::from_millis(100);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::https::status::Scope;
+    use crate::base::types::workload::https::status::{Cause, Scope, Severity};
 
     fn closed(path: &str) -> ClosedLogin {
         let problem = Problem {

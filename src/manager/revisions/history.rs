@@ -8,6 +8,8 @@ use crate::base::image::login::holds_login;
 use crate::base::types::object::{Service, ServiceSpec};
 use crate::base::types::record::{self, Record as _};
 use crate::base::types::workload::Convergence;
+use crate::base::types::workload::https::route;
+use crate::base::types::workload::https::status::Problem;
 use crate::base::types::workload::revision::{
     DeployOutcome, KeptSpec, MAX_REVISIONS, Purpose, RevisionSpec, ServiceAction, ServiceChange, StackHistory,
     StackLease, StackRevision, comparable, route_secrets,
@@ -15,6 +17,7 @@ use crate::base::types::workload::revision::{
 use crate::base::types::{Kind, Operation};
 use crate::consensus::store::State;
 use crate::manager::allocator::networks;
+use crate::manager::https;
 use crate::manager::orchestrator::{progress, readiness};
 use crate::manager::records::{self, Rules as _};
 use crate::manager::settings::changed_fields;
@@ -249,14 +252,41 @@ fn update_outcome(state: &State, lease: &StackLease, newest: &mut StackRevision,
 }
 
 /// Returns whether all services of the stack have converged, are in no crash loop, and answer their routes.
+/// No login that the stack has or checks may be closed either.
 fn is_stack_healthy(state: &State, lease: &StackLease) -> bool {
-    services(state, &lease.stack).all(|service| {
+    let do_services_work = services(state, &lease.stack).all(|service| {
         let summary = progress::summary(lease.began.0, state, service);
         summary.tasks == Convergence::Converged
             && summary.update == Convergence::Converged
             && progress::crash_loops(lease.began.0, state, service).is_empty()
             && readiness::of(lease.began.0, state, service).unanswered.is_none()
-    })
+    });
+    do_services_work && !has_closed_login(state, lease)
+}
+
+/// Returns whether a login admits nobody to a route, if the route or its login service belongs to the stack.
+fn has_closed_login(state: &State, lease: &StackLease) -> bool {
+    let own_names: BTreeSet<String> =
+        services(state, &lease.stack).map(|service| service.spec.annotations.name.to_ascii_lowercase()).collect();
+    let mut statuses_of = https::judge::routes(state, lease.began.0);
+    for service in state.services() {
+        let is_own = own_names.contains(&service.spec.annotations.name.to_ascii_lowercase());
+        let mut addresses = BTreeSet::new();
+        for route in route::of(&service.spec.annotations.labels) {
+            if route.login.as_ref().is_some_and(|login| is_own || own_names.contains(&login.service)) {
+                addresses.insert(route.address());
+            }
+        }
+        if addresses.is_empty() {
+            continue;
+        }
+        for status in statuses_of(service) {
+            if addresses.contains(&status.address) && status.problems.iter().any(Problem::closes_login) {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 /// Drops revisions until the history is within its limits. Returns false if that is not possible.

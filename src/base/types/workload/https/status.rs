@@ -152,6 +152,11 @@ pub struct Problem {
 }
 
 impl Problem {
+    /// Returns whether the problem is sure to keep every visitor out of a route that has a login.
+    pub(crate) fn closes_login(&self) -> bool {
+        self.severity == Severity::Error && matches!(self.cause, Cause::LoginDown | Cause::RouteClosed)
+    }
+
     /// Returns the text and the hint as one line.
     pub fn sentence(&self) -> String {
         if self.hint.is_empty() { self.text.clone() } else { format!("{}; {}", self.text, self.hint) }
