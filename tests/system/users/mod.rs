@@ -54,15 +54,20 @@ fn the_daily_commands_of_a_deployer_are_never_denied() {
     let laptop = &lan.outside;
     m.start_node("--containers builtin");
     let ci = m.skep("user add ci --role deployer --stack shop").ok();
-    for version in [1, 2] {
+    let file = |mounts: &str| {
         let service = format!(
-            "{{image: {}, command: sleep 1000, environment: [VERSION={version}], volumes: ['data:/data'], \
-             stop_grace_period: 1ms, deploy: {{update_config: {{monitor: 1ms}}}}}}",
+            "{{image: {}, command: sleep 1000, volumes: [{mounts}], stop_grace_period: 1ms, \
+             deploy: {{update_config: {{monitor: 1ms}}}}}}",
             crate::frame::IMAGE
         );
-        laptop.write("compose.yaml", format!("name: shop\nservices: {{db: {service}}}\nvolumes: {{data: {{}}}}\n"));
-        run(laptop, &ci, "up").ok();
-    }
+        format!("name: shop\nservices: {{db: {service}}}\nvolumes: {{data: {{}}, more: {{}}}}\n")
+    };
+    // Only an admin may introduce an image of the test's registry.
+    let admin = m.skep("user add ann --role admin").ok();
+    laptop.write("compose.yaml", file("'data:/data'"));
+    run(laptop, &admin, "up").ok();
+    laptop.write("compose.yaml", file("'data:/data', 'more:/more'"));
+    run(laptop, &ci, "up").ok();
     for line in ["up", "ps", "logs", "status", "doctor", "stack history", "stack rollback --yes", "down"] {
         run(laptop, &ci, line).ok();
     }
