@@ -1,16 +1,45 @@
-/* Extends the default linker script for scripts/dist. */
+/*
+ * Extends the default linker script for scripts/dist.
+ *
+ * The kernel maps the neighbours of each page that is used, so code that never runs costs memory if it lies among code that
+ * does. These sections keep such code together. A function goes into the first section that has a pattern for its name.
+ * A pattern is a module or a crate as the v0 mangling spells it, with its length first. A missing or outdated pattern only
+ * costs memory, which `scripts/bench/workloads idle` shows.
+ */
 SECTIONS {
+    /* Every start runs this code, which builds the grammar and reads the command line. */
+    .text.grammar : {
+        *(.text.*12clap_builder* .text.*3cli4main* .text.*3cli8dispatch* .text.*3cli9this_node* .text.*3cli7grammar*)
+        *(.text.*3cli6review* .text.*3cli4keys* .text.*3cli4help6common* .text.*7service4args* .text.*5users4role*)
+        *(.text.*7silence5kinds* .text.*9receivers7formats* .text.*9receivers7impacts* .text.*10docker_api6server*)
+    }
+    /* B-trees run this code only when they shrink from more than one node, and sorts only for more than 20 items. */
+    .text.large : {
+        *(.text.*16BalancingContext* .text.*18remove_internal_kv* .text.*4sort6stable* .text.*4sort6shared5pivot*)
+    }
     /*
-     * Code that a node without the optional features hardly runs. The kernel maps the neighbours of each page that is used, so
-     * such code costs memory if it lies among the rest. A pattern is a module or a crate as the v0 mangling spells it, with its
-     * length first. A missing or outdated pattern only costs memory. Every start runs the first line, which builds the grammar.
+     * The compiler merges identical functions, and keeps one of their names. So a small generic function may serve the whole
+     * program although its name has the type of an optional feature, or ends with the optional crate that first used it.
      */
+    .text.generic : {
+        *(.text.*13drop_in_place* .text.*4drop4Drop* .text.*7raw_vec* .text.*5btree4node* .text.*5btree8navigate*)
+        *(.text.*5clone5Clone* .text.*8function5FnMut* .text.*3std6thread* .text.*3std3sys9backtrace*)
+        *(.text.*17iterator_len_hint* .text.*5mutex5Mutex* .text.*5btree6search* .text.*9json_name* .text.*13new_unchecked*)
+        *(.text.*_13granit_parser .text.*_13clap_complete .text.*_10regex_lite .text.*_4ureq .text.*_10ureq_proto .text.*_4http)
+        *(.text.*_10simple_dns .text.*_6croner .text.*_9jiff_core .text.*_13data_encoding .text.*_5gimli .text.*_9addr2line)
+    }
+    /* A node without the optional features never runs this code. */
     .text.optional : {
-        *(.text.*12clap_builder* .text.*5front7command*)
-        *(.text.*6worker7network* .text.*6worker4data* .text.*6worker5https* .text.*6worker6docker* .text.*3oci*)
-        *(.text.*10docker_api* .text.*10regex_lite* .text.*3web* .text.*6worker5image* .text.*4ureq* .text.*10ureq_proto*)
-        *(.text.*3cli* .text.*5front5stack* .text.*13granit_parser* .text.*13clap_complete* .text.*5front7install*)
-        *(.text.*6helper* .text.*6worker6backup* .text.*6restic* .text.*8recovery* .text.*7zlib_rs* .text.ZSTD* .text.HUF*)
+        *(.text.*3cli* .text.*5front5stack* .text.*5front6deploy* .text.*5front7install* .text.*5front3web*)
+        *(.text.*10docker_api* .text.*12docker_model* .text.*7command6format* .text.*7command5steps* .text.*5front6syntax*)
+        *(.text.*6worker6backup* .text.*6restic* .text.*4node8recovery* .text.*7manager5users* .text.*12certificates4acme*)
+        *(.text.*6docker8networks* .text.*6docker4task* .text.*4data8transfer* .text.*7network7sandbox* .text.*3dns4zone*)
+        *(.text.*5https4keys* .text.*5https5proxy* .text.*5https5sites* .text.*5https5table* .text.*5https7outages*)
+        *(.text.*5image7archive* .text.*5image6config* .text.*5image4json* .text.*5image8manifest* .text.*5image5saved*)
+        *(.text.*13granit_parser* .text.*13clap_complete* .text.*10regex_lite* .text.*4ureq* .text.*10ureq_proto* .text.*4http*)
+        *(.text.*10simple_dns* .text.*6croner* .text.*9jiff_core* .text.*4jiff3fmt* .text.*13data_encoding*)
+        *(.text.*8protobuf7reflect* .text.*8protobuf10descriptor* .text.*5gimli* .text.*9addr2line* .text.*12backtrace_rs*)
+        *(.text.*7zlib_rs* .text.ZSTD* .text.HUF*)
     }
     /* Unwind tables. GNU ld needs those of crtbegin and crtend. */
     /DISCARD/ : { *(EXCLUDE_FILE(*crtbegin*.o *crtend*.o) .eh_frame) }
