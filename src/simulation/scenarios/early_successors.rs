@@ -37,12 +37,13 @@ fn wanted(world: &World) -> Vec<Task> {
     world.tasks("a").into_iter().filter(Task::is_wanted).collect()
 }
 
-/// Lets node 1 return. The service must have a backend that serves all the while.
+/// Lets node 1 return. A task that is meant to run must serve all the while, and the port must have a backend.
 fn return_without_a_gap(world: &mut World) {
     world.reconnect(1);
     world.settle_watching(|world| {
         let serving = world.serving("a");
-        assert!(backends(world).iter().any(|task| serving.contains(task)), "no backend serves");
+        assert!(wanted(world).iter().any(|task| serving.contains(&task.id)), "no wanted task serves");
+        assert!(!backends(world).is_empty(), "the port has no backend");
     });
     assert_eq!((world.serving("a").len(), wanted(world).len()), (1, 1));
     assert_eq!(world.summary("a").tasks, Convergence::Converged);

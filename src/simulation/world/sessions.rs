@@ -116,10 +116,12 @@ impl World {
     fn step_silence(&mut self, number: usize) {
         let state = self.state();
         let Some(stored) = state.node(NodeId(number as u128)) else { return };
-        let cut_ms = self.nodes[number - 1].cut_since_ms.map_or(0, |since_ms| self.now_ms - since_ms);
+        // A new leader counts anew, and keeps the marks that it finds.
+        let least_ms = if stored.is_silent() { 0 } else { SILENT_AFTER_MS };
+        let cut_ms = self.nodes[number - 1].cut_since_ms.map(|since_ms| self.now_ms.saturating_sub(since_ms));
         let is_silent = self.has_early_successors
             && stored.status.state == NodeState::Ready
-            && (SILENT_AFTER_MS..DOWN_AFTER_MS).contains(&cut_ms);
+            && cut_ms.is_some_and(|cut_ms| (least_ms..DOWN_AFTER_MS).contains(&cut_ms));
         if is_silent != stored.is_silent() {
             self.change_node(number, |node| node.set_silent(is_silent));
         }
