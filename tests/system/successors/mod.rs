@@ -29,7 +29,7 @@ impl Site {
             manager.join(h1, "manager", FLAGS);
         }
         h1.until_eq(3, || h1.rows("members").iter().filter(|member| member["role"] == "voter").count());
-        h1.skep("https enable").ok();
+        h1.skep("https enable --constraint node.hostname!=none").ok();
         h1.write("shop/compose.yaml", COMPOSE);
 
         let paused: Vec<&Host> = hosts.iter().filter(|host| host.name != format!("h{web_on}")).collect();
@@ -137,7 +137,7 @@ services:
       - -c
       - |
         mkdir /tmp/cgi-bin; cd /tmp/cgi-bin
-        printf '#!/bin/sh\necho "Content-Length: %s"; echo; echo %s' $$(hostname | wc -c) $$(hostname) >task
+        printf '#!/bin/sh\nprintf "Content-Length: 12\\r\\n\\r\\n%.12s"' $$(hostname) >task
         chmod +x task; exec httpd -f -h /tmp
     ports: ["8080:80"]
     stop_grace_period: 1s
@@ -148,5 +148,5 @@ services:
 
 /// Passes a request for `call?NAME` on to that name on the overlay.
 const CALLER: &str = r##"mkdir /tmp/cgi-bin; cd /tmp/cgi-bin
-printf "#!/bin/sh\necho; exec timeout 1 wget -qO- http://\$QUERY_STRING/cgi-bin/task" >call
+printf "#!/bin/sh\necho \"\r\"; timeout 1 wget -qO- \$QUERY_STRING/cgi-bin/task" >call
 chmod +x call; exec httpd -f -h /tmp/"##;
