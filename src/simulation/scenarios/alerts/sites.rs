@@ -250,6 +250,17 @@ fn the_loss_of_the_entry_node_with_the_task_is_not_called_partial() {
     check_open(&mut world, 2 * MINUTE, &[(SiteDown, Impact::Down), (NodeDown, Impact::Down)]);
 }
 
+#[test]
+fn the_last_report_of_a_silent_entry_node_does_not_delay_the_alert_of_its_site() {
+    let mut world = serving(2, &[site("a").constraint("node.hostname==n2")]);
+    world.has_early_successors = true;
+    put(&mut world, &AlertSettings { after_ms: 3000, ..AlertSettings::default() });
+    let id = world.summary("a").service.id;
+    world.cut(2);
+    report(&mut world, 1, |report| report.backend_faults.push((id, 80, BackendFault::Unreachable)));
+    check_open(&mut world, 15_000, &[(SiteDown, Impact::Down)]);
+}
+
 /// Returns a swarm whose site `a` runs on n1 in the stack `shop`, and whose database has its data on n2.
 fn with_database(stack_of_database: &str) -> World {
     let labels = [(STACK_LABEL.to_owned(), stack_of_database.to_owned())].into();
