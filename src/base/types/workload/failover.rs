@@ -46,4 +46,4 @@ impl Node {
     }
 }
 
-const SILENT: &str = "its machine does not answer; it gets no new tasks, and its stateless tasks are being replaced";
+const SILENT: &str = "its machine does not answer, so it gets no new tasks";

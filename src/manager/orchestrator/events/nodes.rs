@@ -103,6 +103,12 @@ impl Nodes {
             role: node.role,
             version: version.clone(),
         };
+        let was_silent = self.seen.get(&node.id).is_some_and(|before| before.is_silent);
+        if is_silent && !was_silent {
+            report.log(log::Level::Warn, format!("node {name} does not answer"));
+        } else if was_silent && !is_silent && !is_down {
+            report.log(log::Level::Info, format!("node {name} answers again"));
+        }
         let mut say = |level, what: String| report.record(level, event(node.id, name, format!("node {name} {what}")));
         let Some(before) = self.seen.insert(node.id, now) else {
             return say(Level::Info, format!("has joined as a {}, with skep {version}", node.role.name()));
