@@ -387,6 +387,7 @@ impl Server {
     fn upgrade(&mut self, daemon: &UnixStream) -> io::Result<std::convert::Infallible> {
         info!("executing the new {}", self.program.display());
         journal::flush();
+        self.networks.checkpoint();
         let https = self.https.handover()?;
         self.proxy.pause();
         self.supervisor.checkpoint();

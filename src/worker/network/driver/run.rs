@@ -37,6 +37,7 @@ use crate::worker::network::tunnel::Tunnel;
 /// The handle of the thread.
 #[derive(Debug)]
 pub struct Networks {
+    files: StateFiles,
     shared: Arc<Shared>,
     thread: Option<Thread>,
 }
@@ -46,6 +47,7 @@ struct Shared {
     wake: Wake,
     is_in_use: AtomicBool,
     must_clear: AtomicBool,
+    must_save: AtomicBool,
     must_stop: AtomicBool,
     silences: Mutex<BTreeSet<Silence>>,
     proxy_encryption: Mutex<Option<Encryption>>,
@@ -66,6 +68,7 @@ impl Networks {
             wake: Wake::new()?,
             is_in_use: AtomicBool::new(!state.is_empty() || tunnel.state().is_some_and(|it| it.is_used)),
             must_clear: AtomicBool::new(false),
+            must_save: AtomicBool::new(false),
             must_stop: AtomicBool::new(false),
             silences: Mutex::default(),
             proxy_encryption: Mutex::default(),
@@ -74,7 +77,7 @@ impl Networks {
         });
         let runner = Runner {
             sandboxes: Sandboxes::new(files.forwarding()),
-            files,
+            files: files.clone(),
             shared: shared.clone(),
             kernel: Kernel::new(state.node),
             state,
@@ -92,11 +95,22 @@ impl Networks {
             check_at: monotonic(),
             watch: None,
         };
-        Ok(Self { shared, thread: Some(thread::spawn("networks", move || runner.run(&listener))?) })
+        Ok(Self { files, shared, thread: Some(thread::spawn("networks", move || runner.run(&listener))?) })
     }
 
     pub fn is_in_use(&self) -> bool {
         self.shared.is_in_use.load(Ordering::SeqCst)
+    }
+
+    /// Has the whole state saved in place of the journal, and waits a moment for that. The next binary may be one of version
+    /// 0.4.0, which reads no journal.
+    pub fn checkpoint(&self) {
+        let deadline = monotonic() + SAVE_PATIENCE;
+        while self.files.networks_journal().exists() && monotonic() < deadline {
+            self.shared.must_save.store(true, Ordering::SeqCst);
+            self.shared.wake.wake();
+            std::thread::sleep(SAVE_POLL);
+        }
     }
 
     /// The sockets of the DNS server, for the next binary.
@@ -178,6 +192,9 @@ impl Runner {
             }
             if must_stop {
                 return self.tunnel.remove();
+            }
+            if self.shared.must_save.swap(false, Ordering::SeqCst) && !self.state.is_empty() {
+                self.is_saved = self.save().is_ok();
             }
             self.keep_tunnel();
             self.repair();
@@ -468,5 +485,7 @@ impl Runner {
 /// How often the kernel's state is checked, and host names are resolved again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const SAVE_PATIENCE: Duration = Duration::from_secs(1);
+const SAVE_POLL: Duration = Duration::from_millis(10);
 const STOP_PATIENCE: Duration = Duration::from_secs(60);
 const IDLE: Duration = Duration::from_secs(3600);
