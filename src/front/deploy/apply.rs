@@ -80,7 +80,7 @@ impl PlanRun<'_> {
         untouched: &Untouched,
     ) -> Result<(), RunError> {
         self.observer.planned(context, plan);
-        let logins = self.waiter.is_some().then(|| begin_login_check(context, plan, untouched));
+        let logins = self.waiter.is_some().then(|| begin_login_check(context, plan, untouched)).transpose()?;
         let mut taken = StepsTaken::default();
         let write_result = self.write_steps(context, plan, untouched, &mut taken);
         // The observer reports the steps that were written, even if a later step has failed.
@@ -89,7 +89,10 @@ impl PlanRun<'_> {
 
         self.await_services(context, &taken, untouched)?;
         if let Some(logins) = logins {
-            logins.finish(context).map_err(|error| RunError { error: Box::new(error), blames_specs: true })?;
+            logins.finish(context).map_err(|error| {
+                let blames_specs = matches!(error, CommandError::ServiceFailed(_));
+                RunError { error: Box::new(error), blames_specs }
+            })?;
         }
         self.report_left_alone(context, &taken, untouched);
         Ok(())
@@ -301,15 +304,19 @@ impl PlanRun<'_> {
 }
 
 /// Begins the check of the logins that `plan` may break. An unchanged service that has never worked counts as changed.
-fn begin_login_check(context: &mut CommandContext, plan: &DeployPlan, untouched: &Untouched) -> LoginCheck {
+fn begin_login_check(
+    context: &mut CommandContext,
+    plan: &DeployPlan,
+    untouched: &Untouched,
+) -> Result<LoginCheck, Failure> {
     let written = plan.steps.iter().filter(|step| step.kind == Kind::Service && step.action() != Action::Keep);
     let mut changed: Vec<&str> = written.map(|step| step.name.as_str()).collect();
     changed.extend(untouched.never_worked.keys().map(String::as_str));
-    let mut check = LoginCheck::begin(context, &changed);
+    let mut check = LoginCheck::begin(context, &changed)?;
     for name in untouched.never_worked.keys() {
         check.judge_again(name);
     }
-    check
+    Ok(check)
 }
 
 /// Returns whether a write was refused, for example because its spec is invalid. The loss of the lease (code `Aborted`)

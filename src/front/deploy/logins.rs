@@ -13,31 +13,33 @@ use crate::base::types::workload::https::route::{self, Login};
 use crate::base::types::workload::https::status::{Problem, RouteStatus};
 use crate::front::command::context::CommandContext;
 use crate::front::command::error::{CommandError, ServiceFailure};
+use crate::front::command::exit::Failure;
 use crate::front::command::heartbeat;
+use crate::transport::client::ClientError;
 
 /// Compares the logins before and after a command's writes.
 pub struct LoginCheck {
     /// The names of the services that the command changes, in lower case.
     changed: BTreeSet<String>,
-    /// The logins that admitted nobody before the command. The command is not blamed for them.
-    already_closed: Vec<ClosedLogin>,
+    /// The logins of the changed services before the command, and all that admitted nobody then.
+    before: Vec<RouteLogin>,
 }
 
 impl LoginCheck {
-    /// Notes which logins admit nobody now. Call it before the first write to the services `changed`.
-    pub fn begin(context: &mut CommandContext, changed: &[&str]) -> Self {
-        let routes = if changed.is_empty() { Vec::new() } else { read_routes(context) };
-        Self {
-            changed: changed.iter().map(|name| name.to_ascii_lowercase()).collect(),
-            already_closed: closed_logins(context, &routes),
+    /// Notes the logins as they are now. Call it before the first write to the services `changed`.
+    pub fn begin(context: &mut CommandContext, changed: &[&str]) -> Result<Self, Failure> {
+        let changed: BTreeSet<String> = changed.iter().map(|name| name.to_ascii_lowercase()).collect();
+        if changed.is_empty() {
+            return Ok(Self { changed, before: Vec::new() });
         }
+        let (_, before) = read_logins(context, &changed)?;
+        Ok(Self { changed, before })
     }
 
     /// Blames the command for the logins that `service` has or checks, even if they were closed before. Without that, a
     /// failed deploy would succeed when it is repeated.
     pub fn judge_again(&mut self, service: &str) {
-        self.already_closed
-            .retain(|closed| closed.service != service && !closed.login.service.eq_ignore_ascii_case(service));
+        self.before.retain(|old| old.service != service && !old.login.service.eq_ignore_ascii_case(service));
     }
 
     /// Waits until the entry nodes have tested the new logins, and fails if one of them keeps admitting nobody. Call it
@@ -48,9 +50,9 @@ impl LoginCheck {
         }
         let began = monotonic();
         loop {
-            let routes = read_routes(context);
+            let (routes, logins) = read_logins(context, &self.changed)?;
             let waited = monotonic().since(began);
-            match closed_logins(context, &routes).into_iter().find(|closed| self.is_to_blame(closed)) {
+            match logins.into_iter().find(|login| self.is_to_blame(login)) {
                 Some(closed) if waited >= self.patience(&closed) => return Err(closed.into_error()),
                 Some(closed) => heartbeat::set_activity(&format!("waiting for the login of {}", closed.address)),
                 None if routes.iter().any(|route| waited < self.time_for_test(route)) => {}
@@ -64,14 +66,22 @@ impl LoginCheck {
         self.changed.contains(&service.to_ascii_lowercase())
     }
 
-    fn is_to_blame(&self, closed: &ClosedLogin) -> bool {
-        let is_same = |before: &ClosedLogin| before.address == closed.address && before.login == closed.login;
-        let is_involved = self.changes(&closed.service) || self.changes(&closed.login.service);
-        is_involved && !self.already_closed.iter().any(is_same)
+    /// Returns whether this login admits nobody because of the command.
+    fn is_to_blame(&self, now: &RouteLogin) -> bool {
+        if now.problem.is_none() {
+            return false;
+        }
+        let before = self.before.iter().find(|old| old.address == now.address && old.login == now.login);
+        if self.changes(&now.login.service) {
+            return before.is_none_or(|old| old.problem.is_none());
+        }
+        // If the command has left the route's login as it was, the login service has failed by itself. A rollback would not
+        // mend that.
+        self.changes(&now.service) && before.is_none()
     }
 
     /// Returns how long a login may stay closed before the command fails.
-    fn patience(&self, closed: &ClosedLogin) -> Duration {
+    fn patience(&self, closed: &RouteLogin) -> Duration {
         if self.changes(&closed.login.service) { NEW_LOGIN_SERVICE_WAIT } else { NEW_ROUTE_WAIT }
     }
 
@@ -89,50 +99,87 @@ impl LoginCheck {
     }
 }
 
-/// A route that no visitor can use because of its login.
-struct ClosedLogin {
+/// The login of one route.
+struct RouteLogin {
     address: String,
     /// The service that has the route.
     service: String,
     login: Login,
-    problem: Problem,
+    /// Why the login admits nobody, if that is so.
+    problem: Option<Problem>,
 }
 
-impl ClosedLogin {
+impl RouteLogin {
     fn into_error(self) -> CommandError {
+        let problem = self.problem.expect("only a login that admits nobody is blamed");
         CommandError::ServiceFailed(ServiceFailure {
             service: self.service,
-            reason: format!("nobody can get into {}: {}", self.address, self.problem.text),
+            reason: format!("nobody can get into {}: {}", self.address, problem.text),
             task: None,
             log: Vec::new(),
-            hint: Some(self.problem.hint),
+            hint: Some(problem.hint),
         })
     }
 }
 
-/// Returns all routes that the user may see. There are none if they cannot be read, as in an older swarm.
-fn read_routes(context: &mut CommandContext) -> Vec<RouteStatus> {
-    context.client.http_routes(&Filter::default(), false, context.timeout).unwrap_or_default()
+/// Returns the routes that the user may see, and the logins of those that are closed or belong to the services `changed`.
+///
+/// A read that fails is repeated for a while. To take it for "no routes" would pass a closed site, or blame the command
+/// for an old fault.
+fn read_logins(
+    context: &mut CommandContext,
+    changed: &BTreeSet<String>,
+) -> Result<(Vec<RouteStatus>, Vec<RouteLogin>), Failure> {
+    let began = monotonic();
+    loop {
+        match try_read_logins(context, changed) {
+            Ok(read) => return Ok(read),
+            Err(_) if monotonic().since(began) < READ_WAIT => std::thread::sleep(POLL),
+            Err(error) => return Err(Failure::from(error).while_attempting(|| "cannot check the logins".to_owned())),
+        }
+    }
 }
 
-fn closed_logins(context: &mut CommandContext, routes: &[RouteStatus]) -> Vec<ClosedLogin> {
-    let mut closed = Vec::new();
-    for status in routes {
-        let Some(problem) = status.problems.iter().find(|problem| problem.closes_login()) else { continue };
-        let Ok(summary) = context.client.service(&status.service, false, context.timeout) else { continue };
+fn try_read_logins(
+    context: &mut CommandContext,
+    changed: &BTreeSet<String>,
+) -> Result<(Vec<RouteStatus>, Vec<RouteLogin>), ClientError> {
+    let routes = if_present(context.client.http_routes(&Filter::default(), false, context.timeout))?;
+    let routes = routes.unwrap_or_default();
+    let mut logins = Vec::new();
+    for status in &routes {
+        let problem = status.problems.iter().find(|problem| problem.closes_login());
+        let may_have_changed = status.is_protected && changed.contains(&status.service.to_ascii_lowercase());
+        if problem.is_none() && !may_have_changed {
+            continue;
+        }
+        let Some(summary) = if_present(context.client.service(&status.service, false, context.timeout))? else {
+            continue;
+        };
         let mut declared = route::of(&summary.service.spec.annotations.labels).into_iter();
         if let Some(login) = declared.find(|route| route.address() == status.address).and_then(|route| route.login) {
-            closed.push(ClosedLogin {
+            logins.push(RouteLogin {
                 address: status.address.clone(),
                 service: status.service.clone(),
                 login,
-                problem: problem.clone(),
+                problem: problem.cloned(),
             });
         }
     }
-    closed
+    Ok((routes, logins))
 }
 
+/// Returns `None` for what does not exist, is hidden from this user, or is unknown to an older swarm.
+fn if_present<T>(read: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match read {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if error.is_definite() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// How long a failing read is repeated. An election ends within this time.
+const READ_WAIT: Duration = Duration::from_secs(10);
 /// The wait for the entry nodes to apply a route.
 const APPLY_WAIT: Duration = Duration::from_secs(1);
 /// The longest wait for the first test requests of a route. A failure of its login takes three of them to confirm.
@@ -148,8 +195,9 @@ const POLL: Duration = Duration::from_millis(100);
 mod tests {
     use super::*;
     use crate::base::types::workload::https::status::{Cause, Scope, Severity};
+    use crate::base::types::{Code, Status};
 
-    fn closed(path: &str) -> ClosedLogin {
+    fn closed(path: &str) -> RouteLogin {
         let problem = Problem {
             cause: Cause::LoginDown,
             scope: Scope::Backend,
@@ -158,14 +206,11 @@ mod tests {
             hint: String::new(),
         };
         let login = Login { service: "sso".to_owned(), path: path.to_owned(), ..Login::default() };
-        ClosedLogin { address: "wiki.test".to_owned(), service: "Wiki".to_owned(), login, problem }
+        RouteLogin { address: "wiki.test".to_owned(), service: "Wiki".to_owned(), login, problem: Some(problem) }
     }
 
     fn check(changed: &str, closed_before: Option<&str>) -> LoginCheck {
-        LoginCheck {
-            changed: [changed.to_owned()].into(),
-            already_closed: closed_before.map(closed).into_iter().collect(),
-        }
+        LoginCheck { changed: [changed.to_owned()].into(), before: closed_before.map(closed).into_iter().collect() }
     }
 
     #[test]
@@ -181,6 +226,23 @@ mod tests {
             let blames = check(changed, closed_before).is_to_blame(&closed("/wrong"));
             assert_eq!(blames, is_blamed, "{changed} {closed_before:?}");
         }
+    }
+
+    #[test]
+    fn a_deploy_is_not_blamed_if_a_login_service_that_it_left_alone_fails_meanwhile() {
+        for (changed, is_blamed) in [("wiki", false), ("sso", true)] {
+            let working = RouteLogin { problem: None, ..closed("/check") };
+            let check = LoginCheck { changed: [changed.to_owned()].into(), before: vec![working] };
+            assert_eq!(check.is_to_blame(&closed("/check")), is_blamed, "{changed}");
+        }
+    }
+
+    #[test]
+    fn a_failed_read_does_not_pass_for_a_swarm_without_routes() {
+        let status = |code| Status::new(code, "no");
+        assert_eq!(if_present::<()>(Err(ClientError::Refused(status(Code::Unimplemented)))), Ok(None));
+        assert!(if_present::<()>(Err(ClientError::Refused(status(Code::Unavailable)))).is_err());
+        assert!(if_present::<()>(Err(ClientError::Lost(status(Code::DeadlineExceeded)))).is_err());
     }
 
     #[test]

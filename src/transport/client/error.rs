@@ -46,7 +46,7 @@ impl ClientError {
 
     /// Whether this error is the definite outcome of a write, even after retries. Managers look up a repeated id before
     /// any other check, so such a refusal holds for the first attempt too.
-    pub(super) const fn is_definite(&self) -> bool {
+    pub(crate) const fn is_definite(&self) -> bool {
         match self {
             Self::Refused(status) => !matches!(
                 status.code,

@@ -65,7 +65,7 @@ pub fn create(
     warn_of_ports(context, &[(&spec, PortChange::Publishes)]);
     let is_routed = route::is_routed(&spec.annotations.labels);
     let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
-    let logins = (is_routed && args.change.waits()).then(|| LoginCheck::begin(context, &[&name]));
+    let logins = (is_routed && args.change.waits()).then(|| LoginCheck::begin(context, &[&name])).transpose()?;
     write_and_wait(context, "create service", writes, &Goal::Tasks, &args.change)?;
     if let Some(logins) = logins {
         logins.finish(context)?;
@@ -86,7 +86,7 @@ pub fn update(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
     let name = &args.service.service;
     args.change.wait.check(args.change.detach)?;
     let waiter = Waiter::new(context, args.change.wait.options());
-    let logins = begin_login_check(context, name, &args.change);
+    let logins = begin_login_check(context, name, &args.change)?;
     let (written, is_routed) = write_edit(context, args, edit).map_err(cannot("update service", name))?;
     show(context, &[written], false)?;
     let target = target(name, written, Goal::OwnUpdate(written.revision));
@@ -105,12 +105,16 @@ pub fn update(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
 
 /// Begins the check of the logins for a command that waits. `service` is a name or an id. If it cannot be read, the write
 /// reports why.
-fn begin_login_check(context: &mut CommandContext, service: &str, args: &ChangeArgs) -> Option<LoginCheck> {
+fn begin_login_check(
+    context: &mut CommandContext,
+    service: &str,
+    args: &ChangeArgs,
+) -> Result<Option<LoginCheck>, Failure> {
     if !args.waits() {
-        return None;
+        return Ok(None);
     }
-    let summary = context.client.service(service, false, context.timeout).ok()?;
-    Some(LoginCheck::begin(context, &[&summary.service.spec.annotations.name]))
+    let Ok(summary) = context.client.service(service, false, context.timeout) else { return Ok(None) };
+    LoginCheck::begin(context, &[&summary.service.spec.annotations.name]).map(Some)
 }
 
 /// Reads the facts about the swarm that decide whether an update of this service leaves a gap without a running task.
@@ -219,7 +223,7 @@ pub fn scale(context: &mut CommandContext, targets: &[(String, u64)], args: &Cha
 pub fn rollback(context: &mut CommandContext, service: &str, args: &ChangeArgs) -> Result<(), CommandError> {
     confirm_rollback(context, service).map_err(cannot("roll back service", service))?;
     let writes = vec![(service, WorkloadWrite::RollbackService { service: service.to_owned() })];
-    let logins = begin_login_check(context, service, args);
+    let logins = begin_login_check(context, service, args)?;
     write_and_wait(context, "roll back service", writes, &Goal::Update, args)?;
     if let Some(logins) = logins {
         logins.finish(context)?;
