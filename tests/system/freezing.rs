@@ -92,6 +92,7 @@ fn check_pause(name: &str, runtime: Runtime, image: &str) {
 
     hold(&m);
     m.sh(&format!("kill -KILL {helper} $(cat data/shim/lock) $(cat node.pid); rm /run/hold")).ok();
+    m.until("[ ! -e /proc/$(cat node.pid) ]");
     until_it_writes(&m);
     m.start_node(m.container_flags());
     m.skep("backup now data").ok();
