@@ -38,6 +38,31 @@ fn podman_pushes_a_small_change_and_saves_nothing() {
     a_small_change_is_pushed(&host, &podman(&host));
 }
 
+#[test]
+#[ignore = "starts dockerd: run scripts/check --all"]
+fn a_partly_loaded_image_gets_its_tag_only_after_the_load() {
+    let Some(lan) = Lan::start_with(&["dockerd"]) else { return };
+    let host = lan.host_with("m", Runtime::Runc);
+    host.start_engine();
+    host.start_node("--containers docker");
+    host.write("app/compose.yaml", "services: {web: {build: ., deploy: {update_config: {monitor: 1ms}}}}");
+    let start = "STOPSIGNAL SIGKILL\nCMD [\"/busybox\", \"sleep\", \"1000\"]";
+    host.write("app/Dockerfile", format!("FROM scratch\nCOPY busybox /\n{start}\nCOPY version /\n"));
+    host.sh("cp $(command -v busybox) app").ok();
+    for version in ["1", "2"] {
+        host.write("app/version", version);
+        host.sh("export XDG_CACHE_HOME=$PWD/cache; cd app; skep up --build-with docker").ok();
+        assert_eq!(host.skep("exec app_web /busybox cat /version").ok(), version);
+    }
+
+    let tags = host.sh("docker images --format '{{.Repository}}:{{.Tag}}' 'localhost/skep/*'").ok();
+    assert_eq!(tags.lines().count(), 2, "{tags}");
+    let running = host.sh("docker ps --format '{{.Image}}' --no-trunc").ok();
+    let events = "docker events --since 1 --until $(date +%s.%N) --filter event=tag";
+    let tagged = host.sh(&format!("{events} --format '{{{{.Actor.Attributes.name}}}}'")).ok();
+    assert_eq!(tagged.lines().last(), Some(running.as_str()), "{tagged}");
+}
+
 /// Returns the path of a program that runs Podman with a store of the host's own.
 fn podman(host: &Host) -> String {
     let own = format!("--root {0}/podman --runroot /run/podman --tmpdir /run/libpod", host.path().display());

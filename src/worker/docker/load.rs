@@ -7,10 +7,12 @@ use std::io::{self, BufRead as _, Read as _};
 
 use serde_json::{Value, json};
 
+use super::collect;
 use super::engine::{Engine, EngineError, text};
 use crate::base::http::Query;
 use crate::base::image::digest::Digest;
 use crate::base::image::reference::Reference;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::types::object::{ContainerSpec, Task};
 use crate::base::types::workload::pushed;
 use crate::transport::pushed::{Export, Pushed};
@@ -42,7 +44,7 @@ pub fn load(
     mut progress: impl FnMut(String) -> bool,
 ) -> Result<(), String> {
     let export = source.export().map_err(|error| error.to_string())?;
-    let mut send = |skipped: usize, as_layout: bool| {
+    let mut send = |tag: &str, skipped: usize, as_layout: bool| {
         let all_mib = export.size_bytes(skipped).div_ceil(1 << 20);
         let mut sent = 0;
         let mut failure = None;
@@ -70,13 +72,31 @@ pub fn load(
     if let Ok(known @ 1..) = known_layers(engine, &export)
         && let Ok(as_layout) = has_containerd_store(engine)
     {
-        if send(known, as_layout).is_ok() && layers_in_common(engine, tag, &export).is_ok_and(|it| it >= known) {
+        // containerd tags an image even if it lacks a layer, and Docker 26 inspects it as if it were complete. No task
+        // may find such an image, so it gets `tag` only after the engine has unpacked it.
+        let trial = trial_tag(tag);
+        let is_loaded = send(&trial, known, as_layout).is_ok()
+            && layers_in_common(engine, &trial, &export).is_ok_and(|it| it >= known)
+            && add_tag(engine, &trial, tag).is_ok();
+        let _ = collect::remove(engine, &trial);
+        if is_loaded {
             return Ok(());
         }
-        // containerd tags an image even if it lacks a layer, and no later task may find that image.
-        let _ = engine.call("DELETE", &format!("/images/{tag}"), None);
     }
-    send(0, false)
+    send(tag, 0, false)
+}
+
+/// Returns a random tag in the repository of `tag`. It passes [`is_tag`], so the collector removes one that a stopped
+/// daemon has left.
+fn trial_tag(tag: &str) -> String {
+    let repository = tag.rsplit_once(':').map_or(tag, |(repository, _)| repository);
+    format!("{repository}:{:064x}", OsEntropy.next_u64())
+}
+
+fn add_tag(engine: &Engine, image: &str, name: &str) -> Result<(), EngineError> {
+    let (repository, tag) = name.rsplit_once(':').unwrap_or((name, "latest"));
+    let query = Query::default().with("repo", repository).with("tag", tag);
+    engine.call("POST", &format!("/images/{image}/tag?{query}"), None).map(drop)
 }
 
 fn has_containerd_store(engine: &Engine) -> Result<bool, EngineError> {
@@ -124,3 +144,15 @@ const PREFIX: &str = "localhost/skep/";
 /// The engine lists the newest first.
 const MAX_COMPARED: usize = 32;
 const MAX_ANSWER_BYTES: u64 = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trial_has_a_tag_that_no_task_uses_and_that_the_collector_knows() {
+        let tag = format!("{PREFIX}app:{}", "1".repeat(64));
+        let trial = trial_tag(&tag);
+        assert!(is_tag(&trial) && trial != tag && trial != trial_tag(&tag), "{trial}");
+    }
+}
