@@ -83,7 +83,13 @@ pub fn load(
             return Ok(());
         }
     }
-    send(tag, 0, false)
+
+    let result = send(tag, 0, false);
+    if result.is_err() {
+        // containerd keeps the tag of an image that it cannot unpack. A task would take that image and hide the error.
+        let _ = collect::remove(engine, tag);
+    }
+    result
 }
 
 /// Returns a random tag in the repository of `tag`. It passes [`is_tag`], so the collector removes one that a stopped
