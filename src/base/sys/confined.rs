@@ -1,4 +1,6 @@
 //! Starts a program that handles credentials: it gains no privilege, leaves no core dump, and dies with its parent.
+//!
+//! [`end_with_parent`] gives any other program the last of these alone.
 
 #![allow(unsafe_code)]
 
@@ -10,7 +12,7 @@ use std::process::{Child, Command};
 
 use rustix::fs::MemfdFlags;
 use rustix::io::FdFlags;
-use rustix::process::{Resource, Rlimit, Signal, getpid, getppid};
+use rustix::process::{Pid, Resource, Rlimit, Signal, getpid, getppid};
 use rustix::thread::{CapabilitySet, CapabilitySets};
 
 /// The user and group of lego, if the daemon may change users. Neither Debian nor systemd assigns the number.
@@ -28,10 +30,7 @@ pub fn spawn(mut command: Command, files: Vec<File>) -> io::Result<Child> {
         let none = CapabilitySet::empty();
         rustix::thread::set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
         // A change of the user clears this signal (prctl(2)). `Command` has made that change already.
-        rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-        if getppid() != Some(parent) {
-            return Err(io::Error::from_raw_os_error(libc::ESRCH));
-        }
+        set_death_signal(parent)?;
         for file in &files {
             rustix::io::fcntl_setfd(file, FdFlags::empty())?;
         }
@@ -39,6 +38,22 @@ pub fn spawn(mut command: Command, files: Vec<File>) -> io::Result<Child> {
     };
     // SAFETY: the closure only makes system calls on data that was prepared before the fork. It neither allocates nor locks.
     unsafe { command.pre_exec(prepare) }.spawn()
+}
+
+/// Has the kernel kill the program of `command` when the thread that starts it ends.
+pub fn end_with_parent(command: &mut Command) {
+    let parent = getpid();
+    // SAFETY: the closure only makes system calls. It neither allocates nor locks.
+    unsafe { command.pre_exec(move || set_death_signal(parent)) };
+}
+
+/// Runs in a new child. It fails if `parent` has ended already, because no signal would come.
+fn set_death_signal(parent: Pid) -> io::Result<()> {
+    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+    if getppid() != Some(parent) {
+        return Err(io::Error::from_raw_os_error(libc::ESRCH));
+    }
+    Ok(())
 }
 
 /// Whether this process may run a program as another user, kill it, and remove its files. The daemon's unit of systemd
@@ -63,4 +78,20 @@ pub fn memory_file(contents: &[u8]) -> io::Result<File> {
 /// Returns the path at which a program opens a file that it has inherited.
 pub fn inherited_path(file: &File) -> String {
     format!("/proc/self/fd/{}", file.as_raw_fd())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_program_is_killed_when_its_parent_ends() {
+        let mut command = Command::new("sleep");
+        end_with_parent(command.arg("60"));
+        let mut child = std::thread::spawn(move || command.spawn()).join().unwrap().unwrap();
+        assert_eq!(child.wait().unwrap().signal(), Some(libc::SIGKILL));
+    }
 }

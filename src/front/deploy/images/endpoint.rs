@@ -58,6 +58,9 @@ impl Endpoint {
     /// Runs `command`, and answers requests until it ends. Fails if the command or a request fails, or if the command
     /// outlasts `patience`. The command is then killed, because Docker would retry a failed upload for most of a minute.
     pub fn serve(&self, mut command: Command, patience: Duration) -> io::Result<()> {
+        // A push that outlived this process would retry, and send the image to whoever takes the port next.
+        #[cfg(node)]
+        crate::base::sys::confined::end_with_parent(&mut command);
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         let began = monotonic();
         let result = self.serve_until(&mut || match child.try_wait()? {
