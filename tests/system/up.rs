@@ -92,6 +92,8 @@ fn a_small_change_is_pushed(host: &Host, builder: &str) {
     };
     let running_version = || host.skep("exec app_web /busybox cat /version").ok();
     assert_eq!(up("1", "").1, "save");
+    // An interrupted first push has left its tag, which must be gone at the end.
+    host.sh(&format!("{builder} tag $({builder} images -q | head -1) 127.0.0.1:47113/skep:up")).ok();
     assert_eq!((up("2", "").1, running_version()), ("push".to_owned(), "2".to_owned()));
 
     // The engine has pushed this layer before, but the managers lack it.

@@ -503,7 +503,7 @@ fn flags_in(help: &str) -> BTreeSet<String> {
 }
 
 /// Returns a new temporary tag in the repository of `name`.
-pub fn temporary_tag(name: &str) -> String {
+fn temporary_tag(name: &str) -> String {
     let repository = name.rsplit_once(':').map_or(name, |(repository, _)| repository);
     format!("{repository}:up-{:016x}", OsEntropy.next_u64())
 }

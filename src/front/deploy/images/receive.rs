@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::builder::{Builder, LocalImage, temporary_tag};
+use super::builder::{Builder, LocalImage};
 use super::endpoint::{Endpoint, REPOSITORY};
 use crate::base::image::digest::Digest;
 use crate::base::image::saved::{Built, KnownLayers, Saved};
@@ -39,7 +39,8 @@ impl Receiver<'_> {
 
     fn try_receive(&mut self, image: &LocalImage, saved: &mut Saved) -> Result<Built, String> {
         let id = Digest::parse(&image.id)?;
-        let endpoint = Endpoint::open(self.port).map_err(|error| describe(&error))?;
+        let port = if self.port == 0 { FIRST_PORT } else { self.port };
+        let endpoint = Endpoint::open(port).map_err(|error| describe(&error))?;
         self.port = endpoint.port;
         let repository = format!("127.0.0.1:{}/{REPOSITORY}", endpoint.port);
 
@@ -49,7 +50,8 @@ impl Receiver<'_> {
             return Err(format!("its search has not arrived, with the result {searched:?}"));
         }
 
-        let tag = temporary_tag(&format!("{repository}:latest"));
+        // Only the holder of the port uses this tag. If a signal leaves it behind, the next push moves and removes it.
+        let tag = format!("{repository}:up");
         self.builder.add_tag(image, &tag).map_err(|_| "it refuses the tag")?;
         let pushed = self.push(&endpoint, &tag, &id, image);
         self.builder.remove_tag(&tag);
@@ -102,6 +104,9 @@ fn is_faster_than_save(image: &LocalImage, known: &KnownLayers) -> bool {
     known_bytes >= MIN_KNOWN_BYTES && (is_stored_compressed || is_mostly_known)
 }
 
+/// The first push prefers this port, so that it has the same tag when it is repeated after an interruption. The number
+/// is in the range that Linux gives to outgoing connections, which servers avoid.
+const FIRST_PORT: u16 = 47_113;
 /// A push takes three more commands than `save`. They cost about as much time as saving this many bytes.
 const MIN_KNOWN_BYTES: u64 = 32 << 20;
 /// An engine with another loopback is refused at once. This limit is for one whose firewall drops the connection.
