@@ -55,18 +55,17 @@ impl Endpoint {
         Ok(Self { listener, port, state: Mutex::default() })
     }
 
-    /// Runs `command`, and answers requests until it ends. Fails if the command or a request fails, or if the command
-    /// outlasts `patience`. The command is then killed, because Docker would retry a failed upload for most of a minute.
+    /// Runs `command`, and answers requests until it ends. Fails if the command or a request fails, or if the engine
+    /// is silent for `patience`. The command is then killed, because Docker would retry a failed upload for most of a
+    /// minute.
     pub fn serve(&self, mut command: Command, patience: Duration) -> io::Result<()> {
         // A push that outlived this process would retry, and send the image to whoever takes the port next.
         #[cfg(node)]
         crate::base::sys::confined::end_with_parent(&mut command);
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-        let began = monotonic();
-        let result = self.serve_until(&mut || match child.try_wait()? {
+        let result = self.serve_until(patience, &mut || match child.try_wait()? {
             Some(status) if status.success() => Ok(true),
             Some(status) => Err(io::Error::other(status.to_string())),
-            None if monotonic().since(began) > patience => Err(io::ErrorKind::TimedOut.into()),
             None => Ok(false),
         });
         // These fail only if the command has ended already.
@@ -75,17 +74,26 @@ impl Endpoint {
         result
     }
 
-    /// Answers each connection on a thread of its own, until `is_done` returns true or something fails.
-    fn serve_until(&self, is_done: &mut dyn FnMut() -> io::Result<bool>) -> io::Result<()> {
+    /// Answers each connection on a thread of its own, until `is_done` returns true or something fails. It is a
+    /// failure if no connection is open for `patience`, or if the body of a request stalls for that long.
+    fn serve_until(&self, patience: Duration, is_done: &mut dyn FnMut() -> io::Result<bool>) -> io::Result<()> {
         std::thread::scope(|scope| {
             let mut connections = Vec::<Weak<TcpStream>>::new();
+            let mut last_connected = monotonic();
             let mut accept_all = || -> io::Result<()> {
                 while !is_done()? {
                     if let Some(failure) = lock(&self.state).failure.take() {
                         return Err(failure);
                     }
-                    let Some(stream) = self.accept() else { continue };
+                    if !connections.is_empty() {
+                        last_connected = monotonic();
+                    } else if monotonic().since(last_connected) > patience {
+                        return Err(io::ErrorKind::TimedOut.into());
+                    }
                     connections.retain(|connection| connection.strong_count() > 0);
+
+                    let Some(stream) = self.accept() else { continue };
+                    stream.set_read_timeout(Some(patience))?;
                     if connections.len() >= MAX_CONNECTIONS {
                         return Err(io::Error::other("the engine opens too many connections"));
                     }
@@ -272,7 +280,7 @@ mod tests {
         request.with("Content-Length", body.len()).write(&mut stream).unwrap();
         stream.write_all(body.as_bytes()).unwrap();
         let client = std::thread::spawn(move || Response::read(&mut BufReader::new(stream)).ok());
-        endpoint.serve_until(&mut || Ok(client.is_finished()))?;
+        endpoint.serve_until(Duration::from_secs(60), &mut || Ok(client.is_finished()))?;
         if let Some(failure) = lock(&endpoint.state).failure.take() {
             return Err(failure);
         }
@@ -296,6 +304,21 @@ mod tests {
         assert_eq!(call("PUT", &format!("uploads/2?digest={digest}"), "ht").unwrap(), Some(201));
         assert_eq!(call("HEAD", &digest.to_string(), "").unwrap(), Some(200));
         assert_eq!(call("GET", &digest.to_string(), "").unwrap(), Some(404));
+    }
+
+    #[test]
+    fn an_engine_that_stalls_is_given_up() {
+        let endpoint = Endpoint::open(0).unwrap();
+        let failure = || endpoint.serve_until(Duration::from_millis(20), &mut || Ok(false)).unwrap_err();
+        assert_eq!(failure().kind(), io::ErrorKind::TimedOut);
+
+        let _silent = connect(&endpoint);
+        assert_eq!(failure().kind(), io::ErrorKind::TimedOut);
+
+        let mut unfinished = connect(&endpoint);
+        Request::new("PUT", "/v2/skep/manifests/up").with("Content-Length", 1).write(&mut unfinished).unwrap();
+        let why = failure().to_string();
+        assert!(why.starts_with("PUT /v2/skep/manifests/up"), "{why}");
     }
 
     #[test]

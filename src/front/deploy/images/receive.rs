@@ -74,7 +74,7 @@ impl Receiver<'_> {
         // that, and the second push brings the layer.
         for _ in 0..2 {
             let command = self.builder.registry_command("push", tag);
-            endpoint.serve(command, Duration::MAX).map_err(|error| describe(&error))?;
+            endpoint.serve(command, PUSH_PATIENCE).map_err(|error| describe(&error))?;
             let mut state = lock(&endpoint.state);
             let lacking = state.received.lacking(id, self.known)?;
             if lacking.is_empty() {
@@ -111,3 +111,5 @@ const FIRST_PORT: u16 = 47_113;
 const MIN_KNOWN_BYTES: u64 = 32 << 20;
 /// An engine with another loopback is refused at once. This limit is for one whose firewall drops the connection.
 const SEARCH_PATIENCE: Duration = Duration::from_secs(3);
+/// A push may wait for a credential helper that prompts, or behind other pushes. `save` waits for neither.
+const PUSH_PATIENCE: Duration = Duration::from_secs(60);
