@@ -195,10 +195,8 @@ impl TaskHost {
     }
 
     /// See [`TaskManager::stop_tasks`].
-    pub fn stop_tasks(&self, is_cancelled: &dyn Fn() -> bool) {
-        if let Some(manager) = &self.manager {
-            manager.stop_tasks(is_cancelled);
-        }
+    pub fn stop_tasks(&self, is_cancelled: &dyn Fn() -> bool) -> bool {
+        self.manager.as_ref().is_none_or(|manager| manager.stop_tasks(is_cancelled))
     }
 
     /// Connects, as this node, to the manager that serves it.

@@ -135,18 +135,27 @@ struct RoleLoop {
 impl RoleLoop {
     fn run(mut self) {
         let reason = self.follow();
+        let mut detach = Detach::KeepTasks;
+        let mut is_interrupted = false;
         if reason == Stopped::Removed {
-            // Stop the tasks first, because the executors give them only seconds in a removal. That would kill a
-            // database in its shutdown.
+            // Remove the tasks only after they have ended, because the executors give them only seconds in a removal.
+            // That would kill a database in its shutdown.
             self.context.tasks.unfollow();
-            self.context.tasks.stop_tasks(&|| self.shared.is_asked());
-            self.context.tasks.stop(Detach::RemoveTasks);
-        } else {
-            self.context.tasks.stop(Detach::KeepTasks);
+            if self.context.tasks.stop_tasks(&|| self.shared.is_asked()) {
+                detach = Detach::RemoveTasks;
+            } else {
+                is_interrupted = true;
+                let dir = self.shared.data_dir.display();
+                warn!("some tasks are still stopping; `skep shim --stop --data-dir {dir}` waits and removes them");
+            }
         }
+        self.context.tasks.stop(detach);
         // Leave no role for a later `Node::stop` to act on.
         *self.shared.lock() = ActiveRole::Changing;
-        let _ = std::fs::remove_file(&self.context.sockets.path);
+        // `skep leave` takes the removal of the socket to mean that the tasks have ended.
+        if !is_interrupted {
+            let _ = std::fs::remove_file(&self.context.sockets.path);
+        }
         let shared = self.shared.clone();
         // Release the directory's lock before announcing the stop.
         drop(self);

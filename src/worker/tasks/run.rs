@@ -203,13 +203,18 @@ impl TaskManager {
     }
 
     /// Stops the tasks of a node that has left its swarm, each within its own grace period. Blocks until they have ended,
-    /// or until `is_cancelled` returns true.
-    pub fn stop_tasks(&self, is_cancelled: &dyn Fn() -> bool) {
+    /// or until `is_cancelled` returns true. Returns false if the wait was cancelled before they had ended.
+    pub fn stop_tasks(&self, is_cancelled: &dyn Fn() -> bool) -> bool {
         // No manager listens to this node any more, so neither the announcement nor the last reports are waited for.
         self.shared.lock().is_shutdown_announced = true;
-        while !self.live_tasks().is_empty() && self.shutdown(true) != ShutdownState::Done && !is_cancelled() {
+        while !self.live_tasks().is_empty() && self.shutdown(true) != ShutdownState::Done {
+            // Sleep first, so that the tasks get their stop signal even if the wait is cancelled at once.
             std::thread::sleep(SHUTDOWN_TICK);
+            if is_cancelled() {
+                return self.live_tasks().is_empty();
+            }
         }
+        true
     }
 
     /// Detaches the executors and ends the threads. The first call counts.

@@ -73,3 +73,26 @@ fn containers_get_their_grace_period_on_a_node_that_leaves_or_is_removed() {
     worker.until("test -e stopped");
     worker.until_eq("", || worker.docker("ps -aq").ok());
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_container_keeps_its_grace_period_if_the_daemon_is_stopped_while_its_node_leaves() {
+    let Some(lan) = ["docker", "dockerd"].into_iter().all(needs::tool).then(Lan::start).flatten() else { return };
+    let [first, leaving] = ["first", "leaving"].map(|name| lan.host(name));
+    first.start_node("--containers none");
+    leaving.start_engine();
+    leaving.join(&first, "manager", "");
+    let handler = "touch /out/stopping; sleep 12; touch /out/stopped; exit";
+    let script = format!("trap \"{handler}\" TERM; touch /out/ready; sleep 1000 & wait");
+    let mount = format!("--mount type=bind,src={},dst=/out", leaving.path().display());
+    first.skep(&format!("service create -q --name db {mount} --stop-grace-period 1m {IMAGE} sh -c '{script}'")).ok();
+    leaving.until("test -e ready");
+
+    leaving.spawn("leave", "skep leave");
+    leaving.until("test -e stopping");
+    leaving.kill("node", "TERM");
+    assert!(leaving.log("node").contains("some tasks are still stopping"));
+    leaving.until("grep -q 'its daemon has ended before its tasks' leave.log");
+    leaving.sh("skep shim --stop && test -e stopped").ok();
+    assert_eq!(leaving.docker("ps -aq").ok(), "");
+}
