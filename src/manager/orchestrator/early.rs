@@ -19,9 +19,7 @@ use super::record::Record;
 use super::view::{Entry, Slot, View};
 use super::{probes, restart, slot};
 use crate::base::types::labels::DISCONNECT_WAIT;
-use crate::base::types::object::{
-    Mount, MountKind, PublishMode, ServiceMode, ServiceSpec, Task, TaskSpec, UpdateOrder,
-};
+use crate::base::types::object::{PublishMode, ServiceMode, ServiceSpec, Task, UpdateOrder};
 use crate::manager::{settings, volumes};
 
 /// Returns whether the tasks of a service with this spec get early successors.
@@ -30,7 +28,7 @@ pub fn qualifies(spec: &ServiceSpec) -> bool {
         && settings::update_config(spec.update).order == UpdateOrder::StartFirst
         && !spec.annotations.labels.contains_key(DISCONNECT_WAIT.key)
         && settings::ports(spec).iter().all(|port| port.publish_mode != PublishMode::Host)
-        && keeps_no_data(&spec.task)
+        && volumes::keeps_no_data(&spec.task)
 }
 
 /// Returns whether the task is on a silent node, and its slot does not wait for that node.
@@ -38,7 +36,7 @@ pub(super) fn is_due(view: &View<'_>, task: &Task) -> bool {
     // The task may be from an earlier spec, which had data.
     view.is_silent(task)
         && qualifies(&view.service.spec)
-        && keeps_no_data(&task.spec)
+        && volumes::keeps_no_data(&task.spec)
         && volumes::claims(view.state, task).is_empty()
 }
 
@@ -81,13 +79,4 @@ pub(super) fn hand_over(plan: &mut Plan<'_, '_>, older: &Entry<'_>, newer: &Entr
     };
     plan.retire(loser.task);
     true
-}
-
-fn keeps_no_data(spec: &TaskSpec) -> bool {
-    let is_stateless = |mount: &Mount| match mount.kind {
-        MountKind::Tmpfs(_) => true,
-        MountKind::Bind(_) => mount.read_only,
-        MountKind::Volume(_) | MountKind::Npipe | MountKind::Cluster => false,
-    };
-    spec.container().is_some_and(|container| container.mounts.iter().all(is_stateless))
 }

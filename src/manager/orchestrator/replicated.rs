@@ -12,6 +12,8 @@ use super::slot::Deadline;
 use super::view::{Slot, SlotKey};
 use super::{Memo, renewal, slot, update};
 use crate::base::sys::order::Order as _;
+use crate::base::types::object::Task;
+use crate::manager::volumes;
 
 /// What a pass over a service with independent slots has left for later.
 #[derive(Debug, Default)]
@@ -114,10 +116,13 @@ fn surplus<'s, 'a>(plan: &Plan<'_, '_>, occupied: &[&'s Slot<'a>], count: usize)
     if plan.view.is_bound {
         return occupied.iter().rev().take(count).copied().collect();
     }
+    // A short outage must not decide whose data is given up.
+    let is_away =
+        |task: &Task| plan.view.is_unreachable(task) || plan.view.is_silent(task) && volumes::keeps_no_data(&task.spec);
     let mut on_node = BTreeMap::new();
     let mut ranked = Vec::new();
     for slot in occupied {
-        let task = slot.running().filter(|task| !plan.view.is_unreachable(task) && !plan.view.is_silent(task));
+        let task = slot.running().filter(|task| !is_away(task));
         let copy = task.map_or(0, |task| *on_node.entry(task.node_id).and_modify(|count| *count += 1).or_insert(1));
         ranked.push(((task.is_none(), task.is_some_and(|task| plan.view.is_drained(task)), copy, slot.key), *slot));
     }

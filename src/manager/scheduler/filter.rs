@@ -42,6 +42,9 @@ pub struct Needs<'a> {
     busy_volume: Option<String>,
     /// The nodes that have a replaced copy of one of its volumes, each with the volume's name.
     outdated_copies: Vec<(NodeId, String)>,
+    /// Whether a silent node is an obstacle. For a task with data it is none: the node may be back in seconds, and on
+    /// another node the task would start without its data and stay there.
+    avoids_silent_nodes: bool,
 }
 
 /// The first thing that keeps a task off a node.
@@ -99,7 +102,8 @@ impl<'a> Needs<'a> {
             nodes.into_iter().map(move |node| (node, name.clone()))
         };
         let outdated_copies = volumes::names(task).into_iter().flat_map(copies).collect();
-        Self { outdated_copies, ..Self::with_ties(state, task, Ties::of(state, task)) }
+        let avoids_silent_nodes = volumes::keeps_no_data(&task.spec);
+        Self { outdated_copies, avoids_silent_nodes, ..Self::with_ties(state, task, Ties::of(state, task)) }
     }
 
     /// What the task needs of a node to which its volumes are brought.
@@ -123,6 +127,7 @@ impl<'a> Needs<'a> {
             others_constraints: ties.others.iter().flat_map(of_other).collect(),
             busy_volume: volumes::other_writer(state, task, &ties.claims).map(|(_, name)| name),
             outdated_copies: Vec::new(),
+            avoids_silent_nodes: true,
             ties,
         }
     }
@@ -191,7 +196,7 @@ impl<'a> Needs<'a> {
         match (node.status.state, node.spec.availability) {
             (NodeState::Down, _) => Some(Obstacle::Down { since_ms: node.meta.updated_at.0 }),
             (NodeState::Unknown | NodeState::Disconnected, _) => Some(Obstacle::NotReady),
-            _ if node.is_silent() => Some(Obstacle::NotReady),
+            _ if self.avoids_silent_nodes && node.is_silent() => Some(Obstacle::NotReady),
             _ if node.is_awaited() || node.spec.membership != MembershipState::Accepted => Some(Obstacle::NotReady),
             (_, Availability::Pause) => Some(Obstacle::Paused),
             (_, Availability::Drain) => Some(Obstacle::Drained),

@@ -47,7 +47,7 @@ pub use surveys::{Inquiries, Surveys};
 
 use crate::base::sys::order::Order as _;
 use crate::base::template::{Context, NodeFields};
-use crate::base::types::object::{ContainerSpec, Mount, MountKind, Service, ServiceMode, Task, TaskState};
+use crate::base::types::object::{ContainerSpec, Mount, MountKind, Service, ServiceMode, Task, TaskSpec, TaskState};
 use crate::base::types::workload::volumes::paths::{EXPECTED_LABEL, ExpectedPaths};
 use crate::base::types::workload::volumes::{self, Claim, STACK_LABEL, VolumeSummary};
 use crate::base::types::{NodeId, Selector};
@@ -60,6 +60,16 @@ pub const DATA_NODE_LABEL: &str = "skep.data-node";
 /// Returns the node in the task's `DATA_NODE_LABEL`.
 pub fn data_node(task: &Task) -> Option<NodeId> {
     task.annotations.labels.get(DATA_NODE_LABEL)?.parse().ok()
+}
+
+/// Returns whether a task with this spec has neither a volume nor a writable bind mount.
+pub fn keeps_no_data(spec: &TaskSpec) -> bool {
+    let is_stateless = |mount: &Mount| match mount.kind {
+        MountKind::Tmpfs(_) => true,
+        MountKind::Bind(_) => mount.read_only,
+        MountKind::Volume(_) | MountKind::Npipe | MountKind::Cluster => false,
+    };
+    spec.container().is_some_and(|container| container.mounts.iter().all(is_stateless))
 }
 
 /// Returns the claim with this name.

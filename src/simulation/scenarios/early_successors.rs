@@ -101,6 +101,117 @@ fn a_service_that_must_not_run_twice_or_has_data_waits_until_the_node_is_down() 
     assert_eq!((world.tasks("a").len(), wanted(&world).len()), (2, 2));
 }
 
+/// Returns the service with an unpinned volume, a pinned volume and a writable bind mount, in that order.
+fn with_data() -> [Spec; 3] {
+    let bind = Mount {
+        kind: MountKind::Bind(Default::default()),
+        source: "/srv/a".to_owned(),
+        target: "/a".to_owned(),
+        read_only: false,
+        consistency: Default::default(),
+    };
+    let plain = || Spec::replicated("a", 1).in_container().updates(UpdateOrder::StartFirst, 1, FailureAction::Pause);
+    [
+        plain().volume("data"),
+        plain().volume("data").label("skep.volumes", "pin"),
+        plain().container(|container| container.mounts.push(bind)),
+    ]
+}
+
+/// Cuts node 1 off until it is marked as silent.
+fn silence_first_node(world: &mut World) {
+    world.cut(1);
+    world.run(SILENT_AFTER_MS + 1000);
+    assert!(world.state().nodes().any(Node::is_silent));
+}
+
+#[test]
+fn a_task_that_becomes_due_while_the_node_with_its_volume_is_silent_starts_on_that_node() {
+    let [unpinned, pinned, _] = with_data();
+    for spec in [unpinned, pinned] {
+        for is_update in [false, true] {
+            let mut world = on_first_node(2, &spec);
+            if !is_update {
+                world.scale("a", 0);
+                world.settle();
+            }
+            silence_first_node(&mut world);
+            if is_update {
+                world.update(&spec.clone().env("A=1"));
+            } else {
+                world.scale("a", 1);
+            }
+            world.run(5000);
+            world.reconnect(1);
+            world.settle();
+            assert_eq!(world.spread("a"), [1, 0], "{is_update} {:?}", spec.0);
+            assert_eq!(world.summary("a").up_to_date, 1);
+        }
+    }
+}
+
+#[test]
+fn a_task_that_must_wait_for_its_node_still_waits_when_the_silent_node_is_down() {
+    let [unpinned, ..] = with_data();
+    let mut world = on_first_node(2, &unpinned.label("skep.disconnect.wait", "never"));
+    world.scale("a", 0);
+    world.settle();
+    silence_first_node(&mut world);
+    world.scale("a", 1);
+    world.run(2 * DOWN_AFTER_MS);
+    world.reconnect(1);
+    world.settle();
+    assert_eq!(world.spread("a"), [1, 0]);
+}
+
+#[test]
+fn the_mark_changes_no_placement_of_a_service_with_data() {
+    let actions: [fn(&mut World, &Spec); 4] = [
+        |world, _| world.scale("a", 1),
+        |world, _| world.scale("a", 4),
+        |world, spec| world.update(&spec.clone().env("A=1")),
+        |world, _| _ = world.rebalance("a"),
+    ];
+    let [unpinned, _, bind] = with_data();
+    for spec in [unpinned, bind] {
+        let doubled = spec.clone().with(|spec| spec.mode = ServiceMode::Replicated { replicas: 2 });
+        for (number, action) in actions.iter().enumerate() {
+            let outcome = |is_marked: bool| {
+                let mut world = on_first_node(2, &spec);
+                world.has_early_successors = is_marked;
+                world.scale("a", 2);
+                world.settle();
+                world.cut(1);
+                world.run(SILENT_AFTER_MS + 1000);
+                assert_eq!(world.state().nodes().any(Node::is_silent), is_marked);
+                action(&mut world, &doubled);
+                world.run(5000);
+                world.reconnect(1);
+                world.settle();
+                let mut places: Vec<_> = wanted(&world).iter().map(|task| (task.slot, task.node_id)).collect();
+                places.sort_unstable();
+                places
+            };
+            assert_eq!(outcome(true), outcome(false), "action {number} on {:?}", spec.0);
+        }
+    }
+}
+
+#[test]
+fn a_global_service_with_data_keeps_one_task_on_a_silent_node_through_an_update() {
+    let [unpinned, _, bind] = with_data();
+    for spec in [unpinned, bind] {
+        let spec = spec.with(|spec| spec.mode = ServiceMode::Global);
+        let mut world = on_first_node(2, &spec);
+        silence_first_node(&mut world);
+        world.update(&spec.env("A=1"));
+        world.run(5000);
+        world.reconnect(1);
+        world.settle();
+        assert_eq!((world.spread("a"), world.summary("a").up_to_date), (vec![1, 1], 2));
+    }
+}
+
 #[test]
 fn one_task_remains_and_one_always_serves_whenever_the_node_returns() {
     for after_ms in [0, 500, 600, 1000, START_MS, START_MS + 600, 2 * START_MS, DOWN_AFTER_MS] {
