@@ -78,10 +78,10 @@ fn containers_get_their_grace_period_on_a_node_that_leaves_or_is_removed() {
 #[ignore = "slow"]
 fn a_container_keeps_its_grace_period_if_the_daemon_is_stopped_while_its_node_leaves() {
     let Some(lan) = ["docker", "dockerd"].into_iter().all(needs::tool).then(Lan::start).flatten() else { return };
-    let [first, leaving] = ["first", "leaving"].map(|name| lan.host(name));
+    let [first, leaving] = ["first", "leaving"].map(|name| lan.host_with(name, Runtime::Runc));
     first.start_node("--containers none");
     leaving.start_engine();
-    leaving.join(&first, "manager", "");
+    leaving.join(&first, "manager", leaving.container_flags());
     let handler = "touch /out/stopping; sleep 12; touch /out/stopped; exit";
     let script = format!("trap \"{handler}\" TERM; touch /out/ready; sleep 1000 & wait");
     let mount = format!("--mount type=bind,src={},dst=/out", leaving.path().display());
