@@ -27,19 +27,22 @@ fn text() -> String {
 
 fn facts(label: &Label) -> impl Iterator<Item = String> {
     let change = match label.on_change {
-        OnChange::Keeps => "keeps the tasks",
-        OnChange::Replaces => "replaces the tasks",
-        OnChange::ReplacesIfPortIsNew => "replaces the tasks only if they lack the port",
-        OnChange::ReplacesIfProxied => "replaces the tasks if the service has an ingress port, from feature level 5",
+        OnChange::Keeps => "does not replace the service's tasks",
+        OnChange::Replaces => "replaces the service's tasks",
+        OnChange::ReplacesIfPortIsNew => "replaces the service's tasks only if they lack the port",
+        OnChange::ReplacesIfProxied => {
+            "replaces the service's tasks if the service has an ingress port, from feature level 5"
+        }
     };
-    let node = label.node.map(|(level, _)| format!(", {level} on the task's node")).unwrap_or_default();
+    let node = label.node.map(|(level, _)| format!(", and {level} or higher on the task's node")).unwrap_or_default();
     let facts = [
         Some(format!("Syntax: `{}`", label.syntax)),
-        label.reader.is_family().then(|| format!("Further ones: `{}.NAME`", label.key)),
+        label.reader.is_family().then(|| format!("To give more than one: `{}.NAME`", label.key)),
         Some(format!("Example: `{}={}`", label.key, label.example)),
         Some(format!("Default: {}", label.default)),
-        Some(format!("A change {change}")),
-        (label.level > WORKLOAD_LEVEL).then(|| format!("Feature level: {} on the managers{node}", label.level)),
+        Some(format!("Changing this label {change}")),
+        (label.level > WORKLOAD_LEVEL)
+            .then(|| format!("Requires feature level {} or higher on all managers{node}", label.level)),
         label.set_by.map(|others| format!("Also set by: {others}")),
     ];
     facts.into_iter().flatten()
