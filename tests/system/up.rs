@@ -44,7 +44,7 @@ fn a_partly_loaded_image_gets_its_tag_only_after_the_load() {
     let Some(lan) = Lan::start_with(&["dockerd"]) else { return };
     let host = lan.host_with("m", Runtime::Runc);
     host.start_engine();
-    host.start_node("--containers engine");
+    host.start_node(host.container_flags());
     host.write("app/compose.yaml", "services: {web: {build: ., deploy: {update_config: {monitor: 1ms}}}}");
     let start = "STOPSIGNAL SIGKILL\nCMD [\"/busybox\", \"sleep\", \"1000\"]";
     host.write("app/Dockerfile", format!("FROM scratch\nCOPY busybox /\n{start}\nCOPY version /\n"));
