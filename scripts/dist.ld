@@ -25,6 +25,7 @@ SECTIONS {
         *(.text.*13drop_in_place* .text.*4drop4Drop* .text.*7raw_vec* .text.*5btree4node* .text.*5btree8navigate*)
         *(.text.*5clone5Clone* .text.*8function5FnMut* .text.*3std6thread* .text.*3std3sys9backtrace*)
         *(.text.*17iterator_len_hint* .text.*5mutex5Mutex* .text.*5btree6search* .text.*9json_name* .text.*13new_unchecked*)
+        *(.text.*10dying_next* .text.*5btree3map*4Iter* .text.*11insert_tail* .text.*3Arc*9drop_slow*)
         *(.text.*_13granit_parser .text.*_13clap_complete .text.*_10regex_lite .text.*_4ureq .text.*_10ureq_proto .text.*_4http)
         *(.text.*_10simple_dns .text.*_6croner .text.*_9jiff_core .text.*_13data_encoding .text.*_5gimli .text.*_9addr2line)
     }
@@ -39,6 +40,7 @@ SECTIONS {
         *(.text.*13granit_parser* .text.*13clap_complete* .text.*10regex_lite* .text.*4ureq* .text.*10ureq_proto* .text.*4http*)
         *(.text.*10simple_dns* .text.*6croner* .text.*9jiff_core* .text.*4jiff3fmt* .text.*13data_encoding*)
         *(.text.*8protobuf7reflect* .text.*8protobuf10descriptor* .text.*5gimli* .text.*9addr2line* .text.*12backtrace_rs*)
+        *(.text.*5image4pull* .text.*5image3job* .text.*5image5layer* .text.*7network7overlay* .text.*8protobuf7message*)
         *(.text.*7zlib_rs* .text.ZSTD* .text.HUF*)
     }
     /* Unwind tables. GNU ld needs those of crtbegin and crtend. */
