@@ -454,7 +454,7 @@ table! {
         on_change: OnChange::Replaces,
         syntax: "DURATION",
         example: "30s",
-        default: "2s",
+        default: "the node's own limit, which is 2s",
         help: "How long skep waits for a task's open TCP connections to close before it stops the task. The maximum is 1h.",
         set_by: None,
         page: Some("reference/updates.md#open-connections"),
