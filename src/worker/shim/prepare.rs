@@ -21,7 +21,7 @@ use crate::worker::linux::cgroup::Cgroup;
 use crate::worker::linux::directories::{self, CONFIGS, Directories, SECRETS};
 use crate::worker::linux::pid_file::{Role, Slot};
 use crate::worker::linux::procfs::{self, ProcessId, TASK_ID_VARIABLE};
-use crate::worker::linux::spawn::{self, Environment, Spawning, Trace};
+use crate::worker::linux::spawn::{self, Environment, Loan, Spawning, Trace};
 use crate::worker::linux::user::Credentials;
 use crate::worker::network::ports::TaskPorts;
 use crate::worker::oci::bundle::ANONYMOUS_VOLUMES;
@@ -34,13 +34,14 @@ pub enum Child {
 }
 
 /// Starts the task whose directory is `dir`, and returns its process and its output. `record` names all that was set up, also
-/// after an error, which says why the task is rejected.
+/// after an error, which says why the task is rejected. The new child's loan replaces `loan`, which ends that of the child before.
 pub fn start(
     ready: &Ready,
     dir: &Path,
     record: &mut Record,
     settings: &ShimSettings,
     ports: &mut TaskPorts,
+    loan: &mut Option<Loan>,
 ) -> Result<(Child, Option<Output>), String> {
     let spec = &ready.spec;
     record.directories =
@@ -75,7 +76,8 @@ pub fn start(
     let (output, streams) = streams(record, dir, &environment.credentials)
         .map_err(|error| cannot_write("create the task's output", &error))?;
     if !spec.is_job {
-        let main = Spawning::begin(&spec.argv, &environment, &record.cgroup, streams, Some(Trace::Slot(slot)))?;
+        let (main, lent) = Spawning::begin(&spec.argv, &environment, &record.cgroup, streams, Some(Trace::Slot(slot)))?;
+        *loan = lent;
         return Ok((Child::Main(main), output));
     }
     let unwritable = |error| cannot_write("write the task's record", &error);

@@ -42,7 +42,9 @@ impl Probe {
             Ok((reader, [writer.try_clone()?.into(), writer.into()]))
         };
         let (pipe, output) = open().map_err(|error| format!("cannot start the health check: {}", describe(&error)))?;
-        let child = Spawning::begin(&check.argv, environment, cgroup, output, Mark::of_probes(dir).map(Trace::Mark))?;
+        let trace = Mark::of_probes(dir).map(Trace::Mark);
+        let (child, loan) = Spawning::begin(&check.argv, environment, cgroup, output, trace)?;
+        drop(loan);
         Ok(Self { pid: child.pid, child, started: now, deadline: now + check.timeout, pipe, output: Vec::new() })
     }
 

@@ -125,10 +125,12 @@ impl Supervisor {
 
     /// Starts the processes that no longer wait: the first in any case, and the others until the time `until`.
     pub fn start_ready(&mut self, settings: &ShimSettings, until: Instant) {
+        // The shim prepares the next task while a child takes its first steps on another processor.
+        let mut loan = None;
         while let Some((id, outcome)) = self.pending.take_outcome() {
             // A task that is known and pending is one that restarts.
             self.forget_ended(id);
-            self.insert(id, |token, context| Task::start(id, outcome, token, settings, context));
+            self.insert(id, |token, context| Task::start(id, outcome, token, settings, context, &mut loan));
             if monotonic() >= until {
                 break;
             }

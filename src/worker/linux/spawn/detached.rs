@@ -4,16 +4,18 @@ use std::ffi::c_char;
 use std::fs::File;
 use std::io::{self, PipeReader};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
+use std::process::Stdio;
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 
+use super::steps::explain;
 use super::{Environment, Setup};
 use crate::worker::linux::procfs;
 
 /// What a child needs to execute its program by itself. `Command::spawn` would wait for that `exec`, and would have the child
 /// copy and close every descriptor of every other task.
 pub(super) struct Detached {
-    pub stdio: [OwnedFd; 3],
+    stdio: [OwnedFd; 3],
     report: OwnedFd,
     /// Readable once the child has a table of descriptors of its own.
     has_unshared: OwnedFd,
@@ -23,6 +25,22 @@ pub(super) struct Detached {
     kept: Vec<u32>,
     argv: Strings,
     variables: Strings,
+}
+
+/// The descriptors that a new child uses while it shares the shim's table. Dropping the loan waits until the child has a table
+/// of its own, and then closes them. The child cannot be seen to have executed its program before that.
+pub struct Loan {
+    detached: Detached,
+    _setup: Setup,
+    /// Readable once the child has ended.
+    has_ended: OwnedFd,
+}
+
+impl Drop for Loan {
+    fn drop(&mut self) {
+        let mut events = [&self.detached.has_unshared, &self.has_ended].map(|it| PollFd::new(it, PollFlags::IN));
+        while poll(&mut events, None).is_err() {}
+    }
 }
 
 /// An array of C strings that ends in a null pointer.
@@ -83,8 +101,22 @@ impl Detached {
         Ok((reader, detached))
     }
 
-    /// Returns the pid once the child no longer shares this process's descriptors. `None` if the kernel cannot do that.
-    pub fn fork(&self, setup: &Setup) -> io::Result<Option<i32>> {
+    /// Starts the child, and returns its pid. On a kernel that cannot lend descriptors, it waits for the child's `exec`.
+    pub fn start(
+        self,
+        argv: &[String],
+        environment: &Environment,
+        setup: Setup,
+    ) -> Result<(i32, Option<Loan>), String> {
+        match self.fork(&setup) {
+            Ok(Some((pid, has_ended))) => Ok((pid, Some(Loan { detached: self, _setup: setup, has_ended }))),
+            Ok(None) => Ok((super::start(argv, environment, setup, self.stdio.map(Stdio::from))?, None)),
+            Err(error) => Err(explain(&error, &argv[0], environment)),
+        }
+    }
+
+    /// Returns the pid and a pidfd of a child that shares this process's descriptors. `None` if the kernel cannot do that.
+    fn fork(&self, setup: &Setup) -> io::Result<Option<(i32, OwnedFd)>> {
         // SAFETY: no descriptor has that number.
         if unsafe { close_range(u32::MAX, u32::MAX, 0) }.is_err() {
             return Ok(None);
@@ -92,7 +124,7 @@ impl Detached {
         let flags = libc::c_long::from(libc::CLONE_FILES | libc::CLONE_PIDFD | libc::SIGCHLD);
         let mut pidfd = -1;
         // SAFETY: the child gets a copy of the memory, as with `fork`, and neither allocates nor locks. While it shares the
-        // descriptors, it uses only those of `self` and `setup`, which stay borrowed until the wait below has ended.
+        // descriptors, it uses only those of `self` and `setup`, which `start` keeps open in a `Loan`.
         let pid = unsafe { libc::syscall(libc::SYS_clone, flags, 0_usize, &raw mut pidfd, 0_usize, 0_usize) };
         if pid == 0 {
             self.run(setup);
@@ -103,9 +135,7 @@ impl Detached {
         }
         // SAFETY: the kernel has just opened the descriptor.
         let has_ended = unsafe { OwnedFd::from_raw_fd(pidfd) };
-        let mut events = [&self.has_unshared, &has_ended].map(|it| PollFd::new(it, PollFlags::IN));
-        while poll(&mut events, None).is_err() {}
-        Ok(Some(pid as i32))
+        Ok(Some((pid as i32, has_ended)))
     }
 
     /// Only for the child.

@@ -24,6 +24,7 @@ use rustix::thread::{CapabilitySet, CapabilitySets, LinkNameSpaceType};
 use serde::{Deserialize, Serialize};
 
 use self::detached::Detached;
+pub use self::detached::Loan;
 use self::steps::{Step, explain, failed};
 use super::cgroup::Cgroup;
 use super::mark::Mark;
@@ -69,28 +70,27 @@ pub struct Spawning {
 impl Spawning {
     /// As [`spawn`], but does not wait for the steps that a task can hold up: its cgroup may be frozen, its directory and its
     /// program may be on a share that does not answer, and its user may stop the child. Before Linux 5.9 it does wait.
+    ///
+    /// The caller must drop the [`Loan`] before it signals the child or waits for the outcome.
     pub fn begin(
         argv: &[String],
         environment: &Environment,
         cgroup: &Cgroup,
         output: [OwnedFd; 2],
         trace: Option<Trace>,
-    ) -> Result<Self, String> {
+    ) -> Result<(Self, Option<Loan>), String> {
         let program = argv.first().ok_or("the command is empty")?.clone();
         let setup = Setup::new(environment, cgroup, trace)?;
         let failed = |error: io::Error| explain(&error, &program, environment);
         let (report, detached) = Detached::new(argv, environment, output, &setup.cgroup_files).map_err(failed)?;
-        let pid = match detached.fork(&setup).map_err(failed)? {
-            Some(pid) => pid,
-            None => start(argv, environment, setup, detached.stdio.map(Stdio::from))?,
-        };
+        let (pid, loan) = detached.start(argv, environment, setup)?;
         let environment = Environment {
             dir: environment.dir.clone(),
             credentials: Credentials { uid: environment.credentials.uid, ..Credentials::default() },
             oom_score_adj: environment.oom_score_adj,
             ..Environment::default()
         };
-        Ok(Self { pid, report, program, environment })
+        Ok((Self { pid, report, program, environment }, loan))
     }
 
     /// `None` while the child is on its way. An error is returned once, and the child then exits by itself.
@@ -442,7 +442,7 @@ mod tests {
         let argv: Vec<_> = argv.iter().map(|word| (*word).to_owned()).collect();
         let environment = Environment { dir: dir.into(), ..Environment::default() };
         let output = [writer.try_clone().unwrap().into(), writer.into()];
-        let mut child = Spawning::begin(&argv, &environment, &Cgroup::default(), output, None)?;
+        let (mut child, _) = Spawning::begin(&argv, &environment, &Cgroup::default(), output, None)?;
         let mut text = String::new();
         reader.read_to_string(&mut text).unwrap();
         rustix::process::waitpid(rustix::process::Pid::from_raw(child.pid), rustix::process::WaitOptions::empty())
@@ -463,6 +463,33 @@ mod tests {
     }
 
     #[test]
+    fn children_whose_loans_overlap_each_get_their_own_streams() {
+        let environment = Environment { dir: "/".into(), ..Environment::default() };
+        let mut children = Vec::new();
+        let mut loans = Vec::new();
+        for number in 0..20 {
+            let (reader, writer) = io::pipe().unwrap();
+            let argv = ["sh", "-c", &format!("ls /proc/$$/fd; echo {number} >&2")].map(str::to_owned);
+            let output = [writer.try_clone().unwrap().into(), writer.into()];
+            let (child, loan) = Spawning::begin(&argv, &environment, &Cgroup::default(), output, None).unwrap();
+            children.push((child, reader));
+            loans.push(loan);
+            if loans.len() > 1 {
+                loans.remove(0);
+            }
+        }
+        drop(loans);
+
+        for (number, (mut child, reader)) in children.into_iter().enumerate() {
+            assert_eq!(io::read_to_string(reader).unwrap(), format!("0\n1\n2\n{number}\n"));
+            rustix::process::waitpid(rustix::process::Pid::from_raw(child.pid), rustix::process::WaitOptions::empty())
+                .unwrap();
+            poll(&mut [PollFd::new(&child, PollFlags::IN)], None).unwrap();
+            assert_eq!(child.outcome(), Some(Ok(())));
+        }
+    }
+
+    #[test]
     fn a_marked_child_is_found_by_its_own_directory_only() {
         let own_dir = tempfile::tempdir().unwrap();
         let other_dir = tempfile::tempdir().unwrap();
@@ -473,7 +500,7 @@ mod tests {
         let environment = Environment { dir: "/".into(), ..Environment::default() };
         let null = || OwnedFd::from(File::open("/dev/null").unwrap());
         let trace = Mark::of_probes(own_dir.path()).map(Trace::Mark);
-        let child = Spawning::begin(&argv, &environment, &Cgroup::default(), [null(), null()], trace).unwrap();
+        let (child, _) = Spawning::begin(&argv, &environment, &Cgroup::default(), [null(), null()], trace).unwrap();
         poll(&mut [PollFd::new(&child, PollFlags::IN)], None).unwrap();
 
         let found = [find(&own_dir), find(&other_dir)];

@@ -15,6 +15,7 @@ use crate::base::types::workload::details::TaskCause;
 use crate::worker::linux::budget::Claim;
 use crate::worker::linux::directories::Directories;
 use crate::worker::linux::pid_file::{self, Role};
+use crate::worker::linux::spawn::Loan;
 use crate::worker::oci::bundle::Bundle;
 use crate::worker::oci::job::DISK_FULL;
 use crate::worker::shim::layout::cannot_write;
@@ -30,19 +31,33 @@ impl Task {
         context.descriptors.claim(descriptors(spec.rotation.is_some(), spec.has_files(), spec.health_check.is_some()))
     }
 
-    pub fn start(id: ObjectId, outcome: Outcome, token: Token, settings: &ShimSettings, context: &mut Context) -> Self {
+    /// The caller must drop `loan` before it signals the task or waits for its events.
+    pub fn start(
+        id: ObjectId,
+        outcome: Outcome,
+        token: Token,
+        settings: &ShimSettings,
+        context: &mut Context,
+        loan: &mut Option<Loan>,
+    ) -> Self {
         let mut task = Self::new(id, token, context);
-        if let Err(error) = task.fork(outcome, settings, context) {
+        if let Err(error) = task.fork(outcome, settings, context, loan) {
             task.reject(error, context);
             task.save();
         }
         task
     }
 
-    fn fork(&mut self, outcome: Outcome, settings: &ShimSettings, context: &mut Context) -> Result<(), String> {
+    fn fork(
+        &mut self,
+        outcome: Outcome,
+        settings: &ShimSettings,
+        context: &mut Context,
+        loan: &mut Option<Loan>,
+    ) -> Result<(), String> {
         prepare::create_task_dir(&self.dir).map_err(|error| cannot_write("create the task's directory", &error))?;
         let (ready, claim) = outcome?;
-        let (child, output) = prepare::start(&ready, &self.dir, &mut self.record, settings, &mut context.ports)?;
+        let (child, output) = prepare::start(&ready, &self.dir, &mut self.record, settings, &mut context.ports, loan)?;
         match child {
             Child::Main(main) => {
                 context.children.insert(main.pid, self.id);
