@@ -49,7 +49,8 @@ impl Accounts {
     /// Adds the user of `USER[:GROUP]` with its groups, if only the node's other sources know that name.
     pub fn with_user(mut self, spec: &str) -> Self {
         let user = spec.split(':').next().unwrap_or_default();
-        if find(&self.passwd, user).is_none()
+        if !user.is_empty()
+            && find(&self.passwd, user).is_none()
             && let Some(line) = lookup::other_user(user)
         {
             // A directory may spell the name in another case.
@@ -97,11 +98,12 @@ impl Accounts {
             ));
         }
         // Two names may share a uid, and differ in their groups.
-        let entry = rows(&self.passwd, 6)
+        let entry = rows(&self.passwd, &uid.to_string(), 6)
             .find(|row| row[0] == user && number(row[2]) == Some(uid))
             .or_else(|| self.passwd_entry(uid));
         if let (Some(entry), None) = (&entry, gid) {
-            let memberships = rows(&self.group, 4).filter(|row| row[3].split(',').any(|member| member == entry[0]));
+            let memberships =
+                rows(&self.group, entry[0], 4).filter(|row| row[3].split(',').any(|member| member == entry[0]));
             groups.extend(memberships.filter_map(|row| number(row[2])));
         }
         // Docker gives an unknown uid the group 0. On the node's own file system that would open root's files.
@@ -144,7 +146,8 @@ impl Accounts {
     }
 
     fn passwd_entry(&self, uid: u32) -> Option<Vec<&str>> {
-        rows(&self.passwd, 6).find(|row| number(row[2]) == Some(uid))
+        let digits = uid.to_string();
+        rows(&self.passwd, &digits, 6).find(|row| number(row[2]) == Some(uid))
     }
 }
 
@@ -199,13 +202,15 @@ pub fn become_owner_of(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn rows(table: &str, min_columns: usize) -> impl Iterator<Item = Vec<&str>> {
-    let lines = table.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+/// The rows that contain `text`. Splitting the other rows too would take most of the time of a lookup.
+fn rows<'a>(table: &'a str, text: &str, min_columns: usize) -> impl Iterator<Item = Vec<&'a str>> {
+    let lines = table.lines().filter(move |line| line.contains(text));
+    let lines = lines.map(str::trim).filter(|line| !line.starts_with('#'));
     lines.map(|line| line.split(':').collect::<Vec<_>>()).filter(move |row| row.len() >= min_columns)
 }
 
 fn find(table: &str, name: &str) -> Option<u32> {
-    number(name).or_else(|| number(rows(table, 3).find(|row| row[0] == name)?[2]))
+    number(name).or_else(|| number(rows(table, name, 3).find(|row| row[0] == name)?[2]))
 }
 
 /// The system calls take the largest number to mean "no change", which would leave a task root.
