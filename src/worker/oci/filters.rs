@@ -25,9 +25,13 @@ use crate::worker::linux::procfs::boot_id;
 pub const ANNOTATION: &str = "run.oci.seccomp_bpf_data";
 
 /// Returns the value of [`ANNOTATION`] for this profile. Without one, it leaves a note in the bundle for [`keep`].
-pub fn find(Bundle(dir): Bundle<'_>, crun: &Path, profile: &Profile) -> Option<String> {
+///
+/// It also tags the profile with its key, which so becomes a part of crun's key. Otherwise two containers that start at the same
+/// time could share a filter through crun's cache, although their profiles differ.
+pub fn find(Bundle(dir): Bundle<'_>, crun: &Path, profile: &mut Profile) -> Option<String> {
     let _ = fs::remove_file(dir.join(WANTED));
     let key = key(&boot_id(), &[crun, Path::new(LIBRARIES)], profile)?;
+    profile.tag(key.hex().to_owned());
     let filters = dir.join(FILTERS);
     if let Ok(filter) = fs::read(filters.join(key.hex()))
         && is_filter(&filter)
@@ -110,7 +114,7 @@ mod tests {
         let state = shim.join("runtime").join(task.to_string());
         fs::create_dir_all(&dir).unwrap();
         fs::create_dir_all(&state).unwrap();
-        let found = find(Bundle(&dir), &shim.join("crun"), profile);
+        let found = find(Bundle(&dir), &shim.join("crun"), &mut profile.clone());
         fs::write(state.join(COMPILED), compiled).unwrap();
         keep(Bundle(&dir), task).unwrap();
         found.map(|text| base64::decode(&text).unwrap())
@@ -135,6 +139,19 @@ mod tests {
                 assert_eq!(start(shim.path(), profile, &[0; 8]), Some(vec![byte; 8]));
             }
         }
+    }
+
+    #[test]
+    fn profiles_that_differ_only_in_an_error_number_differ_in_a_name_for_crun() {
+        let dir = tempfile::tempdir().unwrap();
+        let bundle = dir.path().join("tasks/1");
+        let tags = [1, 2].map(|errno| {
+            let mut profile = denying_with(errno);
+            find(Bundle(&bundle), Path::new("crun"), &mut profile);
+            serde_json::to_value(&profile).unwrap()["syscalls"][1].clone()
+        });
+        assert_ne!(tags[0]["names"], tags[1]["names"]);
+        assert!(tags.iter().all(|tag| tag["action"] == "SCMP_ACT_ALLOW" && tag["errnoRet"].is_null()));
     }
 
     #[test]

@@ -38,7 +38,7 @@ pub fn run(cgroup: &Path) -> Result<Infallible, String> {
         give_stream(stream, &config.process.user);
     }
     if runtime::is_crun(&plan.runtime) {
-        if let Some(profile) = &config.linux.seccomp
+        if let Some(profile) = &mut config.linux.seccomp
             && let Some(filter) = filters::find(Bundle(Path::new(".")), &plan.runtime, profile)
         {
             config.annotations.insert(filters::ANNOTATION.to_owned(), filter);

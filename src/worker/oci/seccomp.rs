@@ -8,7 +8,7 @@ use super::syscalls::{BY_CAPABILITY, ORDINARY};
 use crate::worker::linux::procfs::version;
 
 /// Read in Docker's format, and written in the runtime's, which lacks the conditions.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Profile {
     default_action: String,
@@ -24,14 +24,14 @@ pub struct Profile {
     syscalls: Vec<Rule>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Architecture {
     architecture: String,
     sub_architectures: Option<Vec<String>>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Rule {
     #[serde(default)]
@@ -50,7 +50,7 @@ struct Rule {
     excludes: Option<Condition>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Argument {
     index: u32,
@@ -59,7 +59,7 @@ struct Argument {
     op: String,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Condition {
     caps: Vec<String>,
@@ -95,6 +95,17 @@ impl Profile {
         }
         let architectures = Some(own_architecture().1.iter().map(|name| format!("SCMP_ARCH_{name}")).collect());
         Self { default_action: DENY.to_owned(), architectures, syscalls, ..Self::default() }
+    }
+
+    /// Adds a rule with this `name` that changes nothing. crun skips a rule with the default action before it looks up the
+    /// rule's names (`src/libcrun/seccomp.c`).
+    pub fn tag(&mut self, name: String) {
+        self.syscalls.push(Rule {
+            names: vec![name],
+            action: self.default_action.clone(),
+            errno_ret: self.default_errno_ret,
+            ..Rule::default()
+        });
     }
 
     /// Keeps the rules whose conditions hold for this container on the `kernel` with that version.
