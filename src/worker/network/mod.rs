@@ -11,6 +11,7 @@
 //! | `files` | where the other parts keep their state |
 //! | `node_list` | the swarm's list of nodes, as an installed node keeps it |
 //! | `state` | what the daemon wants of the node's networks |
+//! | `tunnel_view` | what the managers say of the swarm's tunnels, and the state that follows for this node |
 //! | `resolv_conf` | the format of resolv.conf(5) |
 //! | `name_files` | a container's `/etc/resolv.conf` and `/etc/hosts` |
 //! | `routes` | the host's routes |
@@ -47,3 +48,4 @@ pub mod routes;
 pub mod sandbox;
 pub mod state;
 pub mod tunnel;
+pub mod tunnel_view;

@@ -41,7 +41,6 @@ mod run;
 mod shutdown;
 mod streams;
 mod tunnel;
-mod tunnel_view;
 mod volumes;
 
 pub use doctor::Doctor;

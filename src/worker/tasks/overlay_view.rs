@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::tunnel_view::TunnelView;
 use crate::base::types::ObjectId;
 use crate::base::types::workload::difference::{EndpointChange, OtherBase};
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::tunnel::Encryption;
+use crate::worker::network::tunnel_view::TunnelView;
 
 #[derive(Debug, Default)]
 pub struct OverlayView {

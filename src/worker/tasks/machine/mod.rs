@@ -13,7 +13,6 @@ use super::lease::{Lease, LeaseRequest};
 use super::overlay_view::OverlayView;
 use super::records::Records;
 use super::shutdown::Shutdown;
-use super::tunnel_view::TunnelView;
 use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
 use crate::base::template::NodeFields;
@@ -30,6 +29,7 @@ use crate::base::types::workload::{IngressPort, PROCESS_EXECUTOR};
 use crate::base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
 use crate::worker::executor::{Launch, Reports, RoutePorts};
 use crate::worker::network::state::TunnelState;
+use crate::worker::network::tunnel_view::TunnelView;
 
 mod memo;
 mod restarts;

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::state::TunnelState;
 use crate::base::types::NodeId;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::tunnel::{Encryption, OVERHEAD_BYTES, PATH_MTUS, Peer, TunnelSettings};
 use crate::base::types::workload::{Backend, IngressPort};
-use crate::worker::network::state::TunnelState;
 
 #[derive(Debug, Default)]
 pub struct TunnelView {
