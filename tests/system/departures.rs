@@ -33,8 +33,8 @@ fn a_task_that_stops_at_once_loses_no_connection_and_waits_for_a_node_that_lags(
     h1.sh("ip netns exec $(ip netns | cut -d' ' -f1 | grep -v task) nft flush ruleset").ok();
     load(&clients[0]).check("a repair of the overlay's rules");
 
-    // The shim of h3 goes on with the tasks that it has last heard of.
-    h3.kill("node", "KILL");
+    // A frozen daemon keeps its connection, so the shim of h3 goes on with the tasks that it has last heard of.
+    h3.sh("kill -STOP $(cat node.pid)").ok();
     let began = Instant::now();
     h1.skep("service rm web").ok();
     let mut lifetimes = [None; 2];

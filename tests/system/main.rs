@@ -12,6 +12,7 @@ mod frame;
 #[path = "../process/needs.rs"]
 mod needs;
 
+mod absent_daemons;
 mod alerts;
 mod applications;
 mod audit;

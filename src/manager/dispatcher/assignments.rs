@@ -95,6 +95,20 @@ impl<K: Copy + Ord> Assignments<K> {
 
     /// Begins a stream with everything that the store has for the node.
     pub fn open(&mut self, key: K, node: NodeId, store: &Store) {
+        let stream = self.new_stream(node, store);
+        self.streams.insert(key, stream);
+        self.by_node.entry(node).or_default().push(key);
+    }
+
+    /// Begins a stream for the shim of a node whose daemon is down. It is not among the node's streams, so it hears of no new
+    /// task, and nobody who asks the node waits for its answer.
+    pub fn open_routing(&mut self, key: K, node: NodeId, store: &Store) {
+        let mut stream = self.new_stream(node, store);
+        stream.restrict_to_routing();
+        self.streams.insert(key, stream);
+    }
+
+    fn new_stream(&mut self, node: NodeId, store: &Store) -> Stream {
         self.distribute_events(store);
         let (state, cursor) = store.view_and_watch();
         if self.cursor.is_none() {
@@ -104,8 +118,7 @@ impl<K: Copy + Ord> Assignments<K> {
             self.sites.mark_everything();
             self.refresh_sites(cursor, store);
         }
-        self.streams.insert(key, Stream::new(node, &state, self.ingress_ports.keys().copied().collect()));
-        self.by_node.entry(node).or_default().push(key);
+        Stream::new(node, &state, self.ingress_ports.keys().copied().collect())
     }
 
     /// After a linearizable read: marks the place in the caller's stream up to which it has all that the store has now,

@@ -20,7 +20,7 @@
 //! - A node whose machine has stopped answering is marked as silent long before that; see `silence`.
 //!
 //! A node that runs tasks has a second stream, for its `assignments` and the `ingress` ports, and reports
-//! the tasks' `status`.
+//! the tasks' `status`. While its daemon is down, its shim reads a part of that stream (`routing`).
 //!
 //! Not here: what a down node means for its tasks (`orchestrator`), who may call (`net::routes`), and closing a silent
 //! session (`net`). The node pings its manager, so both sides detect silence.
@@ -53,6 +53,7 @@ mod pacer;
 mod peers;
 pub mod presence;
 mod route_ports;
+mod routing;
 pub(crate) mod silence;
 mod sites;
 pub(crate) mod status;

@@ -64,6 +64,8 @@ pub(super) struct SiteFeed {
     is_scanned: bool,
     /// The revision that the node was last told it has. `None` if another record was sent after that.
     as_of: Option<Revision>,
+    /// Whether the users of routes, which come from secrets, are left out.
+    pub omits_users: bool,
 }
 
 impl Sites {
@@ -233,6 +235,7 @@ impl SiteFeed {
         }
         while let Some(service) = self.dirty.pop_first() {
             let json = sites.routes(service).and_then(|all| match config {
+                Some(_) if self.omits_users => Some(to_json(&ServiceRoutes { users: BTreeMap::new(), ..all.clone() })),
                 Some(_) => Some(to_json(all)),
                 None => own_backends(all, node).as_ref().map(to_json),
             });

@@ -11,6 +11,7 @@ use super::node_list::{NodeListFeed, SharedList};
 use super::overlays::Overlays;
 use super::peers::PeerFeed;
 use super::route_ports::{RoutePortFeed, RoutePortIndex};
+use super::routing::{self, RoutingFeed};
 use super::silence;
 use super::sites::{SiteFeed, Sites};
 use super::stops::Stops;
@@ -56,6 +57,8 @@ pub struct Stream {
     tunnels: TunnelFeed,
     pub records: records::Feed,
     pub sites: SiteFeed,
+    /// It is set if the receiver is the node's shim.
+    routing: Option<RoutingFeed>,
     heartbeat_ms: Option<u64>,
     /// The node understands a [`Grant`].
     takes_grants: bool,
@@ -101,6 +104,7 @@ impl Stream {
             tunnels: TunnelFeed::default(),
             records: records::Feed::default(),
             sites: SiteFeed::default(),
+            routing: None,
             heartbeat_ms: None,
             takes_grants: state.node(node).is_some_and(takes_grants),
             takes_differences: state.node(node).is_some_and(takes_differences),
@@ -108,6 +112,12 @@ impl Stream {
             to_confirm: None,
             outbox: BytesMut::new(),
         }
+    }
+
+    /// Makes this the stream of the node's shim, which gets only the records that [`routing::admits`].
+    pub fn restrict_to_routing(&mut self) {
+        self.routing = Some(RoutingFeed::default());
+        self.sites.omits_users = true;
     }
 
     /// Takes a new description of the node, which may have been upgraded.
@@ -152,6 +162,10 @@ impl Stream {
         let period_ms = silence::heartbeat_of(state, self.node).as_millis() as u64;
         if self.heartbeat_ms.replace(period_ms) != Some(period_ms) {
             self.push(&Assignment::HeartbeatPeriod { period_ms });
+        }
+        // It precedes the lists, which no longer name the tasks of a node that has gone down.
+        if let Some(record) = self.routing.as_mut().and_then(|feed| feed.next(state, self.node)) {
+            self.push(&record);
         }
         while self.outbox.len() < PART_BYTES {
             if let Some(service) = self.dirty_ingress_ports.pop_first() {
@@ -213,7 +227,7 @@ impl Stream {
 
     /// A node collects the records before [`Assignment::Synced`], and could not tell there that a difference has another base.
     const fn sends_differences(&self) -> bool {
-        self.takes_differences && self.is_synced
+        self.takes_differences && self.is_synced && self.routing.is_none()
     }
 
     fn sync_ingress_ports(&mut self, service: ObjectId, ports: Option<&Arc<Vec<IngressPort>>>) {
@@ -374,6 +388,9 @@ impl Stream {
     }
 
     pub fn push(&mut self, record: &Assignment) {
+        if self.routing.is_some() && !routing::admits(record) {
+            return;
+        }
         let bytes = envelope::encode_v2(record);
         self.outbox.put_u32_le(
             u32::try_from(bytes.len())

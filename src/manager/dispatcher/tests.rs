@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::base::types::api::Call;
-use crate::base::types::object::NodeDescription;
-use crate::base::types::{Caller, ChangeId, ClusterId, Lineage, MemberChange, RaftId, Revision, Role, Term};
+use crate::base::types::object::{NodeDescription, Task, TaskState};
+use crate::base::types::workload::wire::Assignment;
+use crate::base::types::{Caller, ChangeId, ClusterId, Lineage, MemberChange, ObjectId, RaftId, Revision, Role, Term};
 use crate::consensus::store::samples;
 use crate::consensus::store::tests::swarm;
 use crate::transport::net::handler::{ConnectionId, StreamId};
@@ -264,4 +265,28 @@ fn a_session_ends_when_another_instance_has_reported_and_is_not_given_again() {
     swarm.set_node(WORKER, |node| node.description.update_facts(|facts| facts.instance = Some(other)));
     assert!(matches!(session.pull(at(500), 1 << 20), Pull::End(status) if status.code == Code::Aborted));
     assert!(matches!(open(&swarm, WORKER, false), Step::RefuseIfConfirmed(status) if status.code == Code::Aborted));
+}
+
+#[test]
+fn the_stream_of_a_shim_names_its_tasks_without_assigning_them_and_takes_no_request() {
+    let mut swarm = Swarm::new();
+    let mut task =
+        Task { id: ObjectId(9), node_id: Some(WORKER), desired_state: TaskState::Running, ..Task::default() };
+    task.status.state = TaskState::Running;
+    swarm.write(vec![Operation::Create(Object::Task(task.into()))]);
+    let mut streams = assignments::Assignments::default();
+    streams.open_routing(1, WORKER, &swarm.state);
+    assert!(!streams.send(WORKER, &Assignment::OpenStream { ticket: 1 }));
+
+    let state = swarm.state.snapshot();
+    let bytes = streams.pull(1, &state, usize::MAX).unwrap();
+    let mut rest = &bytes[..];
+    let mut records: Vec<Assignment> = Vec::new();
+    while let Some((length, after)) = rest.split_first_chunk() {
+        let (record, after) = after.split_at(u32::from_le_bytes(*length) as usize);
+        records.push(envelope::decode_v2(record).unwrap());
+        rest = after;
+    }
+    let synced = Assignment::Synced { lineage: state.lineage(), revision: state.revision() };
+    assert_eq!(records, [Assignment::UnattendedTasks([ObjectId(9)].into()), synced]);
 }

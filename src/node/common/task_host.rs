@@ -19,16 +19,17 @@ use crate::base::sys::mutex::lock;
 use crate::base::sys::time::wall_ms;
 use crate::base::template::NodeFields;
 use crate::base::types::api::Hello;
-use crate::base::types::object::NodeDescription;
+use crate::base::types::object::{NodeDescription, Sensitive};
 use crate::base::types::workload::facts::NodeFacts;
 use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::wire::ShutdownState;
-use crate::base::types::{Code, NodeId, Status};
+use crate::base::types::{Code, Lineage, NodeId, Role, Status};
 use crate::manager::notify::own::OwnFacts;
 use crate::transport::client::{Client, ClientError};
 use crate::worker::agent::{Link, SharedIdentity};
 use crate::worker::executor::{Detach, NodeInfo};
 use crate::worker::linux::procfs::boot_id;
+use crate::worker::shim::ManagerAccess;
 use crate::worker::tasks::{Connector, Doctor, TaskManager};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -72,6 +73,8 @@ struct Uplink {
     source: Arc<Mutex<Option<Source>>>,
     /// The managers to ask in place of [`Source::Local`], the next one first.
     fallback: Arc<Mutex<VecDeque<(NodeId, String)>>>,
+    /// The swarm's managers, which the shim asks while the daemon is down.
+    managers: Arc<Mutex<Vec<(NodeId, String)>>>,
 }
 
 impl TaskHost {
@@ -114,7 +117,13 @@ impl TaskHost {
                 facts.wants_node_list = options.is_installed;
             }
         });
-        let uplink = Uplink { own: own.clone(), instance, source: Arc::default(), fallback: Arc::default() };
+        let uplink = Uplink {
+            own: own.clone(),
+            instance,
+            source: Arc::default(),
+            fallback: Arc::default(),
+            managers: Arc::default(),
+        };
         let id = own.identity().node_id;
         let hostname = description.hostname.clone();
         let architecture = description.architecture.clone();
@@ -227,6 +236,11 @@ impl TaskHost {
         }
     }
 
+    /// Sets the managers that the shim may ask while the daemon is down.
+    pub fn set_managers(&self, managers: Vec<(NodeId, String)>) {
+        *lock(&self.uplink.managers) = managers;
+    }
+
     pub fn stop(&self, detach: Detach) {
         lock(&self.disks).take();
         if let Some(manager) = &self.manager {
@@ -290,6 +304,29 @@ impl Connector for Uplink {
     fn set_heartbeat(&self, period: Duration) {
         if let Some(Source::Session { link, .. }) = &*self.lock() {
             link.set_heartbeat(period);
+        }
+    }
+
+    fn manager_access(&self, lineage: Lineage) -> ManagerAccess {
+        let node = self.own.node();
+        let identity = node.identity();
+        let mut managers: VecDeque<_> = lock(&self.managers).iter().cloned().collect();
+        managers.retain(|(manager, _)| *manager != identity.node_id);
+        // The session's manager comes first. The node may reach it at another address than the one that the swarm lists.
+        if let Some(Source::Session { link, .. }) = &*self.lock()
+            && let Some(manager) = link.state().manager
+        {
+            managers.retain(|other| *other != manager);
+            managers.push_front(manager);
+        }
+        ManagerAccess {
+            instance: self.instance,
+            lineage,
+            managers,
+            chain: node.chain_pem().to_owned(),
+            key: Sensitive(node.key().to_pem().as_bytes().to_vec()),
+            roots: self.own.roots(),
+            hello: (identity.role == Role::Manager).then(|| non_member_hello(identity, 0, 0, "")),
         }
     }
 }

@@ -173,6 +173,7 @@ struct RoleWatcher {
 
 impl Observer for RoleWatcher {
     fn told(&mut self, identity: &Identity, item: &SessionItem) {
+        self.tasks.set_managers(item.managers.clone());
         if !self.was_served()
             && let Err(error) = self.dir.replace(SERVED_FILE, &self.instance_mark())
         {

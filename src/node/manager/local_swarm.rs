@@ -150,6 +150,7 @@ impl LocalSwarm {
         let period = self.store.view(heartbeat);
         let reachable = self.raft.report().reachable;
         let mut peers = managers_of(&self.store, self.node_id);
+        self.tasks.set_managers(peers.clone());
         peers.retain(|(peer, _)| reachable.contains(peer));
         let mut here = self.attendance.responsive(now, period);
         if self.store.view(State::feature_level) >= VOUCH_FOR_PEERS_LEVEL {

@@ -133,8 +133,11 @@ impl Workloads {
                 }
             },
             Call::Session => {
-                attendance.heard(node()?, monotonic());
-                match decode(request)? {
+                let call: NodeCall = decode(request)?;
+                if !matches!(call, NodeCall::Routing(_)) {
+                    attendance.heard(node()?, monotonic());
+                }
+                match call {
                     NodeCall::Heartbeat => Step::Answer(Bytes::new()),
                     NodeCall::Shutdown { begins } => match &self.tasks {
                         Some(tasks) if node()? == here && !request.forwarded => {
@@ -153,7 +156,12 @@ impl Workloads {
                     }
                     // Run a ReadIndex round first. A lagging manager would omit a new task from the assignments, and
                     // the node would stop that task.
-                    NodeCall::Assignments | NodeCall::AssignmentsOf(_) | NodeCall::Confirm { .. } if !confirmed => {
+                    NodeCall::Assignments
+                    | NodeCall::AssignmentsOf(_)
+                    | NodeCall::Routing(_)
+                    | NodeCall::Confirm { .. }
+                        if !confirmed =>
+                    {
                         Step::Barrier
                     }
                     NodeCall::Confirm { request: number } => {
@@ -161,8 +169,13 @@ impl Workloads {
                         self.assignments().confirm(node()?, is_callers, number, store);
                         Step::Answer(Bytes::new())
                     }
-                    NodeCall::AssignmentsOf(instance) => self.open_feed(store, request, node()?, Some(instance))?,
-                    NodeCall::Assignments => self.open_feed(store, request, node()?, None)?,
+                    NodeCall::AssignmentsOf(instance) => {
+                        self.open_feed(store, request, node()?, Some(instance), Assignments::open)?
+                    }
+                    NodeCall::Assignments => self.open_feed(store, request, node()?, None, Assignments::open)?,
+                    NodeCall::Routing(instance) => {
+                        self.open_feed(store, request, node()?, Some(instance), Assignments::open_routing)?
+                    }
                 }
             }
             _ => return Err(unreadable("this call has no version 2")),
@@ -176,13 +189,14 @@ impl Workloads {
         request: &Incoming,
         node: NodeId,
         instance: Option<Instance>,
+        open: fn(&mut Assignments<StreamId>, StreamId, NodeId, &Store),
     ) -> Result<Step<AssignmentFeed>, Status> {
         let stream = request.stream;
         let tenure = Tenure::new(&request.caller, instance);
         if let Some(tenure) = &tenure {
             store.view(|state| tenure.check(state))?;
         }
-        self.assignments().open(stream, node, store);
+        open(&mut self.assignments(), stream, node, store);
         Ok(Step::Stream(AssignmentFeed { assignments: self.assignments.clone(), stream, tenure }))
     }
 

@@ -10,7 +10,7 @@ use super::{Client, ClientError, Connection};
 use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
 use crate::base::codec::{envelope, request};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::time::{Instant, monotonic};
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::api::Call;
 use crate::base::types::record::{Record, ReportedRecord};
 use crate::base::types::workload::instance::Instance;
@@ -43,13 +43,25 @@ pub struct AssignmentStream {
 
 impl AssignmentStream {
     /// `instance` is the one that the node states in its description.
-    pub(crate) fn open(mut client: Client, instance: Option<Instance>) -> Result<Self, ClientError> {
+    pub(crate) fn open(client: Client, instance: Option<Instance>) -> Result<Self, ClientError> {
+        let instance = if client.hello().feature_level >= INSTANCE_LEVEL { instance } else { None };
+        Self::begin(client, &instance.map_or(NodeCall::Assignments, NodeCall::AssignmentsOf))
+    }
+
+    /// Opens the stream of [`NodeCall::Routing`]. Only [`Self::ping`] may be sent on it, because a call counts as a heartbeat.
+    pub(crate) fn open_routing(client: Client, instance: Instance) -> Result<Self, ClientError> {
+        if client.hello().feature_level < ROUTING_LEVEL {
+            let status = Status::new(Code::FailedPrecondition, "its version of skep is too old for this");
+            return Err(ClientError::Unreachable(status));
+        }
+        Self::begin(client, &NodeCall::Routing(instance))
+    }
+
+    fn begin(mut client: Client, call: &NodeCall) -> Result<Self, ClientError> {
         let deadline = monotonic() + SEND_TIMEOUT;
         client.connection(deadline)?;
         let mut connection = client.connection.take().expect("it was just made");
-        let instance = if client.hello().feature_level >= INSTANCE_LEVEL { instance } else { None };
-        let call = instance.map_or(NodeCall::Assignments, NodeCall::AssignmentsOf);
-        let body = request::encode(Call::Session, 0, None, &envelope::encode_v2(&call));
+        let body = request::encode(Call::Session, 0, None, &envelope::encode_v2(call));
         let stream = connection.open(&body, deadline)?;
         Ok(Self {
             connection,
@@ -106,6 +118,13 @@ impl AssignmentStream {
 
     pub fn call(&mut self, call: &NodeCall) -> Result<(), ClientError> {
         self.send(Call::Session, &envelope::encode_v2(call)).map(drop)
+    }
+
+    /// Keeps the connection open, and makes the manager send something for [`Self::heard`].
+    pub(crate) fn ping(&mut self) -> Result<(), ClientError> {
+        let now = monotonic();
+        let ping = request::Ping { sent_ns: now.as_nanos(), wall_ms: wall_ms(), ..request::Ping::default() };
+        self.connection.send(FrameKind::Ping, 0, &ping.encode(), now + SEND_TIMEOUT)
     }
 
     /// Asks the leader for a lease to start tasks.
@@ -202,6 +221,7 @@ const CALL_DEADLINE_MS: u32 = 2000;
 const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(500);
 const CONFIRM_LEVEL: u32 = 4;
 const INSTANCE_LEVEL: u32 = 5;
+const ROUTING_LEVEL: u32 = 6;
 const MAX_OPEN_REPORTS: usize = 8;
 /// Large enough for the ingress ports of a service with the maximum number of ports and backends.
 const MAX_RECORD_BYTES: usize = 64 << 20;

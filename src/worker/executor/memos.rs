@@ -1,4 +1,5 @@
-//! Carries the task manager's memo to the link to the shim, which keeps it for the next daemon (`tasks::machine::memo`).
+//! Carries what the shim keeps in memory from the task manager to the link to the shim: the memo for the next daemon
+//! (`tasks::machine::memo`), and the access to the managers.
 
 use std::sync::{Arc, Mutex, OnceLock};
 

@@ -202,6 +202,8 @@ pub struct Reporter {
     reports: Arc<Mutex<Reports>>,
     permits: Arc<permits::Permits>,
     pub(crate) memo: Arc<memos::MemoSlot>,
+    /// What the shim needs to follow the managers while the daemon is down.
+    pub(crate) manager_access: Arc<memos::MemoSlot>,
     wake: Wake,
     /// Passes on nothing but [`Self::port_errors`].
     is_for_ports: bool,
@@ -230,7 +232,14 @@ pub(crate) struct Reports {
 
 impl Reporter {
     pub(crate) fn new(wake: Wake) -> Self {
-        Self { reports: Arc::default(), permits: Arc::default(), memo: Arc::default(), wake, is_for_ports: false }
+        Self {
+            reports: Arc::default(),
+            permits: Arc::default(),
+            memo: Arc::default(),
+            manager_access: Arc::default(),
+            wake,
+            is_for_ports: false,
+        }
     }
 
     /// For an executor that serves the published ports on behalf of this one.

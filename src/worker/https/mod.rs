@@ -21,6 +21,7 @@
 //! |---|---|
 //! | `protocol` | the messages between the daemon and the shim |
 //! | `client` | the daemon's end of the socket |
+//! | `servers` | leads a plan's routes to new tasks while the daemon is down |
 //! | `child` | a program that outlives the shim |
 //! | `floating` | the floating address |
 //! | `front` | the rules for routes whose TLS ends at a proxy in front |
@@ -81,6 +82,7 @@ mod program;
 pub mod protocol;
 mod proxy;
 mod run;
+mod servers;
 mod sites;
 mod slots;
 mod table;

@@ -31,6 +31,7 @@ use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryRe
 use crate::base::types::{ObjectId, Revision, Timestamp};
 use crate::worker::linux::heap;
 use crate::worker::linux::procfs::uptime_ms;
+use crate::worker::network::routing::Routing;
 
 /// The shim's side of an entry node. The daemon's side is `tasks::entry::EntryThread`.
 pub struct EntryProxy {
@@ -138,6 +139,17 @@ impl EntryProxy {
         // All requests that have not returned above are answered with the status.
         self.step();
         Response::Status(Box::new(self.status()))
+    }
+
+    /// Leads the routes to the tasks that the managers list. The plan gets another id, so that a daemon sends its own again.
+    pub fn follow_routing(&mut self, routing: &Routing) {
+        if let Some((id, plan)) = &mut self.received.plan
+            && self.close_ms.is_none()
+            && super::servers::update(plan, routing)
+        {
+            *id = id.wrapping_add(1);
+            self.on_received();
+        }
     }
 
     /// Passes a new plan on to the parts that depend on it.

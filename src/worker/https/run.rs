@@ -19,6 +19,7 @@ use crate::base::sys::mutex::lock;
 use crate::base::sys::wake::Wake;
 use crate::base::sys::{credentials, thread};
 use crate::worker::linux::heap;
+use crate::worker::network::routing::Routing;
 
 /// The handle of the thread. Its descriptor becomes readable when [`Self::maintain`] has work.
 pub struct Https(Arc<ThreadState>);
@@ -29,6 +30,8 @@ struct ThreadState {
     /// The thread locks the proxy for each step, so that an upgrade of the shim happens only between two steps.
     proxy: Mutex<EntryProxy>,
     log: Arc<Mutex<Log>>,
+    /// The managers' lists, until the proxy has taken them.
+    routing: Mutex<Option<Arc<Routing>>>,
     wake: Wake,
     on_end: Box<dyn Fn() + Send + Sync>,
     /// Whether the thread runs.
@@ -70,6 +73,7 @@ impl Https {
             is_in_use: AtomicBool::new(!proxy.is_idle()),
             log: proxy.log.clone(),
             proxy: Mutex::new(proxy),
+            routing: Mutex::default(),
             wake,
             on_end: Box::new(on_end),
             is_running: AtomicBool::new(false),
@@ -99,6 +103,12 @@ impl Https {
 
     pub fn is_in_use(&self) -> bool {
         self.0.is_in_use.load(Ordering::SeqCst)
+    }
+
+    /// Has the routes follow the managers' lists. `None` withdraws lists that the thread has not taken yet.
+    pub fn follow(&self, routing: Option<Arc<Routing>>) {
+        *lock(&self.0.routing) = routing;
+        self.0.wake.wake();
     }
 
     /// Stops the proxy, for a node that leaves its swarm.
@@ -171,7 +181,7 @@ impl ThreadState {
         (self.on_end)();
     }
 
-    /// Locks the proxy. Before returning it, performs any stop or shutdown that the shim's main loop has requested.
+    /// Locks the proxy. Before returning it, performs whatever the shim's main loop has requested.
     fn lock_proxy(&self) -> MutexGuard<'_, EntryProxy> {
         let mut proxy = lock(&self.proxy);
         if self.must_clear.swap(false, Ordering::SeqCst) {
@@ -179,6 +189,10 @@ impl ThreadState {
         }
         if self.must_shut_down.load(Ordering::SeqCst) {
             proxy.shut_down();
+        }
+        let routing = lock(&self.routing).take();
+        if let Some(routing) = routing {
+            proxy.follow_routing(&routing);
         }
         proxy
     }

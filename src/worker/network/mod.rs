@@ -12,6 +12,7 @@
 //! | `node_list` | the swarm's list of nodes, as an installed node keeps it |
 //! | `state` | what the daemon wants of the node's networks |
 //! | `tunnel_view` | what the managers say of the swarm's tunnels, and the state that follows for this node |
+//! | `routing` | where ports, routes and overlays lead while the daemon is down |
 //! | `resolv_conf` | the format of resolv.conf(5) |
 //! | `name_files` | a container's `/etc/resolv.conf` and `/etc/hosts` |
 //! | `routes` | the host's routes |
@@ -45,6 +46,7 @@ pub mod proxy;
 pub mod resolv_conf;
 pub mod resolver;
 pub mod routes;
+pub mod routing;
 pub mod sandbox;
 pub mod state;
 pub mod tunnel;

@@ -8,7 +8,7 @@ use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::tunnel::{Encryption, OVERHEAD_BYTES, PATH_MTUS, Peer, TunnelSettings};
 use crate::base::types::workload::{Backend, IngressPort};
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct TunnelView {
     /// `None` while the swarm encrypts nothing.
     pub settings: Option<TunnelSettings>,

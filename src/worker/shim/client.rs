@@ -113,6 +113,7 @@ impl ShimHandle {
         let layout = Layout::of(&node.data_dir);
         let mailbox = Arc::new(Mailbox { pending: Mutex::default(), wake: Wake::new()? });
         reporter.memo.subscribe(&mailbox.wake);
+        reporter.manager_access.subscribe(&mailbox.wake);
         let link = Link {
             containers: self.containers.get().and_then(Weak::upgrade),
             node: node.clone(),
@@ -127,6 +128,7 @@ impl ShimHandle {
                 route_ports: None,
                 grants_permits: true,
                 memo: None,
+                manager_access: None,
             },
             mailbox: mailbox.clone(),
             reporter,
@@ -135,8 +137,10 @@ impl ShimHandle {
             children: Vec::new(),
             prepared: BTreeSet::new(),
             sent_memo: None,
+            sent_access: None,
             sent_ports: None,
             takes_differences: false,
+            follows_managers: false,
         };
         let thread = Mutex::new(Some(thread::spawn("shim", move || link.run())?));
         self.attached.get_or_init(|| Attached { layout, mailbox, thread });
@@ -320,10 +324,14 @@ struct Link {
     prepared: BTreeSet<ObjectId>,
     /// The task manager's memo that this connection has carried last.
     sent_memo: Option<Arc<Sensitive>>,
+    /// The access to the managers that this connection has carried last.
+    sent_access: Option<Arc<Sensitive>>,
     /// The ingress ports that this connection has carried last.
     sent_ports: Option<Arc<Vec<IngressPort>>>,
     /// The shim of this connection understands changes of backends.
     takes_differences: bool,
+    /// The shim of this connection can follow the managers, and so has a use for the node's key.
+    follows_managers: bool,
 }
 
 /// What the task manager was last told.
@@ -425,6 +433,7 @@ impl Link {
         let mut liveness = Liveness::new(monotonic());
         self.prepared.clear();
         self.sent_memo = None;
+        self.sent_access = None;
         self.sent_ports = None;
         let mut is_ready = false;
         let mut is_stopping = false;
@@ -472,7 +481,8 @@ impl Link {
 
     fn on_event(&mut self, event: Event) -> Result<(), String> {
         match event {
-            Event::Hello { version: VERSION, unavailable, memo, takes_differences } => {
+            Event::Hello { version: VERSION, unavailable, memo, takes_differences, follows_managers } => {
+                self.follows_managers = follows_managers;
                 self.takes_differences = takes_differences;
                 if let Some(memo) = memo {
                     self.reporter.recalled(memo);
@@ -530,6 +540,13 @@ impl Link {
                 let memo = Some(Sensitive::clone(&latest));
                 self.sent_memo = Some(latest);
                 return Some(Request::Configure(ShimSettings { memo, ..self.settings.clone() }));
+            }
+            if self.follows_managers
+                && let Some(latest) = self.reporter.manager_access.after(self.sent_access.as_ref())
+            {
+                let manager_access = Some(Sensitive::clone(&latest));
+                self.sent_access = Some(latest);
+                return Some(Request::Configure(ShimSettings { manager_access, ..self.settings.clone() }));
             }
             if let Some((number, call)) = pending.calls.next_unsent() {
                 return Some(Request::Call(number, call));

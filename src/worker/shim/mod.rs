@@ -4,7 +4,7 @@
 //! starts tasks, runs their health checks, writes their logs, keeps their exit codes and serves the published ports. For
 //! containers it builds the overlay networks and serves their DNS. It outlives the daemon, so a restart or an upgrade of the
 //! daemon stops no task. The handle starts a shim when there is work for one; a shim without tasks, ports, networks and a
-//! daemon exits.
+//! daemon exits. While no daemon is connected, the shim asks a manager where the other tasks are (`routing`).
 //!
 //! ```text
 //! <data-dir>/shim/  lock          locked by the shim, and holds its pid
@@ -58,6 +58,8 @@
 //! | `keeper` | keeps the exit code of a job across a crash of the shim |
 //! | `calls` | what a container needs of the shim |
 //! | `protocol` | the messages between the daemon and the shim |
+//! | `manager_access` | the credentials and addresses with which the shim reaches a manager |
+//! | `routing` | reads where the swarm's tasks are while no daemon is connected |
 //! | `volumes` | gives a process its named volumes |
 //! | `pending` | finds the user and the volumes of a process, off the loop |
 //! | `prepare` | **starts the process of a task** |
@@ -87,6 +89,7 @@ pub mod layout;
 mod liveness;
 mod lock;
 mod logs;
+mod manager_access;
 mod output;
 mod paths;
 mod pending;
@@ -94,6 +97,7 @@ mod prepare;
 mod probe;
 mod protocol;
 mod record;
+mod routing;
 mod server;
 mod spec;
 mod supervisor;
@@ -105,6 +109,7 @@ pub(crate) use client::{ContainerObserver, ShimFailure, ShimHandle};
 pub(crate) use containers::assigned_ports;
 pub(crate) use daemon_ports::reclaim as reclaim_ports;
 pub(crate) use journal::JournalFields;
+pub(crate) use manager_access::ManagerAccess;
 pub(crate) use record::Record;
 pub use server::{ServeOptions, serve, stop};
 pub use spec::ContainerSpec;

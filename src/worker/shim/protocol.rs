@@ -72,6 +72,9 @@ pub struct ShimSettings {
     /// Replaces what the shim keeps in memory for the next daemon. If it is empty, the shim keeps nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memo: Option<Sensitive>,
+    /// Replaces the encoded `ManagerAccess` that the shim keeps in memory. If it is empty, the shim keeps none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manager_access: Option<Sensitive>,
 }
 
 /// From the shim to the daemon.
@@ -88,6 +91,9 @@ pub enum Event {
         /// The shim understands [`Request::ChangeBackends`].
         #[serde(default)]
         takes_differences: bool,
+        /// The shim uses [`ShimSettings::manager_access`].
+        #[serde(default)]
+        follows_managers: bool,
     },
     /// All tasks. Follows `Hello`.
     Tasks(BTreeMap<ObjectId, Status>),

@@ -25,6 +25,7 @@ use super::layout::Layout;
 use super::lock::Lock;
 use super::protocol::{Connection, Event, Request, ShimSettings, VERSION};
 use super::record::StopCause;
+use super::routing::RoutingThread;
 use super::supervisor::Supervisor;
 use crate::base::sys::limits::{allow_open_files, forbid_core_dumps};
 use crate::base::sys::time::{Instant, monotonic};
@@ -140,6 +141,14 @@ struct Server {
     peers: Report,
     /// What a daemon has left for the next one. It may hold secrets.
     memo: Option<Sensitive>,
+    /// What the last daemon has left for [`RoutingThread`]. It holds the node's key.
+    manager_access: Option<Sensitive>,
+    /// Runs only while no daemon is connected.
+    routing: Option<RoutingThread>,
+    /// The settings of the last daemon whose connection has ended.
+    last_settings: Option<ShimSettings>,
+    /// Wakes the loop from another thread.
+    wake: Arc<dyn Fn() + Send + Sync>,
     /// The path that this shim was started from.
     program: PathBuf,
     stays: bool,
@@ -194,11 +203,15 @@ impl Server {
         let containers = Containers::recover(layout.clone(), supervisor.ports())?;
         let mut server = Self {
             proxy: Proxy::new(layout.ingress_ports(), budget, wake.clone()),
-            firewall: Firewall::recover(layout.network(), containers.ports(), wake),
+            firewall: Firewall::recover(layout.network(), containers.ports(), wake.clone()),
             containers,
             guards: BTreeMap::new(),
             peers: Report::new(layout.unreachable()),
             memo: None,
+            manager_access: None,
+            routing: None,
+            last_settings: None,
+            wake: Arc::new(wake),
             descriptors,
             supervisor,
             layout,
@@ -238,9 +251,13 @@ impl Server {
             self.tick();
             if let Err(error) = self.exchange() {
                 info!("the connection to the daemon has ended: {error}");
-                self.daemon = None;
+                // A daemon that is starting may connect without settings, only to have its ports closed.
+                if let Some(settings) = self.daemon.take().and_then(|daemon| daemon.settings) {
+                    self.last_settings = Some(settings);
+                }
                 self.supervisor.forget_pending();
                 self.supervisor.set_has_daemon(false);
+                self.start_routing();
             }
             self.proxy.exclude(&(self.supervisor.excluded() | self.containers.excluded()));
             if self.is_done() {
@@ -295,6 +312,7 @@ impl Server {
                 self.supervisor.reap();
             }
             PROXY => {
+                self.follow_routing();
                 self.proxy.maintain();
                 self.https.maintain();
             }
@@ -353,9 +371,48 @@ impl Server {
         }
     }
 
+    /// Begins to follow the managers in place of the daemon, if the node has anything that leads to other nodes.
+    fn start_routing(&mut self) {
+        let has_traffic =
+            self.proxy.has_ports() || self.networks.is_in_use() || self.https.is_in_use() || !self.containers.is_idle();
+        if has_traffic
+            && !self.is_stopping
+            && let Some(access) = &self.manager_access
+            && let Some(settings) = &self.last_settings
+        {
+            match RoutingThread::start(access, settings.clone(), self.wake.clone()) {
+                Ok(thread) => self.routing = Some(thread),
+                Err(error) => warn!("cannot follow the managers in place of the daemon: {error}"),
+            }
+        }
+    }
+
+    fn follow_routing(&mut self) {
+        let Some(routing) = self.routing.as_ref().and_then(RoutingThread::take) else { return };
+        if let Some((peers, route_ports)) = routing.firewall()
+            && let Some(settings) = &self.last_settings
+        {
+            self.firewall.configure(settings.node, &settings.exposure, &peers);
+            self.firewall.close_to_containers(settings.listen_ip, Some(&route_ports));
+        }
+        self.proxy.follow(&routing);
+        let routing = Arc::new(routing);
+        self.networks.follow(Some(routing.clone()));
+        self.https.follow(Some(routing));
+    }
+
+    /// Each thread handles one thing at a time, so lists that it has already taken are applied before a daemon's next request.
+    fn stop_routing(&mut self) {
+        if self.routing.take().is_some() {
+            self.networks.follow(None);
+            self.https.follow(None);
+        }
+    }
+
     fn shut_down(&mut self) {
         if !std::mem::replace(&mut self.is_stopping, true) {
             info!("stopping all tasks");
+            self.stop_routing();
             self.layout.freezer().interrupt();
             self.https.shut_down();
             self.proxy.clear();
@@ -374,6 +431,7 @@ impl Server {
                 warn!("refused a connection from another user");
                 continue;
             }
+            self.stop_routing();
             if !self.is_stopping && procfs::is_own_program(&self.program) == Some(false) {
                 let Err(error) = self.upgrade(&stream);
                 warn!("cannot execute the new {}: {error}", self.program.display());
@@ -417,7 +475,13 @@ impl Server {
         };
         let unavailable = user::check_privileges().err();
         let memo = self.memo.clone();
-        connection.queue(&Event::Hello { version: VERSION, unavailable, memo, takes_differences: true });
+        connection.queue(&Event::Hello {
+            version: VERSION,
+            unavailable,
+            memo,
+            takes_differences: true,
+            follows_managers: true,
+        });
         self.supervisor.forget_pending();
         connection.queue(&Event::Tasks(self.supervisor.take_all()));
         if self.is_stopping {
@@ -518,6 +582,9 @@ impl Server {
                 if let Some(memo) = settings.memo.take() {
                     self.memo = Some(memo).filter(|memo| !memo.0.is_empty());
                 }
+                if let Some(access) = settings.manager_access.take() {
+                    self.manager_access = Some(access).filter(|access| !access.0.is_empty());
+                }
                 self.proxy.set_node(settings.node);
                 self.proxy.configure(settings.listen_ip, &settings.exposure);
                 self.firewall.configure(settings.node, &settings.exposure, &settings.peers);
@@ -569,6 +636,7 @@ impl Server {
             }
             (Request::Clear, _) => {
                 self.memo = None;
+                self.manager_access = None;
                 self.containers.retain(&BTreeSet::new(), self.supervisor.ports());
                 self.proxy.clear();
                 self.supervisor.remove_all();

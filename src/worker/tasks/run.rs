@@ -27,7 +27,7 @@ use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::sys::wake::Wake;
 use crate::base::template::NodeFields;
-use crate::base::types::object::{NodeDescription, TaskState};
+use crate::base::types::object::{NodeDescription, Sensitive, TaskState};
 use crate::base::types::workload::details::TaskCause;
 use crate::base::types::workload::facts::NodeFacts;
 use crate::base::types::workload::https::entry::EntryReport;
@@ -35,13 +35,14 @@ use crate::base::types::workload::instance::Instance;
 use crate::base::types::workload::status::DetailedStatus;
 use crate::base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
 use crate::base::types::workload::{LogPage, LogPosition, log_details};
-use crate::base::types::{Code, ObjectId, Status};
+use crate::base::types::{Code, Lineage, ObjectId, Status};
 use crate::transport::client::{AssignmentStream, Client, ClientError};
 use crate::worker::executor::access::Helpers;
 use crate::worker::executor::permits::uptime;
 use crate::worker::executor::{Detach, Executor, NodeInfo, Reporter};
 use crate::worker::linux::freezer::Freezer;
 use crate::worker::oci::runtime;
+use crate::worker::shim::ManagerAccess;
 use crate::worker::shim::layout::Layout;
 
 /// The way to the manager that serves this node now.
@@ -53,6 +54,8 @@ pub trait Connector: Send {
     fn instance(&self) -> Instance;
     /// The swarm's heartbeat period has become known.
     fn set_heartbeat(&self, period: Duration);
+    /// Returns what the shim needs to connect as this node to the other managers of this lineage.
+    fn manager_access(&self, lineage: Lineage) -> ManagerAccess;
 }
 
 /// A running task manager. Dropping it leaves the tasks running.
@@ -135,6 +138,7 @@ impl TaskManager {
             shared: shared.clone(),
             link: None,
             links: 0,
+            manager_access: None,
             meters: Meters::new(metrics),
             period: DEFAULT_PERIOD,
             pause: Duration::ZERO,
@@ -255,6 +259,8 @@ struct Runner {
     link: Option<Link>,
     /// Counts connections. The answer to a read of logs is valid only on the connection that asked.
     links: u64,
+    /// What the shim was last given to follow the managers.
+    manager_access: Option<Arc<Sensitive>>,
     meters: Meters,
     period: Duration,
     /// The longest pause before the next attempt to connect.
@@ -267,6 +273,8 @@ struct Runner {
 struct Link {
     stream: AssignmentStream,
     target: String,
+    /// The history that the manager belongs to.
+    lineage: Lineage,
     heartbeat_at: Instant,
     /// The last one that was sent, unless the leader has refused it.
     entry_report: Option<EntryReport>,
@@ -541,6 +549,14 @@ impl Runner {
             }
             link.heartbeat_at = now + self.period / 2;
             link.stream.call(&NodeCall::Heartbeat).map_err(ClientError::into_status)?;
+            // The certificate, the roots or the managers may have changed.
+            let access = self.connector.manager_access(link.lineage).encode();
+            if self.manager_access.as_deref() != Some(&access) {
+                let access = self.manager_access.insert(Arc::new(access));
+                for (_, reporter) in &self.executors {
+                    reporter.manager_access.set(access);
+                }
+            }
         }
         match self.machine.take_lease_request(uptime()) {
             Some(LeaseRequest::Grant(request)) => link.stream.request_lease(request),
@@ -585,14 +601,21 @@ impl Runner {
         };
         let open = |client: Client| {
             self.streams.set_manager(client.dialer());
-            AssignmentStream::open(client, Some(self.connector.instance())).map_err(ClientError::into_status)
+            let lineage = client.hello().lineage;
+            let stream = AssignmentStream::open(client, Some(self.connector.instance()));
+            stream.map(|stream| (stream, lineage)).map_err(ClientError::into_status)
         };
         match self.connector.connect().and_then(open) {
-            Ok(stream) => {
+            Ok((stream, lineage)) => {
                 self.machine.connected();
                 self.links += 1;
-                self.link =
-                    Some(Link { stream, target, heartbeat_at: monotonic() + self.period / 2, entry_report: None });
+                self.link = Some(Link {
+                    stream,
+                    target,
+                    lineage,
+                    heartbeat_at: monotonic() + self.period / 2,
+                    entry_report: None,
+                });
             }
             Err(status) => self.disconnect(&status),
         }

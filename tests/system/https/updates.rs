@@ -1,6 +1,8 @@
 //! Guarantee 20, under POSTs that are never repeated.
 
 use super::{A_DAY, Site, three_managers, upgrade};
+use crate::frame::Load;
+use crate::needs;
 
 #[test]
 #[ignore = "slow"]
@@ -55,15 +57,15 @@ fn updates_changes_of_routes_killed_daemons_and_an_upgrade_fail_no_request() {
         check(&format!("the return of the daemon of {}", host.name));
     }
 
-    // An entry node that hears nothing of an update goes on with the old tasks, so these must wait for it.
+    // An entry node without its daemon follows an update, but does not report that, so the old tasks wait for it.
     m.skep("service update -q --constraint-add node.hostname!=h3 shop").ok();
     h3.kill("node", "KILL");
     m.skep(&update(23).replace(" -q ", " -d ")).ok();
     m.until_eq(true, || site.clients()[1].post("shop.test").is_ok_and(|body| body.starts_with("23 ")));
     for _ in 0..5 {
-        check("an update that an entry node misses");
+        check("an update that an entry node does not report");
     }
-    assert!(site.clients()[2].post("shop.test").unwrap().starts_with("22 "));
+    m.until_eq(true, || site.clients()[2].post("shop.test").unwrap().starts_with("23 "));
     h3.start_node(h3.container_flags());
     h2.until_eq(3, || swarm.containers("shop").len());
     check("the end of that update");
@@ -75,4 +77,37 @@ fn updates_changes_of_routes_killed_daemons_and_an_upgrade_fail_no_request() {
     check("an update after the upgrade");
     await_version(24);
     println!("{} requests were answered", loads.answers());
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_entry_node_without_its_daemon_follows_updates_also_when_it_is_down_or_encrypts() {
+    let Some(swarm) = ["wg", "wireguard-go"].into_iter().all(needs::tool).then(three_managers).flatten() else {
+        return;
+    };
+    let Some(site) = Site::enable(&swarm, A_DAY) else { return };
+    let [m, _, h3] = &swarm.hosts;
+    site.serve_containers("shop", "--replicas 2 --update-parallelism 0 --constraint node.hostname!=h3");
+    site.serve_processes("pinned", "--constraint node.hostname==h3");
+    let [.., client] = site.clients();
+    let update = |version: u32| {
+        let load = Load::posts(&client, "shop.test");
+        m.skep(&format!("service update -q --env-add VERSION={version} shop")).ok();
+        m.until_eq(2, || swarm.hosts[..2].iter().map(|host| host.containers("").len()).sum::<usize>());
+        load.check(&format!("the update to version {version}"));
+        assert!(client.post("shop.test").unwrap().starts_with(&format!("{version} ")));
+    };
+
+    h3.kill("node", "KILL");
+    update(2);
+    m.until_eq("down", || m.skep("--json node inspect h3").json()["status"]["state"].clone());
+    update(3);
+    // The managers list no task of this service any more, but its task still runs.
+    client.post("pinned.test").unwrap();
+
+    h3.start_node(h3.container_flags());
+    m.until("skep cluster update --encrypt-traffic");
+    update(4);
+    h3.kill("node", "TERM");
+    update(5);
 }

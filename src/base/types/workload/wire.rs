@@ -307,6 +307,9 @@ pub(crate) enum NodeCall {
     /// Asks for a [`VolumeSummary`] of each claim of this node that holds a service's data. A worker's control socket passes
     /// the call on. A node below feature level 6 refuses it.
     LiveVolumes,
+    /// Opens a stream that has only the ways to other tasks, for the shim of a node whose daemon is down. It does not show that
+    /// the node is alive. Needs a manager of feature level 6.
+    Routing(super::instance::Instance),
 }
 
 /// How far a node is with stopping its tasks for a shutdown.
@@ -479,6 +482,8 @@ pub(crate) enum Assignment {
     Endpoints(EndpointChange),
     /// The same for one of a service's [`Self::IngressPorts`].
     Backends(BackendChange),
+    /// The tasks that were last known to run on the receiver or on a node that is down. Sent only after [`NodeCall::Routing`].
+    UnattendedTasks(BTreeSet<ObjectId>),
 }
 
 /// What the store says of a task.

@@ -132,7 +132,7 @@ impl Rollout<'_> {
             std::thread::sleep(POLL);
         }
         let names = silent.iter().take(MAX_WARNINGS).map(|node| holders[node].as_str()).collect::<Vec<_>>().join(", ");
-        let text = format!("new keys cut off the encrypted traffic of nodes whose daemons do not answer: {names}");
+        let text = format!("new keys can cut off the encrypted traffic of nodes whose daemons do not answer: {names}");
         if is_forced {
             self.warn(&text);
             self.cut_off = silent;

@@ -424,7 +424,7 @@ fn report(report: NodeReport) -> Rule {
 
 fn node_call(call: &NodeCall) -> Rule {
     match call {
-        NodeCall::Assignments | NodeCall::AssignmentsOf(_) => as_node("reads assignments"),
+        NodeCall::Assignments | NodeCall::AssignmentsOf(_) | NodeCall::Routing(_) => as_node("reads assignments"),
         NodeCall::Shutdown { begins: true } => polled(Node, Action::new("stops", "this node's tasks")),
         NodeCall::Shutdown { begins: false }
         | NodeCall::LiveVolumes

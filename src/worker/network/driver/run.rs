@@ -30,6 +30,7 @@ use crate::worker::network::dns::{Dns, Handover, Inherited, Place, Zone};
 use crate::worker::network::files::{self, StateFiles};
 use crate::worker::network::overlay::{self, Kernel};
 use crate::worker::network::peers::Silence;
+use crate::worker::network::routing::Routing;
 use crate::worker::network::sandbox::Sandboxes;
 use crate::worker::network::state::{NetworkErrors, NetworkState, Resolver, TunnelStatus};
 use crate::worker::network::tunnel::Tunnel;
@@ -51,6 +52,7 @@ struct Shared {
     must_stop: AtomicBool,
     silences: Mutex<BTreeSet<Silence>>,
     proxy_encryption: Mutex<Option<Encryption>>,
+    routing: Mutex<Option<Arc<Routing>>>,
     handover: Mutex<Handover>,
     departures: Departures,
 }
@@ -72,6 +74,7 @@ impl Networks {
             must_stop: AtomicBool::new(false),
             silences: Mutex::default(),
             proxy_encryption: Mutex::default(),
+            routing: Mutex::default(),
             handover: Mutex::default(),
             departures: Departures::default(),
         });
@@ -130,6 +133,12 @@ impl Networks {
     /// For the tunnel's report. `None` if the proxy has no ports.
     pub fn set_proxy_encryption(&self, encryption: Option<Encryption>) {
         *lock(&self.shared.proxy_encryption) = encryption;
+    }
+
+    /// Has the overlays and the tunnel follow the managers' lists. `None` withdraws lists that the thread has not taken yet.
+    pub fn follow(&self, routing: Option<Arc<Routing>>) {
+        *lock(&self.shared.routing) = routing;
+        self.shared.wake.wake();
     }
 
     /// Removes all overlays and the tunnel, and deletes their files.
@@ -196,6 +205,7 @@ impl Runner {
             if self.shared.must_save.swap(false, Ordering::SeqCst) && !self.state.is_empty() {
                 self.is_saved = self.save().is_ok();
             }
+            self.follow_routing();
             self.keep_tunnel();
             self.repair();
             if let Some(verdicts) = self.probes.as_ref().and_then(Probes::take) {
@@ -287,6 +297,18 @@ impl Runner {
             Request::TunnelStatus => send(stream, &self.tunnel_status()),
             Request::IsDropped(task) => send(stream, &self.shared.departures.dropped_at(task).is_some()),
         }
+    }
+
+    fn follow_routing(&mut self) {
+        let Some(routing) = lock(&self.shared.routing).take() else { return };
+        if let Some(peers) = self.tunnel.state().and_then(|tunnel| routing.tunnel_peers(tunnel)) {
+            self.tunnel.set_peers(peers);
+        }
+        let mut state = self.state.clone();
+        for overlay in &mut state.overlays {
+            routing.update_overlay(overlay);
+        }
+        self.replace(state);
     }
 
     fn keep_tunnel(&mut self) {

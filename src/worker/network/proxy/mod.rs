@@ -39,6 +39,7 @@ use crate::worker::network::overlay::TUNNEL_VXLAN_PORT;
 use crate::worker::network::overlay::names::tunnel_path;
 use crate::worker::network::peers::{self, Silence};
 use crate::worker::network::resolver::Resolver;
+use crate::worker::network::routing::Routing;
 
 mod balancer;
 mod dialer;
@@ -220,6 +221,15 @@ impl Proxy {
             self.apply();
         }
         result
+    }
+
+    /// Leads the published ports to the tasks that the managers list, while the daemon is down.
+    pub fn follow(&mut self, routing: &Routing) {
+        let mut ingress_ports = self.state.ingress_ports.clone();
+        for ingress in ingress_ports.iter_mut().filter(|ingress| is_published(ingress)) {
+            routing.update_port(ingress);
+        }
+        self.publish(self.state.listen_ip, ingress_ports);
     }
 
     /// Closes all ports, and deletes the file.

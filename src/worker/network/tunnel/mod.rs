@@ -31,7 +31,7 @@ use super::state::{PeerStatus, TunnelState, TunnelStatus};
 use crate::base::sys::links;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::NodeId;
-use crate::base::types::workload::tunnel::{Encryption, End, Fault, PATH_MTUS, Report};
+use crate::base::types::workload::tunnel::{Encryption, End, Fault, PATH_MTUS, Peer, Report};
 
 mod device;
 mod key;
@@ -107,6 +107,12 @@ impl Tunnel {
             self.is_saved = false;
             self.check_at = Instant::default();
         }
+    }
+
+    /// Replaces only the peers, while the daemon is down. The status then makes a daemon send its state again.
+    pub fn set_peers(&mut self, peers: BTreeMap<NodeId, Peer>) {
+        self.set(self.state.clone().map(|state| TunnelState { peers, ..state }));
+        self.is_current = false;
     }
 
     /// Keeps the namespace for as long as the state or an overlay of `overlays_node` uses it. Returns whether it is a new one.

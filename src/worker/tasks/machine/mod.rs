@@ -630,6 +630,7 @@ impl Machine {
             | Assignment::ReadLogs { .. }
             | Assignment::Devices(_)
             | Assignment::NodeList(_)
+            | Assignment::UnattendedTasks(_)
             | Assignment::OpenStream { .. }
             | Assignment::ReadUsage { .. } => {}
         }
