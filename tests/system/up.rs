@@ -80,20 +80,23 @@ fn a_small_change_is_pushed(host: &Host, builder: &str) {
     // With the file `far`, the engine cannot reach the client, as if it ran on another host.
     let far = format!("[ $1 = search -a -e {}/far ] && exit 1", host.path().display());
     let note = format!("echo $1 >>{}/verbs", host.path().display());
-    host.write("noting", format!("#!/bin/sh\n{note}\n{far}\nexec {builder} \"$@\"\n"));
+    // With the file `fatal`, skep is killed when it has made all its tags.
+    let fatal = format!("[ $1 = push -a -e {}/fatal ] && exec kill -KILL $PPID", host.path().display());
+    host.write("noting", format!("#!/bin/sh\n{note}\n{far}\n{fatal}\nexec {builder} \"$@\"\n"));
     host.sh("chmod +x noting; cp $(command -v busybox) app; head -c 40M /dev/urandom >app/large").ok();
 
-    // Returns the digest of the image, and the commands that have read it from the engine.
-    let up = |version: &str, flags: &str| {
+    let run = |version: &str, flags: &str| {
         host.write("app/version", version);
         let command = format!("skep up --json --build-with {}/noting {flags}", host.path().display());
-        let report = host.sh(&format!(": >verbs; export XDG_CACHE_HOME=$PWD/cache; cd app; {command}")).json();
+        host.sh(&format!(": >verbs; export XDG_CACHE_HOME=$PWD/cache; cd app; {command}"))
+    };
+    // Returns the digest of the image, and the commands that have read it from the engine.
+    let up = |version: &str, flags: &str| {
+        let report = run(version, flags).json();
         (report["images"][0]["digest"].clone(), host.sh("sed -En '/^(push|save)$/p' verbs | uniq").ok())
     };
     let running_version = || host.skep("exec app_web /busybox cat /version").ok();
     assert_eq!(up("1", "").1, "save");
-    // An interrupted first push has left its tag, which must be gone at the end.
-    host.sh(&format!("{builder} tag $({builder} images -q | head -1) 127.0.0.1:47113/skep:up")).ok();
     assert_eq!((up("2", "").1, running_version()), ("push".to_owned(), "2".to_owned()));
 
     // The engine has pushed this layer before, but the managers lack it.
@@ -104,6 +107,10 @@ fn a_small_change_is_pushed(host: &Host, builder: &str) {
     // The image has the same digest whichever way it is read.
     let (pushed_digest, verbs) = up("4", "--dry-run");
     assert!(pushed_digest.is_string() && pushed_digest != digest && verbs == "push", "{pushed_digest} {verbs}");
+
+    host.write("fatal", "");
+    run("5", "");
+    assert_eq!(host.sh(&format!("rm fatal; {builder} images | grep -c up-")).ok(), "2");
     host.write("far", "");
     assert_eq!(up("4", ""), (pushed_digest, "save".to_owned()));
 

@@ -118,7 +118,7 @@ fn build_all(
     board: &mut Board,
     json: bool,
 ) -> Result<Builder, Failure> {
-    let mut builder = Builder::find(options.program.as_deref())?;
+    let builder = Builder::find(options.program.as_deref())?;
 
     // Check all groups before the first build, so that a mistake shows at once.
     for group in &*groups {
@@ -129,7 +129,7 @@ fn build_all(
     board.begin(format!("building the images of {stack}"));
     let mut built_groups: Vec<&BuildGroup> = Vec::new();
     for group in groups.iter_mut() {
-        group.build(&mut builder, &built_groups, board, options, json)?;
+        group.build(&builder, &built_groups, board, options, json)?;
         built_groups.push(group);
     }
 
@@ -153,7 +153,7 @@ fn take_existing_images(groups: &mut [BuildGroup], options: &BuildOptions) -> Re
         if builder.is_none() {
             builder = Builder::find(options.program.as_deref()).ok();
         }
-        group.take_existing(builder.as_mut())?;
+        group.take_existing(builder.as_ref())?;
     }
     Ok(builder)
 }
@@ -452,7 +452,7 @@ impl BuildGroup {
     /// fails, the end of its output is printed, unless it was printed already.
     fn build(
         &mut self,
-        builder: &mut Builder,
+        builder: &Builder,
         built_groups: &[&Self],
         board: &mut Board,
         options: &BuildOptions,
@@ -536,7 +536,7 @@ impl BuildGroup {
 
     /// Uses an image from the local engine instead of building one. It looks first for the name in the service's
     /// `image` key, and then for the name under which skep pushes the image.
-    fn take_existing(&mut self, builder: Option<&mut Builder>) -> Result<(), Failure> {
+    fn take_existing(&mut self, builder: Option<&Builder>) -> Result<(), Failure> {
         let BuiltImage { key, name, local_name, .. } = &self.images[0];
         let mut found = None;
         if let Some(builder) = builder {

@@ -14,9 +14,9 @@ use std::process::{ChildStdout, Command, Output, Stdio};
 
 use serde_json::Value;
 
+use super::tags::{TemporaryTags, cache_directory};
 use crate::base::image::digest::Digest;
 use crate::base::image::platform::Platform;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::error::describe;
 use crate::base::sys::thread;
 use crate::base::types::Code;
@@ -24,7 +24,7 @@ use crate::base::types::object::Sensitive;
 use crate::front::command::exit::Failure;
 use crate::front::stack::{Build, BuildOption, BuildSecret, Dockerfile};
 
-/// The program that builds images. Dropping it removes the temporary tags that it has made.
+/// The program that builds images. Dropping it removes its temporary tags, and those that killed runs have left.
 pub struct Builder {
     program: String,
     /// Whether the commands run with `DOCKER_BUILDKIT=1`. Docker 20.10 needs that variable to use BuildKit. Later
@@ -32,8 +32,7 @@ pub struct Builder {
     asks_for_buildkit: bool,
     /// The flags that `build --help` lists.
     flags: BTreeSet<String>,
-    /// The temporary tags of this run.
-    temporary_tags: Vec<String>,
+    pub temporary_tags: TemporaryTags,
 }
 
 /// An image in the local engine.
@@ -94,7 +93,7 @@ impl Builder {
             program: program.to_owned(),
             asks_for_buildkit: false,
             flags: BTreeSet::new(),
-            temporary_tags: Vec::new(),
+            temporary_tags: TemporaryTags::default(),
         };
         // `version` fails if the program cannot reach its engine.
         builder.output_of(&["version"])?;
@@ -111,6 +110,12 @@ impl Builder {
             }
         };
         builder.flags = flags_in(&help);
+
+        // Each program has its own lists of tags, because Docker cannot remove those of Podman.
+        if let Some(cache) = cache_directory() {
+            let directory = cache.join("tags").join(Digest::of(program.as_bytes()).hex());
+            builder.temporary_tags = TemporaryTags::listed_in(&directory);
+        }
         Ok(builder)
     }
 
@@ -130,7 +135,7 @@ impl Builder {
     /// Builds an image for `platform`, and calls `each_line` for each line of the builder's output. The image gets a
     /// temporary tag and the tags in `names`. These tags stay, so that the engine keeps the layers for the next build.
     pub fn build(
-        &mut self,
+        &self,
         build: &Build,
         platform: &str,
         names: &[&str],
@@ -159,7 +164,7 @@ impl Builder {
 
     /// Runs the build once. It keeps the end of the builder's output in `last_lines`.
     fn attempt(
-        &mut self,
+        &self,
         build: &Build,
         platform: &str,
         names: &[&str],
@@ -167,7 +172,7 @@ impl Builder {
         last_lines: &mut VecDeque<String>,
         each_line: &mut dyn FnMut(&str),
     ) -> Result<LocalImage, Failure> {
-        let tag = temporary_tag(names[0]);
+        let tag = self.temporary_tags.add(repository_of(names[0]));
         let mut tags = vec![tag.as_str()];
         tags.extend(names);
         let mut invocation = render(&self.flags, build, platform, &tags)?;
@@ -204,8 +209,8 @@ impl Builder {
 
     /// Returns the image that the engine has under `name`, if any. The image gets a temporary tag in the repository of
     /// `pushed_name`.
-    pub fn existing(&mut self, name: &str, pushed_name: &str) -> Option<LocalImage> {
-        let tag = temporary_tag(pushed_name);
+    pub fn existing(&self, name: &str, pushed_name: &str) -> Option<LocalImage> {
+        let tag = self.temporary_tags.add(repository_of(pushed_name));
         self.output_of(&["tag", name, &tag]).ok()?;
         self.inspect(tag).ok()
     }
@@ -250,14 +255,8 @@ impl Builder {
         command
     }
 
-    /// Removes a tag that [`Self::add_tag`] has added. An error is ignored, because a tag that stays does no harm.
-    pub fn remove_tag(&self, name: &str) {
-        let _ = self.output_of(&["rmi", name]);
-    }
-
-    /// Reads what the engine knows of the image with a temporary `tag`, and notes that tag for removal.
-    fn inspect(&mut self, tag: String) -> Result<LocalImage, Failure> {
-        self.temporary_tags.push(tag.clone());
+    /// Reads what the engine knows of the image with a temporary `tag`.
+    fn inspect(&self, tag: String) -> Result<LocalImage, Failure> {
         let missing = |why: &str| Failure::internal(format!("{} does not have the image: {why}", self.program));
         let text = self.output_of(&["image", "inspect", &tag]).map_err(|why| missing(&why))?;
 
@@ -353,12 +352,12 @@ impl LocalImage {
 
 impl Drop for Builder {
     fn drop(&mut self) {
-        if !self.temporary_tags.is_empty() {
+        self.temporary_tags.remove_all(&mut |tags| {
             let mut arguments = vec!["rmi"];
-            arguments.extend(self.temporary_tags.iter().map(String::as_str));
-            // The error is ignored, because a tag that stays does no harm.
+            arguments.extend(tags.iter().map(String::as_str));
+            // A build that has not finished has made no tag. The engine then fails, but still removes the other tags.
             let _ = self.output_of(&arguments);
-        }
+        });
     }
 }
 
@@ -502,10 +501,9 @@ fn flags_in(help: &str) -> BTreeSet<String> {
     flags
 }
 
-/// Returns a new temporary tag in the repository of `name`.
-fn temporary_tag(name: &str) -> String {
-    let repository = name.rsplit_once(':').map_or(name, |(repository, _)| repository);
-    format!("{repository}:up-{:016x}", OsEntropy.next_u64())
+/// Returns the name of an image without its tag.
+fn repository_of(name: &str) -> &str {
+    name.rsplit_once(':').map_or(name, |(repository, _)| repository)
 }
 
 /// Returns the text that a terminal would show for `line`. It removes colour codes, and any text that a carriage return

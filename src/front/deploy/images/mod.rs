@@ -8,6 +8,7 @@
 //! | `pin` | resolves tags to digests, from the pushed images or from registries |
 //! | `resolve` | decides which tags of a stack are resolved, and reads what the new images declare |
 //! | `upload` | sends the blobs of an image to the managers |
+//! | `tags` | lists the temporary tags of a run, and finds those that a killed run has left |
 //! | `builder` | runs `docker` or `podman` |
 //! | `endpoint` | a registry on the loopback, to which the engine pushes |
 //! | `receive` | gets only the new layers of an image from the engine, where that is possible and pays |
@@ -22,4 +23,5 @@ pub mod pin;
 mod push;
 mod receive;
 pub mod resolve;
+mod tags;
 pub mod upload;

@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::builder::{Builder, LocalImage};
 use super::receive::Receiver;
+use super::tags::cache_directory;
 use super::upload::{offer, send};
 use crate::base::image::digest::Digest;
 use crate::base::image::saved::{Built, KnownLayers, Saved};
@@ -223,14 +224,8 @@ impl PushCache {
 
     /// Returns the path of the cache for `name`, or `None` if the user has no cache directory.
     fn path(name: &str) -> Option<PathBuf> {
-        let absolute_path_in =
-            |variable| std::env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
-        let cache_directory = match absolute_path_in("XDG_CACHE_HOME") {
-            Some(directory) => directory,
-            None => absolute_path_in("HOME")?.join(".cache"),
-        };
         let name_digest = Digest::of(name.as_bytes());
-        Some(cache_directory.join("skep/images").join(name_digest.hex()))
+        Some(cache_directory()?.join("images").join(name_digest.hex()))
     }
 }
 

@@ -39,8 +39,7 @@ impl Receiver<'_> {
 
     fn try_receive(&mut self, image: &LocalImage, saved: &mut Saved) -> Result<Built, String> {
         let id = Digest::parse(&image.id)?;
-        let port = if self.port == 0 { FIRST_PORT } else { self.port };
-        let endpoint = Endpoint::open(port).map_err(|error| describe(&error))?;
+        let endpoint = Endpoint::open(self.port).map_err(|error| describe(&error))?;
         self.port = endpoint.port;
         let repository = format!("127.0.0.1:{}/{REPOSITORY}", endpoint.port);
 
@@ -50,12 +49,9 @@ impl Receiver<'_> {
             return Err(format!("its search has not arrived, with the result {searched:?}"));
         }
 
-        // Only the holder of the port uses this tag. If a signal leaves it behind, the next push moves and removes it.
-        let tag = format!("{repository}:up");
+        let tag = self.builder.temporary_tags.add(&repository);
         self.builder.add_tag(image, &tag).map_err(|_| "it refuses the tag")?;
-        let pushed = self.push(&endpoint, &tag, &id, image);
-        self.builder.remove_tag(&tag);
-        pushed?;
+        self.push(&endpoint, &tag, &id, image)?;
         saved.add_received(&lock(&endpoint.state).received, &id, self.known)
     }
 
@@ -104,10 +100,7 @@ fn is_faster_than_save(image: &LocalImage, known: &KnownLayers) -> bool {
     known_bytes >= MIN_KNOWN_BYTES && (is_stored_compressed || is_mostly_known)
 }
 
-/// The first push prefers this port, so that it has the same tag when it is repeated after an interruption. The number
-/// is in the range that Linux gives to outgoing connections, which servers avoid.
-const FIRST_PORT: u16 = 47_113;
-/// A push takes three more commands than `save`. They cost about as much time as saving this many bytes.
+/// A push takes more commands than `save`. They cost about as much time as saving this many bytes.
 const MIN_KNOWN_BYTES: u64 = 32 << 20;
 /// An engine with another loopback is refused at once. This limit is for one whose firewall drops the connection.
 const SEARCH_PATIENCE: Duration = Duration::from_secs(3);
