@@ -97,6 +97,12 @@ fn a_small_change_is_pushed(host: &Host, builder: &str) {
     };
     let running_version = || host.skep("exec app_web /busybox cat /version").ok();
     assert_eq!(up("1", "").1, "save");
+    // Docker's classic store would have to compress the large layer, so it saves that layer three times.
+    let info = host.sh(&format!("{builder} info")).ok();
+    let is_classic = builder == "docker" && !info.contains("io.containerd.snapshotter");
+    if is_classic {
+        assert_eq!([up("1a", "--dry-run").1, up("1b", "--dry-run").1], ["save", "save"]);
+    }
     assert_eq!((up("2", "").1, running_version()), ("push".to_owned(), "2".to_owned()));
 
     // The engine has pushed this layer before, but the managers lack it.
@@ -113,6 +119,11 @@ fn a_small_change_is_pushed(host: &Host, builder: &str) {
     assert_eq!(host.sh(&format!("rm fatal; {builder} images | grep -c up-")).ok(), "2");
     host.write("far", "");
     assert_eq!(up("4", ""), (pushed_digest, "save".to_owned()));
+
+    // Only containerd's store pushes a large new layer without compressing it.
+    host.sh("rm far").ok();
+    let way = if is_classic || builder != "docker" { "save" } else { "push" };
+    assert_eq!(up(&"6".repeat(4 << 20), "--dry-run").1, way);
 
     let images = host.sh(&format!("{builder} images --digests")).ok();
     assert!(!images.contains("127.0.0.1") && !images.contains("up-"), "{images}");

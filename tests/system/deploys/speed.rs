@@ -127,7 +127,7 @@ fn median(times: &mut [f64]) -> f64 {
 }
 
 const SMALL_IMAGE_MB: u64 = 76;
-/// These rounds do not count. The first sends the whole image. In the second, Docker's classic store compresses the
-/// layers that it has never pushed.
-const FIRST_ROUNDS: usize = 2;
+/// These rounds do not count. The first sends the whole image. Docker's classic store saves the image in the first three,
+/// and in the fourth compresses the layers that it has never pushed.
+const FIRST_ROUNDS: usize = 4;
 const ROUNDS: usize = 5;

@@ -33,6 +33,9 @@ pub struct KnownLayer {
     /// The digest of the uncompressed layer. It is empty in a cache that version 0.4.0 has written.
     #[serde(default)]
     pub diff_id: String,
+    /// The sum of the sizes of the layer's files, if it is known.
+    #[serde(default)]
+    pub file_bytes: Option<u64>,
     fingerprint: String,
 }
 
@@ -67,15 +70,18 @@ impl Saved {
                 return Err(format!("it lacks the layer {}", layer.digest));
             };
             let blob = Blob { digest: layer.digest.to_string(), size: content.size() };
-            let fingerprint = match skipped.values().find(|known| known.blob == blob) {
-                Some(known) => known.fingerprint.clone(),
-                // The digest is the stricter fingerprint, so it can stand in.
-                None => of_layer(content).unwrap_or_else(|_| blob.digest.clone()),
+            let (fingerprint, file_bytes) = match skipped.values().find(|known| known.blob == blob) {
+                Some(known) => (known.fingerprint.clone(), known.file_bytes),
+                None => match of_layer(content) {
+                    Ok((fingerprint, file_bytes)) => (fingerprint, Some(file_bytes)),
+                    // The digest is the stricter fingerprint, so it can stand in.
+                    Err(_) => (blob.digest.clone(), None),
+                },
             };
             parts.push(fingerprint.clone());
             blobs.push(blob.clone());
             if path.split(['/', '.']).any(|part| Digest::from_hex(part).is_some()) {
-                known.insert(path.clone(), KnownLayer { blob, diff_id: diff_id.to_string(), fingerprint });
+                known.insert(path.clone(), KnownLayer { blob, diff_id: diff_id.to_string(), file_bytes, fingerprint });
             }
         }
 
@@ -128,24 +134,27 @@ fn settings(config: &[u8]) -> Value {
     settings.into()
 }
 
-fn of_layer(content: &Content) -> io::Result<String> {
+/// Returns the fingerprint of a layer, and the sum of the sizes of its files.
+fn of_layer(content: &Content) -> io::Result<(String, u64)> {
     of_tar(BufReader::with_capacity(BUFFER_BYTES, content.decompressed()?))
 }
 
 /// XXH3, because whoever could forge a collision writes the source anyway.
-fn of_tar(tar: impl BufRead) -> io::Result<String> {
+fn of_tar(tar: impl BufRead) -> io::Result<(String, u64)> {
     let mut archive = Archive::new(tar);
     let mut all = Xxh3::new();
+    let mut file_bytes = 0;
     while let Some(mut entry) = archive.next_entry()? {
         let mut content = Xxh3::new();
         archive.content(|piece| {
             content.update(piece);
+            file_bytes += piece.len() as u64;
             Ok(())
         })?;
         entry.modified = (0, 0);
         all.update(format!("{entry:?} {}\n", content.digest128()).as_bytes());
     }
-    Ok(format!("{:032x}", all.digest128()))
+    Ok((format!("{:032x}", all.digest128()), file_bytes))
 }
 
 #[cfg(test)]
@@ -208,6 +217,7 @@ pub(super) mod tests {
         let (whole, first) = read(&layer, "run", "1", &KnownLayers::new());
         let (partial, second) = read(&layer, "run", "1", &first.layers);
         assert_eq!((&first.version, &first.fingerprint), (&second.version, &second.fingerprint));
+        assert_eq!(second.layers.values().next().unwrap().file_bytes, Some(1));
         let digest = Digest::of(&layer).to_string();
         assert!(whole.open(&digest).is_some() && partial.open(&digest).is_none());
     }

@@ -36,13 +36,14 @@ pub struct Builder {
 }
 
 /// An image in the local engine.
+#[cfg_attr(test, derive(Default))]
 pub struct LocalImage {
     pub tag: String,
     /// The id of the image: the digest of its configuration. With containerd's image store, it is the digest of the
     /// manifest instead.
     pub id: String,
     /// The architecture of the image. It is empty if the engine reports none.
-    architecture: String,
+    pub architecture: String,
     /// The paths that the image declares with `VOLUME`.
     pub volumes: Vec<String>,
     /// The digests of the uncompressed layers.
@@ -243,11 +244,16 @@ impl Builder {
         Err(Failure::internal(format!("cannot read the archive of `{} save`: {cause}", self.program)))
     }
 
+    /// Returns whether the program is Podman, under whatever name. Docker does not have this flag.
+    pub fn is_podman(&self) -> bool {
+        self.flags.contains("--tls-verify")
+    }
+
     /// Returns the command that runs `search` or `push` for a `name` in a registry that has no TLS.
     pub fn registry_command(&self, verb: &str, name: &str) -> Command {
         let mut command = self.command(&[verb]);
-        // Only Podman has this flag. Docker needs none for a registry on the loopback.
-        if self.flags.contains("--tls-verify") {
+        // Docker needs no flag for a registry on the loopback.
+        if self.is_podman() {
             command.arg("--tls-verify=false");
         }
         // With content trust, Docker would ask for a key to sign the image with.

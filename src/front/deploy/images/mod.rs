@@ -10,6 +10,7 @@
 //! | `upload` | sends the blobs of an image to the managers |
 //! | `tags` | lists the temporary tags of a run, and finds those that a killed run has left |
 //! | `builder` | runs `docker` or `podman` |
+//! | `cost` | estimates whether a push reads an image faster than `save` |
 //! | `endpoint` | a registry on the loopback, to which the engine pushes |
 //! | `receive` | gets only the new layers of an image from the engine, where that is possible and pays |
 //! | `push` | brings one built image to the managers, unless they have it |
@@ -17,6 +18,7 @@
 
 pub mod build;
 mod builder;
+mod cost;
 pub mod credentials;
 mod endpoint;
 pub mod pin;

@@ -5,7 +5,8 @@
 //!    that no task is replaced.
 //! 3. Otherwise the layers that the managers lack are sent.
 //!
-//! For steps 2 and 3, the engine pushes only the new layers if it can (`receive`). Otherwise it saves the whole image.
+//! For steps 2 and 3, the engine pushes only the new layers if it can, and if that is faster (`receive`). Otherwise it
+//! saves the whole image.
 //!
 //! The released type [`Version`] cannot get a new field, so a version lists its fingerprint as one more blob.
 
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::builder::{Builder, LocalImage};
+use super::cost::{Waits, waits_after};
 use super::receive::Receiver;
 use super::tags::cache_directory;
 use super::upload::{offer, send};
@@ -62,6 +64,8 @@ struct PushCache {
     /// The port to which the engine has last pushed the image, or 0.
     #[serde(default)]
     port: u16,
+    #[serde(default)]
+    waits: Waits,
 }
 
 /// The images of one build, as they were read from the engine.
@@ -89,14 +93,14 @@ impl Pusher<'_> {
         }
 
         // Then read the images from the engine, but skip the layers that were pushed before.
-        let mut pushed_layers = last_cache.layers;
+        let mut pushed_layers = last_cache.layers.clone();
         pushed_layers.retain(|_, layer| pushed_versions.iter().any(|version| version.blobs.contains(&layer.blob)));
-        if let Some(pushed) = self.save_and_put(images, names, &pushed_layers, last_cache.port)? {
+        if let Some(pushed) = self.save_and_put(images, names, &pushed_layers, &last_cache)? {
             return Ok(pushed);
         }
 
         // Last, read all layers. The managers may have lost some, for example in a restore from a backup.
-        let pushed = self.save_and_put(images, names, &KnownLayers::new(), last_cache.port)?;
+        let pushed = self.save_and_put(images, names, &KnownLayers::new(), &last_cache)?;
         pushed.ok_or_else(|| Failure::internal("the manager asks for a blob that the image does not have"))
     }
 
@@ -107,10 +111,10 @@ impl Pusher<'_> {
         images: &[LocalImage],
         names: &[PushedName],
         skipped_layers: &KnownLayers,
-        port: u16,
+        last_cache: &PushCache,
     ) -> Result<Option<Pushed>, Failure> {
         (self.show)("reading the image from the engine".to_owned());
-        let SavedBuild { saved, version: new_version, cache } = self.save(images, skipped_layers, port)?;
+        let SavedBuild { saved, version: new_version, cache } = self.save(images, skipped_layers, last_cache)?;
         cache.write(&names[0].name);
 
         // Prefer an old version that differs only in its timestamps, because using it replaces no tasks.
@@ -124,15 +128,23 @@ impl Pusher<'_> {
     }
 
     /// Reads the images from the engine, and joins them into one version for all platforms. The layers in `skipped` are
-    /// left out. `port` is that of the last [`PushCache`].
-    fn save(&self, images: &[LocalImage], skipped: &KnownLayers, port: u16) -> Result<SavedBuild, Failure> {
+    /// left out.
+    fn save(
+        &self,
+        images: &[LocalImage],
+        skipped: &KnownLayers,
+        last_cache: &PushCache,
+    ) -> Result<SavedBuild, Failure> {
         let mut saved = Saved::default();
         let mut cache = PushCache::default();
         let mut versions = vec![];
         let mut fingerprints = vec![];
-        let mut receiver = Receiver { builder: self.builder, known: skipped, port };
+        let waits = &last_cache.waits;
+        let mut receiver = Receiver { builder: self.builder, known: skipped, waits, port: last_cache.port };
         for image in images {
-            let Built { version, fingerprint, layers } = match receiver.receive(image, &mut saved) {
+            let received = receiver.receive(image, &mut saved);
+            cache.waits.extend(waits_after(image, received.is_some(), waits));
+            let Built { version, fingerprint, layers } = match received {
                 Some(built) => built,
                 None => self.builder.save(&image.tag, |archive| saved.add_built(archive, skipped))?,
             };

@@ -6,10 +6,10 @@
 //! This fails if the engine has another loopback: in a virtual machine, on another host, or as rootless Docker. No
 //! failure is shown, because the caller then uses `save`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::builder::{Builder, LocalImage};
+use super::cost::{Waits, is_push_faster};
 use super::endpoint::{Endpoint, REPOSITORY};
 use crate::base::image::digest::Digest;
 use crate::base::image::saved::{Built, KnownLayers, Saved};
@@ -21,6 +21,7 @@ pub struct Receiver<'a> {
     pub builder: &'a Builder,
     /// The layers that the managers have.
     pub known: &'a KnownLayers,
+    pub waits: &'a Waits,
     /// The port of the last endpoint, or 0. It is used again because Docker's classic store remembers each layer by the
     /// registry's address. For a new address, Docker would send the layers of up to 10 MB again.
     pub port: u16,
@@ -30,7 +31,7 @@ impl Receiver<'_> {
     /// Adds `image` to `saved`, without its known layers. Returns `None` if the image must be saved instead.
     pub fn receive(&mut self, image: &LocalImage, saved: &mut Saved) -> Option<Built> {
         // On other systems than Linux, the engine runs in a virtual machine.
-        if !cfg!(node) || !is_faster_than_save(image, self.known) {
+        if !cfg!(node) || !is_push_faster(image, self.builder.is_podman(), self.known, self.waits) {
             return None;
         }
         let result = self.try_receive(image, saved);
@@ -82,26 +83,6 @@ impl Receiver<'_> {
     }
 }
 
-/// Returns whether enough of `image` is `known` for a push to pay.
-fn is_faster_than_save(image: &LocalImage, known: &KnownLayers) -> bool {
-    // A layer may be known under several paths, and counts once.
-    let mut sizes = BTreeMap::new();
-    let mut is_stored_compressed = false;
-    for layer in known.values() {
-        if image.diff_ids.iter().any(|diff_id| diff_id.to_string() == layer.diff_id) {
-            sizes.insert(&layer.diff_id, layer.blob.size);
-            is_stored_compressed |= layer.blob.digest != layer.diff_id;
-        }
-    }
-    let known_bytes: u64 = sizes.values().sum();
-
-    // An engine that stores uncompressed layers compresses the new ones for a push, which is slower than saving them.
-    let is_mostly_known = known_bytes >= image.size_bytes / 2;
-    known_bytes >= MIN_KNOWN_BYTES && (is_stored_compressed || is_mostly_known)
-}
-
-/// A push takes more commands than `save`. They cost about as much time as saving this many bytes.
-const MIN_KNOWN_BYTES: u64 = 32 << 20;
 /// An engine with another loopback is refused at once. This limit is for one whose firewall drops the connection.
 const SEARCH_PATIENCE: Duration = Duration::from_secs(3);
 /// A push may wait for a credential helper that prompts, or behind other pushes. `save` waits for neither.
