@@ -1,5 +1,7 @@
 //! `skep up` with each builder of the machine.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use crate::frame::{Host, Lan, Runtime};
@@ -88,7 +90,7 @@ fn a_small_change_is_pushed(host: &Host, builder: &str) {
     let run = |version: &str, flags: &str| {
         host.write("app/version", version);
         let command = format!("skep up --json --build-with {}/noting {flags}", host.path().display());
-        host.sh(&format!(": >verbs; export XDG_CACHE_HOME=$PWD/cache; cd app; {command}"))
+        host.sh_within(LARGE_IMAGE_PATIENCE, &format!(": >verbs; export XDG_CACHE_HOME=$PWD/cache; cd app; {command}"))
     };
     // Returns the digest of the image, and the commands that have read it from the engine.
     let up = |version: &str, flags: &str| {
@@ -177,6 +179,9 @@ fn only_a_change_replaces_tasks(host: &Host, builder: &str) {
     let web = plan.as_array().unwrap().iter().find(|step| step["name"] == "shop_web").unwrap();
     assert_eq!(web["action"], json!("keep"));
 }
+
+/// The first deploy compresses, copies and unpacks 40 MiB several times. That can take a minute beside other tests.
+const LARGE_IMAGE_PATIENCE: Duration = Duration::from_secs(240);
 
 const DOCKERFILE: &str = r#"FROM scratch
 COPY busybox /bin/
