@@ -71,8 +71,14 @@ impl Life<'_> {
     /// Notes what a step that ran in `span` may have caused.
     pub fn explain(&mut self, action: Action, span: Span) {
         let explanations = explanations(action);
-        let is_update =
-            matches!(action, Action::Deploy(_) | Action::DeployWithoutBuild | Action::RollBack | Action::Restart);
+        let is_update = matches!(
+            action,
+            Action::Deploy(_)
+                | Action::DeployWithoutBuild
+                | Action::PruneAndDeploy
+                | Action::RollBack
+                | Action::Restart
+        );
         if is_update && explanations.is_empty() {
             self.model.diary.updates.push(span.clone());
         }
@@ -145,15 +151,18 @@ fn explanations(action: Action) -> Vec<Explanation> {
         Action::RestoreDatabase => vec![tasks_of("db")],
         Action::MoveQueue => vec![tasks_of("queue")],
         Action::DrainMachine(_) | Action::RetireMachine(_) => vec![tasks_of(""), second_site],
-        Action::CutLink | Action::CutPower(_) | Action::LoseMachine(_) => {
+        Action::AwaitSuccessor | Action::CutLink | Action::CutPower(_) | Action::LoseMachine(_) => {
             vec![any(&["node-down", "majority-lost", "network", "flapping", "backup"]), tasks_of(""), second_site]
         }
+        // The node may be declared down, and the queue may have to leave it first.
+        Action::DeployWithoutDaemon => vec![any(&["node-down", "flapping"]), tasks_of("queue")],
         Action::LoseMajority(_) => vec![any(&["majority-lost", "flapping"])],
         Action::Break(..)
         | Action::Crawl
         | Action::DeployWithoutBuild
         | Action::KillContainer(_)
         | Action::Preview(_)
+        | Action::PruneAndDeploy
         | Action::RemoveAndDeploy
         | Action::Restart
         | Action::RollBack

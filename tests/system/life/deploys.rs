@@ -45,6 +45,12 @@ impl Life<'_> {
         self.judge_requests(began, &["web", "api"])
     }
 
+    /// The laptop sends only the layers that the swarm lacks, so it must not rely on one that the prune has removed.
+    pub fn prune_and_deploy(&mut self, actor: Actor, version: Version) -> Verdict {
+        self.admin("image prune --all --timeout 1m", "the images can be pruned")?;
+        self.deploy(actor, version, "up")
+    }
+
     pub fn roll_back(&mut self, actor: Actor) -> Verdict {
         let began = Instant::now();
         let ended = self.confirm(actor, &format!("stack rollback {TIMEOUT} shop"))?;
@@ -138,8 +144,11 @@ impl Life<'_> {
         ended
     }
 
+    /// The laptop asks, because any one node may be without its daemon.
     fn read_history(&mut self, deployed: Version) {
-        self.model.note_revisions(&self.world.nodes[0].rows("stack history --timeout 1m shop"), deployed);
+        let script = "unset SKEP_DATA_DIR; SKEP_CONTEXT=admin skep --json stack history --timeout 1m shop";
+        let history = self.world.laptop.sh(script).json();
+        self.model.note_revisions(history.as_array().unwrap(), deployed);
     }
 }
 

@@ -111,7 +111,7 @@ impl Life<'_> {
     }
 
     /// Returns the index of the machine that has the service's one container.
-    fn machine_of(&self, service: &str) -> Verdict<usize> {
+    pub fn machine_of(&self, service: &str) -> Verdict<usize> {
         let host = self.only_container(service)?.host;
         let index = self.world.nodes.iter().position(|node| node.name == host.name);
         index.ok_or_else(|| Finding { rule: "a container runs on a node", evidence: host.name.clone() })
@@ -121,24 +121,24 @@ impl Life<'_> {
         Ok(self.only_container(service)?.pid())
     }
 
-    fn other_than(&self, index: usize) -> &Host {
+    pub fn other_than(&self, index: usize) -> &Host {
         &self.world.nodes[(index + 1) % self.world.nodes.len()]
     }
 
-    fn avoid(&self, index: usize) {
+    pub fn avoid(&self, index: usize) {
         let mut entries = self.entries.clone();
         entries.remove(index);
         self.visitor.use_entries(&entries);
     }
 
     /// Judges the site at every machine, and then lets the visitor use them all again.
-    fn judge_return(&self, rule: &'static str) -> Verdict {
+    pub fn judge_return(&self, rule: &'static str) -> Verdict {
         self.judge_site(rule, RECOVERY)?;
         self.visitor.use_entries(&self.entries);
         self.judge_site(rule, GRACE)
     }
 
-    fn await_state(&self, observer: &Host, name: &str, state: &str) -> Verdict {
+    pub fn await_state(&self, observer: &Host, name: &str, state: &str) -> Verdict {
         within(VERDICT, "the managers notice that a machine goes and comes", || {
             let listing = observer.skep("node ls --timeout 10s").stdout;
             let has_state = |row: &str| {

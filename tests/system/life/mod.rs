@@ -9,7 +9,7 @@
 //! | `project` | the application and its versions |
 //! | `steps` | what can happen, and the generator |
 //! | `play` | plays a list of steps |
-//! | `deploys`, `accidents`, `data`, `machines`, `outages`, `previews` | carry out the steps |
+//! | `deploys`, `accidents`, `data`, `machines`, `absences`, `outages`, `previews` | carry out the steps |
 //! | `model` | what must be true by now |
 //! | `visitor` | writes rows all the while |
 //! | `judges` | compare the site with the model |
@@ -19,6 +19,7 @@
 //! To add a step, give it a variant of `Action` and a weight in `steps`, and a method of `Life` that updates the model and
 //! leaves a site that works. `alerts` lists the alerts that it may cause. A new weight changes the life of every seed.
 
+mod absences;
 mod accidents;
 mod alerts;
 mod data;

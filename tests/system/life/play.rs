@@ -8,6 +8,7 @@ use super::Options;
 use super::alerts::Tally;
 use super::judges::{Finding, Verdict};
 use super::model::{Model, now_s};
+use super::project::Quirk;
 use super::steps::{Action, Actor, Change, Step};
 use super::visitor::Visitor;
 use super::world::World;
@@ -80,11 +81,14 @@ impl Life<'_> {
 
     fn take(&mut self, Step { number, action, actor }: Step) -> Verdict {
         let live = self.model.live;
+        let new_code = Change::Code(Quirk::None).apply(live, number);
         let began_s = now_s();
         match action {
             Action::Deploy(change) => self.deploy(actor, change.apply(live, number), "up"),
             Action::DeployWithoutRollback(change) => self.deploy(actor, change.apply(live, number), "up --no-rollback"),
             Action::DeployWithoutBuild => self.deploy(actor, Change::Variable.apply(live, number), "up --no-build"),
+            Action::PruneAndDeploy => self.prune_and_deploy(actor, new_code),
+            Action::DeployWithoutDaemon => self.deploy_without_daemon(actor, new_code),
             Action::RollBack => self.roll_back(actor),
             Action::RemoveAndDeploy => self.remove_and_deploy(actor),
             Action::Restart => self.restart(actor),
@@ -104,6 +108,7 @@ impl Life<'_> {
             Action::DrainMachine(service) => self.drain_machine(service),
             Action::CutLink => self.cut_link(),
             Action::CutPower(service) => self.cut_power(service),
+            Action::AwaitSuccessor => self.await_successor(),
             Action::LoseMajority(service) => self.lose_majority(service),
             Action::RetireMachine(service) => self.retire_machine(service),
             Action::LoseMachine(service) => self.lose_machine(service),

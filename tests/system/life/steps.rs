@@ -34,6 +34,10 @@ pub enum Action {
     DeployWithoutRollback(Change),
     /// Changes a variable with `--no-build`, which must keep the code that runs.
     DeployWithoutBuild,
+    /// Prunes the swarm's images, and then deploys new code.
+    PruneAndDeploy,
+    /// Deploys new code while the daemon of one entry node is dead.
+    DeployWithoutDaemon,
     RollBack,
     RemoveAndDeploy,
     Restart,
@@ -66,6 +70,8 @@ pub enum Action {
     CutLink,
     /// Cuts the power of a service's machine, and boots it.
     CutPower(&'static str),
+    /// Cuts the power of the machine of `api`, and boots it only after an early successor serves.
+    AwaitSuccessor,
     /// Kills the other managers, and then the container of a service.
     LoseMajority(&'static str),
     /// Adds a machine, and retires that of a service.
@@ -179,6 +185,8 @@ const ACTIONS: &[(u64, Action)] = &[
     (2, Action::Deploy(Change::MovedVolume)),
     (1, Action::DeployWithoutRollback(Change::Code(Quirk::Crashes("web")))),
     (2, Action::DeployWithoutBuild),
+    (1, Action::PruneAndDeploy),
+    (1, Action::DeployWithoutDaemon),
     (4, Action::RollBack),
     (2, Action::RemoveAndDeploy),
     (2, Action::Restart),
@@ -203,6 +211,7 @@ const ACTIONS: &[(u64, Action)] = &[
     (1, Action::CutLink),
     (1, Action::CutPower("db")),
     (1, Action::CutPower("api")),
+    (1, Action::AwaitSuccessor),
     (1, Action::LoseMajority("db")),
     (1, Action::LoseMajority("web")),
     (2, Action::RetireMachine("db")),
