@@ -87,9 +87,9 @@ impl Kernel {
     /// As [`Self::apply`], for an overlay of which only the endpoints have changed. After `None` the overlay needs that call, which
     /// also reports the error.
     pub fn follow_endpoints(&mut self, overlay: &Overlay) -> Option<()> {
-        let (before, sockets) = self.applied.remove(&overlay.id)?;
+        let (before, mut sockets) = self.applied.remove(&overlay.id)?;
         let plan = before.with_endpoints(overlay);
-        update(&plan, Some(&before), &sockets).ok()?;
+        update(&plan, Some(&before), &mut sockets).ok()?;
         self.applied.insert(overlay.id, (plan, sockets));
         Some(())
     }
@@ -202,7 +202,7 @@ impl Kernel {
             let (before, sockets) = known.unzip();
             let open = || connect(&plan, self.node).and_then(|()| Sockets::open(&plan.names));
             let connected = created.and_then(|()| sockets.map_or_else(open, Ok));
-            match connected.and_then(|sockets| update(&plan, before.as_ref(), &sockets).map(|()| sockets)) {
+            match connected.and_then(|mut sockets| update(&plan, before.as_ref(), &mut sockets).map(|()| sockets)) {
                 Ok(sockets) => drop(self.applied.insert(id, (plan, sockets))),
                 Err(error) => drop(errors.insert(id, error)),
             }
@@ -273,7 +273,7 @@ fn connect(plan: &OverlayPlan, node: NodeId) -> Result<(), String> {
 }
 
 /// `before` is the plan that the namespace is known to match.
-fn update(plan: &OverlayPlan, before: Option<&OverlayPlan>, sockets: &Sockets) -> Result<(), String> {
+fn update(plan: &OverlayPlan, before: Option<&OverlayPlan>, sockets: &mut Sockets) -> Result<(), String> {
     if before == Some(plan) {
         return Ok(());
     }
@@ -288,7 +288,7 @@ fn update(plan: &OverlayPlan, before: Option<&OverlayPlan>, sockets: &Sockets) -
     sockets.unlearn(&plan.names, plan.has_engine, &plan.moved_addresses(before));
     sockets.learn(&plan.names, &plan.nodes_to_notify(before));
     if before.is_none_or(|before| before.backends != plan.backends) {
-        balancer::load(&sockets.netfilter, &plan.backends)
+        balancer::load(&sockets.netfilter, &mut sockets.slots, &plan.backends)
             .map_err(|error| format!("cannot load the virtual addresses into nftables: {}", describe(&error)))?;
     }
     if before.is_none() {

@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use rustix::net::netdevice::name_to_index;
 
+use super::balancer::Slots;
 use super::names::Names;
 use super::plan::{BRIDGE, mac_bytes};
 use crate::base::sys::error::describe;
@@ -17,11 +18,13 @@ use crate::worker::linux::net::in_namespace;
 pub struct Sockets {
     route: Netlink,
     pub netfilter: Netlink,
+    /// What `balancer` has loaded through `netfilter`.
+    pub slots: Slots,
 }
 
 impl Sockets {
     pub fn open(names: &Names) -> Result<Self, String> {
-        let open = || Ok(Self { route: Netlink::route()?, netfilter: Netlink::netfilter()? });
+        let open = || Ok(Self { route: Netlink::route()?, netfilter: Netlink::netfilter()?, slots: Slots::default() });
         let failed = |error: io::Error| format!("cannot open a netlink socket: {}", describe(&error));
         in_namespace(&names.path(), || open().map_err(failed))
     }
