@@ -50,8 +50,11 @@ impl Ledger {
             peer.dropped_there.retain(|task| !returned.contains(task));
             let tasks = dropped.remove(&other.id).unwrap_or_default();
             if tasks != peer.dropped_here {
+                // An empty notice only takes back earlier ones, which is needless for tasks that have ended.
+                let has_news =
+                    !tasks.is_empty() || overlay.endpoints.iter().any(|it| peer.dropped_here.contains(&it.task));
                 peer.dropped_here = tasks;
-                peer.next_notice = Some((now, 0));
+                peer.next_notice = has_news.then_some((now, 0));
             }
             self.peers.insert(other.address, peer);
         }
@@ -185,6 +188,14 @@ mod tests {
         assert_eq!(nodes.lose().ledgers[1].next_deadline(), Some(Instant::default() + PAUSES[0] + PAUSES[1]));
         nodes.now = nodes.now + PAUSES[1];
         assert!(nodes.check());
+        assert_eq!(nodes.ledgers[1].next_deadline(), None);
+    }
+
+    #[test]
+    fn a_task_that_has_ended_causes_no_further_notice() {
+        let mut nodes = Nodes::default();
+        assert!(nodes.set(&[1, 2, 3], &overlay(Stopping)).check());
+        nodes.set(&[2], &Overlay { endpoints: Vec::new(), ..overlay(Stopping) });
         assert_eq!(nodes.ledgers[1].next_deadline(), None);
     }
 
