@@ -1,6 +1,7 @@
 //! What the nodes of an overlay network are told of it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 use std::sync::Arc;
 
 use super::gathering::Urgency;
@@ -8,6 +9,7 @@ use crate::base::template::{Context, NodeFields};
 use crate::base::types::labels::DNS_UNREADY;
 use crate::base::types::object::{ContainerSpec, Node, NodeDescription, Runtime, Service, Task, TaskState};
 use crate::base::types::workload::DOCKER_EXECUTOR;
+use crate::base::types::workload::difference::EndpointChange;
 use crate::base::types::workload::network::{
     EndpointState, MTU_OPTION, Overlay, OverlayEndpoint, OverlayNode, OverlayService, overlays_of, parse_address,
 };
@@ -25,6 +27,15 @@ use crate::manager::volumes::hostnames;
 pub(super) struct Overlays {
     known: BTreeMap<ObjectId, Arc<Overlay>>,
     outdated: BTreeSet<ObjectId>,
+    /// The last comparison of each overlay. Nearly all streams need the same one.
+    compared: BTreeMap<ObjectId, Comparison>,
+}
+
+#[derive(Debug)]
+struct Comparison {
+    old: Arc<Overlay>,
+    new: Arc<Overlay>,
+    changes: Option<Vec<EndpointChange>>,
 }
 
 impl Overlays {
@@ -57,6 +68,7 @@ impl Overlays {
         for id in changed.iter().filter(|id| state.network(**id).is_none()) {
             self.known.remove(id);
             self.outdated.remove(id);
+            self.compared.remove(id);
         }
     }
 
@@ -69,6 +81,19 @@ impl Overlays {
             }
         }
         self.known.get(&id).cloned()
+    }
+
+    /// Returns [`EndpointChange::between`] two versions of an overlay.
+    pub fn changes_between(&mut self, old: &Arc<Overlay>, new: &Arc<Overlay>) -> Option<Vec<EndpointChange>> {
+        if let Some(last) = self.compared.get(&new.id)
+            && Arc::ptr_eq(&last.old, old)
+            && Arc::ptr_eq(&last.new, new)
+        {
+            return last.changes.clone();
+        }
+        let changes = EndpointChange::between(slice::from_ref(&**old), slice::from_ref(&**new));
+        self.compared.insert(new.id, Comparison { old: old.clone(), new: new.clone(), changes: changes.clone() });
+        changes
     }
 }
 
@@ -221,6 +246,19 @@ const MAX_HOSTNAME_BYTES: usize = 64;
 mod tests {
     use super::*;
     use crate::base::types::object::ContainerStatus;
+    use crate::base::types::workload::difference::tests::endpoints;
+
+    proptest::proptest! {
+        #[test]
+        fn each_stream_gets_the_changes_since_its_own_version(lists in [endpoints(), endpoints(), endpoints()]) {
+            let versions = lists.map(|endpoints| Arc::new(Overlay { endpoints, ..Overlay::sample() }));
+            let mut overlays = Overlays::default();
+            for (old, new) in [(0, 1), (0, 1), (0, 2), (1, 2), (1, 2), (0, 2)] {
+                let expected = EndpointChange::between(slice::from_ref(&*versions[old]), slice::from_ref(&*versions[new]));
+                proptest::prop_assert_eq!(overlays.changes_between(&versions[old], &versions[new]), expected);
+            }
+        }
+    }
 
     #[test]
     fn only_a_change_that_traffic_or_a_new_name_depends_on_is_urgent() {

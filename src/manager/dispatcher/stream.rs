@@ -1,7 +1,6 @@
 //! One node's assignment stream: what it was sent, what is dirty, and the records that bring it up to date.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::slice;
 use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -18,7 +17,7 @@ use super::stops::Stops;
 use super::tunnels::{TunnelFeed, Tunnels};
 use crate::base::codec::envelope;
 use crate::base::types::object::{ContainerSpec, Node, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
-use crate::base::types::workload::difference::{self, BackendChange, EndpointChange};
+use crate::base::types::workload::difference::{self, BackendChange};
 use crate::base::types::workload::network::{Overlay, overlays_of};
 use crate::base::types::workload::restart::{self, Grant};
 use crate::base::types::workload::tunnel::Encryption;
@@ -176,7 +175,7 @@ impl Stream {
             } else if let Some(record) = self.route_ports.next(state, route_ports, self.node) {
                 self.push(&record);
             } else if let Some(id) = self.dirty_overlays.pop_first() {
-                self.sync_overlay(id, overlays.get(state, id));
+                self.sync_overlay(state, overlays, id);
             } else if let Some(record) = self.records.next(state, self.node) {
                 self.push(&Assignment::Record(record));
             } else if let Some(record) = self.sites.next(sites, state, self.node) {
@@ -247,7 +246,8 @@ impl Stream {
         }
     }
 
-    fn sync_overlay(&mut self, id: ObjectId, overlay: Option<Arc<Overlay>>) {
+    fn sync_overlay(&mut self, state: &State, overlays: &mut Overlays, id: ObjectId) {
+        let overlay = overlays.get(state, id);
         let is_encrypted = overlay.as_ref().is_some_and(|overlay| overlay.encryption == Encryption::On);
         let overlay = if self.tunnels.withholds(is_encrypted) { None } else { overlay };
         let (Some((_, sent)), Some(overlay)) = (self.overlays.get_mut(&id), overlay) else { return };
@@ -257,7 +257,7 @@ impl Stream {
         }
         if self.sends_differences()
             && let Some(before) = before
-            && let Some(changes) = EndpointChange::between(slice::from_ref(&*before), slice::from_ref(&*overlay))
+            && let Some(changes) = overlays.changes_between(&before, &overlay)
         {
             for change in changes {
                 self.push(&Assignment::Endpoints(change));
