@@ -245,8 +245,9 @@ impl Host {
     fn power_off(&mut self) {
         // A process that the freezer of cgroup v1 holds cannot even be killed.
         let note = fs::read(self.path().join("data/shim/paused")).unwrap_or_default();
-        for dir in String::from_utf8_lossy(&note).split(r#""v1":""#).skip(1).filter_map(|rest| rest.split('"').next()) {
-            let _ = fs::write(Path::new(dir).join("freezer.state"), "THAWED");
+        for state in String::from_utf8_lossy(&note).split(r#""v1":""#).skip(1).filter_map(|rest| rest.split('"').next())
+        {
+            let _ = fs::write(state, "THAWED");
         }
         // When process 1 has ended, so have all others.
         self.holder.stdin = None;
