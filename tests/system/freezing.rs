@@ -100,7 +100,11 @@ fn check_pause(name: &str, runtime: Runtime, image: &str) {
 
     m.skep("service update -q --label-add skep.backup.max-pause=10m db").ok();
     hold(&m);
+    // An engine answers nothing about a container that was frozen at the start of a health check.
+    m.sh("[ ! -e engine.pid ] || kill -STOP $(cat engine.pid)").ok();
     m.skep("service scale -d db=0").ok();
+    m.until("tail -n 1 data/shim/paused | grep -q thawed");
+    m.sh("[ ! -e engine.pid ] || kill -CONT $(cat engine.pid)").ok();
     m.until(&format!("test -e {DATA}/stopped; rm /run/hold"));
 }
 

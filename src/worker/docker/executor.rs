@@ -86,9 +86,11 @@ impl DockerExecutor {
     }
 
     fn order(&self, task: ObjectId, order: Order) {
-        if let Some(shared) = self.shared.get() {
-            shared.update(|table| table.entries.get_mut(&task).map(|entry| entry.command(order)));
-        }
+        let Some(shared) = self.shared.get() else { return };
+        // The task's step may never get as far as the thaw. If a backup has frozen the container while runc was starting a
+        // health check in it, the engine answers no request about the container until the thaw.
+        shared.thaw(task);
+        shared.update(|table| table.entries.get_mut(&task).map(|entry| entry.command(order)));
     }
 
     /// Stops and removes all tasks. Returns whether they were gone in time.

@@ -20,7 +20,9 @@ use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
 use crate::worker::executor::pool::{Limits, Pool};
 use crate::worker::executor::{Launch, NodeInfo, Reporter};
-use crate::worker::shim::ShimHandle;
+use crate::worker::linux::freezer::Freezer;
+use crate::worker::shim::layout::Layout;
+use crate::worker::shim::{Call, ShimHandle};
 
 /// What the executor's threads share.
 pub struct Shared {
@@ -95,6 +97,17 @@ impl Shared {
 
     pub fn table(&self) -> MutexGuard<'_, Table> {
         lock(&self.table)
+    }
+
+    pub fn freezer(&self) -> Freezer {
+        Layout::of(&self.node.data_dir).freezer()
+    }
+
+    /// Has the shim end the pause of a backup, if this task is in one.
+    pub fn thaw(&self, task: ObjectId) {
+        if self.freezer().is_paused(task) {
+            self.shim.notify(Call::Thaw(task));
+        }
     }
 
     /// Changes the table, and wakes the threads that wait for it.

@@ -24,8 +24,7 @@ use crate::worker::executor::stop::{
     DEFAULT_DRAIN_LIMIT, DEFAULT_STOP_GRACE_MS, SHORTEST_DRAIN, drain_limit, drain_pause, quiet_at,
 };
 use crate::worker::linux::cgroup::{Cgroup, KILL_POLL};
-use crate::worker::linux::freezer::{self, Freezer};
-use crate::worker::shim::layout::Layout;
+use crate::worker::linux::freezer;
 use crate::worker::shim::{Answer, Call, ContainerProcess, Reservation};
 
 pub struct Task {
@@ -87,12 +86,6 @@ pub enum Next {
     At(Instant),
     OnChange,
     Deleted,
-}
-
-impl Step<'_> {
-    fn freezer(&self) -> Freezer {
-        Layout::of(&self.shared.node.data_dir).freezer()
-    }
 }
 
 impl Next {
@@ -422,7 +415,7 @@ impl Task {
             if now < health.next_probe {
                 return Ok(Next::At(health.next_probe));
             }
-            if step.freezer().is_paused(self.id) {
+            if step.shared.freezer().is_paused(self.id) {
                 return Ok(Next::after(freezer::PROBE_RETRY));
             }
             self.probe = Some(probe::submit(step, self.id, &self.record, check));
@@ -437,7 +430,7 @@ impl Task {
                 self.report(step, TaskState::Running, STARTED, "");
             }
             Outcome::Ran(CheckResult { start_ms, .. })
-                if step.freezer().excuses(Duration::from_millis(wall_ms().saturating_sub(start_ms))) =>
+                if step.shared.freezer().excuses(Duration::from_millis(wall_ms().saturating_sub(start_ms))) =>
             {
                 health.next_probe = now + freezer::PROBE_RETRY;
             }
@@ -496,9 +489,7 @@ impl Task {
 
     /// Drains, sends the stop signal, and kills after the grace period. An event tells of the container's end.
     fn continue_stop(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {
-        if step.freezer().is_paused(self.id) {
-            step.shared.shim.notify(Call::Thaw(self.id));
-        }
+        step.shared.thaw(self.id);
         if let Some(time) = self.drain(step) {
             return Ok(Next::At(time));
         }
