@@ -4,35 +4,35 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::followers::Followers;
 use super::https_view::{EntryView, HttpsView};
-use super::launch::{self, File};
+use super::launch::File;
 use super::lease::{Lease, LeaseRequest};
 use super::overlay_view::OverlayView;
 use super::records::Records;
 use super::shutdown::Shutdown;
-use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
 use crate::base::template::NodeFields;
 use crate::base::types::object::{RestartCondition, Task, TaskState, TaskStatus};
-use crate::base::types::session::LEASE;
-use crate::base::types::workload::details::{TaskCause, TaskDetails, TaskError};
+use crate::base::types::workload::IngressPort;
+use crate::base::types::workload::details::TaskDetails;
 use crate::base::types::workload::legacy::sentences;
-use crate::base::types::workload::network::{Overlay, overlays_of};
+use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::pull::PullState;
 use crate::base::types::workload::status::DetailedStatus;
 use crate::base::types::workload::tunnel::Encryption;
-use crate::base::types::workload::wire::{AssignedTask, Assignment, ShutdownState, StatusBatch};
-use crate::base::types::workload::{IngressPort, PROCESS_EXECUTOR};
+use crate::base::types::workload::wire::{AssignedTask, Assignment, ShutdownState};
 use crate::base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
-use crate::worker::executor::{Launch, Reports, RoutePorts};
+use crate::worker::executor::{Launch, RoutePorts};
 use crate::worker::network::state::TunnelState;
 use crate::worker::network::tunnel_view::TunnelView;
 
+mod assignments;
 mod memo;
+mod reconcile;
 mod restarts;
+mod statuses;
 
 use memo::Memo;
 use restarts::{Outage, Restarts};
@@ -255,73 +255,6 @@ impl Machine {
         std::mem::take(&mut self.announced_changed).then(|| announced.collect())
     }
 
-    /// A new stream of assignments begins.
-    pub fn connected(&mut self) {
-        self.incoming = Some(Vec::new());
-        self.lease.connected();
-    }
-
-    pub fn assignment(&mut self, record: Assignment) -> Result<(), OutdatedSet> {
-        if let Assignment::Task(task) = &record
-            && task.desired_state >= TaskState::Shutdown
-        {
-            self.withdraw_grant(task.id);
-        }
-        match (record, &mut self.incoming) {
-            (Assignment::Synced { lineage, revision }, _) => return self.replace_set(lineage, revision),
-            (Assignment::Endpoints(_) | Assignment::Backends(_), Some(_)) => return Err(OutdatedSet),
-            (Assignment::Endpoints(change), None) => {
-                self.overlays.change(&change).map_err(|_| OutdatedSet)?;
-                self.overlays_changed = true;
-            }
-            (Assignment::Backends(change), None) => {
-                let ports = self.ingress_ports.get_mut(&change.service).ok_or(OutdatedSet)?;
-                change.apply(ports).map_err(|_| OutdatedSet)?;
-                self.ingress_ports_changed = true;
-            }
-            (record, Some(incoming)) => incoming.push(record),
-            (record, None) => self.apply(record),
-        }
-        Ok(())
-    }
-
-    /// Takes what an executor has observed.
-    pub fn reports(&mut self, executor: usize, reports: Reports) {
-        if let Some(readiness) = &reports.readiness {
-            self.executors[executor].readiness = Some(readiness.clone());
-            self.dirty.extend(self.tasks.keys());
-            self.pulls_changed = true;
-        }
-        if let Some(inventory) = reports.inventory {
-            for (id, entry) in &mut self.tasks {
-                if entry.holder == Some(executor) && !entry.has_reported_start() && !inventory.contains(id) {
-                    entry.holder = None;
-                    entry.is_told_to_stop = false;
-                }
-            }
-            self.executors[executor].inventory = Some(inventory);
-        }
-        let is_listing = reports.readiness == Some(Ok(()));
-        if is_listing {
-            // Requests may have been lost: it holds what it names, and nothing else.
-            for entry in self.tasks.values_mut().filter(|entry| entry.holder == Some(executor)) {
-                entry.holder = None;
-                entry.is_told_to_stop = false;
-            }
-            self.executors[executor].inventory = Some(BTreeSet::new());
-            self.ingress_ports_changed = true;
-            self.overlays_changed = true;
-        }
-        for (id, status) in reports.statuses {
-            self.tasks.entry(id).or_default().holder = Some(executor);
-            self.observe_run(id, status, is_listing);
-        }
-        for id in reports.prepared {
-            self.tasks.entry(id).and_modify(|entry| entry.is_prepared = true);
-            self.dirty.insert(id);
-        }
-    }
-
     pub fn pull_state(&mut self, key: PullKey, state: PullState) {
         self.pulls.entry(key).and_modify(|known| *known = Some(state));
         self.pulls_changed = true;
@@ -414,32 +347,6 @@ impl Machine {
         }
     }
 
-    /// The statuses to send now, as many as fit into one call.
-    pub fn take_report(&mut self, now: Instant) -> Option<StatusBatch> {
-        let mut statuses = Vec::new();
-        let mut bytes = 0;
-        while let Some(&(_, id)) = self.unconfirmed.first().filter(|(at, _)| *at <= now && self.incoming.is_none()) {
-            if let Some(status) = self.tasks.get(&id).and_then(Entry::report) {
-                let StatusBatch(entries) = StatusBatch::of(id, status);
-                bytes += envelope::encoded_len(&entries);
-                if bytes > REPORT_BYTES && !statuses.is_empty() {
-                    break;
-                }
-                statuses.extend(entries);
-            }
-            self.schedule_report(id, Some(now + REPEAT));
-        }
-        (!statuses.is_empty()).then_some(StatusBatch(statuses))
-    }
-
-    /// When [`Self::take_report`] has something.
-    pub fn next_report(&self) -> Option<Instant> {
-        if self.incoming.is_some() {
-            return None;
-        }
-        self.unconfirmed.first().map(|(at, _)| *at)
-    }
-
     /// The state of each task, as far as the node knows it.
     pub fn states(&self) -> impl Iterator<Item = TaskState> {
         let stored = |entry: &Entry| entry.assigned.as_ref().map(|assigned| assigned.state);
@@ -504,300 +411,7 @@ impl Machine {
         effects.extend(self.pulls.keys().filter(|key| !wanted.contains(key)).copied().map(Effect::CancelPull));
         self.pulls.retain(|key, _| wanted.contains(key));
     }
-
-    fn replace_set(&mut self, lineage: Lineage, revision: Revision) -> Result<(), OutdatedSet> {
-        // Revisions compare only within one lineage: a restore may lower them.
-        if self.synced.is_some_and(|(known, newest)| known == lineage && revision < newest) {
-            return Err(OutdatedSet);
-        }
-        self.synced = Some((lineage, revision));
-        self.lease.synced();
-        // A manager opens a stream after a linearizable read.
-        self.leader_answered();
-        self.records.reset();
-        self.files.clear();
-        self.ingress_ports.clear();
-        self.https.reset(self.node.id);
-        self.overlays = OverlayView::default();
-        self.peers.clear();
-        self.route_ports.clear();
-        self.tunnel = TunnelView::default();
-        self.tunnel_changed = true;
-        self.ingress_ports_changed = true;
-        self.overlays_changed = true;
-        self.peers_changed = true;
-        self.pulls_changed = true;
-        self.unconfirmed.clear();
-        for (id, entry) in &mut self.tasks {
-            entry.assigned = None;
-            entry.report_at = None;
-            entry.next = None;
-            entry.set_grant(None);
-            self.dirty.insert(*id);
-        }
-        for record in self.incoming.take().into_iter().flatten() {
-            self.apply(record);
-        }
-        Ok(())
-    }
-
-    fn apply(&mut self, record: Assignment) {
-        match record {
-            Assignment::Task(mut assigned) => {
-                self.dirty.insert(assigned.id);
-                let entry = self.tasks.entry(assigned.id).or_default();
-                let known = entry.assigned.take().and_then(|known| known.task);
-                assigned.task = if assigned.state < TaskState::Starting { assigned.task.or(known) } else { None };
-                entry.assigned = Some(assigned);
-            }
-            Assignment::TaskRemoved(id) => {
-                self.dirty.insert(id);
-                let entry = self.tasks.entry(id).or_default();
-                entry.assigned = None;
-                self.pulls_changed |= entry.next.take().is_some();
-            }
-            Assignment::Pull { task, next } => {
-                self.pulls_changed = true;
-                let keyed = |next: Box<Task>| Some((next.service_id.zip(next.spec_version)?, next));
-                self.tasks.entry(task).and_modify(|entry| entry.next = next.and_then(keyed));
-            }
-            Assignment::File(file) => {
-                self.files.insert(file.id, File { data: Arc::new(file.data), is_template: file.is_template });
-            }
-            Assignment::FileReleased(id) => drop(self.files.remove(&id)),
-            Assignment::IngressPorts { service, ports } => {
-                self.ingress_ports_changed = true;
-                if ports.is_empty() {
-                    self.ingress_ports.remove(&service)
-                } else {
-                    self.ingress_ports.insert(service, ports)
-                };
-            }
-            Assignment::Overlay(overlay) => {
-                self.overlays_changed = true;
-                self.overlays.set(*overlay);
-            }
-            Assignment::EncryptedOverlay(overlay) => {
-                self.apply(Assignment::Overlay(Overlay { encryption: Encryption::On, ..*overlay }.into()));
-            }
-            Assignment::Tunnel { settings, host } => {
-                self.tunnel.settings = settings;
-                self.tunnel.host = host;
-                self.https.mark_changed();
-                self.tunnel_changed = true;
-                self.ingress_ports_changed = true;
-                self.overlays_changed = true;
-            }
-            Assignment::TunnelPeer { node, peer } => {
-                // The least MTU may have changed.
-                self.tunnel_changed = true;
-                self.overlays_changed = true;
-                self.tunnel.peers.remove(&node);
-                self.tunnel.peers.extend(peer.map(|peer| (node, peer)));
-            }
-            Assignment::OverlayReleased(id) => self.overlays_changed |= self.overlays.remove(id),
-            Assignment::Peer { node, hosts } => {
-                self.peers_changed = true;
-                if hosts.is_empty() {
-                    self.peers.remove(&node)
-                } else {
-                    self.peers.insert(node, hosts)
-                };
-            }
-            Assignment::RoutePorts { node, ports } => {
-                self.peers_changed = true;
-                self.route_ports.insert(node, ports);
-            }
-            Assignment::Entry(json) => self.https.set_config(json.as_deref()),
-            Assignment::HttpRoutes { service, json } => {
-                self.https.set_routes(self.node.id, service, json.as_ref());
-                self.ingress_ports_changed |= self.tunnel.encryption() > Encryption::Off;
-            }
-            Assignment::HttpRoutesAsOf(revision) => self.https.set_revision(revision),
-            Assignment::Record(record) => self.records.apply(record),
-            Assignment::Confirmed { request } => {
-                self.lease.confirmed(request);
-                self.leader_answered();
-            }
-            Assignment::Restartable { task, grant } => {
-                self.dirty.insert(task);
-                self.tasks.entry(task).and_modify(|entry| entry.set_grant(grant));
-            }
-            Assignment::Synced { .. }
-            | Assignment::Endpoints(_)
-            | Assignment::Backends(_)
-            | Assignment::HeartbeatPeriod { .. }
-            | Assignment::ReadLogs { .. }
-            | Assignment::Devices(_)
-            | Assignment::NodeList(_)
-            | Assignment::UnattendedTasks(_)
-            | Assignment::OpenStream { .. }
-            | Assignment::ReadUsage { .. } => {}
-        }
-    }
-
-    fn reconcile(&mut self, id: ObjectId, now: Instant, now_ms: u64, may_start: bool) -> Option<Effect> {
-        let entry = self.tasks.get_mut(&id)?;
-        let executor = entry.holder.or_else(|| {
-            let wanted = &entry.assigned.as_ref()?.executor;
-            self.executors.iter().position(|executor| executor.name == *wanted)
-        });
-        let executor_state = executor.map(|executor| &self.executors[executor]);
-        if executor_state.is_some_and(|executor| !executor.is_ready() && !executor.never_started(id, entry)) {
-            return None;
-        }
-        let has_ended = entry.has_ended();
-        let Some(assigned) = &entry.assigned else {
-            self.schedule_report(id, None);
-            if has_ended && self.followers.keeps(now, id) {
-                return None;
-            }
-            let entry = self.tasks.remove(&id)?;
-            self.announced_changed |= entry.is_announced;
-            return entry.holder.map(|holder| Effect::Remove(holder, id));
-        };
-        let must_stop = assigned.desired_state >= TaskState::Shutdown || assigned.state.is_terminal();
-        if has_ended {
-            return None;
-        }
-        let must_announce = entry.runs_once() && assigned.state < TaskState::Ready;
-        if let Some(holder) = entry.holder {
-            if entry.is_prepared && !must_stop && self.shutdown == Shutdown::NotBegun {
-                if must_announce {
-                    self.announce(id, now_ms);
-                } else if entry.was_restarted() {
-                    entry.is_prepared = false;
-                    return Some(Effect::Permit(holder, id, now + LEASE));
-                } else if may_start {
-                    entry.is_prepared = false;
-                    return Some(Effect::Permit(holder, id, self.lease.end()));
-                } else {
-                    self.awaiting_lease.insert(id);
-                }
-                return None;
-            }
-            return (must_stop && !std::mem::replace(&mut entry.is_told_to_stop, true))
-                .then_some(Effect::Stop(holder, id));
-        }
-        let (state, TaskError { cause, error }) = match (executor, &assigned.task) {
-            _ if must_stop => (TaskState::Shutdown, TaskError::default()),
-            _ if entry.may_have_started() => (TaskState::Failed, sentences::ended_without_record()),
-            _ if self.shutdown.stops_tasks() => (TaskState::Shutdown, TaskError::default()),
-            _ if self.shutdown != Shutdown::NotBegun => return None,
-            (None, _) => (TaskState::Rejected, format!("the node has no {} executor", assigned.executor).into()),
-            (Some(_), Some(task)) if !is_listed(task, &self.overlays) => {
-                self.awaiting_overlays.insert(id);
-                return None;
-            }
-            (Some(executor), Some(task)) if assigned.desired_state >= TaskState::Running => {
-                let prepared = match &self.executors[executor].readiness {
-                    Some(Err(why)) => Err(format!("the node's {} executor is unavailable: {why}", assigned.executor)),
-                    // A container is announced after its pull.
-                    _ if must_announce && assigned.executor == PROCESS_EXECUTOR => {
-                        self.announce(id, now_ms);
-                        return None;
-                    }
-                    _ if !may_start => {
-                        self.awaiting_lease.insert(id);
-                        return None;
-                    }
-                    _ => launch::prepare((**task).clone(), &self.node, &self.files),
-                };
-                match prepared {
-                    Ok(launch) => {
-                        entry.holder = Some(executor);
-                        return Some(Effect::Start(executor, launch.into()));
-                    }
-                    Err(error) => (TaskState::Rejected, error.into()),
-                }
-            }
-            (Some(_), _) => return None,
-        };
-        let timestamp = Timestamp(now_ms);
-        let message = state.name().to_owned();
-        let status = TaskStatus { timestamp, state, message, error, ..TaskStatus::default() };
-        self.observe(id, DetailedStatus::new(status, cause));
-        None
-    }
-
-    /// Reports that a task is about to start.
-    fn announce(&mut self, id: ObjectId, now_ms: u64) {
-        let entry = self.tasks.entry(id).or_default();
-        let state = TaskState::Ready;
-        if entry.status.as_ref().is_none_or(|status| status.state < state) {
-            entry.is_announced = true;
-            self.announced_changed = true;
-            let timestamp = Timestamp(now_ms);
-            let message = "starting".to_owned();
-            let status = TaskStatus { timestamp, state, message, ..TaskStatus::default() };
-            self.observe(id, DetailedStatus::new(status, None));
-        }
-    }
-
-    fn observe(&mut self, id: ObjectId, reported: DetailedStatus) {
-        let DetailedStatus { mut status, mut details } = reported.bounded();
-        let entry = self.tasks.entry(id).or_default();
-        if status.state >= TaskState::Starting {
-            self.announced_changed |= std::mem::take(&mut entry.is_announced);
-        } else if entry.is_announced && status.state == TaskState::Preparing {
-            // A state never goes back, but the message says what the task waits for.
-            status.state = TaskState::Ready;
-        }
-        // A program that exits with 0 at its stop signal has not finished its work.
-        let was_stopped = status.state == TaskState::Shutdown
-            || status.state == TaskState::Complete
-                && entry.is_told_to_stop
-                && details.cause != Some(TaskCause::Finished);
-        if was_stopped && self.shutdown.stops_tasks() {
-            status.state = TaskState::Shutdown;
-            status.message = sentences::STOPPED_FOR_SHUTDOWN.to_owned();
-            details = TaskDetails { cause: Some(TaskCause::NodeShutdown), ..TaskDetails::default() };
-        }
-        self.dirty.insert(id);
-        let is_news =
-            |known: &TaskStatus| !known.state.is_terminal() && known.state <= status.state && *known != status;
-        // The leader refuses a whole report that holds any other state.
-        if (TaskState::Accepted..=TaskState::Rejected).contains(&status.state)
-            && entry.status.as_ref().is_none_or(is_news)
-        {
-            if let Some(note) = &mut entry.note {
-                note.2 = status.timestamp.max(Timestamp(note.2.0 + 1));
-            }
-            entry.status = Some(status);
-            entry.details = details;
-            self.schedule_report(id, None);
-        }
-    }
-
-    fn update_report(&mut self, id: ObjectId) {
-        let Some(entry) = self.tasks.get(&id) else { return };
-        let is_unconfirmed = entry.assigned.as_ref().zip(entry.status.as_ref()).is_some_and(|(stored, own)| {
-            !stored.state.is_terminal()
-                && (stored.state < own.state || stored.state == own.state && stored.timestamp != entry.reported_at(own))
-        });
-        let is_due = is_unconfirmed && !entry.withholds_end();
-        self.schedule_report(id, is_due.then_some(entry.report_at.unwrap_or_default()));
-    }
-
-    fn schedule_report(&mut self, id: ObjectId, at: Option<Instant>) {
-        let Some(entry) = self.tasks.get_mut(&id) else { return };
-        if let Some(former) = std::mem::replace(&mut entry.report_at, at) {
-            self.unconfirmed.remove(&(former, id));
-        }
-        self.unconfirmed.extend(at.map(|at| (at, id)));
-    }
 }
-
-/// Whether each overlay of a task has its endpoint. A task can overtake the record that says so.
-fn is_listed(task: &Task, overlays: &OverlayView) -> bool {
-    let lists = |overlay: &Overlay| overlay.endpoints.iter().any(|endpoint| endpoint.task == task.id);
-    overlays_of(task).all(|attachment| overlays.get(attachment.network_id).is_some_and(lists))
-}
-
-/// A status that the assignments do not show after this time is sent again.
-const REPEAT: Duration = Duration::from_secs(1);
-/// Only a report of a single status is longer, and the largest status stays below the 32 KiB of a call.
-const REPORT_BYTES: usize = 12 << 10;
 
 #[cfg(test)]
 mod tests;

@@ -1,10 +1,12 @@
 use super::*;
 use crate::base::types::object::Task;
+use crate::base::types::session::LEASE;
 use crate::base::types::workload::LogPosition;
 use crate::base::types::workload::difference::EndpointChange;
 use crate::base::types::workload::difference::tests::overlay;
 use crate::base::types::workload::network::{EndpointState, OverlayEndpoint};
 use crate::base::types::workload::restart::{Grant, Terms};
+use crate::worker::executor::Reports;
 
 const TASK: ObjectId = ObjectId(1);
 
