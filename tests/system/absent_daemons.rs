@@ -63,7 +63,8 @@ fn check(containers: Containers) {
     h1.skep("service update -q --force web").ok();
     check_web();
     await_answer(h2, &outside, &format!("{}:8081", h2.address), &client_name);
-    assert!(is_following());
+    h1.skep("cluster update --rotate-traffic-keys --force").ok();
+    check_web();
 
     h2.start_node(h2.container_flags());
     h2.until_eq(false, is_following);
@@ -76,6 +77,7 @@ fn check(containers: Containers) {
 
     h2.kill("node", "TERM");
     h2.until_eq(true, is_following);
+    // The shim of a removed node is refused, and stops trying.
     h1.skep("node rm --force h2").ok();
     h2.until_eq(false, is_following);
 }

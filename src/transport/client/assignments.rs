@@ -89,7 +89,8 @@ impl AssignmentStream {
 
     /// The records that have arrived. Call it when the socket is readable.
     pub fn receive(&mut self) -> Result<Vec<Assignment>, ClientError> {
-        self.connection.read_available()?;
+        // A manager that refuses the node closes the connection. Its reason may have arrived with its hello, and comes first.
+        let read = self.connection.read_available();
         self.heard = monotonic();
         while let Some((header, body)) = self.connection.try_receive()? {
             if matches!(header.kind, FrameKind::Answer | FrameKind::Error)
@@ -113,6 +114,7 @@ impl AssignmentStream {
                 _ => drop(self.reports.remove(&header.stream)),
             }
         }
+        read?;
         self.take_records()
     }
 
