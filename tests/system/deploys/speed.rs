@@ -41,6 +41,7 @@ fn of_an_unchanged_project_and_of_one_small_layer() {
             node.name,
             large_s / small_s
         );
+        large.read_new_layer(large_mb / 3);
     }
 
     swarm.start_engine_with(&format!("-H unix:///run/docker.sock -H tcp://{}:2375 --tls=false", swarm.address));
@@ -81,6 +82,17 @@ impl<'a> Project<'a> {
             self.name
         );
         changed_s
+    }
+
+    /// Prints how long `skep up` takes to read an image with a large new layer. A dry run reads it, and sends nothing.
+    fn read_new_layer(&self, size_mb: u64) {
+        let image = format!("{REGISTRY}/{}", self.name);
+        let build = format!("docker build -q -t {image} .");
+        self.time(&format!("head -c {size_mb}MB /dev/urandom >version; {build}"));
+        let cached_s = self.time(&build);
+        let read_s = self.time("skep up --dry-run") - cached_s;
+        let save_s = self.time(&format!("docker save {image} | wc -c"));
+        println!("{}, a new layer of {size_mb} MB: read in {read_s:.2} s, docker save {save_s:.2} s", self.name);
     }
 
     /// Deploys a new top layer to Docker Swarm, and returns the seconds that this takes after the build.
