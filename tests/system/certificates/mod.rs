@@ -116,7 +116,8 @@ fn renewals_go_on_after_a_new_contact_and_after_the_authority_has_forgotten_the_
     m.until_eq(1, || pebble.certificates());
     m.skep("https enable --email new@shop.test").ok();
     m.until("grep -q 'with the contact new@shop.test' node.log");
-    m.until_eq(2, || pebble.certificates());
+    // Pebble counts a certificate before the node has fetched it. An order that is cut off would be retried only after a minute.
+    m.until_eq(2, || m.log("node").matches("shop.test has a new certificate").count());
     assert_eq!(pebble.orders(), 2);
 
     lan.outside.kill("pebble", "TERM");
