@@ -351,7 +351,7 @@ impl Link {
     fn run(mut self) {
         let mut failures = 0_u32;
         loop {
-            self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+            self.reap();
             let detach = self.mailbox.lock().detach;
             if detach.is_some_and(|detach| detach == Detach::KeepTasks || !self.layout.has_state()) {
                 return;
@@ -360,7 +360,8 @@ impl Link {
             let reason = match self.connect() {
                 Ok(None) => {
                     self.set_dormant();
-                    self.mailbox.wake.wait(None, IDLE);
+                    let pause = if self.children.is_empty() { IDLE } else { LONGEST_PAUSE };
+                    self.mailbox.wake.wait(None, pause);
                     continue;
                 }
                 Ok(Some(connection)) => match self.converse(connection) {
@@ -378,6 +379,11 @@ impl Link {
             }
             self.pause(Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE).doubled(failures));
         }
+    }
+
+    /// Reaps the shims that have exited. A shim closes its connection before it exits, so it may still run when the next one starts.
+    fn reap(&mut self) {
+        self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
     }
 
     fn pause(&self, duration: Duration) {
@@ -438,6 +444,7 @@ impl Link {
         let mut is_ready = false;
         let mut is_stopping = false;
         loop {
+            self.reap();
             while let Some(event) = connection.receive().map_err(lost)? {
                 if liveness.on_message(monotonic()) && is_ready && !is_stopping {
                     // A new connection begins with the shim's tasks, and voids the requests that it has not read.
