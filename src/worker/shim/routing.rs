@@ -82,11 +82,12 @@ struct Runner {
 impl Runner {
     fn run(mut self) {
         self.sleep(DAEMON_PATIENCE);
+        let mut routing = Routing::new(self.shared.settings.node);
         while !self.must_stop() {
             let Some((manager, addr)) = self.access.managers.pop_front() else {
                 return warn!("no manager serves this node; it keeps its lists of tasks until a daemon runs");
             };
-            let Err(status) = self.follow(manager, &addr) else { return };
+            let Err(status) = self.follow(manager, &addr, &mut routing) else { return };
             let is_final = status.is_removal() || status.code == Code::Aborted;
             if is_final || self.pause.is_zero() {
                 warn!("cannot follow the manager at {addr} in place of the daemon: {status}");
@@ -101,7 +102,7 @@ impl Runner {
 
     /// Reads one manager's stream until the thread must stop. The code `Aborted` means that this manager will never serve it:
     /// the manager has another history, or another machine has taken the node over.
-    fn follow(&mut self, manager: NodeId, addr: &str) -> Result<(), Status> {
+    fn follow(&mut self, manager: NodeId, addr: &str, routing: &mut Routing) -> Result<(), Status> {
         let client = self.access.connect(manager, addr)?;
         // Only the daemon can judge whether a recovered swarm is the one that the node belongs to.
         if client.hello().lineage != self.access.lineage && client.hello().raft_id.is_some() {
@@ -109,7 +110,7 @@ impl Runner {
         }
         let mut stream =
             AssignmentStream::open_routing(client, self.access.instance).map_err(ClientError::into_status)?;
-        let mut routing = Routing::new(self.shared.settings.node);
+        routing.restart();
         let mut ping_at = monotonic() + PING_INTERVAL;
         while !self.must_stop() {
             let is_readable = self.shared.wake.wait(Some((stream.socket(), PollFlags::IN)), ping_at.since(monotonic()));
@@ -123,7 +124,7 @@ impl Runner {
                 info!("no daemon is connected; following the tasks that the manager at {addr} lists");
                 self.pause = Duration::ZERO;
             }
-            let addresses = self.route_addresses(&routing);
+            let addresses = self.route_addresses(routing);
             if routing.is_complete() && (has_records || addresses != routing.route_addresses) {
                 routing.route_addresses = addresses;
                 self.shared.latest.put(routing.clone());

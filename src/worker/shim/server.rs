@@ -389,9 +389,13 @@ impl Server {
 
     fn follow_routing(&mut self) {
         let Some(routing) = self.routing.as_ref().and_then(RoutingThread::take) else { return };
-        if let Some((peers, route_ports)) = routing.firewall()
+        if let Some((peers, mut route_ports)) = routing.firewall()
             && let Some(settings) = &self.last_settings
         {
+            // The node's own tasks still run, even after the managers have given them up.
+            if let Some(last) = &settings.route_ports {
+                route_ports.own.extend(&last.own);
+            }
             self.firewall.configure(settings.node, &settings.exposure, &peers);
             self.firewall.close_to_containers(settings.listen_ip, Some(&route_ports));
         }

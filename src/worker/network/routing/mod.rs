@@ -49,10 +49,16 @@ impl Routing {
         Self { node, ..Self::default() }
     }
 
+    /// Forgets what a stream has said, before the next one begins. The unattended tasks stay.
+    pub fn restart(&mut self) {
+        *self = Self { unattended: std::mem::take(&mut self.unattended), ..Self::new(self.node) };
+    }
+
     pub fn apply(&mut self, record: Assignment) {
         match record {
             Assignment::Synced { .. } => self.is_complete = true,
-            Assignment::UnattendedTasks(tasks) => self.unattended = tasks,
+            // After a day the managers give up the tasks of a node that is down, and stop naming them. They may still run.
+            Assignment::UnattendedTasks(tasks) => self.unattended.extend(tasks),
             Assignment::IngressPorts { service, ports } => {
                 set(&mut self.ports, service, (!ports.is_empty()).then_some(ports));
             }
@@ -77,6 +83,11 @@ impl Routing {
 
     pub const fn is_complete(&self) -> bool {
         self.is_complete
+    }
+
+    /// Whether all traffic between nodes must be encrypted. A part of the shim that still sends in the clear follows no new task then.
+    pub fn demands_encryption(&self) -> bool {
+        self.tunnel.encryption() == Encryption::On
     }
 
     pub fn is_unattended(&self, task: ObjectId) -> bool {
@@ -105,6 +116,9 @@ impl Routing {
 
     /// Gives a published port the present tasks of the service that publishes it now.
     pub fn update_port(&self, port: &mut IngressPort) {
+        if self.demands_encryption() && port.encryption != Encryption::On {
+            return;
+        }
         let mut all = self.ports.values().flatten();
         let listed = all.find(|it| it.protocol == port.protocol && it.published_port == port.published_port);
         match listed {
@@ -119,7 +133,8 @@ impl Routing {
     /// it is, because the node's containers still use that address.
     pub fn update_overlay(&self, overlay: &mut Overlay) {
         let Some(listed) = self.overlays.get(&overlay.id) else { return };
-        if listed.address_of(self.node) != overlay.address_of(self.node) {
+        let lacks_encryption = self.demands_encryption() && overlay.encryption != Encryption::On;
+        if lacks_encryption || listed.address_of(self.node) != overlay.address_of(self.node) {
             return;
         }
         let served: BTreeSet<ObjectId> =

@@ -83,6 +83,29 @@ fn an_overlay_takes_the_listed_tasks_and_keeps_its_encryption_and_the_address_of
 }
 
 #[test]
+fn a_task_stays_unattended_after_the_managers_have_given_it_up() {
+    let mut routing = routing(vec![Assignment::UnattendedTasks(BTreeSet::new())]);
+    routing.restart();
+    assert!(routing.is_unattended(ObjectId(1)));
+}
+
+#[test]
+fn nothing_follows_in_the_clear_once_the_swarm_encrypts() {
+    let settings = Some(TunnelSettings { encryption: Encryption::On, ..TunnelSettings::default() });
+    let routing = routing(vec![
+        Assignment::Tunnel { settings, host: String::new() },
+        Assignment::IngressPorts { service: SERVICE, ports: vec![port(&[3], Encryption::Off)] },
+        Assignment::Overlay(overlay(&[(1, Ready), (3, Ready)]).into()),
+    ]);
+    let mut served = port(&[2], Encryption::Off);
+    routing.update_port(&mut served);
+    assert_eq!(served, port(&[2], Encryption::Off));
+    let mut built = overlay(&[(1, Ready)]);
+    routing.update_overlay(&mut built);
+    assert_eq!(built, overlay(&[(1, Ready)]));
+}
+
+#[test]
 fn the_tunnel_gains_a_newcomer_and_loses_only_a_node_without_a_key() {
     let mut records = vec![
         Assignment::Tunnel { settings: Some(TunnelSettings::default()), host: String::new() },
