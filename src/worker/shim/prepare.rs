@@ -44,6 +44,11 @@ pub fn start(
     loan: &mut Option<Loan>,
 ) -> Result<(Child, Option<Output>), String> {
     let spec = &ready.spec;
+    // The child before could copy the socket that tests a port, or the descriptor that writes a file, and hold it for a
+    // moment. This task would then find its port taken, or could not execute that file.
+    if !spec.ports.is_empty() || spec.has_files() {
+        *loan = None;
+    }
     record.directories =
         Directories::choose(spec.has_files(), spec.volumes.iter().map(|it| it.source.clone()).collect())?;
     let former_ports = spec.restart.as_ref().map_or(&[][..], |restart| &restart.ports);
