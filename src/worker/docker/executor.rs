@@ -95,6 +95,10 @@ impl DockerExecutor {
 
     /// Stops and removes all tasks. Returns whether they were gone in time.
     fn remove_all(shared: &Shared, is_hurried: bool, patience: Duration) -> bool {
+        let tasks: Vec<ObjectId> = shared.table().entries.keys().copied().collect();
+        for task in tasks {
+            shared.thaw(task);
+        }
         shared.update(|table| {
             table.is_hurried = is_hurried;
             for entry in table.entries.values_mut() {
