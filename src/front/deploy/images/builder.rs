@@ -112,9 +112,13 @@ impl Builder {
         };
         builder.flags = flags_in(&help);
 
-        // Each program has its own lists of tags, because Docker cannot remove those of Podman.
+        // Each engine has its own lists of tags, because it cannot remove those of another one.
         if let Some(cache) = cache_directory() {
-            let directory = cache.join("tags").join(Digest::of(program.as_bytes()).hex());
+            let mut engine = program.to_owned();
+            for variable in ["DOCKER_HOST", "DOCKER_CONTEXT", "CONTAINER_HOST"] {
+                engine.push_str(&std::env::var(variable).unwrap_or_default());
+            }
+            let directory = cache.join("tags").join(Digest::of(engine.as_bytes()).hex());
             builder.temporary_tags = TemporaryTags::listed_in(&directory);
         }
         Ok(builder)
