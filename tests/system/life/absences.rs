@@ -2,36 +2,36 @@
 
 use std::time::Duration;
 
-use super::judges::{RECOVERY, Verdict, require, within};
+use super::judges::{GRACE, RECOVERY, Verdict, require, within};
+use super::model::now_s;
 use super::play::Life;
 use super::project::Version;
 use super::steps::Actor;
+use crate::frame::{Host, Https};
 
 impl Life<'_> {
     /// The machine of `api` stays off until the other machines serve that site again.
     pub fn await_successor(&mut self) -> Verdict {
         let index = self.machine_of("api")?;
         let node = &self.world.nodes[index];
+        let observer = self.other_than(index);
+        let began_s = now_s();
         self.avoid(index);
         // To the other machines this is the loss of power. The boot below ends the processes.
         self.world.note(&format!("{} stops answering", node.name));
         self.world.lan.set_link(node, "down");
 
-        let [_, (url, expected), ..] = self.model.live.answers();
         let mut entries = self.entries.clone();
         entries.remove(index);
         for entry in &mut entries {
             entry.timeout = SHORT_TIMEOUT;
-            within(RECOVERY, "a stateless service returns without its machine", || match entry.post(url) {
-                Ok(answer) if answer == expected => Ok(()),
-                other => Err(format!("{url} gives {other:?}, and not {expected:?}")),
-            })?;
+            self.await_api_before_down(entry, observer, &node.name)?;
         }
         self.world.note("api is served again");
-        let inspected = self.other_than(index).skep(&format!("--json node inspect --timeout 1m {}", node.name)).json();
-        let state = &inspected["status"]["state"];
-        let evidence = format!("the state of {} is {state}", node.name);
-        require(state != "down", "an early successor serves before the node is down", evidence)?;
+        within(GRACE, "the task that serves is an early successor", || {
+            let events = observer.skep(&format!("events --timeout 1m --since {began_s}")).stdout;
+            if events.contains("starts early") { Ok(()) } else { Err(events) }
+        })?;
 
         self.world.reboot(index);
         self.judge_return("the site returns after a power cut")
@@ -65,7 +65,24 @@ impl Life<'_> {
         self.judge_site("the site outlives the return of a daemon", RECOVERY)?;
         self.machine_of("api").map(drop)
     }
+
+    /// Fails if `entry` does not serve `api` although the node `lost` is already down. The state is read before each
+    /// request, so a slow look at the site breaks no rule.
+    fn await_api_before_down(&self, entry: &Https, observer: &Host, lost: &str) -> Verdict {
+        const RULE: &str = "an early successor serves before the node is down";
+        let [_, (url, expected), ..] = self.model.live.answers();
+        let is_served = within(RECOVERY, RULE, || {
+            let node = observer.skep(&format!("--json node inspect --timeout 1m {lost}")).json();
+            let was_down = node["status"]["state"] == "down";
+            match entry.post(url) {
+                Ok(answer) if answer == expected => Ok(true),
+                _ if was_down => Ok(false),
+                other => Err(format!("{url} gives {other:?}, and not {expected:?}")),
+            }
+        })?;
+        require(is_served, RULE, format!("{lost} is down, and {url} is not served"))
+    }
 }
 
-/// A request to the lost task may hang, and would then hide for a while that the successor answers.
+/// A request to the lost task may hang, which would keep the machine off for longer than the step needs.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(3);

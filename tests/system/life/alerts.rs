@@ -154,8 +154,8 @@ fn explanations(action: Action) -> Vec<Explanation> {
         Action::AwaitSuccessor | Action::CutLink | Action::CutPower(_) | Action::LoseMachine(_) => {
             vec![any(&["node-down", "majority-lost", "network", "flapping", "backup"]), tasks_of(""), second_site]
         }
-        // The node may be declared down, and the queue may have to leave it first.
-        Action::DeployWithoutDaemon => vec![any(&["node-down", "flapping"]), tasks_of("queue")],
+        // The daemon may die during a backup, and the queue may have to leave its node first.
+        Action::DeployWithoutDaemon => vec![any(&["node-down", "flapping", "backup"]), tasks_of("queue")],
         Action::LoseMajority(_) => vec![any(&["majority-lost", "flapping"])],
         Action::Break(..)
         | Action::Crawl
