@@ -211,6 +211,9 @@ impl<'a> Pass<'a> {
         if !is_requested && !members.iter().all(|(covered, _)| self.poll_settled(node, covered)) {
             return None;
         }
+        if !is_requested && self.wait_for_updates(node, &members, due_ms) {
+            return None;
+        }
         let rank = if is_requested { Rank::Requested } else { Rank::Save };
         Some(Candidate { rank, due_ms, node, parts, job: CandidateJob::Volumes(members, dump) })
     }

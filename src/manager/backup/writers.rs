@@ -10,8 +10,8 @@ use super::jobs::{Purpose, unexpected};
 use super::machine::Effect;
 use super::pass::Pass;
 use crate::base::types::duration::short_duration;
-use crate::base::types::object::{Task, TaskState};
-use crate::base::types::workload::backup::coverage::Covered;
+use crate::base::types::object::{Task, TaskState, UpdateState};
+use crate::base::types::workload::backup::coverage::{Covered, Plan};
 use crate::base::types::workload::backup::order::{Event, Reply, Save};
 use crate::base::types::workload::backup::repository::Part;
 use crate::base::types::workload::backup::{Cause, Fault, Method};
@@ -74,6 +74,26 @@ impl Copying {
 }
 
 impl Pass<'_> {
+    /// Returns `true` while a scheduled backup must wait for the update of a service that writes to its volumes, and
+    /// schedules the next look. A pause would prolong the update's gap beyond the time for which requests are held, and a
+    /// task that starts would spoil the copy. `due_ms` is when the backup became due, on the wall clock.
+    pub fn wait_for_updates(&mut self, node: NodeId, members: &[(&Covered, &Plan)], due_ms: u64) -> bool {
+        if members.iter().all(|(_, plan)| plan.method == Method::Live) {
+            return false;
+        }
+        let state = self.state;
+        let names: Vec<String> = members.iter().map(|(covered, _)| covered.name.clone()).collect();
+        let mut updates =
+            of(state, node, &names).filter_map(|task| state.service(task.service_id?)?.update_status.as_ref());
+        let is_updating =
+            updates.any(|update| matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted));
+        if !is_updating || self.poll_wall_timer(due_ms.saturating_add(LONGEST_UPDATE_MS)) {
+            return false;
+        }
+        self.wake_at(self.clock.now_ms() + UPDATE_POLL_MS);
+        true
+    }
+
     /// Advances a running backup of volumes: handles the node's new `events`, and begins the pause when the writers are
     /// ready. An error ends the job.
     pub fn watch_writers(&mut self, id: u64, node: NodeId, job: &mut Copying, events: &[Event]) -> Result<(), Fault> {
@@ -341,4 +361,7 @@ fn is_live(task: &Task) -> bool {
 const LAUNCH_MS: u64 = 5000;
 /// The longest time for which the leader delays a pause because a task that writes to the volume is about to start.
 const LONGEST_WAIT_MS: u64 = 10_000;
+/// The longest time for which an update delays a scheduled backup. An update that hangs must not stop the backups.
+const LONGEST_UPDATE_MS: u64 = 600_000;
+const UPDATE_POLL_MS: u64 = 5000;
 const RENEWAL_MS: u64 = LEASE_MS / 3;

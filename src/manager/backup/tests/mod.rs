@@ -5,7 +5,7 @@ mod losses;
 mod swarm;
 
 use self::swarm::*;
-use crate::base::types::object::{NodeState, TaskState};
+use crate::base::types::object::{NodeState, TaskState, UpdateState};
 use crate::base::types::record::Record as _;
 use crate::base::types::workload::backup::coverage::{Cost, SlowBackups};
 use crate::base::types::workload::backup::order::{Job, Reply, Save};
@@ -135,6 +135,21 @@ fn a_new_volume_waits_for_its_task_and_the_swarm_follows_its_changes() {
     swarm.create("web", &[], &[]);
     assert_eq!(swarm.run(3 * MINUTE), NOTHING);
     assert_eq!(swarm.run(HOUR), ["save swarm on n1", "forget swarm on n1"]);
+}
+
+#[test]
+fn a_scheduled_pause_waits_for_an_update_of_its_writer_but_not_for_ever() {
+    for (method, is_completed) in [("stop", true), ("freeze", false)] {
+        let (swarm, _) = &mut deployed(&[&format!("skep.backup={method}")]);
+        swarm.set_update_state("db", UpdateState::Updating);
+        swarm.put(&settings());
+        assert_eq!(swarm.saves(9 * MINUTE), NOTHING, "{method}");
+        if is_completed {
+            swarm.set_update_state("db", UpdateState::Completed);
+        }
+        let wait_ms = if is_completed { 6 * SECOND } else { MINUTE + SECOND };
+        assert_eq!(swarm.saves(wait_ms), [SAVE], "{method}");
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::super::machine::{Backups, JobRunner};
 use crate::base::types::log::Command;
 use crate::base::types::object::{
     Cluster, ContainerSpec, Mount, MountKind, Node, NodeState, Profile, RootCa, Runtime, Sensitive, Service,
-    ServiceMode, Task, TaskState,
+    ServiceMode, Task, TaskState, UpdateState, UpdateStatus,
 };
 use crate::base::types::workload::backup::order::{Event, Job, Order, Outcome, Progress, Reply};
 use crate::base::types::workload::backup::repository::{GoodCopy, Location, Part, RecoveryKey};
@@ -122,6 +122,12 @@ impl Swarm {
 
     pub fn remove_service(&mut self, name: &str) {
         self.commit(vec![Operation::Remove { kind: Kind::Service, id: record::id("service", name), version: None }]);
+    }
+
+    pub fn set_update_state(&mut self, name: &str, state: UpdateState) {
+        let mut service = self.state().service(record::id("service", name)).unwrap().clone();
+        service.update_status = Some(UpdateStatus { state, ..UpdateStatus::default() });
+        self.commit(vec![Operation::Update(service.into())]);
     }
 
     pub fn start_task(&mut self, service: &str, node: u128) -> ObjectId {
