@@ -15,7 +15,7 @@ use crate::page::{Block, Step, parse};
 fn postgres_outlives_its_machine_and_a_dropped_table_comes_back() {
     let Some(lan) = Lan::start() else { return };
     let Some(machines) = start_swarm(&lan) else { return };
-    follow(&machines[0], "Deploy it");
+    follow(&machines[0], "Deploy the example");
     machines[0].kill("engine", "TERM");
     let passwords = machines[0].sh("cat postgres-ha/.env").ok();
     for host in &machines[1..] {
