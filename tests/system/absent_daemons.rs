@@ -48,7 +48,7 @@ fn check(containers: Containers) {
         await_answer(h2, &from_client, &format!("{address}:80"), &name);
         await_answer(h2, &outside, &format!("{}:8080", h2.address), &name);
     };
-    let is_following = || h2.sh("grep -x routing /proc/$(pgrep -of '[s]kep shim')/task/*/comm").code == Some(0);
+    let is_following = || h2.sh("grep -x routing /proc/$(cat data/shim/lock)/task/*/comm").code == Some(0);
     assert!(!is_following());
 
     h2.kill("node", "KILL");
