@@ -1,6 +1,6 @@
 //! What the daemon tells the shim about the node's networks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
@@ -94,6 +94,9 @@ pub struct TunnelState {
     /// Without traffic to carry, the node has only a key.
     pub is_used: bool,
     pub peers: BTreeMap<NodeId, Peer>,
+    /// The public keys of the nodes that were peers earlier. The device keeps them, but nothing probes them.
+    #[serde(default)]
+    pub former_keys: BTreeSet<String>,
     /// A node that shares traffic with this one has no key.
     pub awaits_keys: bool,
 }

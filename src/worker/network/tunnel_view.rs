@@ -16,9 +16,32 @@ pub struct TunnelView {
     pub host: String,
     /// All nodes that have a key.
     pub peers: BTreeMap<NodeId, Peer>,
+    /// The nodes that have been peers of this one while all traffic was encrypted.
+    past_partners: BTreeSet<NodeId>,
 }
 
 impl TunnelView {
+    /// Forgets what the assignments have said, because a complete set is about to be applied.
+    pub fn reset(&mut self) {
+        *self = Self { past_partners: std::mem::take(&mut self.past_partners), ..Self::default() };
+    }
+
+    /// Adds the earlier peers to `state`. A task leaves the backends before it has answered its open requests, so the tunnel
+    /// to its node must outlast it. A node that has lost its key, as a removed one has, is dropped at once.
+    pub fn keep_former_peers(&mut self, state: &mut TunnelState) {
+        if self.encryption() == Encryption::Off {
+            self.past_partners.clear();
+            return;
+        }
+        self.past_partners.extend(state.peers.keys());
+        self.past_partners.retain(|node| self.peers.contains_key(node));
+        for (node, peer) in &self.peers {
+            if self.past_partners.contains(node) && !state.peers.contains_key(node) {
+                state.former_keys.insert(peer.end.public_key.clone());
+            }
+        }
+    }
+
     pub fn ingress_ports<'a>(&self, ports: impl Iterator<Item = &'a IngressPort>) -> Vec<IngressPort> {
         ports.map(|port| IngressPort { encryption: self.encryption(), ..port.clone() }).collect()
     }
@@ -50,6 +73,7 @@ impl TunnelView {
             mtu: self.mtu(),
             // The proxy's tunnel stays between two tasks of a service.
             is_used: is_all || !partners.is_empty(),
+            former_keys: BTreeSet::new(),
             awaits_keys: others().any(|other| !self.peers.contains_key(other)),
             peers: others().filter_map(|other| Some((*other, self.peers.get(other)?.clone()))).collect(),
         })
@@ -63,5 +87,37 @@ impl TunnelView {
 
     pub fn encryption(&self) -> Encryption {
         self.settings.unwrap_or_default().encryption
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::base::types::ObjectId;
+    use crate::base::types::workload::tunnel::End;
+
+    /// Returns the peers and the former keys of node 1, while it has a backend on each of these nodes.
+    fn check(view: &mut TunnelView, nodes: &[u128]) -> (Vec<u128>, Vec<String>) {
+        let backend =
+            |node: &u128| Backend { task: ObjectId(*node), node: NodeId(*node), host: String::new(), port: 80 };
+        let backends: Vec<Backend> = nodes.iter().map(backend).collect();
+        let mut state = view.state(NodeId(1), std::iter::empty(), backends.iter()).unwrap();
+        view.keep_former_peers(&mut state);
+        (state.peers.keys().map(|node| node.0).collect(), state.former_keys.into_iter().collect())
+    }
+
+    #[test]
+    fn the_tunnel_to_a_node_outlasts_its_last_backend_but_not_its_key() {
+        let settings = Some(TunnelSettings { encryption: Encryption::On, ..TunnelSettings::default() });
+        let mut view = TunnelView { settings, ..TunnelView::default() };
+        for node in 1..=4 {
+            let end = End { public_key: format!("key {node}"), port: 4243, link_mtu: 1500 };
+            view.peers.insert(NodeId(node), Peer { end, ..Peer::default() });
+        }
+        assert_eq!(check(&mut view, &[2]), (vec![2], vec![]));
+        assert_eq!(check(&mut view, &[3]), (vec![3], vec!["key 2".to_owned()]));
+        view.peers.remove(&NodeId(2));
+        assert_eq!(check(&mut view, &[]), (vec![], vec!["key 3".to_owned()]));
     }
 }

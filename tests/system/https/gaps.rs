@@ -66,10 +66,10 @@ fn one_replica_with_sqlite_and_no_health_check_fails_no_request_in_a_planned_gap
     client.post("shop.test/crash").unwrap_err();
     expect_prompt_503(&site, client);
 
-    // The tunnel's relay accepts connections before the task listens.
+    // The tunnel's relay accepts connections before the task listens. The tunnel must also outlast the old task's answers.
     m.skep("cluster update --encrypt-traffic").ok();
     m.skep("service update --force shop_web").ok();
-    let load = Load::posts(client, "shop.test");
+    let load = Load::posts(client, "shop.test/slow");
     m.skep("service update --force shop_web").ok();
     load.check("an update with encrypted traffic");
 }

@@ -29,6 +29,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.rfile.read(int(self.headers["content-length"]))
         if self.path == "/crash":
             os._exit(1)
+        if self.path == "/slow":
+            time.sleep(0.5)
         with lock:
             database.execute("insert into orders values (?)", [self.path])
             (count,) = database.execute("select count(*) from orders where path = ?", [self.path]).fetchone()

@@ -111,7 +111,8 @@ impl Tunnel {
 
     /// Replaces only the peers, while the daemon is down. The status then makes a daemon send its state again.
     pub fn set_peers(&mut self, peers: BTreeMap<NodeId, Peer>) {
-        self.set(self.state.clone().map(|state| TunnelState { peers, ..state }));
+        // The former peers go, because one of them may be removed from the swarm meanwhile.
+        self.set(self.state.clone().map(|state| TunnelState { peers, former_keys: Default::default(), ..state }));
         self.is_current = false;
     }
 

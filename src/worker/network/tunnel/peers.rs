@@ -98,6 +98,7 @@ impl Peers {
             let last_handshake = present.and_then(|it| it.last_handshake).or(known.and_then(|it| it.last_handshake));
             self.0.insert(*node, Known { stated, learnt, last_handshake });
         }
+        kept.extend(&state.former_keys);
         let removals = found.peers.keys().filter(|key| !kept.contains(key)).map(|key| format!("peer {key} remove"));
         [removals.collect(), settings]
     }

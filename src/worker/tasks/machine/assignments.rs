@@ -8,7 +8,6 @@ use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::wire::Assignment;
 use crate::base::types::{Lineage, Revision};
-use crate::worker::network::tunnel_view::TunnelView;
 use crate::worker::tasks::launch::File;
 use crate::worker::tasks::overlay_view::OverlayView;
 
@@ -59,7 +58,7 @@ impl Machine {
         self.overlays = OverlayView::default();
         self.peers.clear();
         self.route_ports.clear();
-        self.tunnel = TunnelView::default();
+        self.tunnel.reset();
         self.tunnel_changed = true;
         self.ingress_ports_changed = true;
         self.overlays_changed = true;

@@ -293,7 +293,10 @@ impl Machine {
         if std::mem::take(&mut self.tunnel_changed) || may_have_other_peers {
             let published = self.ingress_ports.values().flatten().flat_map(|port| &port.backends);
             let backends = published.chain(self.https.backends().map(|(_, backend)| backend));
-            let state = self.tunnel.state(self.node.id, self.overlays.all().iter(), backends);
+            let mut state = self.tunnel.state(self.node.id, self.overlays.all().iter(), backends);
+            if let Some(state) = &mut state {
+                self.tunnel.keep_former_peers(state);
+            }
             effects.push(Effect::Tunnel(state.map(Box::new)));
         }
         if std::mem::take(&mut self.ingress_ports_changed) {
