@@ -98,8 +98,11 @@ fn the_dropped_table_comes_back(manager: &Host) {
     // A real backup is older, so etcd remembers a later position, a later timeline and another primary.
     sql(manager, "select pg_switch_wal()");
     let next = primary_slot(manager) % 3 + 1;
-    manager.skep(&format!("exec ha_pg patronictl switchover --force --candidate pg{next}")).ok();
-    manager.until_eq(next, || primary_slot(manager));
+    // On a busy machine Patroni may refuse the candidate or keep the primary, and patronictl does not always fail then.
+    manager.until_eq(next, || {
+        manager.skep(&format!("exec ha_pg patronictl switchover --force --candidate pg{next}"));
+        primary_slot(manager)
+    });
 
     for block in remedy {
         block.run(PATIENCE, |script| shell(manager, &time, script));
