@@ -66,12 +66,21 @@ fn one_replica_with_sqlite_and_no_health_check_fails_no_request_in_a_planned_gap
     client.post("shop.test/crash").unwrap_err();
     expect_prompt_503(&site, client);
 
-    // The tunnel's relay accepts connections before the task listens. The tunnel must also outlast the old task's answers.
+    // The tunnel's relay accepts connections before the task listens.
     m.skep("cluster update --encrypt-traffic").ok();
     m.skep("service update --force shop_web").ok();
-    let load = Load::posts(client, "shop.test/slow");
+    let load = Load::posts(client, "shop.test");
     m.skep("service update --force shop_web").ok();
     load.check("an update with encrypted traffic");
+    drop(load);
+
+    // The tunnel to the task's node outlasts the last backend there, until the open requests are answered.
+    std::thread::scope(|scope| {
+        let request = scope.spawn(|| client.post("shop.test/slow"));
+        m.until("skep service logs shop_web | grep 'a slow request has begun'");
+        m.skep("service scale -d shop_web=0").ok();
+        assert_eq!(request.join().unwrap().unwrap(), "4 1");
+    });
 }
 
 #[test]

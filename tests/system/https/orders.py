@@ -30,7 +30,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if self.path == "/crash":
             os._exit(1)
         if self.path == "/slow":
-            time.sleep(0.5)
+            print("a slow request has begun", flush=True)
+            time.sleep(2)
         with lock:
             database.execute("insert into orders values (?)", [self.path])
             (count,) = database.execute("select count(*) from orders where path = ?", [self.path]).fetchone()
