@@ -113,7 +113,5 @@ fn a_leader_that_wakes_says_nothing_that_was_true_only_before() {
             (status["role"] == "follower" && status["term"].as_u64() > term).then_some(())
         });
     }
-    let mut finished = writers.finish();
-    finished.others = ROUNDS * 7;
-    finished.check(&swarm);
+    writers.finish().check(&swarm);
 }

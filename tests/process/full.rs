@@ -6,12 +6,9 @@ use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 
-use skep::client::Client;
-use skep::types::api::WatchRequest;
-
 use super::mounted::Mounted;
 use super::shim::{await_lines, await_state, create};
-use super::swarm::{PATIENCE, Swarm, eventually};
+use super::swarm::{Swarm, eventually};
 use super::workloads::{Cluster, is_alive, pids, signal};
 use super::writers::Writers;
 
@@ -94,8 +91,6 @@ fn a_leader_whose_disk_is_full_hands_over_and_catches_up_when_there_is_room() {
     let Some((mut swarm, disk)) = swarm() else { return };
     swarm.join(|_| {});
     swarm.join(|_| {});
-    let client = Client::local(&swarm.managers[1].socket(), PATIENCE).unwrap();
-    let watch = client.watch(WatchRequest { skip_snapshot: true, ..WatchRequest::default() }, PATIENCE).unwrap();
     let writers = Writers::start(&swarm, 4);
     writers.wait_for(40);
     swarm.managers[1].skep(&["raft", "transfer", "m1"]).ok();
@@ -114,8 +109,7 @@ fn a_leader_whose_disk_is_full_hands_over_and_catches_up_when_there_is_room() {
     disk.free();
     swarm.votes(0);
     writers.wait_for(40);
-    // The report of the full disk takes revisions too.
-    writers.finish().check_by_watch(&swarm, watch);
+    writers.finish().check(&swarm);
 }
 
 #[test]

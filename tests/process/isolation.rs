@@ -3,7 +3,8 @@
 //! A test restarts nodes on their former ports, and publishes fixed ones. On a shared loopback, another test could take
 //! those. So where the user may not make a namespace, the tests run one at a time.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -25,6 +26,26 @@ impl Loopback {
     }
 }
 
+/// Gives the test's swarms an empty file system in memory, if the user may mount one. It ends with the test's thread.
+///
+/// A node reports a disk that is nearly full, and the machine's own may be. So a test needs this if it expects that
+/// the nodes write nothing by themselves, or that the swarm has no finding.
+#[allow(unsafe_code)]
+pub fn use_empty_disk() {
+    // SAFETY: only unsharing the table of descriptors is unsafe, and these flags do not.
+    if unsafe { unshare_unsafe(UnshareFlags::NEWNS) }.is_err() {
+        return;
+    }
+    let script = format!("mount --make-rprivate / && mount -t tmpfs -o size=4g tmpfs {EMPTY_DISK}");
+    let is_mounted = Command::new("sh").args(["-c", &script]).status().is_ok_and(|status| status.success());
+    HAS_EMPTY_DISK.set(is_mounted);
+}
+
+/// Returns the directory below which this test's swarms keep their files.
+pub fn temp_dir() -> PathBuf {
+    if HAS_EMPTY_DISK.get() { EMPTY_DISK.into() } else { std::env::temp_dir() }
+}
+
 #[allow(unsafe_code)]
 fn enter_namespace() -> bool {
     let ip = |line: &str| Command::new("ip").args(line.split(' ')).output().is_ok_and(|it| it.status.success());
@@ -35,3 +56,8 @@ fn enter_namespace() -> bool {
     assert!(ip("link set lo up"), "cannot bring up the test's loopback");
     true
 }
+
+thread_local!(static HAS_EMPTY_DISK: Cell<bool> = const { Cell::new(false) });
+
+/// Every Linux has this directory, and no checkout is below it.
+const EMPTY_DISK: &str = "/dev/shm";

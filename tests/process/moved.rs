@@ -66,9 +66,7 @@ fn managers_that_all_moved_at_once_find_each_other_by_one_address() {
     for place in 0..3 {
         swarm.votes(place);
     }
-    let mut finished = writers.finish();
-    finished.others = 3;
-    finished.check(&swarm);
+    writers.finish().check(&swarm);
 }
 
 #[test]
@@ -85,9 +83,7 @@ fn managers_that_move_one_after_the_other_need_no_help() {
         swarm.votes(place);
         check_addresses(&swarm);
     }
-    let mut finished = writers.finish();
-    finished.others = 3;
-    finished.check(&swarm);
+    writers.finish().check(&swarm);
 }
 
 #[test]

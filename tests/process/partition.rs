@@ -14,9 +14,8 @@ type Separation = fn(&Network, usize, &[usize]);
 fn check_leader_cut_off(separations: &[(&str, Separation)]) {
     let (swarm, network) = Network::of(3);
     let writers = Writers::start(&swarm, 4);
-    let mut others = 0;
     let mut last = None;
-    for (what, separate) in separations {
+    for (round, (what, separate)) in separations.iter().enumerate() {
         writers.wait_for(40);
         let alone = swarm.leader();
         let majority = swarm.followers();
@@ -25,9 +24,8 @@ fn check_leader_cut_off(separations: &[(&str, Separation)]) {
         let successor = &swarm.managers[swarm.leader_among(&majority)];
         // Somebody is served at once.
         writers.wait_for(40);
-        let name = format!("meanwhile-{others}");
+        let name = format!("meanwhile-{round}");
         successor.create_config(&name, b"x");
-        others += 1;
 
         // Who is alone knows it, and does not let anyone wait.
         eventually("it notices", || {
@@ -48,11 +46,10 @@ fn check_leader_cut_off(separations: &[(&str, Separation)]) {
         network.heal();
         swarm.votes(alone);
         manager.skep(&["config", "inspect", &name, "--timeout", "30s"]).ok();
+        manager.skep(&["config", "inspect", "alone"]).refused_with_hint(3, &["alone"]);
         assert_ne!(swarm.leader(), alone, "{what}");
     }
-    let mut finished = writers.finish();
-    finished.others = others;
-    finished.check(&swarm);
+    writers.finish().check(&swarm);
 }
 
 #[test]

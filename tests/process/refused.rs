@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
+use super::isolation::use_empty_disk;
 use super::swarm::{Manager, Swarm, eventually};
 
 /// Copies a manager's directory. A running manager may rename or remove a temporary file meanwhile.
@@ -181,6 +182,7 @@ fn of_two_processes_from_one_directory_one_is_fenced_and_the_swarm_goes_on() {
 
 #[test]
 fn of_a_running_directory_and_its_copy_the_running_one_goes_on() {
+    use_empty_disk();
     let mut swarm = Swarm::of(3);
     let original = swarm.followers()[0];
     let copied = swarm.add();

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use super::command::wait;
 pub use super::command::{Ended, PATIENCE, eventually, run_to_end};
-use super::isolation::Loopback;
+use super::isolation::{self, Loopback};
 
 /// How far a recovery and a restore raise the revision.
 pub const ERA: u64 = 1 << 40;
@@ -304,7 +304,8 @@ pub struct Swarm {
 impl Swarm {
     /// A swarm without nodes. The test has a [`Loopback`] of its own from here on.
     pub fn empty() -> Self {
-        Self { managers: Vec::new(), root: tempfile::tempdir().unwrap(), _loopback: Loopback::acquire() }
+        let root = tempfile::tempdir_in(isolation::temp_dir()).unwrap();
+        Self { managers: Vec::new(), root, _loopback: Loopback::acquire() }
     }
 
     /// So many voters.

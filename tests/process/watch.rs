@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, channel};
 
 use serde_json::Value;
 
+use super::isolation::use_empty_disk;
 use super::swarm::{Manager, PATIENCE, Swarm, binary};
 
 /// `skep watch --json`.
@@ -76,6 +77,7 @@ fn check_dense(revisions: &[u64]) {
 
 #[test]
 fn a_watch_goes_on_without_a_gap_when_the_leader_dies_and_when_its_own_manager_does() {
+    use_empty_disk();
     let mut swarm = Swarm::of(3);
     let leader = swarm.leader();
     let follower = swarm.followers()[0];

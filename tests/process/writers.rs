@@ -1,5 +1,8 @@
 //! Programs that write all the time, as a careful program does: every write has one id, and is sent again under that id,
 //! to whichever manager answers, until its outcome is known.
+//!
+//! A write that a manager carried out twice would be refused, and a refusal fails the test: a creation finds its name taken,
+//! and an update finds another version. The swarm's revision shows nothing, because nodes write too, such as about a full disk.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,8 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use skep::client::{Client, ClientError, Watch, WriteId};
-use skep::types::api::{WatchItem, Write};
+use skep::client::{Client, ClientError, WriteId};
+use skep::types::api::Write;
 use skep::types::{Object, ObjectId, Revision};
 
 use super::swarm::{PATIENCE, Swarm, eventually};
@@ -32,8 +35,6 @@ struct Shared {
 pub struct Writers {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
-    /// The revision before the first write.
-    base: u64,
 }
 
 impl Writers {
@@ -42,7 +43,6 @@ impl Writers {
     pub fn start(swarm: &Swarm, count: usize) -> Self {
         let first = swarm.running().next().expect("a manager runs");
         first.skep(&["extension", "create", KIND]).ok();
-        let base = first.json(&["status"])["revision"].as_u64().unwrap();
         let shared = Arc::new(Shared::default());
         let sockets: Vec<PathBuf> = swarm.managers.iter().map(super::swarm::Manager::socket).collect();
         let threads = (0..count).map(|number| {
@@ -52,7 +52,7 @@ impl Writers {
             sockets.rotate_left(first);
             std::thread::spawn(move || Writer { shared, sockets, client: None }.run(number))
         });
-        Self { threads: threads.collect(), shared, base }
+        Self { threads: threads.collect(), shared }
     }
 
     /// Acknowledged writes so far.
@@ -77,7 +77,7 @@ impl Writers {
         let wrong = self.shared.wrong.lock().unwrap();
         assert!(wrong.is_empty(), "{wrong:#?}");
         let acknowledged = self.shared.acknowledged.lock().unwrap().clone();
-        Finished { acknowledged, count: self.shared.count.load(Ordering::SeqCst), base: self.base, others: 0 }
+        Finished { acknowledged, count: self.shared.count.load(Ordering::SeqCst) }
     }
 }
 
@@ -91,43 +91,12 @@ impl Drop for Writers {
 pub struct Finished {
     acknowledged: BTreeMap<String, (ObjectId, Revision)>,
     count: u64,
-    base: u64,
-    /// Writes of others meanwhile, each of which took a revision.
-    pub others: u64,
 }
 
 impl Finished {
-    /// Every manager has every acknowledged creation at its revision, nothing else, and nothing happened twice: revisions
-    /// are dense, so one more than the acknowledged writes would be a write that was carried out again.
+    /// Checks that every manager has every acknowledged creation at its revision, and no other object of that kind.
     #[track_caller]
     pub fn check(&self, swarm: &Swarm) {
-        self.check_objects(swarm);
-        let revision = swarm.running().next().unwrap().json(&["status"])["revision"].as_u64().unwrap();
-        assert_eq!(revision, self.base + self.count + self.others, "a write was carried out twice");
-    }
-
-    /// Checks the same in a swarm whose nodes write too. It counts the changes in a watch that began before the writers.
-    #[track_caller]
-    pub fn check_by_watch(&self, swarm: &Swarm, mut watch: Watch) {
-        let last = self.check_objects(swarm);
-        let deadline = skep::sys::time::monotonic() + PATIENCE;
-        let is_own = |object: &Object| matches!(object, Object::Resource(resource) if resource.kind() == KIND);
-        let mut count = 0;
-        loop {
-            let item = watch.next_until(Some(deadline)).unwrap().expect("the watch reaches the last write");
-            if let WatchItem::Change { revision, events } = item {
-                count += events.iter().filter(|event| is_own(&event.object)).count() as u64;
-                if revision >= last {
-                    break;
-                }
-            }
-        }
-        assert_eq!(count, self.count, "a write was carried out twice");
-    }
-
-    /// Returns the revision of the last write.
-    #[track_caller]
-    fn check_objects(&self, swarm: &Swarm) -> Revision {
         let store = swarm.converge();
         let mut found = BTreeMap::new();
         for object in &store {
@@ -144,7 +113,6 @@ impl Finished {
         }
         assert_eq!(found.len(), self.acknowledged.len(), "there is something that nobody was told of");
         eprintln!("{} writes acknowledged, {} of them creations", self.count, self.acknowledged.len());
-        found.values().map(|(_, version)| *version).max().unwrap_or_default()
     }
 }
 
@@ -171,14 +139,13 @@ impl Writer {
             };
             let Some((id, revision)) = self.write(&name, write) else { return };
             self.shared.acknowledged.lock().unwrap().insert(name.clone(), (id, revision));
-            // An update that is carried out twice takes two revisions.
             if round % 4 == 3 {
                 let write = Write::UpdateResource {
                     object: id.to_string(),
                     payload: Some(skep::types::object::Sensitive(vec![round as u8; 100])),
                     labels: None,
                     indices: None,
-                    if_version: None,
+                    if_version: Some(revision),
                 };
                 if self.write(&name, write).is_none() {
                     return;

@@ -4,6 +4,7 @@ use std::net::TcpStream;
 
 use serde_json::Value;
 
+use super::isolation::use_empty_disk;
 use super::needs;
 use super::swarm::{Manager, eventually, skep};
 use super::tools::{free_addr, get};
@@ -40,6 +41,7 @@ fn a_browser_sees_tasks_an_election_and_the_end_of_the_swarm() {
     if !needs::tool("chromium") || !needs::tool("chromedriver") {
         return;
     }
+    use_empty_disk();
     let mut cluster = Cluster::start(3, 0);
     let here = cluster.swarm.followers()[0];
     let name = "<b>x</b>";
