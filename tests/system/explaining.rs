@@ -17,6 +17,8 @@ fn a_site_is_explained_from_enabling_to_disabling() {
     let Some(lan) = Lan::start_with(&["haproxy"]) else { return };
     let m = lan.host("m");
     m.install_webapp();
+    // The page's headline would name this machine's disk instead of the site, if that disk were nearly full.
+    m.sh("mkdir -p data; mount -t tmpfs -o size=2g,mode=700 tmpfs data").ok();
     m.start_node(&format!("--executor process --http {HTTP} --ui"));
     let created = m.skep(&format!("service create --name shop --label skep.route=shop.lan:80 {}", WebApp::process()));
     assert!(created.stderr.contains("shop: https://shop.lan is not served") && created.stderr.contains("HTTPS is off"));
