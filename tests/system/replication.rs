@@ -23,7 +23,8 @@ fn postgres_outlives_its_machine_and_a_dropped_table_comes_back() {
     }
 
     follow(&machines[0], "Lose a machine");
-    let pg_volume = format!("ha-pg-{}", primary_slot(&machines[0]));
+    let lost_slot = primary_slot(&machines[0]);
+    let pg_volume = format!("ha-pg-{lost_slot}");
     let lost_name = node_of(&machines[0], &pg_volume);
     let etcd_volume = format!("ha-etcd-{}", etcd_slot(&machines[0], &lost_name));
     let (lost, survivors): (Vec<_>, Vec<_>) = machines.into_iter().partition(|host| host.name == lost_name);
@@ -48,7 +49,7 @@ fn postgres_outlives_its_machine_and_a_dropped_table_comes_back() {
     let saved = writer.acknowledged();
     assert_has_rows(manager, &saved);
 
-    the_dropped_table_comes_back(manager);
+    the_dropped_table_comes_back(manager, lost_slot);
     writer.wait_for_commits();
     assert_has_rows(manager, &saved);
 
@@ -89,7 +90,7 @@ fn machine(lan: &Lan, name: &str) -> Host {
     host
 }
 
-fn the_dropped_table_comes_back(manager: &Host) {
+fn the_dropped_table_comes_back(manager: &Host, replaced_slot: u32) {
     let blocks = blocks("Bring back a dropped table");
     let (mistake, remedy) = blocks.split_first().unwrap();
     mistake.run(PATIENCE, |script| shell(manager, "", script));
@@ -97,12 +98,9 @@ fn the_dropped_table_comes_back(manager: &Host) {
 
     // A real backup is older, so etcd remembers a later position, a later timeline and another primary.
     sql(manager, "select pg_switch_wal()");
-    let next = primary_slot(manager) % 3 + 1;
-    // On a busy machine Patroni may refuse the candidate or keep the primary, and patronictl does not always fail then.
-    manager.until_eq(next, || {
-        manager.skep(&format!("exec ha_pg patronictl switchover --force --candidate pg{next}"));
-        primary_slot(manager)
-    });
+    // The candidate has a new address, which the primary must know at once.
+    manager.skep(&format!("exec ha_pg patronictl switchover --force --candidate pg{replaced_slot}")).ok();
+    manager.until_eq(replaced_slot, || primary_slot(manager));
 
     for block in remedy {
         block.run(PATIENCE, |script| shell(manager, &time, script));

@@ -22,7 +22,6 @@ services:
     networks: [members]
     environment:
       PATRONI_NAME: "pg{{.Task.Slot}}"
-      PATRONI_RESTAPI_CONNECT_ADDRESS: "pg.{{.Task.Slot}}:8008"
       PATRONI_POSTGRESQL_CONNECT_ADDRESS: "pg.{{.Task.Slot}}:5432"
     secrets: [db_password, replication_password]
     volumes: ["pg:/data"]
