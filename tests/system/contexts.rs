@@ -120,6 +120,8 @@ fn a_saved_context_outlives_all_its_managers_and_a_line_warns_in_time() {
     sh("skep node ls").ok();
     let only = serde_json::json!([format!("{}:4242", managers[2].address)]);
     assert_eq!(sh("skep --json context ls").json()[1]["managers"], only);
+    let outdated = sh("SKEP_CONTEXT=$(cat line) skep node ls --timeout 10s");
+    outdated.refused_with_hint(4, &["if the swarm has other managers now", "skep context add"]);
 }
 
 fn three_managers(lan: &Lan) -> [Host; 3] {

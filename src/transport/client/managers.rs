@@ -283,8 +283,16 @@ impl Managers {
         };
         let code = if (0..self.targets.len()).all(is_lasting) { errors[0].1.status().code } else { Code::Unavailable };
         let hint = errors.first().map(|(_, error)| error.status().hint.as_str()).filter(|hint| !hint.is_empty());
+        let hint = match hint {
+            // A context that was not used while all managers were replaced has learnt none of the new ones.
+            Some(hint) if code == Code::Unavailable && hint != CHECK_ADDRESSES => {
+                format!("{hint}; if the swarm has other managers now, {CHECK_ADDRESSES}")
+            }
+            Some(hint) => hint.to_owned(),
+            None => CHECK_ADDRESSES.to_owned(),
+        };
         let status = Status::new(code, format!("no manager of the context can be used: {}", reasons.join("; ")));
-        ClientError::Unreachable(status.with_hint(hint.unwrap_or(CHECK_ADDRESSES)))
+        ClientError::Unreachable(status.with_hint(hint))
     }
 
     fn demote(&self, index: usize, was_silent: bool) {
