@@ -75,7 +75,7 @@ impl Life<'_> {
     pub fn retire_machine(&mut self, service: &str) -> Verdict {
         let index = self.machine_of(service)?;
         let name = self.world.nodes[index].name.clone();
-        self.world.add_node();
+        self.world.add_replacement();
         self.avoid(index);
         self.admin(&format!("node retire --yes {name}"), "a machine can be retired")?;
         self.world.wipe(index);
@@ -105,7 +105,7 @@ impl Life<'_> {
             self.visitor.keep_only(place, &saved);
         }
         self.admin(&format!("node rm --force {name}"), "a lost machine can be removed")?;
-        self.world.add_node();
+        self.world.add_replacement();
         self.entries = self.world.entries();
         self.judge_return("the site returns after the loss of a machine")
     }

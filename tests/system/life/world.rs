@@ -98,7 +98,7 @@ impl World {
     }
 
     /// Joins a new manager in a subnet of its own, and makes it the last of the nodes.
-    pub fn add_node(&mut self) {
+    fn add_node(&mut self) {
         self.machine_count += 1;
         let mut node = self.lan.routed_host(&format!("m{}", self.machine_count), Runtime::Crun);
         node.patience = PATIENCE;
@@ -111,6 +111,19 @@ impl World {
         self.nodes.push(node);
         let voters = || self.nodes[0].rows("members").iter().filter(|member| member["role"] == "voter").count();
         self.nodes[0].until_eq(self.nodes.len(), voters);
+    }
+
+    /// Adds a machine in place of one that leaves.
+    ///
+    /// A context learns of new managers only through one that it knows. So every second time each context is used,
+    /// as the manual asks. In between, up to two of its three addresses are dead.
+    pub fn add_replacement(&mut self) {
+        self.add_node();
+        if self.machine_count % 2 == 1 {
+            for context in ["admin", "deployer", "previewer"] {
+                self.run(&self.laptop, &format!("SKEP_CONTEXT={context} skep stack ls")).ok();
+            }
+        }
     }
 
     /// Cuts the power of a node, boots it, and starts its daemon.
