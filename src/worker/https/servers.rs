@@ -42,10 +42,18 @@ pub fn update(plan: &mut Plan, routing: &Routing) -> bool {
     let listed_tasks: BTreeSet<ObjectId> = routing.route_backends().map(|backend| backend.task).collect();
 
     for site in &mut plan.sites {
+        // A route that now admits only some clients must not stay open here, not even to the tasks that it has.
+        let address_of_site = site.route.address();
+        let has_new_restriction = missing_guards.iter().any(|guard| restricts_anew(&site.route, guard));
+        if has_new_restriction && !unchanged.contains_key(&address_of_site) {
+            site.servers.clear();
+            continue;
+        }
+
         let mut listed = Vec::new();
         // New tasks may rely on a new guard, which only the daemon can set up.
         let lacks_guard = missing_guards.iter().any(|guard| covers(&site.route, guard));
-        if !lacks_guard && let Some((service, route)) = unchanged.get(&site.route.address()) {
+        if !lacks_guard && let Some((service, route)) = unchanged.get(&address_of_site) {
             let backends = route.port().and_then(|port| service.backends.get(&port));
             for backend in backends.into_iter().flatten() {
                 // If the name of its node cannot be looked up just now, a known task keeps its address.
@@ -85,6 +93,15 @@ fn rules(route: &HttpRoute) -> HttpRoute {
 /// Whether the route keeps some requests from the tasks, or changes what the tasks may believe of them.
 fn is_guard(route: &HttpRoute) -> bool {
     route.is_protected() || route.is_behind_front || !route.request_headers.is_empty() || route.port().is_none()
+}
+
+/// Whether `listed` replaces the route `served`, and admits only some clients by other rules than that.
+fn restricts_anew(served: &HttpRoute, listed: &HttpRoute) -> bool {
+    let served = served.unsealed();
+    let listed = listed.unsealed();
+    let admits_the_same =
+        served.auth_secret == listed.auth_secret && served.login == listed.login && served.allowed == listed.allowed;
+    served.address() == listed.address() && listed.is_protected() && !admits_the_same
 }
 
 /// Whether `wide` would get requests of `narrow`, if there were no route `narrow`.
@@ -154,7 +171,6 @@ mod tests {
     #[test]
     fn a_route_does_not_lead_to_new_tasks_that_expect_other_rules() {
         for changed in [
-            staff_only(""),
             HttpRoute { is_behind_front: true, ..route() },
             HttpRoute { reserved_headers: ["remote-user".to_owned()].into(), ..route() },
             HttpRoute { request_headers: vec![("x-admin".to_owned(), String::new())], ..route() },
@@ -163,6 +179,15 @@ mod tests {
             assert_eq!(check(vec![changed.clone()], &[3]), [1], "{changed:?}");
             assert_eq!(check(vec![changed], &[2]), [1, 2], "the tasks that it has are still served");
         }
+    }
+
+    #[test]
+    fn a_route_that_now_admits_only_some_clients_leads_to_no_task() {
+        assert_eq!(check(vec![staff_only("")], &[3]), [0; 0]);
+        assert_eq!(check(vec![staff_only("")], &[2]), [0; 0]);
+        assert_eq!(check(vec![staff_only(""), route()], &[2]), [2], "another claim to its address closes nothing");
+        assert!(!restricts_anew(&staff_only(""), &HttpRoute { is_behind_front: true, ..staff_only("") }));
+        assert!(!restricts_anew(&staff_only(""), &route()));
     }
 
     #[test]

@@ -89,6 +89,7 @@ fn an_entry_node_without_its_daemon_follows_updates_also_when_it_is_down_or_encr
     let [m, _, h3] = &swarm.hosts;
     site.serve_containers("shop", "--replicas 2 --update-parallelism 0 --constraint node.hostname!=h3");
     site.serve_processes("pinned", "--constraint node.hostname==h3");
+    m.skep("service update -q --route-add host=pinned.test,port=80,allow=10.0.0.0/8 pinned").ok();
     let [.., client] = site.clients();
     let update = |version: u32| {
         let load = Load::posts(&client, "shop.test");
@@ -104,6 +105,10 @@ fn an_entry_node_without_its_daemon_follows_updates_also_when_it_is_down_or_encr
     update(3);
     // The managers list no task of this service any more, but its task still runs.
     client.post("pinned.test").unwrap();
+    // The shim cannot set up a new restriction, so it must close the route.
+    let closed = m.skep("service update -d --route-add host=pinned.test,port=80,allow=192.0.2.0/24 pinned");
+    assert!(closed.stderr.contains("may still use its former rules"), "{}", closed.stderr);
+    m.until_eq(true, || client.post("pinned.test").is_err_and(|error| error.to_string().contains(" 503 ")));
 
     h3.start_node(h3.container_flags());
     m.until("skep cluster update --encrypt-traffic");

@@ -105,7 +105,15 @@ fn outlook(route: &RouteStatus) -> String {
             if let Some(problem) = route.problems.iter().find(|problem| problem.cause == Cause::LoginDown) {
                 return format!("may not work: {}", problem.text);
             }
-            format!("is served{}", if route.is_protected { " to those whom it admits" } else { "" })
+            if !route.is_protected {
+                return "is served".to_owned();
+            }
+            // A node that has lost only its daemon or its way to the managers still serves.
+            if route.problems.iter().any(|problem| problem.cause == Cause::NodeDown) {
+                return "is served to those whom it admits, but an entry node that is down may still use its former rules"
+                    .to_owned();
+            }
+            "is served to those whom it admits".to_owned()
         }
         Some(Problem { severity: Severity::Pending, text, .. }) => {
             format!("is not served yet: {text}; see `skep route ls`")
