@@ -106,11 +106,15 @@ fn an_entry_node_without_its_daemon_follows_updates_also_when_it_is_down_or_encr
     // The managers list no task of this service any more, but its task still runs.
     client.post("pinned.test").unwrap();
     // The shim cannot set up a new restriction, so it must close the route.
-    let closed = m.skep("service update -d --route-add host=pinned.test,port=80,allow=192.0.2.0/24 pinned");
-    assert!(closed.stderr.contains("may still use its former rules"), "{}", closed.stderr);
-    m.until_eq(true, || client.post("pinned.test").is_err_and(|error| error.to_string().contains(" 503 ")));
+    m.skep("service update -d --route-add host=pinned.test,port=80,allow=192.0.2.0/24 pinned").ok();
+    let restricted = m.skep("service update --route-add host=shop.test,port=80,allow=10.0.0.0/8 shop");
+    assert!(restricted.stderr.contains("may still use its former rules"), "{}", restricted.stderr);
+    for host in ["pinned.test", "shop.test"] {
+        m.until_eq(true, || client.post(host).is_err_and(|error| error.to_string().contains(" 503 ")));
+    }
 
     h3.start_node(h3.container_flags());
+    m.until_eq(true, || client.post("shop.test").is_ok());
     m.until("skep cluster update --encrypt-traffic");
     update(4);
     h3.kill("node", "TERM");
