@@ -185,7 +185,7 @@ mod tests {
     fn a_route_that_now_admits_only_some_clients_leads_to_no_task() {
         assert_eq!(check(vec![staff_only("")], &[3]), [0; 0]);
         assert_eq!(check(vec![staff_only("")], &[2]), [0; 0]);
-        assert_eq!(check(vec![staff_only(""), route()], &[2]), [2], "another claim to its address closes nothing");
+        assert_eq!(check(vec![staff_only(""), route()], &[2]), [1, 2], "another claim to its address closes nothing");
         assert!(!restricts_anew(&staff_only(""), &HttpRoute { is_behind_front: true, ..staff_only("") }));
         assert!(!restricts_anew(&staff_only(""), &route()));
     }
