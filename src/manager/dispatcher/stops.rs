@@ -22,13 +22,17 @@ use crate::manager::scheduler::awaited::is_awaited;
 /// The longest hold if the service has no other backend. Its routes fail until a new task runs, and a hold delays that.
 const LAST_BACKEND_LIMIT_MS: u64 = 2000;
 
+/// The time that an entry node that is down gets to learn that a task is leaving. If only its daemon has ended, its shim
+/// still serves and follows the routes, but it cannot report that it has let go of the task.
+const DOWN_ENTRY_GRACE: Duration = Duration::from_secs(1);
+
 /// The holds of the tasks that are [leaving](Sites::is_leaving), for all streams. A hold outlives its stream, so a
 /// reconnect does not prolong it.
 #[derive(Debug, Default)]
 pub(super) struct Stops {
     tasks: BTreeMap<ObjectId, Hold>,
-    /// The reports of the entry nodes that stops wait for. `None` if they must be read again.
-    reports: Option<Vec<EntryReport>>,
+    /// The entry nodes that stops wait for. `None` if they must be read again.
+    entries: Option<ServingEntries>,
     /// Whether something has changed that may end a hold.
     is_stale: bool,
 }
@@ -43,8 +47,27 @@ struct Hold {
     limit: Duration,
     /// When the hold began. `None` until the next [`Stops::take_due`], which knows the time.
     since: Option<Instant>,
-    /// Whether the hold has ended. It never begins again, because a stop cannot be taken back.
-    is_over: bool,
+    phase: Phase,
+}
+
+/// What a hold waits for. It only moves forward, because a stop cannot be taken back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// An entry node that is up may still have requests for the task.
+    Reports,
+    /// Only [`DOWN_ENTRY_GRACE`] is left. `since` is `None` until the next [`Stops::take_due`].
+    Grace { since: Option<Instant> },
+    /// The hold has ended.
+    Over,
+}
+
+/// The entry nodes that may have requests. A node that has never reported, or runs no proxy, has none.
+#[derive(Debug, Default)]
+struct ServingEntries {
+    /// The reports of those that are up.
+    reports: Vec<EntryReport>,
+    /// Whether one of them is down.
+    is_any_down: bool,
 }
 
 impl Stops {
@@ -57,16 +80,16 @@ impl Stops {
         let node = match task.node_id {
             Some(node) if sites.is_leaving(task) => node,
             _ => {
-                self.tasks.entry(task.id).and_modify(|hold| hold.is_over = true);
+                self.tasks.entry(task.id).and_modify(|hold| hold.phase = Phase::Over);
                 return false;
             }
         };
-        let new = Hold { node, revision: task.meta.version, limit: Duration::ZERO, since: None, is_over: false };
+        let new = Hold { node, revision: task.meta.version, limit: Duration::ZERO, since: None, phase: Phase::Reports };
         let hold = self.tasks.entry(task.id).or_insert(new);
-        let reports = self.reports.get_or_insert_with(|| awaited_reports(sites, state));
+        let entries = self.entries.get_or_insert_with(|| ServingEntries::read(sites, state));
         let has_released = |report: &EntryReport| report.applied >= hold.revision && !report.busy.contains(&task.id);
-        if reports.iter().all(has_released) {
-            hold.is_over = true;
+        if hold.phase == Phase::Reports && entries.reports.iter().all(has_released) {
+            hold.phase = if entries.is_any_down { Phase::Grace { since: None } } else { Phase::Over };
         }
 
         let routes = task.service_id.and_then(|id| sites.routes(id));
@@ -75,7 +98,7 @@ impl Stops {
         let limit_ms = if has_other_backend { LONGEST_HOLD_MS } else { LAST_BACKEND_LIMIT_MS };
         let drain_ms = DRAIN.of(&task.service_annotations.labels).unwrap_or(0);
         hold.limit = Duration::from_millis(limit_ms.max(drain_ms));
-        !hold.is_over
+        hold.phase != Phase::Over
     }
 
     /// Notes a change in the store that may end a hold.
@@ -92,7 +115,7 @@ impl Stops {
 
     /// Has all holds checked again, because the entry nodes or the backends have changed.
     pub fn mark_all(&mut self) {
-        self.reports = None;
+        self.entries = None;
         self.is_stale = !self.tasks.is_empty();
     }
 
@@ -103,21 +126,20 @@ impl Stops {
 
     /// Returns the time at which [`Self::take_due`] next has work. A time in the past means at once.
     pub fn next_deadline(&self) -> Option<Instant> {
-        let deadline = |hold: &Hold| match hold.since {
-            Some(since) if !self.is_stale => since + hold.limit,
+        let deadline = |hold: &Hold| match hold.end() {
+            Some(end) if !self.is_stale => end,
             _ => Instant::default(),
         };
-        self.tasks.values().filter(|hold| !hold.is_over).map(deadline).min()
+        self.tasks.values().filter(|hold| hold.phase != Phase::Over).map(deadline).min()
     }
 
     /// Ends the holds whose time is up. Returns the node and the id of each task whose hold may have ended.
     pub fn take_due(&mut self, now: Instant) -> Vec<(NodeId, ObjectId)> {
         let is_stale = std::mem::take(&mut self.is_stale);
         let mut due = Vec::new();
-        for (id, hold) in self.tasks.iter_mut().filter(|(_, hold)| !hold.is_over) {
-            let since = *hold.since.get_or_insert(now);
-            hold.is_over = since + hold.limit <= now;
-            if is_stale || hold.is_over {
+        for (id, hold) in self.tasks.iter_mut().filter(|(_, hold)| hold.phase != Phase::Over) {
+            hold.advance(now);
+            if is_stale || hold.phase == Phase::Over {
                 due.push((hold.node, *id));
             }
         }
@@ -125,13 +147,44 @@ impl Stops {
     }
 }
 
-/// Returns the reports of the entry nodes that may have requests. A node that is down, has never reported, or runs no
-/// proxy has none.
-fn awaited_reports(sites: &Sites, state: &State) -> Vec<EntryReport> {
-    let is_up = |id: &NodeId| state.node(*id).is_some_and(|node| node.status.state != NodeState::Down);
-    let may_serve = |report: &EntryReport| {
-        report.fault.as_ref().is_none_or(|fault| matches!(fault.cause, EntryCause::Failed | EntryCause::NoShim))
-    };
-    let reports = sites.entry_nodes().filter(is_up).filter_map(|id| records::get(state, &id.to_string()));
-    reports.filter(may_serve).collect()
+impl Hold {
+    /// Returns the time at which the hold ends without further reports. `None` if one of its clocks has yet to start.
+    fn end(&self) -> Option<Instant> {
+        let latest = self.since? + self.limit;
+        match self.phase {
+            Phase::Grace { since } => Some(latest.min(since? + DOWN_ENTRY_GRACE)),
+            Phase::Reports | Phase::Over => Some(latest),
+        }
+    }
+
+    /// Starts the clocks that do not run yet, and ends the hold if its time is up.
+    fn advance(&mut self, now: Instant) {
+        self.since.get_or_insert(now);
+        if let Phase::Grace { since } = &mut self.phase {
+            since.get_or_insert(now);
+        }
+        if self.end().is_some_and(|end| end <= now) {
+            self.phase = Phase::Over;
+        }
+    }
+}
+
+impl ServingEntries {
+    fn read(sites: &Sites, state: &State) -> Self {
+        let mut entries = Self::default();
+        for id in sites.entry_nodes() {
+            let Some(node) = state.node(id) else { continue };
+            let Some(report) = records::get(state, &id.to_string()).filter(may_serve) else { continue };
+            if node.status.state == NodeState::Down {
+                entries.is_any_down = true;
+            } else {
+                entries.reports.push(report);
+            }
+        }
+        entries
+    }
+}
+
+fn may_serve(report: &EntryReport) -> bool {
+    report.fault.as_ref().is_none_or(|fault| matches!(fault.cause, EntryCause::Failed | EntryCause::NoShim))
 }

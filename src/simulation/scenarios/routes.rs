@@ -180,17 +180,39 @@ fn a_hold_has_a_limit_which_is_short_without_another_backend() {
 }
 
 #[test]
-fn an_entry_node_that_is_down_is_not_waited_for_and_its_report_goes_with_it() {
+fn an_entry_node_that_is_down_gets_one_second_and_its_report_goes_with_it() {
     let (mut world, old) = served(1, &site("a", "a.test:80"));
     let of = |node| EntryReport { node: NodeId(node), ..EntryReport::default() };
     assert!(write_report(&mut world, 1, &of(2)).is_err() && write_report(&mut world, 3, &of(3)).is_err());
     world.cut(2);
     world.run(DOWN_AFTER_MS + 1000);
     world.update(&site("a", "a.test:80").env("V=2"));
-    assert!(lifetime_ms(&mut world, &old, |world| report(world, 1, &BTreeSet::new())) < 1500);
+    let lasted_ms = lifetime_ms(&mut world, &old, |world| report(world, 1, &BTreeSet::new()));
+    assert!((1000..2500).contains(&lasted_ms), "the task ran for {lasted_ms} ms");
     world.remove_node(2);
     world.settle();
     assert!(records::list::<EntryReport>(&world.state()).map(|it| it.node).eq([NodeId(1)]));
+}
+
+#[test]
+fn an_entry_node_that_goes_down_during_a_hold_gets_its_second_from_then_on() {
+    let spec = site("a", "a.test:80").label("skep.drain", "80s");
+    let (mut world, old) = served(1, &spec);
+    world.cut(2);
+    world.update(&spec.env("V=2"));
+    let began_ms = world.now_ms;
+    let mut up_for_ms = 0;
+    let lasted_ms = lifetime_ms(&mut world, &old, |world| {
+        report(world, 1, &BTreeSet::new());
+        if world.state().node(NodeId(2)).unwrap().status.state != NodeState::Down {
+            up_for_ms = world.now_ms - began_ms;
+        }
+    });
+    let expected_ms = up_for_ms + 1000..up_for_ms + 2500;
+    assert!(
+        expected_ms.contains(&lasted_ms),
+        "the task ran for {lasted_ms} ms, and the node was up for {up_for_ms} ms"
+    );
 }
 
 #[test]
