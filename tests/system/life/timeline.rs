@@ -134,7 +134,7 @@ impl Timeline {
         // The visitor and skep do not see an outage begin and end at the same moments, so half the wait is enough.
         let least_s = if message.impact == "down" { WAIT_S / 2 } else { 1 };
         for site in watched {
-            let down_s = self.recent_downtime_s(site, message.arrived_s);
+            let down_s = self.downtime_s(site, message.arrived_s, DUE_S);
             let evidence = format!("{site} was down for {down_s} of the {DUE_S} s before {}", message.describe());
             require(down_s >= least_s, FALSE, evidence)?;
         }
@@ -144,7 +144,7 @@ impl Timeline {
     /// The message was the last word on its alert until `until_s`. One site that is still down keeps the alert open.
     fn judge_end(&self, message: &Message, until_s: u64) -> Verdict {
         let sites: Vec<&String> = self.requests.keys().filter(|site| message.says_down(site)).collect();
-        let is_current = sites.is_empty() || sites.iter().any(|site| self.recent_downtime_s(site, until_s) > 0);
+        let is_current = sites.is_empty() || sites.iter().any(|site| self.downtime_s(site, until_s, END_DUE_S) > 0);
         require(is_current, NO_END, format!("at {} nothing has followed {}", time(until_s), message.describe()))
     }
 
@@ -165,9 +165,9 @@ impl Timeline {
         })
     }
 
-    /// Returns for how much of the [`DUE_S`] before `time_s` the site was down.
-    fn recent_downtime_s(&self, site: &str, time_s: u64) -> u64 {
-        let from_s = time_s.saturating_sub(DUE_S);
+    /// Returns for how much of the `span_s` before `time_s` the site was down.
+    fn downtime_s(&self, site: &str, time_s: u64, span_s: u64) -> u64 {
+        let from_s = time_s.saturating_sub(span_s);
         self.outages(site).iter().map(|outage| outage.end.min(time_s).saturating_sub(outage.start.max(from_s))).sum()
     }
 }
@@ -195,6 +195,9 @@ pub const WAIT_S: u64 = 10;
 const ALLOWANCE_S: u64 = 40;
 /// A message is due this long after a site has gone down or come back.
 pub const DUE_S: u64 = WAIT_S + ALLOWANCE_S;
+/// The end of an alert may take longer if the next step stops an entry node before it has seen that the site is back.
+/// Its last report counts until the node is down, which takes up to 45 s.
+const END_DUE_S: u64 = DUE_S + 10;
 /// A request that takes this long hangs. A working `web` may wait 3 s for each of its two stores.
 const HANG_S: u64 = 8;
 /// The entry nodes hold requests for 30 s, and the visitor may arrive a little after the gap has begun.
@@ -257,7 +260,8 @@ mod tests {
     #[test]
     fn a_site_that_is_back_needs_its_end_in_time() {
         check(&timeline(100..200, &[open(120)]), Some(NO_END));
-        check(&timeline(100..200, &[open(120), ended(251)]), Some(NO_END));
+        check(&timeline(100..200, &[open(120), ended(259)]), None);
+        check(&timeline(100..200, &[open(120), ended(261)]), Some(NO_END));
         check(&timeline(100..380, &[open(120)]), None);
     }
 
