@@ -1,6 +1,6 @@
 //! Follows the jobs that are under way. It handles their events, and stores their outcomes in the parts' states.
 
-use super::machine::{Effect, NodeDelay};
+use super::machine::{Creation, Effect, NodeDelay};
 use super::pass::Pass;
 use super::schedule::SECOND_MS;
 use super::writers::Copying;
@@ -62,6 +62,7 @@ impl Pass<'_> {
     pub fn follow_jobs(&mut self) {
         // Take all jobs out of the memory, and put back those that are still running.
         for (id, mut job) in std::mem::take(&mut self.memory.jobs) {
+            let has_node_ended_it = job.events.iter().any(|event| matches!(event, Event::Ended(_)));
             let result = match self.follow(id, &mut job) {
                 Ok(None) => {
                     self.memory.jobs.insert(id, job);
@@ -72,7 +73,35 @@ impl Pass<'_> {
             };
             // Cancelling frees the job's stream, so it is needed after a success too.
             self.effects.push(Effect::Cancel(id));
+            if !has_node_ended_it && job.purpose.work() == Some(Work::Save) {
+                for part in &job.parts {
+                    self.note_abandoned_backup(part, job.node);
+                }
+            }
             self.end(job, result);
+        }
+    }
+
+    /// Notes the backups that the store shows as running, but that a former leader has started.
+    pub fn note_backups_of_former_leader(&mut self) {
+        let mut abandoned = Vec::new();
+        for (part, state) in &self.states {
+            let Some(Running { work: Work::Save, node, .. }) = state.running else { continue };
+            if !self.memory.jobs.values().any(|job| job.parts.contains(part)) {
+                abandoned.push((part.clone(), node));
+            }
+        }
+        for (part, node) in abandoned {
+            self.note_abandoned_backup(&part, node);
+        }
+    }
+
+    /// Notes a backup whose end `node` has not reported. If it is the part's first, it may be creating the repository.
+    fn note_abandoned_backup(&mut self, part: &Part, node: NodeId) {
+        let now_ms = self.clock.now_ms();
+        self.memory.creations.retain(|_, creation| creation.until_ms > now_ms);
+        if self.states.get(part).is_none_or(|state| state.last_good.is_none()) {
+            self.memory.creations.insert(part.clone(), Creation { node, until_ms: now_ms + CREATION_MS });
         }
     }
 
@@ -316,5 +345,7 @@ const PROGRESS_MS: u64 = 2 * SECOND_MS;
 /// is long enough for a cancelled job to end, and for the node to find a new leader.
 const RETRY_DELAY_MS: u64 = 3 * SECOND_MS;
 const MAX_RETRIES: u32 = 10;
+/// How long a node may go on creating a repository. It gives up after 30 s without progress, and restic then has 5 s to end.
+const CREATION_MS: u64 = 40 * SECOND_MS;
 /// The delay before a backup is retried after it has failed because a task was starting.
 const TASK_START_MS: u64 = 20 * SECOND_MS;

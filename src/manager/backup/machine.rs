@@ -64,6 +64,8 @@ pub(super) struct Memory {
     /// For each part, the nodes on which its check or the swarm's backup has failed. Any manager can run those jobs, so
     /// the next attempt goes to another node.
     pub passed_over: BTreeMap<Part, FailedNodes>,
+    /// The parts whose first backup was abandoned a moment ago, so that its node may still be creating the repository.
+    pub creations: BTreeMap<Part, Creation>,
     /// When the swarm is next compared with its last copy.
     pub compare_at_ms: u64,
     /// When the controller first saw that the swarm differs from its last copy. It is `None` while they are the same.
@@ -83,6 +85,15 @@ pub(super) struct NodeDelay {
     pub until_ms: u64,
     /// How many of the node's jobs in a row were delayed.
     pub count: u32,
+}
+
+/// A `restic init` that may still be running. A node never interrupts one, because that could leave a key without a
+/// repository. A second one on another node would write a second key, and the repository would then not open.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Creation {
+    pub node: NodeId,
+    /// The time on the monotonic clock by which it has ended.
+    pub until_ms: u64,
 }
 
 /// The nodes on which a job has failed, so that the job is tried on another node.

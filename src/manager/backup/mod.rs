@@ -6,6 +6,7 @@
 //! - A copy of volumes is marked as good only if their claims are unchanged, and no task has begun to write to them
 //!   during the pause.
 //! - Each node runs at most one job at a time. Each part is in at most one job at a time.
+//! - After a part's first backup was cancelled, no other node gets the part while its repository may still be created.
 //! - No job runs on standby. No job saves a volume while a move, an import or a restore works on it.
 //! - All jobs end with the leader's term. The next leader reads from the `BackupState` records what is due. It also
 //!   lets the services start again that an unfinished backup had stopped.

@@ -106,6 +106,7 @@ impl<'a> Pass<'a> {
             // Backups are off. Only the states of volumes that wait for a dump to be loaded are still needed.
             None => self.states.retain(|_, state| state.awaits_load_from.is_some()),
         }
+        self.note_backups_of_former_leader();
         // The steps below set `running` and `blocked` again where they still apply.
         for state in self.states.values_mut() {
             state.running = None;

@@ -70,12 +70,25 @@ impl<'a> Pass<'a> {
             if !self.has_room_for(&candidate) {
                 continue;
             }
-            // A node whose last job hit a temporary problem gets no job until its delay is over.
-            let not_before_ms = self.memory.node_delays.get(&candidate.node).map_or(0, |delay| delay.until_ms);
-            if self.poll_timer(not_before_ms) {
+            if self.poll_timer(self.earliest_start_ms(&candidate)) {
                 self.start(settings, seed, candidate);
             }
         }
+    }
+
+    /// Returns the time on the monotonic clock before which a candidate must not start.
+    fn earliest_start_ms(&self, candidate: &Candidate<'_>) -> u64 {
+        // A node whose last job hit a temporary problem gets no job until its delay is over.
+        let mut earliest_ms = self.memory.node_delays.get(&candidate.node).map_or(0, |delay| delay.until_ms);
+        // The jobs of one node take turns at creating a repository, but those of two nodes cannot.
+        for part in &candidate.parts {
+            if let Some(creation) = self.memory.creations.get(part)
+                && creation.node != candidate.node
+            {
+                earliest_ms = earliest_ms.max(creation.until_ms);
+            }
+        }
+        earliest_ms
     }
 
     /// Whether a candidate can start now: the limit on jobs is not reached, and no job uses its node or its parts.

@@ -176,7 +176,8 @@ pub fn explain(cause: Cause, errors: &str, location: &Location, part: &Part) -> 
         Cause::Damaged if said.contains("config or key") => (
             format!("{place} is damaged: {said}"),
             Some(
-                "two swarms may have created it at once; move its directory away, and the next backup makes a new one",
+                "its creation may have been interrupted, or two swarms have created it at once; move its directory away, and \
+                 the next backup makes a new one",
             ),
         ),
         Cause::Damaged => (

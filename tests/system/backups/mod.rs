@@ -1,5 +1,6 @@
 //! Guarantee 19: a backup that is listed as good restores, also without skep, and nothing stays frozen.
 
+mod creation;
 mod databases;
 mod faults;
 mod guards;

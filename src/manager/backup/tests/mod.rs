@@ -246,6 +246,34 @@ fn a_move_cancels_the_backup_which_then_follows_the_claim() {
 }
 
 #[test]
+fn another_node_waits_while_an_abandoned_first_backup_may_be_creating_the_repository() {
+    for changes_leader in [false, true] {
+        let (swarm, _) = &mut deployed(&[]);
+        swarm.put(&settings());
+        assert!(swarm.run_until(MINUTE, |swarm| swarm.nodes().started.iter().any(|job| job == SAVE)));
+        swarm.nodes().started.clear();
+        if changes_leader {
+            swarm.change_leader();
+        }
+        swarm.put(&Claim { node: NodeId(2), generation: 9, ..swarm.claim("data") });
+        swarm.ask("data", Work::Save, false);
+        assert_eq!(swarm.saves(35 * SECOND), NOTHING, "{changes_leader}");
+        assert_eq!(swarm.saves(10 * SECOND), ["save data on n2"], "{changes_leader}");
+    }
+}
+
+#[test]
+fn another_node_does_not_wait_for_an_abandoned_backup_of_a_volume_that_has_a_copy() {
+    let (swarm, _) = &mut saved(&[]);
+    swarm.ask("data", Work::Save, false);
+    await_pause(swarm);
+    swarm.put(&Claim { node: NodeId(2), generation: 9, ..swarm.claim("data") });
+    swarm.run(10);
+    swarm.ask("data", Work::Save, false);
+    assert_eq!(swarm.saves(SECOND), ["save data on n2"]);
+}
+
+#[test]
 fn stop_holds_only_the_writers_and_only_until_the_copy_is_made() {
     let (swarm, writer) = &mut deployed(&["skep.backup=stop"]);
     swarm.create("web", &["data:ro"], &[]);
