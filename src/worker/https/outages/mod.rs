@@ -50,6 +50,18 @@ struct WatchedRoute {
     due_ms: u64,
     #[serde(skip)]
     servers: BTreeMap<Server, VisitedServer>,
+    /// The fault that the route had before its servers last changed their state. It lasts for [`HANDOVER_MS`].
+    #[serde(skip)]
+    former_fault: Option<ServerFault>,
+}
+
+/// The fault of a route, with a server that has it.
+#[derive(Clone, Copy)]
+struct ServerFault {
+    server: Server,
+    fault: RouteFault,
+    /// When the visits last showed the fault.
+    seen_ms: u64,
 }
 
 /// Holds what the visits have found of one server.
@@ -100,6 +112,8 @@ impl Outages {
 
             let answering_servers = site.servers.iter().copied().filter(|server| answering.contains(server)).collect();
             route.set_servers(answering_servers, now_ms);
+            // The fault of a task that has left the route says nothing about its successor.
+            route.former_fault.take_if(|former| !site.servers.contains(&former.server));
             self.routes.insert(address, route);
         }
     }
@@ -151,6 +165,7 @@ impl Outages {
         if route.visit != *visit {
             return;
         }
+        route.remember_fault(now_ms);
         let Some(visited) = route.servers.get_mut(server) else { return };
 
         // Record the outcome.
@@ -254,6 +269,8 @@ impl Outages {
 impl WatchedRoute {
     /// Replaces the set of servers that are visited. A known server keeps its state, and a new server is due at once.
     fn set_servers(&mut self, servers: BTreeSet<Server>, now_ms: u64) {
+        self.remember_fault(now_ms);
+
         // The errors that real clients got say nothing about a different set of servers.
         let is_same_set = self.servers.keys().eq(&servers);
         if !is_same_set {
@@ -302,15 +319,25 @@ impl WatchedRoute {
         if self.visitors.are_failing(now_ms) {
             return Some(RouteFault::VisitorErrors);
         }
-        let mut fault = None;
-        for server in self.servers.values() {
-            match self.judge_server(server, now_ms) {
+        self.fault_of_servers(now_ms).map(|found| found.fault)
+    }
+
+    /// Returns the fault that the visits show, or the former one if they say nothing just now.
+    fn fault_of_servers(&self, now_ms: u64) -> Option<ServerFault> {
+        let mut found = self.former_fault.filter(|former| now_ms < former.seen_ms + HANDOVER_MS);
+        for (&server, visited) in &self.servers {
+            match self.judge_server(visited, now_ms) {
                 ServerVerdict::MayWork => return None,
-                ServerVerdict::Fails(server_fault) => fault = Some(server_fault),
+                ServerVerdict::Fails(fault) => found = Some(ServerFault { server, fault, seen_ms: now_ms }),
                 ServerVerdict::Ignored => {}
             }
         }
-        fault
+        found
+    }
+
+    /// Keeps the present fault. Call it before the servers or their outcomes change.
+    fn remember_fault(&mut self, now_ms: u64) {
+        self.former_fault = self.fault_of_servers(now_ms);
     }
 
     /// Decides what the visits of one server say about the route.
@@ -376,6 +403,9 @@ const SERVICE_PAUSE_MS: u64 = 1000;
 const RETRY_MS: u64 = 1000;
 /// A server that has worked must fail this many visits in a row before that is a fault.
 const FAILED_VISITS: u32 = 3;
+/// How long a fault lasts after the visits have ceased to show it, unless a server works. A server that hangs stops taking
+/// connections once its queue is full, and `health` needs about 5 s to confirm that. The route must not seem to work meanwhile.
+const HANDOVER_MS: u64 = 10_000;
 /// How long a route counts as unchecked while the first visit of a new server has no outcome.
 const FIRST_VISIT_MS: u64 = 3000;
 const EXCUSING_CREDIT: u32 = 8;

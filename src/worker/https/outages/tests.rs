@@ -70,6 +70,32 @@ fn an_idle_route_fails_with_its_last_server_and_recovers_without_visitors() {
 }
 
 #[test]
+fn a_server_that_hangs_and_then_takes_no_connections_fails_until_the_probes_can_report_it() {
+    let mut node = Node::with(vec![site(0, &[1])]);
+    node.run(60, |_| Works, &[]);
+    assert_eq!(node.run(7, |_| Silent, &[]), SILENT);
+    let visits = node.visits;
+    while node.visits == visits {
+        assert_eq!(node.run(1, |_| Closed, &[]), SILENT);
+    }
+
+    // The probes find that the server takes no connections, so it gets no more visits.
+    node.outages.follow(&node.sites, &BTreeSet::new(), node.now_ms);
+    assert_eq!(node.run(9, |_| Closed, &[]), SILENT);
+    assert_eq!(node.run(1, |_| Closed, &[]), None);
+}
+
+#[test]
+fn the_fault_of_a_task_ends_when_it_leaves_the_route() {
+    let mut node = Node::with(vec![site(0, &[1])]);
+    node.run(60, |_| Works, &[]);
+    assert_eq!(node.run(7, |_| Silent, &[]), SILENT);
+    // Its successor has not answered a probe yet.
+    node.outages.follow(&[site(0, &[2])], &BTreeSet::new(), node.now_ms);
+    assert_eq!(node.run(1, |_| Works, &[]), None);
+}
+
+#[test]
 fn a_crawler_and_one_broken_page_are_no_outage() {
     let mut node = Node::with(vec![site(0, &[1])]);
     node.run(1, |_| Works, &[("GET", "/", 200), ("GET", "/cart", 200)]);
