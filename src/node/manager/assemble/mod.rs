@@ -38,6 +38,7 @@ use crate::node::common::{StartError, StartFailure};
 use crate::node::context::NodeContext;
 use crate::node::datadir::NodeFile;
 use crate::node::datadir::managers;
+use crate::node::datadir::managers::managers_of;
 use crate::node::datadir::open::{Opened, lineage};
 use crate::transport::net::{self, NetHandle, NetInbox};
 
@@ -268,6 +269,9 @@ impl<'a> Starter<'a> {
             workload.queries_thread,
             workload.history_thread,
         ];
+        // The agent may not have listed the other managers yet. An empty list would replace the one that the shim has, and the
+        // shim could then follow nobody if this daemon ended before its next heartbeat.
+        self.context.tasks.set_managers(managers_of(&member.store, self.identity.node_id));
         self.context.tasks.follow(Source::Local(self.context.sockets.path.clone()));
         // These two threads need no join: they end when the threads above drop their senders.
         drop((disk.snapshot_thread, disk.transfer_thread));
