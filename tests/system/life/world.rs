@@ -212,6 +212,8 @@ impl World {
 
     fn save_log(&self, node: &Host) {
         fs::write(self.logs.join(format!("{}.log", node.name)), node.log("node")).unwrap();
+        let shim_log = fs::read(node.path().join("data/shim/log")).unwrap_or_default();
+        fs::write(self.logs.join(format!("{}-shim.log", node.name)), shim_log).unwrap();
     }
 }
 
