@@ -108,7 +108,9 @@ fn run(order: &Order, stream: &Stream, data_dir: &Path, setup: Option<&StoreSetu
     }
 
     let no_stores = StoreSetup::default();
-    let result = dispatch(&Context::new(restic, stream, data_dir, setup.unwrap_or(&no_stores)), &order.job);
+    let context = Context::new(restic, stream, data_dir, setup.unwrap_or(&no_stores));
+    let result = dispatch(&context, &order.job);
+    context.restic.unlock_after_cancellation();
     match result {
         // systemd lets the daemon write to only a few directories, which may not include a local repository.
         Err(fault) if is_in_daemon && fault.message.contains("read-only file system") => {
@@ -152,5 +154,6 @@ fn cannot(attempt: &str) -> impl Fn(io::Error) -> Fault {
 
 /// The name of the directory for restic's cache and temporary files, inside the data directory.
 pub const WORK_DIR: &str = "backup-cache";
-/// How long a job waits for the lock on restic's working directory. A cancelled job releases the lock within this time.
+/// How long a job waits for the lock on restic's working directory. A cancelled job usually releases the lock within this
+/// time. Otherwise the leader orders the job again.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,8 +1,9 @@
 //! Finds the restic program and its version. [`Restic`] holds the settings that apply to every run of restic in one
 //! job.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use super::render::{go_settings, with_proxies};
@@ -10,6 +11,7 @@ use super::scratch::Scratch;
 use crate::base::sys::child::find_program;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::workload::backup::order::Access;
+use crate::base::types::workload::backup::repository::Part;
 use crate::base::types::workload::backup::{Cause, Fault};
 use crate::worker::executor::spec::DEFAULT_PATH;
 use crate::worker::linux::programs;
@@ -25,6 +27,8 @@ pub struct Restic {
     /// When the job began. The job's time limit is measured from this moment.
     pub(super) began: Instant,
     pub(super) uses_cgroups: bool,
+    /// The parts in which skep has stopped a restic that takes a lock. Such a restic may have left its lock behind.
+    pub(super) interrupted_parts: Mutex<BTreeSet<Part>>,
 }
 
 /// A version of restic, as its major, minor and patch numbers.
@@ -48,7 +52,16 @@ impl Restic {
         with_proxies(&mut access.location);
         let scratch = work_dir.map(Scratch::open).unwrap_or_default();
         let is_cancelled = Box::new(is_cancelled);
-        Ok(Self { program, version, access, scratch, is_cancelled, began: monotonic(), uses_cgroups: false })
+        Ok(Self {
+            program,
+            version,
+            access,
+            scratch,
+            is_cancelled,
+            began: monotonic(),
+            uses_cgroups: false,
+            interrupted_parts: Mutex::default(),
+        })
     }
 
     pub fn version(&self) -> String {

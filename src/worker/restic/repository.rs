@@ -18,6 +18,7 @@ use super::program::Restic;
 use super::run::{self, Activity, Call, Ended, Kind, PipeThread, cannot_run};
 use super::{render, scratch};
 use crate::base::sys::error::describe;
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::object::Sensitive;
 use crate::base::types::workload::backup::repository::{GoodCopy, Part};
@@ -66,6 +67,25 @@ impl Restic {
         let password =
             self.access.passwords.get(part).ok_or_else(|| other(format!("the job has no key for {part}")))?;
         Ok(Repository { restic: self, part: part.clone(), password })
+    }
+
+    /// If the job was cancelled, removes the locks that its stopped runs of restic have left behind.
+    ///
+    /// Only this node can remove such a lock before it is 30 minutes old. But a move cancels a backup, and the part's
+    /// next job then runs on another node.
+    pub fn unlock_after_cancellation(mut self) {
+        if !(self.is_cancelled)() {
+            return;
+        }
+        self.is_cancelled = Box::new(|| false);
+        let deadline = monotonic() + UNLOCK_TIMEOUT;
+        let parts = std::mem::take(&mut *lock(&self.interrupted_parts));
+        for part in parts {
+            let result = self.repository(&part).and_then(|repository| repository.clear_stale_locks(Some(deadline)));
+            if let Err(fault) = result {
+                debug!("a lock of the cancelled job may stay in {part}: {}", fault.message);
+            }
+        }
     }
 }
 
@@ -634,6 +654,8 @@ fn unreadable() -> Fault {
 }
 
 const BUFFER_BYTES: usize = 1 << 16;
+/// How long a cancelled job may take to remove its locks. The node's next job waits meanwhile.
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a job waits for another job that is creating a repository.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The largest number of snapshots that one `restic forget` removes. Their ids must fit on its command line.

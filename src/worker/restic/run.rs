@@ -18,6 +18,7 @@ use serde_json::Value;
 use super::program::Restic;
 use super::{faults, render};
 use crate::base::sys::error::describe;
+use crate::base::sys::mutex::lock;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::Sensitive;
@@ -160,6 +161,9 @@ fn run_in(
         let _ = fs::remove_file(note);
     }
 
+    if call.locks && watch_result.is_err() {
+        lock(&restic.interrupted_parts).insert(part.clone());
+    }
     let stop_reason = watch_result?;
 
     // If restic has died of SIGKILL before skep stopped it, the signal has probably come from the OOM killer.

@@ -34,6 +34,29 @@ fn with_the_newest_restic() {
     check(Restic::Newest);
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_backup_that_a_move_cancels_leaves_no_lock_on_the_former_node() {
+    let Some(swarm) = Swarm::prepare([Containers::Builtin(Runtime::Crun); 3]) else { return };
+    let [h1, h2, _] = &swarm.hosts;
+    swarm.form("manager");
+    let Some(bucket) = Bucket::start(&swarm.lan) else { return };
+    let flags = "-l skep.volumes=pin --mount src=data,dst=/data --constraint node.hostname==h2 --stop-signal KILL";
+    h1.skep(&format!("service create -q --name db {flags} {IMAGE} sh -c '{WRITER}'")).ok();
+    h1.skep("service update -q --constraint-rm node.hostname==h2 db").ok();
+    enable(h1, &bucket, "--keep last=50");
+    h1.skep("backup now").ok();
+    await_rest(h1);
+
+    // While the writer is frozen, a cancelled restic is killed at once, and cannot remove its lock.
+    bucket.slow_down(h2, "8mbit");
+    h1.spawn("command", "skep backup now data");
+    let is_locked = bucket.is_locked("volume-data");
+    h2.until(&format!("! {BEATS} && {is_locked}"));
+    h1.skep("volume move --yes data h3").ok();
+    h1.until(&format!("! {is_locked}"));
+}
+
 fn check(restic: Restic) -> Option<()> {
     let swarm = Swarm::prepare([Containers::Builtin(Runtime::Crun); 3])?;
     let [h1, h2, h3] = &swarm.hosts;
