@@ -140,6 +140,12 @@ impl NodeHandler {
                 out.answer(stream, body);
             }
             Effect::Parts { stream, bodies } => out.commands.push(Command::Parts { stream, bodies }),
+            // The leader may turn this node away before it has answered. The forwarded request is then lost with the
+            // link, but the node knows that it has left.
+            Effect::Refuse { stream, .. } if self.leaving.contains(&stream) && self.stop.has_departed() => {
+                self.leaving.remove(&stream);
+                out.answer(stream, control::encode(&Answer::Done));
+            }
             Effect::Refuse { stream, status } => {
                 if self.leaving.remove(&stream) && self.leaving.is_empty() {
                     self.stop.ask_to_leave(false);

@@ -263,6 +263,49 @@ fn a_certificate_asked_for_on_the_local_socket_is_this_nodes_own() {
     assert_eq!(passed_on(Caller::Anonymous, 3), Some(Caller::Anonymous));
 }
 
+/// Asks a follower to leave, and breaks its link to the leader before the answer arrives. The leader gives `reason` for
+/// that, if there is one. Returns the node and the commands that follow the break.
+fn leave_over_a_link_that_breaks(reason: Option<Status>) -> (Node, Vec<Command>) {
+    let mut node = Node::new();
+    let leadership = Leadership { leader: Some(NodeId(2)), serving: false, no_majority: None };
+    node.act(|handler, out, now| handler.drive(now, Event::Leadership(leadership), out));
+    let request = Incoming {
+        stream: StreamId { connection: ConnectionId(9), stream: 1 },
+        caller: Caller::Local,
+        addr: String::new(),
+        forwarded: false,
+        call: Call::Admin,
+        deadline: node.begun + Duration::from_secs(5),
+        body: crate::base::codec::envelope::encode(&Admin::Leave { force: false }).into(),
+    };
+    let commands = node.act(|handler, out, now| handler.request(now, request, out));
+    let forwarded = commands.iter().find_map(|command| match command {
+        Command::Call { token, to: Target::Node(NodeId(2)), .. } => Some(*token),
+        _ => None,
+    });
+    let token = forwarded.expect("the request is forwarded to the leader");
+    if let Some(status) = reason {
+        node.act(|handler, out, _| handler.turned_away(Some(NodeId(2)), &status, out));
+    }
+    let commands = node.act(|handler, out, now| handler.replied(now, token, Reply::Lost { sent: true }, out));
+    (node, commands)
+}
+
+#[test]
+fn a_leave_has_worked_if_the_leader_closes_the_link_because_the_node_was_removed() {
+    let (node, commands) = leave_over_a_link_that_breaks(Some(Status::removed(NodeId(1))));
+    let done = control::encode(&Answer::Done);
+    assert!(matches!(&commands[..], [Command::Answer { body, .. }] if *body == done), "{commands:?}");
+    assert!(node.handler.stop.was_asked_to_leave());
+}
+
+#[test]
+fn the_outcome_of_a_leave_is_unknown_if_the_link_breaks_without_a_reason() {
+    let (node, commands) = leave_over_a_link_that_breaks(None);
+    assert!(matches!(&commands[..], [Command::Refuse { status, .. }] if status.code == Code::Unknown), "{commands:?}");
+    assert!(!node.handler.stop.is_stopped());
+}
+
 #[test]
 fn why_a_manager_turns_this_one_away_is_in_its_status_until_they_are_connected() {
     let mut node = Node::new();
