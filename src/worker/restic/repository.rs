@@ -83,7 +83,7 @@ impl Restic {
         for part in parts {
             let result = self.repository(&part).and_then(|repository| repository.clear_stale_locks(Some(deadline)));
             if let Err(fault) = result {
-                debug!("a lock of the cancelled job may stay in {part}: {}", fault.message);
+                warn!("a lock of the cancelled job may stay in {part}: {}", fault.message);
             }
         }
     }
