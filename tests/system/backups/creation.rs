@@ -1,7 +1,7 @@
 //! Only one node at a time creates a volume's repository. Two `restic init` would each leave a key, of which one is useless.
 
-use super::enable;
-use crate::frame::{Bucket, Containers, IMAGE, Runtime, Swarm};
+use super::{create_movable_writer, enable};
+use crate::frame::{Bucket, Containers, Runtime, Swarm};
 
 #[test]
 #[ignore = "slow"]
@@ -15,9 +15,7 @@ fn a_move_during_the_first_backup_leaves_a_repository_with_one_key() {
     .ok();
     swarm.form("manager");
     let Some(bucket) = Bucket::start(&swarm.lan) else { return };
-    let flags = "-l skep.volumes=pin --mount src=data,dst=/data --constraint node.hostname==h2 --stop-signal KILL";
-    h1.skep(&format!("service create -q --name db {flags} {IMAGE} sh -c 'echo row >/data/file; exec sleep 1000'")).ok();
-    h1.skep("service update -q --constraint-rm node.hostname==h2 db").ok();
+    create_movable_writer(h1, "echo row >/data/file; exec sleep 1000");
     enable(h1, &bucket, "");
 
     h1.spawn("first", "skep backup now data");

@@ -4,7 +4,7 @@
 
 use std::time::Instant;
 
-use super::{await_rest, copies, enable, row};
+use super::{await_rest, copies, create_movable_writer, enable, row};
 use crate::frame::{Bucket, Containers, Host, IMAGE, Restic, Runtime, Swarm};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -41,9 +41,7 @@ fn a_backup_that_a_move_cancels_leaves_no_lock_on_the_former_node() {
     let [h1, h2, _] = &swarm.hosts;
     swarm.form("manager");
     let Some(bucket) = Bucket::start(&swarm.lan) else { return };
-    let flags = "-l skep.volumes=pin --mount src=data,dst=/data --constraint node.hostname==h2 --stop-signal KILL";
-    h1.skep(&format!("service create -q --name db {flags} {IMAGE} sh -c '{WRITER}'")).ok();
-    h1.skep("service update -q --constraint-rm node.hostname==h2 db").ok();
+    create_movable_writer(h1, WRITER);
     enable(h1, &bucket, "--keep last=50");
     h1.skep("backup now").ok();
     await_rest(h1);

@@ -52,6 +52,13 @@ fn a_volume_is_saved_and_restored_and_restic_alone_reads_it_as_the_manual_says()
     assert_no_secret(&m, "$(cat recovery.key)");
 }
 
+/// Creates the service `db`, which runs `script` on `h2` with the pinned volume `data`. No constraint keeps it there.
+fn create_movable_writer(manager: &Host, script: &str) {
+    let flags = "-l skep.volumes=pin --mount src=data,dst=/data --constraint node.hostname==h2 --stop-signal KILL";
+    manager.skep(&format!("service create -q --name db {flags} {IMAGE} sh -c '{script}'")).ok();
+    manager.skep("service update -q --constraint-rm node.hostname==h2 db").ok();
+}
+
 /// Three managers. `h1` has built-in containers on runc, `h2` on crun, and `h3` has an engine.
 fn three_managers() -> Option<Swarm> {
     let swarm =
