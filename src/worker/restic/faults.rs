@@ -81,7 +81,7 @@ fn contains_any(text: &str, phrases: &[&str]) -> bool {
 /// would keep retrying for 15 minutes (restic's changelog of 0.17.0, issue 4627).
 pub fn is_hopeless(errors: &str) -> bool {
     let mut opening_retries = 0;
-    for line in errors.lines().filter(|line| line.contains("retrying")) {
+    for line in errors.lines().filter(|line| is_retry(line)) {
         let line = line.to_lowercase();
         let is_permanent_error = contains_any(&line, &["specified bucket does not exist", "no space left on device"]);
         let is_refused_removal = line.starts_with("remove(<snapshot/") && contains_any(&line, REFUSED);
@@ -95,6 +95,11 @@ pub fn is_hopeless(errors: &str) -> bool {
         }
     }
     opening_retries >= OPENING_RETRIES || errors.lines().any(lacks_pack)
+}
+
+/// Whether a line of restic's error output announces that it will repeat a request.
+pub fn is_retry(line: &str) -> bool {
+    line.contains("retrying")
 }
 
 /// Whether a line of `restic check` reports a missing pack file (restic's `internal/repository/checker.go`). After such

@@ -43,6 +43,11 @@ pub fn may_unlock(locks: &[Lock], hostname: &str, now_ms: i64, is_own_and_gone: 
     would_remove_lock
 }
 
+/// Returns the name that restic writes into the locks of this machine.
+pub fn hostname() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
 /// Whether no process has this pid.
 pub fn is_unused(pid: u32) -> bool {
     let pid = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw);

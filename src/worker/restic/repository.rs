@@ -81,7 +81,7 @@ impl Restic {
         let deadline = monotonic() + UNLOCK_TIMEOUT;
         let parts = std::mem::take(&mut *lock(&self.interrupted_parts));
         for part in parts {
-            let result = self.repository(&part).and_then(|repository| repository.clear_stale_locks(Some(deadline)));
+            let result = self.repository(&part).and_then(|repository| repository.remove_own_locks(deadline));
             if let Err(fault) = result {
                 warn!("a lock of the cancelled job may stay in {part}: {}", fault.message);
             }
@@ -440,33 +440,57 @@ impl Repository<'_> {
     /// Removes the locks of dead restic processes, if that is safe. Returns whether another attempt to lock the
     /// repository may succeed.
     fn clear_stale_locks(&self, deadline: Option<Instant>) -> Result<bool, Fault> {
-        let run_restic = |arguments: &[&str]| {
-            self.succeed(&Call { arguments: words(arguments), deadline, ..Call::default() }, &mut |_| {})
-        };
-
-        // Read all locks. If a lock is gone or unreadable, its owner has just renewed or removed it. Another attempt
-        // may then succeed.
-        let lock_list = run_restic(&["list", "locks", "--no-lock"])?.output;
-        let mut locks = Vec::new();
-        for id in String::from_utf8_lossy(&lock_list).lines().filter(|line| is_id(line)) {
-            let Ok(ended) = run_restic(&["cat", "lock", id, "--no-lock"]) else { return Ok(true) };
-            let Ok(lock) = serde_json::from_slice::<Lock>(&ended.output) else { return Ok(true) };
-            locks.push(lock);
+        match self.read_locks(deadline)? {
+            Some(locks) if !locks.is_empty() => self.unlock_if_safe(&locks, deadline),
+            // The lock that was in the way may be gone.
+            _ => Ok(true),
         }
-        if locks.is_empty() {
-            return Ok(true);
-        }
+    }
 
-        let is_own_and_gone = |pid| {
-            let was_run_by_this_node = self.restic.scratch.run_note(&self.part, pid).is_some_and(|note| note.exists());
-            was_run_by_this_node && locks::is_unused(pid)
+    /// Removes the locks that this node's restic has left behind. Fails if one of them may stay.
+    fn remove_own_locks(&self, deadline: Instant) -> Result<(), Fault> {
+        // After a move, the new node already runs a job in this repository, and its locks come and go. Once the
+        // deadline has passed, reading fails.
+        let locks = loop {
+            if let Some(locks) = self.read_locks(Some(deadline))? {
+                break locks;
+            }
         };
-        let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        if !locks::may_unlock(&locks, &hostname, wall_ms().cast_signed(), is_own_and_gone) {
+        let hostname = locks::hostname();
+        let has_own_lock = locks.iter().any(|lock| lock.hostname == hostname && self.has_run(lock.pid));
+        if has_own_lock && !self.unlock_if_safe(&locks, Some(deadline))? {
+            return Err(other(format!("another process on a machine named {hostname} may hold a lock")));
+        }
+        Ok(())
+    }
+
+    /// Reads all locks of the repository. Returns `None` if a listed lock is gone or unreadable, which means that its
+    /// owner has just renewed or removed it.
+    fn read_locks(&self, deadline: Option<Instant>) -> Result<Option<Vec<Lock>>, Fault> {
+        let read_lock = |id: &str| {
+            let arguments = words(&["cat", "lock", id, "--no-lock"]);
+            let call = Call { arguments, forbids_retries: true, deadline, ..Call::default() };
+            let ended = self.succeed(&call, &mut |_| {}).ok()?;
+            serde_json::from_slice(&ended.output).ok()
+        };
+        let call = Call { arguments: words(&["list", "locks", "--no-lock"]), deadline, ..Call::default() };
+        let lock_list = self.succeed(&call, &mut |_| {})?.output;
+        Ok(String::from_utf8_lossy(&lock_list).lines().filter(|line| is_id(line)).map(read_lock).collect())
+    }
+
+    /// Runs `restic unlock` if that is useful and safe for these locks. Returns whether it has run.
+    fn unlock_if_safe(&self, locks: &[Lock], deadline: Option<Instant>) -> Result<bool, Fault> {
+        let is_own_and_gone = |pid| self.has_run(pid) && locks::is_unused(pid);
+        if !locks::may_unlock(locks, &locks::hostname(), wall_ms().cast_signed(), is_own_and_gone) {
             return Ok(false);
         }
-        run_restic(&["unlock"])?;
+        self.succeed(&Call { arguments: words(&["unlock"]), deadline, ..Call::default() }, &mut |_| {})?;
         Ok(true)
+    }
+
+    /// Whether this node has run a restic with this pid that may have left a lock in the repository.
+    fn has_run(&self, pid: u32) -> bool {
+        self.restic.scratch.run_note(&self.part, pid).is_some_and(|note| note.exists())
     }
 
     /// Returns the fault of a run that has failed.

@@ -35,6 +35,9 @@ pub struct Call<'a> {
     pub kind: Kind,
     /// Whether the command takes a lock in the repository.
     pub locks: bool,
+    /// Whether restic is stopped as soon as it repeats a request. restic 0.14 spends a minute on retries for a file
+    /// that no longer exists.
+    pub forbids_retries: bool,
     /// restic's working directory. `None` means `/`.
     pub dir: Option<&'a Path>,
     pub input: Option<&'a PipeReader>,
@@ -274,11 +277,11 @@ impl Process {
             // renewal of the lock, and the connection may still recover.
             let has_new_errors = self.errors.text.len() != seen_error_bytes;
             seen_error_bytes = self.errors.text.len();
-            if has_new_errors
-                && now.since(began) < STALL
-                && faults::is_hopeless(&String::from_utf8_lossy(&self.errors.text))
-            {
-                return Ok(Stop::Hopeless);
+            if has_new_errors && now.since(began) < STALL {
+                let errors = String::from_utf8_lossy(&self.errors.text);
+                if faults::is_hopeless(&errors) || (call.forbids_retries && errors.lines().any(faults::is_retry)) {
+                    return Ok(Stop::Hopeless);
+                }
             }
 
             // Detect a stall. A restic that cannot be measured, or that waits for the pipe, never counts as stalled.

@@ -1,11 +1,14 @@
-//! The pure parts. `backup::tests` runs restic itself.
+//! The pure parts, and one race that needs a wrapper around restic. `backup::tests` runs whole jobs.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::process::Command;
 
 use super::locks::{Lock, may_unlock};
-use super::{contents, faults, program, render};
+use super::{Restic, SnapshotOptions, contents, faults, program, render};
 use crate::base::types::object::Sensitive;
 use crate::base::types::workload::backup::Cause;
+use crate::base::types::workload::backup::order::Access;
 use crate::base::types::workload::backup::repository::{Location, Part};
 
 fn location(address: &str, variables: &[(&str, &str)]) -> Location {
@@ -147,6 +150,56 @@ fn locks_are_cleared_only_if_no_process_is_signalled_and_no_living_lock_goes() {
     let old = ("12:20", "here", 8);
     assert!(check(&[own]) && check(&[old]) && check(&[own, foreign]));
     assert!(!check(&[foreign]) && !check(&[namesake]) && !check(&[own, namesake]) && !check(&[old, namesake]));
+}
+
+#[test]
+#[ignore = "slow: restic derives a key in each run"]
+fn a_cancelled_job_removes_its_lock_although_another_lock_vanishes_after_the_listing() {
+    if let Err(fault) = program::installed() {
+        let is_required = std::env::var_os("SKEP_TEST_REQUIRE_TOOLS").is_some_and(|value| value == "1");
+        assert!(!is_required, "{}, and SKEP_TEST_REQUIRE_TOOLS is set", fault.message);
+        eprintln!("skipped: {}", fault.message);
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().display();
+    let access = Access {
+        location: location(&root.to_string(), &[]),
+        passwords: BTreeMap::from([(Part::swarm(), Sensitive(b"password".to_vec()))]),
+        ..Access::default()
+    };
+    let locks_dir = dir.path().join("swarm/locks");
+    let count_locks = move || {
+        let entries = locks_dir.read_dir().into_iter().flatten().flatten();
+        entries.filter(|entry| contents::is_id(&entry.file_name().to_string_lossy())).count()
+    };
+    let count_locks_for_job = count_locks.clone();
+    let is_cancelled = move || count_locks_for_job() > 0;
+    let mut restic = Restic::new(&access, Some(&dir.path().join("work")), is_cancelled).unwrap();
+
+    // The job is cancelled as soon as restic has its lock. An urgent restic is then killed, and leaves the lock behind.
+    let repository = restic.repository(&Part::swarm()).unwrap();
+    repository.create().unwrap();
+    let urgent = SnapshotOptions { is_urgent: true, ..SnapshotOptions::default() };
+    let fault = repository.backup_from("dump", io::repeat(1), &urgent, &mut |_, _| {}).unwrap_err();
+    assert_eq!((fault.cause, count_locks()), (Cause::Interrupted, 1));
+
+    // The wrapper adds a lock that does not exist to the first listing. A shell writes the wrapper, because a file
+    // cannot be executed while the child of another test has inherited a descriptor that writes to it.
+    let vanished_id = "ab".repeat(32);
+    let real_restic = restic.program.display();
+    let script = format!(
+        "#!/bin/sh
+case $* in *'list locks'*) mkdir '{root}/listed' 2>/dev/null && echo {vanished_id} ;; esac
+exec '{real_restic}' \"$@\""
+    );
+    restic.program = dir.path().join("wrapper");
+    let write_script = r#"printf '%s\n' "$0" >"$1" && chmod +x "$1""#;
+    assert!(Command::new("sh").args(["-c", write_script, &script]).arg(&restic.program).status().unwrap().success());
+
+    restic.unlock_after_cancellation();
+    assert!(dir.path().join("listed").exists());
+    assert_eq!(count_locks(), 0);
 }
 
 #[test]
