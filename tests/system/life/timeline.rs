@@ -149,6 +149,10 @@ impl Timeline {
     }
 
     fn is_explained(&self, message: &Message) -> bool {
+        // No step causes this notice. On a busy machine, three backups in a row do pause their tasks for too long.
+        if message.kind == "backup" && message.impact == "notice" && message.summary.contains("backed up only daily") {
+            return true;
+        }
         if message.kind == "flapping" {
             let has_repeated = |site: &String| {
                 self.outages(site).iter().filter(|outage| outage.start <= message.arrived_s).count() > 1
@@ -308,6 +312,17 @@ mod tests {
             let mut life = timeline(0..0, &[Message { service: Some(service.to_owned()), ..other(kind, arrived_s) }]);
             life.diary.explanations.push((100..120, Explanation { kinds: &["crash-loop"], service: "db" }));
             check(&life, broken);
+        }
+    }
+
+    #[test]
+    fn of_the_alerts_about_backups_only_the_notice_of_slow_ones_needs_no_step() {
+        for (summary, broken) in [
+            ("volume db is backed up only daily, because its backups pause its tasks for over 2 s", None),
+            ("old backups of volume db are not removed", Some(UNEXPLAINED)),
+        ] {
+            let notice = Message { impact: "notice".to_owned(), summary: summary.to_owned(), ..other("backup", 130) };
+            check(&timeline(0..0, &[notice]), broken);
         }
     }
 
