@@ -1,6 +1,8 @@
 //! The steps in which the site must go on while a machine or its daemon is still away.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
 
 use super::judges::{GRACE, RECOVERY, Verdict, require, within};
 use super::model::now_s;
@@ -52,10 +54,19 @@ impl Life<'_> {
         }
         let name = self.world.nodes[index].name.clone();
         self.admin(&format!("node update --availability pause {name}"), "a machine can be paused")?;
+        let had_api = self.machine_of("api")? == index;
 
         self.world.note(&format!("the daemon of {name} is killed"));
         self.world.nodes[index].kill("node", "KILL");
-        self.deploy(actor, version, "up")?;
+        let began = Instant::now();
+        let mut services = self.deploy_and_judge_outcome(actor, version, "up")?.to_vec();
+        // A node that is declared down loses its tasks at once. If the deploy is slower than that, `api` has a gap that
+        // no update has caused.
+        if had_api && self.was_down_before_api_started(index) {
+            self.world.note(&format!("{name} was declared down before the new task of api ran"));
+            services.retain(|service| *service != "api");
+        }
+        self.judge_requests(began, &services)?;
 
         self.world.note(&format!("the daemon of {name} starts"));
         let node = &self.world.nodes[index];
@@ -64,6 +75,20 @@ impl Life<'_> {
         self.admin(&format!("node update --availability active {name}"), "a machine can take tasks again")?;
         self.judge_site("the site outlives the return of a daemon", RECOVERY)?;
         self.machine_of("api").map(drop)
+    }
+
+    /// Whether the machine is down, and was already down when the current task of `api` began to run.
+    fn was_down_before_api_started(&self, index: usize) -> bool {
+        let ask = |command: &str| self.other_than(index).skep(&format!("--json {command} --timeout 1m")).json();
+        let node = ask(&format!("node inspect {}", self.world.nodes[index].name));
+        let tasks = ask("service ps shop_api");
+        let is_current = |task: &&Value| task["desired_state"] == "running";
+        let current_id = tasks.as_array().unwrap().iter().find(is_current).unwrap()["id"].as_str().unwrap();
+        let task = ask(&format!("task inspect {current_id}"));
+
+        let parse_time = |time: &Value| humantime::parse_rfc3339(time.as_str().unwrap()).unwrap();
+        let changed_at = parse_time(&node["meta"]["updated_at"]);
+        node["status"]["state"] == "down" && changed_at < parse_time(&task["status"]["timestamp"])
     }
 
     /// Fails if `entry` does not serve `api` although the node `lost` is already down. The state is read before each

@@ -29,6 +29,17 @@ impl Life<'_> {
 
     pub fn deploy(&mut self, actor: Actor, version: Version, command: &str) -> Verdict {
         let began = Instant::now();
+        let services = self.deploy_and_judge_outcome(actor, version, command)?;
+        self.judge_requests(began, services)
+    }
+
+    /// Returns the services to which no request may have failed during the deploy.
+    pub fn deploy_and_judge_outcome(
+        &mut self,
+        actor: Actor,
+        version: Version,
+        command: &str,
+    ) -> Verdict<&'static [&'static str]> {
         let ended = self.up(actor, version, command);
         if version.database == MOVED_VOLUME && ended.code == Some(REFUSED) {
             judge_hint(&ended)?;
@@ -40,9 +51,9 @@ impl Life<'_> {
             self.judge_site(SUCCESS, GRACE)?;
         } else {
             self.recover(actor, &ended)?;
-            return self.judge_requests(began, &["api"]);
+            return Ok(&["api"]);
         }
-        self.judge_requests(began, &["web", "api"])
+        Ok(&["web", "api"])
     }
 
     /// The laptop sends only the layers that the swarm lacks, so it must not rely on one that the prune has removed.
