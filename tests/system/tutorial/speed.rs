@@ -1,7 +1,7 @@
 //! Runs the tutorial's site with deploys, backups, renewals and requests all the while, and prints what its machines hold over time.
 //!
-//! Run it with `--nocapture`. `SKEP_SOAK_MINUTES` sets its length. A shorter run fails, because the revisions, the access log and the
-//! repository are still filling when its last third begins.
+//! Run it with `--nocapture`. `SKEP_SOAK_MINUTES` sets its length. A shorter run fails, because the revisions and the access
+//! log are still filling when its last third begins.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -139,8 +139,6 @@ fn report(samples: &[(Duration, Usage)]) -> Vec<&str> {
         let (growth, rounds) = late_growth(&series);
         let last = series[series.len() - 1];
         let noise = match name.as_str() {
-            // restic leaves that much unused data.
-            "repository KiB" => last / 20,
             // An allocator and a file system round sizes up.
             size if size.ends_with("KiB") => (last / 50).clamp(16, 512),
             _ => 0,
@@ -168,9 +166,10 @@ const REQUEST_PAUSE: Duration = Duration::from_millis(100);
 const LAYER_KIB: u64 = 192;
 const MACHINES: u64 = 3;
 const COLUMNS: usize = 9;
-const BOUNDED_LATER: [Bound; 4] = [
+const BOUNDED_LATER: [Bound; 5] = [
     Bound { quantity: "backup-cache/ KiB", per_round: 32, most: 7 << 10, until: "restic has made its 768 directories" },
     Bound { quantity: "daemon KiB", per_round: 192, most: 48 << 10, until: "the watch ring and each heap have peaked" },
     Bound { quantity: "event-history/ KiB", per_round: 16, most: 17 << 10, until: "its rings are full" },
     Bound { quantity: "images/ KiB", per_round: 2 * LAYER_KIB, most: 10 << 20, until: "an image is unused for 7 days" },
+    Bound { quantity: "repository KiB", per_round: 160, most: 32 << 10, until: "the next day's prune" },
 ];
