@@ -39,6 +39,11 @@ fn a_volume_is_saved_and_restored_and_restic_alone_reads_it_as_the_manual_says()
     assert_eq!(m.sh("skep volume export --replaced shop_data | tar -xO ./file ./twin").ok(), "newer");
 
     m.until_eq(false, || row(&m, "swarm")["last_good"].is_null());
+    assert_no_secret(&m, "$(cat recovery.key)");
+
+    // The manual's commands take no lock, so the daemon must not remove old backups while they read.
+    m.kill("node", "TERM");
+    m.until("! pgrep -x restic");
     let (_, section) =
         include_str!("../../../docs/reference/backups.md").split_once("## Restore with restic alone\n").unwrap();
     let section = section.split("\n## ").next().unwrap().replace("volume-NAME", "volume-shop_data");
@@ -46,10 +51,21 @@ fn a_volume_is_saved_and_restored_and_restic_alone_reads_it_as_the_manual_says()
         Step::Run(block) => Some(block.script),
         _ => None,
     });
-    m.sh(&format!("ADDRESS=$PWD/repository KEY_FILE=recovery.key\n{}", blocks.collect::<String>())).ok();
+    let commands: String = blocks.collect();
+
+    // A newer marker appears after the commands have chosen their backup. They must stay with the one that they chose.
+    let (choose, read) = commands.split_once("open swarm\n").unwrap();
+    let script = format!(
+        "ADDRESS=$PWD/repository KEY_FILE=recovery.key
+         {choose}
+         open swarm
+         restic unlock --remove-all
+         echo newer | restic backup --tag good --stdin --stdin-filename 0123abcd
+         {read}"
+    );
+    m.sh(&script).ok();
     assert_eq!(m.sh(&format!("cd out/_data; {}", describe.replace("stat", "busybox stat"))).ok(), saved);
     m.skep("backup inspect swarm.skep").ok();
-    assert_no_secret(&m, "$(cat recovery.key)");
 }
 
 /// Creates the service `db`, which runs `script` on `h2` with the pinned volume `data`. No constraint keeps it there.
