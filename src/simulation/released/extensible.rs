@@ -16,13 +16,16 @@ use crate::base::types::api::FEATURE_LEVEL;
 use crate::base::types::object::{NodeDescription, Task, TaskState, TaskStatus};
 use crate::base::types::record::{self, Record};
 use crate::base::types::workload::facts::NodeFacts;
-use crate::base::types::workload::https::{certificate, entry, renewal};
+use crate::base::types::workload::https::{certificate, dns, entry, renewal};
 use crate::base::types::workload::status::DetailedStatus;
 use crate::base::types::workload::wire::StatusBatch;
-use crate::base::types::workload::{backup, defaults, disk, https, pushed, revision, survey, volumes};
-use crate::base::types::{ObjectId, Timestamp, alert, event, finding, flaps, receiver, user};
+use crate::base::types::workload::{
+    backup, defaults, disk, failover, https, node_list, outdated, path_test, pushed, revision, stream, survey, volumes,
+};
+use crate::base::types::{ObjectId, Timestamp, alert, event, finding, flaps, preview, receiver, user};
 use crate::front::command::remote::Context;
 use crate::worker::https::protocol;
+use crate::worker::network::node_list::SavedList;
 
 #[test]
 fn the_json_of_a_release_is_read_and_written_back_with_all_its_fields() {
@@ -70,9 +73,13 @@ fn formats() -> Vec<Format> {
         record::<certificate::PrivateRoot>(),
         record::<defaults::ServiceDefaults>(),
         record::<disk::DiskReport>(),
+        record::<dns::DnsSettings>(),
         record::<entry::EntryReport>(),
+        record::<failover::FailoverSettings>(),
         record::<flaps::Flaps>(),
         record::<https::HttpsSettings>(),
+        record::<outdated::ImageReport>(),
+        record::<preview::Preview>(),
         record::<pushed::PushedImage>(),
         record::<receiver::Delivery>(),
         record::<receiver::Receiver>(),
@@ -85,6 +92,7 @@ fn formats() -> Vec<Format> {
         record::<user::Successions>(),
         record::<user::User>(),
         record::<volumes::Claim>(),
+        record::<volumes::paths::StackData>(),
         body::<backup::order::Event>("backup-event"),
         body::<backup::order::Order>("backup-order"),
         body::<backup::order::Reply>("backup-reply"),
@@ -96,9 +104,15 @@ fn formats() -> Vec<Format> {
         body::<https::route::ServiceRoutes>("service-routes"),
         body::<https::status::HttpsStatus>("https-status"),
         body::<https::status::RouteStatus>("route-status"),
+        body::<node_list::NodeList>("node-list"),
+        body::<SavedList>("saved-node-list"),
+        body::<path_test::PathReport>("path-report"),
+        body::<path_test::PathTest>("path-test"),
         body::<protocol::Request>("shim-https-request"),
         body::<protocol::Response>("shim-https-response"),
+        body::<revision::DeniedDeploy>("denied-deploy"),
         body::<revision::DeployStep>("deploy-step"),
+        body::<stream::MachineUsage>("machine-usage"),
         body::<survey::Adoption>("adoption"),
         body::<survey::Query>("survey-query"),
         body::<survey::Survey>("survey"),
